@@ -1,5 +1,5 @@
 //! Checks that must precede the `gotmpl` parser, which accepts unclosed blocks, ignores an extra `end`, and recurses once
-//! for each `else if` without a limit. Used for service templates and for `--format`.
+//! for each `else if` without a limit.
 
 /// Maximum number of `else if` and `else with` actions in a template.
 const MAX_CHAINED_BRANCHES: usize = 128;

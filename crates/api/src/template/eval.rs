@@ -1,155 +1,320 @@
-//! Evaluates a parsed template. Values are printed as Go's templates print them.
+//! Executes a parsed template.
 //!
 //! `gotmpl`'s executor is not used, because it has no budget and makes copies of secrets that are not zeroized.
-//! Values are borrowed from the template, the context or the lookup function. Every step, and every byte that is copied or
-//! compared, is charged to the budget before the work is done. Literal text is free: the size of the template bounds it.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+use gotmpl::parse::{BranchNode, Expr, ListNode, Node, Number, PipeNode, SmolStr, TemplateNode};
 
-use super::syntax::{Expression, Function, Segment};
-use super::{Context, Expander, Lookup, LookupSource, TemplateError, parse};
+use super::budget::{Budget, Output};
+use super::error::{Cause, Failure};
+use super::parse::Template;
+use super::value::Value;
+use super::{builtins, print};
 
-/// Cost of evaluating one expression, in bytes of the budget.
-const STEP_COST: usize = 16;
+/// Maximum nesting of blocks, template calls and parentheses, which bounds the stack of an execution.
+const MAX_DEPTH: usize = 256;
 
-/// The result of an expression.
-#[derive(Clone, Copy)]
-enum Value<'a> {
-    Text(&'a str),
-    Bool(bool),
-    Labels(&'a BTreeMap<String, String>),
-    /// A missing map key.
-    None,
+type Result<T, E = Cause> = std::result::Result<T, E>;
+
+/// The fields, methods and functions that an application provides to its templates.
+pub trait Environment {
+    /// Calls a function. Returns `None` to use the built-in function of that name. The string arguments have been charged
+    /// to `budget`; the function charges any further work.
+    fn call(&self, name: &str, args: &[Value], budget: &Budget) -> Option<Result<Value>>;
+
+    /// Returns the field `name` of `object`, which is the field `parent` of another object unless `parent` is empty. By
+    /// default, a missing map key is an error, as with Go's option `missingkey=error`.
+    fn field(&self, object: &Value, _parent: &str, name: &str) -> Result<Value> {
+        object.get(name).cloned().ok_or_else(|| match object {
+            Value::Map(_) => Cause::failed(format!("map has no entry for key \"{name}\"")),
+            _ => Cause::UnknownField(name.to_owned()),
+        })
+    }
+
+    /// Evaluates a field that has arguments.
+    fn call_method(&self, name: &str, _args: &[Value]) -> Result<Value> {
+        Err(Cause::Invalid(format!("{name} is not a method but has arguments")))
+    }
 }
 
-impl Value<'_> {
-    fn is_true(self) -> bool {
-        match self {
-            Self::Text(text) => !text.is_empty(),
-            Self::Bool(value) => value,
-            Self::Labels(labels) => !labels.is_empty(),
-            Self::None => false,
+impl Template {
+    /// Executes the template with `data` as dot.
+    pub fn execute(
+        &self,
+        data: &Value,
+        environment: &dyn Environment,
+        budget: &Budget,
+    ) -> Result<String, Failure> {
+        let mut execution = Execution {
+            template: self,
+            environment,
+            budget,
+            output: Output::new(budget),
+            variables: vec![("$", data.clone())],
+            depth: 0,
+            offset: 0,
+        };
+        match execution.list(&self.root, data) {
+            Ok(_) => Ok(execution.output.into_string()),
+            Err(cause) => Err(Failure { offset: execution.offset, cause }),
         }
     }
 }
 
-/// The evaluation of one template.
-pub struct Evaluation<'a, 'v> {
-    pub expander: &'a Expander<'a>,
-    pub lookup: Lookup<'a, 'v>,
+/// How the execution of a list ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Flow {
+    Completed,
+    Break,
+    Continue,
 }
 
-impl<'a, 'v: 'a> Evaluation<'a, 'v> {
-    /// Appends the output of `segments` to `out`.
-    pub fn render(&self, segments: &'a [Segment], out: &mut String) -> Result<(), TemplateError> {
-        for segment in segments {
-            match segment {
-                Segment::Text(text) => out.push_str(text),
-                Segment::Value(value) => out.push_str(&self.to_text(self.evaluate(value)?)?),
-                Segment::Conditional { condition, then, otherwise } => {
-                    let is_true = self.evaluate(condition)?.is_true();
-                    self.render(if is_true { then } else { otherwise }, out)?;
-                }
+struct Execution<'a> {
+    template: &'a Template,
+    environment: &'a dyn Environment,
+    budget: &'a Budget,
+    output: Output<'a>,
+    /// The variables in scope, innermost last.
+    variables: Vec<(&'a str, Value)>,
+    depth: usize,
+    /// Offset of the current action in the source.
+    offset: usize,
+}
+
+impl<'a> Execution<'a> {
+    fn descend(&mut self) -> Result<()> {
+        self.depth += 1;
+        match self.depth {
+            ..=MAX_DEPTH => Ok(()),
+            _ => Err(Cause::Invalid(format!("exceeded maximum template depth ({MAX_DEPTH})"))),
+        }
+    }
+
+    fn list(&mut self, list: &'a ListNode, dot: &Value) -> Result<Flow> {
+        self.descend()?;
+        let mut flow = Flow::Completed;
+        for node in &list.nodes {
+            flow = self.node(node, dot)?;
+            if flow != Flow::Completed {
+                break;
             }
         }
+        self.depth -= 1;
+        Ok(flow)
+    }
+
+    fn node(&mut self, node: &'a Node, dot: &Value) -> Result<Flow> {
+        self.budget.charge_step()?;
+        let completed = |()| Flow::Completed;
+        match node {
+            Node::Text(text) => self.output.push(&text.text).map(completed),
+            Node::Action(action) => self.action(&action.pipe, dot).map(completed),
+            Node::If(branch) => self.conditional(branch, dot, false),
+            Node::With(branch) => self.conditional(branch, dot, true),
+            Node::Range(branch) => self.range(branch, dot),
+            Node::Template(call) => self.call_template(call, dot).map(completed),
+            Node::List(list) => self.list(list, dot),
+            Node::Define(_) => Ok(Flow::Completed),
+            Node::Break(_) => Ok(Flow::Break),
+            Node::Continue(_) => Ok(Flow::Continue),
+        }
+    }
+
+    fn action(&mut self, pipe: &'a PipeNode, dot: &Value) -> Result<()> {
+        match self.pipeline(pipe, dot)? {
+            _ if !pipe.decl.is_empty() => Ok(()),
+            Value::Nil => self.output.push("<no value>"),
+            value => print::write_default(&mut self.output, &value),
+        }
+    }
+
+    fn conditional(&mut self, branch: &'a BranchNode, dot: &Value, sets_dot: bool) -> Result<Flow> {
+        let scope = self.variables.len();
+        let value = self.pipeline(&branch.pipe, dot)?;
+        let flow = match &branch.else_body {
+            _ if value.is_true() => self.list(&branch.body, if sets_dot { &value } else { dot }),
+            Some(body) => self.list(body, dot),
+            None => Ok(Flow::Completed),
+        };
+        self.variables.truncate(scope);
+        flow
+    }
+
+    fn range(&mut self, branch: &'a BranchNode, dot: &Value) -> Result<Flow> {
+        let (scope, pipe) = (self.variables.len(), &branch.pipe);
+        let collection = self.pipeline(pipe, dot)?;
+        let (body_scope, mut is_empty) = (self.variables.len(), true);
+        for (key, element) in elements(&collection, pipe.decl.len())? {
+            is_empty = false;
+            self.budget.charge_step()?;
+            self.budget.charge(key.as_str().map_or(0, str::len))?;
+            // A single variable receives the element, and two receive the key and the element.
+            for (name, value) in pipe.decl.iter().rev().zip([element.clone(), key]) {
+                *self.variable(name)? = value;
+            }
+            let flow = self.list(&branch.body, &element)?;
+            self.variables.truncate(body_scope);
+            if flow == Flow::Break {
+                break;
+            }
+        }
+        let otherwise = branch.else_body.as_ref().filter(|_| is_empty);
+        let flow = otherwise.map_or(Ok(Flow::Completed), |body| self.list(body, dot));
+        self.variables.truncate(scope);
+        flow
+    }
+
+    fn call_template(&mut self, call: &'a TemplateNode, dot: &Value) -> Result<()> {
+        self.offset = call.pos.offset;
+        self.budget.charge(call.name.len())?;
+        let body = self.template.definitions.get(&call.name);
+        let body = body.ok_or_else(|| Cause::Invalid("the template is not defined".into()))?;
+        let dot = call.pipe.as_ref().map_or(Ok(Value::Nil), |pipe| self.pipeline(pipe, dot))?;
+        let outer = std::mem::replace(&mut self.variables, vec![("$", dot.clone())]);
+        self.list(body, &dot)?;
+        self.variables = outer;
         Ok(())
     }
 
-    /// Converts a value to a string and charges its length to the budget.
-    fn to_text(&self, value: Value<'a>) -> Result<Cow<'a, str>, TemplateError> {
-        let text = match value {
-            Value::Text(text) => text,
-            Value::Bool(true) => "true",
-            Value::Bool(false) => "false",
-            Value::None => "<no value>",
-            Value::Labels(labels) => {
-                let size = |(key, value): (&String, &String)| key.len() + value.len() + STEP_COST;
-                self.expander.charge(labels.iter().map(size).sum())?;
-                let pairs: Vec<String> = labels.iter().map(|(k, v)| format!("{k}:{v}")).collect();
-                return Ok(format!("map[{}]", pairs.join(" ")).into());
-            }
-        };
-        self.expander.charge(text.len())?;
-        Ok(text.into())
-    }
-
-    fn evaluate(&self, expression: &'a Expression) -> Result<Value<'a>, TemplateError> {
-        self.expander.charge(STEP_COST)?;
-        let context = self.expander.context;
-        Ok(match expression {
-            Expression::Text(text) => Value::Text(text),
-            Expression::Field(name) => field_value(context, name),
-            Expression::Label(key) => {
-                context.service_labels.get(key).map_or(Value::None, |label| Value::Text(label))
-            }
-            Expression::Call(function, arguments) => {
-                let values = arguments.iter().map(|argument| self.evaluate(argument));
-                self.call(*function, &values.collect::<Result<Vec<_>, _>>()?)?
-            }
-        })
-    }
-
-    fn call(&self, function: Function, values: &[Value<'a>]) -> Result<Value<'a>, TemplateError> {
-        let first = values.first().copied().unwrap_or(Value::None);
-        let last = values.last().copied().unwrap_or(Value::None);
-        Ok(match (function, first) {
-            (Function::Index, Value::Labels(labels)) => {
-                Value::Text(labels.get(&*self.to_text(last)?).map_or("", String::as_str))
-            }
-            (Function::Index, _) => Value::None,
-            (Function::Equal, _) => Value::Bool(self.equals_any(values)?),
-            (Function::NotEqual, _) => Value::Bool(!self.equals_any(values)?),
-            (Function::And, _) => values.iter().copied().find(|v| !v.is_true()).unwrap_or(last),
-            (Function::Or, _) => values.iter().copied().find(|v| v.is_true()).unwrap_or(last),
-            (Function::Not, _) => Value::Bool(!first.is_true()),
-            (Function::Lookup(source), _) => {
-                Value::Text(self.resolve(source, &self.to_text(first)?)?)
-            }
-        })
-    }
-
-    /// Returns whether the first value equals any of the remaining values.
-    fn equals_any(&self, values: &[Value<'a>]) -> Result<bool, TemplateError> {
-        let Some((first, rest)) = values.split_first() else { return Ok(false) };
-        let first = self.to_text(*first)?;
-        for other in rest {
-            if self.to_text(*other)? == first {
-                return Ok(true);
+    /// Evaluates a pipeline and sets its variables.
+    fn pipeline(&mut self, pipe: &'a PipeNode, dot: &Value) -> Result<Value> {
+        self.offset = pipe.pos.offset;
+        self.descend()?;
+        let mut value = None;
+        for command in &pipe.commands {
+            if let Some((first, operands)) = command.args.split_first() {
+                if matches!(first, Expr::Nil(_)) {
+                    return Err(Cause::Invalid("nil is not a command".into()));
+                }
+                value = Some(self.evaluate(first, operands, value, dot)?);
             }
         }
-        Ok(false)
+        let value = value.unwrap_or(Value::Nil);
+        for name in &pipe.decl {
+            match pipe.is_assign {
+                true => *self.variable(name)? = value.clone(),
+                false => self.variables.push((name, value.clone())),
+            }
+        }
+        self.depth -= 1;
+        Ok(value)
     }
 
-    /// Looks up an environment variable, secret or config. A missing variable expands to an empty string, whereas a
-    /// missing secret or config is an error.
-    fn resolve(&self, source: LookupSource, key: &str) -> Result<&'a str, TemplateError> {
-        let kind = match ((self.lookup)(source, key), source) {
-            (Some(data), _) => {
-                // UTF-8 validation reads the entire value.
-                self.expander.charge(data.len())?;
-                return std::str::from_utf8(data).map_err(|_| TemplateError::InvalidUtf8);
+    /// Evaluates `first` with `operands` as its arguments. `input` from the previous command is the last argument.
+    fn evaluate(
+        &mut self,
+        first: &'a Expr,
+        operands: &'a [Expr],
+        input: Option<Value>,
+        dot: &Value,
+    ) -> Result<Value> {
+        self.budget.charge_step()?;
+        let (object, path): (Value, &[SmolStr]) = match first {
+            Expr::Identifier(_, name) => return self.call(name, operands, input, dot),
+            Expr::Field(_, path) => (dot.clone(), path),
+            Expr::Variable(_, name, path) => (self.variable(name)?.clone(), path),
+            Expr::Chain(_, object, path) => (self.evaluate(object, &[], None, dot)?, path),
+            Expr::Pipe(_, pipe) => (self.pipeline(pipe, dot)?, &[]),
+            Expr::Dot(_) => (dot.clone(), &[]),
+            Expr::Nil(_) => (Value::Nil, &[]),
+            Expr::Bool(_, flag) => (Value::Bool(*flag), &[]),
+            Expr::Number(_, Number::Int(number)) => (Value::Int(*number), &[]),
+            Expr::Number(_, Number::Uint(number)) => (Value::Uint(*number), &[]),
+            Expr::Number(_, Number::Float(number)) => (Value::Float(*number), &[]),
+            Expr::String(_, text) => {
+                self.budget.charge(text.len())?;
+                (Value::from(&**text), &[])
             }
-            (None, LookupSource::Env) => return Ok(""),
-            (None, LookupSource::Secret) => "secret",
-            (None, LookupSource::Config) => "config",
         };
-        Err(TemplateError::NotFound(format!("{kind} with the target \"{}\"", parse::excerpt(key))))
+        if operands.is_empty() && input.is_none() {
+            return self.follow(object, path);
+        }
+        let Some((method, path)) = path.split_last() else {
+            return Err(Cause::Invalid("can't give argument to non-function".into()));
+        };
+        self.follow(object, path)?;
+        let args = self.arguments(operands, input, dot)?;
+        self.environment.call_method(method, &args)
+    }
+
+    /// Returns the field of `object` at `path`.
+    fn follow(&self, mut object: Value, path: &[SmolStr]) -> Result<Value> {
+        let mut parent = "";
+        for name in path {
+            self.budget.charge(name.len())?;
+            object = self.environment.field(&object, parent, name)?;
+            parent = name;
+        }
+        Ok(object)
+    }
+
+    fn call(
+        &mut self,
+        name: &str,
+        operands: &'a [Expr],
+        input: Option<Value>,
+        dot: &Value,
+    ) -> Result<Value> {
+        if matches!(name, "and" | "or") {
+            let mut last = None;
+            for operand in operands {
+                let value = self.evaluate(operand, &[], None, dot)?;
+                if value.is_true() == (name == "or") {
+                    return Ok(value);
+                }
+                last = Some(value);
+            }
+            return input.or(last).ok_or_else(|| builtins::wrong_arguments(name));
+        }
+        let args = self.arguments(operands, input, dot)?;
+        self.budget.charge(args.iter().filter_map(Value::as_str).map(str::len).sum())?;
+        let result = self.environment.call(name, &args, self.budget);
+        result.unwrap_or_else(|| builtins::call(name, &args, self.budget))
+    }
+
+    fn arguments(
+        &mut self,
+        operands: &'a [Expr],
+        input: Option<Value>,
+        dot: &Value,
+    ) -> Result<Vec<Value>> {
+        let mut args = Vec::with_capacity(operands.len() + 1);
+        for operand in operands {
+            args.push(self.evaluate(operand, &[], None, dot)?);
+        }
+        args.extend(input);
+        Ok(args)
+    }
+
+    fn variable(&mut self, name: &str) -> Result<&mut Value> {
+        for (candidate, value) in self.variables.iter_mut().rev() {
+            self.budget.charge(name.len())?;
+            if *candidate == name {
+                return Ok(value);
+            }
+        }
+        Err(Cause::Invalid(format!("undefined variable \"{name}\"")))
     }
 }
 
-/// Returns the value of a field. The parser has validated `name`, so any other name is `.Service.Labels`.
-fn field_value<'a>(context: &'a Context, name: &str) -> Value<'a> {
-    Value::Text(match name {
-        ".Service.ID" => &context.service_id,
-        ".Service.Name" => &context.service_name,
-        ".Task.ID" => &context.task_id,
-        ".Task.Name" => &context.task_name,
-        ".Task.Slot" => &context.task_slot,
-        ".Node.ID" => &context.node_id,
-        ".Node.Hostname" => &context.node_hostname,
-        ".Node.Platform.OS" => &context.os,
-        ".Node.Platform.Architecture" => &context.architecture,
-        _ => return Value::Labels(&context.service_labels),
+/// Returns the keys and elements that `range` visits with the specified number of variables.
+fn elements(
+    collection: &Value,
+    variables: usize,
+) -> Result<Box<dyn Iterator<Item = (Value, Value)> + '_>> {
+    Ok(match collection {
+        Value::Nil => Box::new(std::iter::empty()),
+        Value::List(items) => Box::new((0_usize..).map(Value::from).zip(items.iter().cloned())),
+        Value::Map(entries) => {
+            Box::new(entries.iter().map(|(key, value)| (key.as_str().into(), value.clone())))
+        }
+        Value::Int(count) if variables < 2 => {
+            Box::new((0..*count).map(|n| (Value::Nil, Value::Int(n))))
+        }
+        Value::Uint(count) if variables < 2 => {
+            Box::new((0..*count).map(|n| (Value::Nil, Value::Uint(n))))
+        }
+        other => {
+            return Err(Cause::failed(format!("range can't iterate over {}", other.type_name())));
+        }
     })
 }

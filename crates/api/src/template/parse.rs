@@ -1,160 +1,179 @@
-//! Parses a template with `gotmpl` and converts its tree to the subset that services may use. Field and function names are
-//! validated here instead of during evaluation.
+//! Parses a template with `gotmpl`, and applies the rules that Go checks while parsing and `gotmpl` does not.
 
-use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, Number, Parser, PipeNode};
+use std::collections::{BTreeMap, HashMap};
 
-use super::syntax::{Expression, FIELDS, Function, Segment, Template};
-use super::{TemplateError, blocks};
+use gotmpl::parse::{BranchNode, Expr, ListNode, Node, Parser, PipeNode, SmolStr};
 
-/// Maximum nesting depth of an expression, which bounds the recursion of the evaluation.
-const MAX_DEPTH: usize = 32;
-/// Maximum size of one placeholder in bytes, excluding string literals. Limits the arguments of a function.
-const MAX_ACTION_BYTES: usize = 4 << 10;
-/// Maximum size of all placeholders in bytes, excluding string literals. Limits the size of the syntax tree.
-const MAX_TOTAL_BYTES: usize = 256 << 10;
-/// Maximum number of placeholder characters included in an error message.
-const MAX_EXCERPT_LEN: usize = 80;
-const UNSUPPORTED_KEYWORDS: [&str; 7] =
-    ["range", "with", "define", "template", "block", "break", "continue"];
+use super::error::{Cause, Failure};
+use super::{blocks, builtins};
 
-/// Parses an environment value, a hostname or a mount.
-pub fn parse_value(source: &str) -> Result<Template, TemplateError> {
-    Converter { source, allows_lookups: false }.parse()
+/// A parsed template.
+#[derive(Debug, Clone)]
+pub struct Template {
+    pub(super) root: ListNode,
+    /// The bodies of `define` and `block`, by name.
+    pub(super) definitions: BTreeMap<SmolStr, ListNode>,
 }
 
-/// Parses a config or secret.
-pub fn parse_file(source: &str) -> Result<Template, TemplateError> {
-    Converter { source, allows_lookups: true }.parse()
-}
-
-/// Truncates a string for an error message.
-pub fn excerpt(action: &str) -> String {
-    action.lines().next().unwrap_or_default().chars().take(MAX_EXCERPT_LEN).collect()
-}
-
-/// Rejects unsupported and oversized actions before the parser allocates memory for them.
-fn check_actions(source: &str) -> Result<(), TemplateError> {
-    let mut total_bytes = 0;
-    for action in blocks::actions(source) {
-        total_bytes += action.code_len + "{{}}".len();
-        if !action.is_closed {
-            return Err(TemplateError::Unclosed);
-        } else if UNSUPPORTED_KEYWORDS.contains(&action.keyword()) || action.text.starts_with('$') {
-            return Err(TemplateError::Unsupported(excerpt(action.text)));
-        } else if action.code_len > MAX_ACTION_BYTES {
-            return Err(TemplateError::TooComplex {
-                scope: "a placeholder",
-                max: MAX_ACTION_BYTES,
-            });
-        } else if total_bytes > MAX_TOTAL_BYTES {
-            return Err(TemplateError::TooComplex {
-                scope: "all placeholders",
-                max: MAX_TOTAL_BYTES,
-            });
+impl Template {
+    /// Parses `source`, which may call `functions` in addition to the built-in ones.
+    pub fn parse(source: &str, functions: &[&str]) -> Result<Self, Failure> {
+        blocks::check(source).map_err(|error| Failure { offset: 0, cause: error.into() })?;
+        let parsed = Parser::new(source, "{{", "}}").and_then(Parser::parse);
+        let (root, defines) = parsed.map_err(|error| syntax_failure(source, &error))?;
+        Checker::new(functions).list(&root)?;
+        let mut definitions = BTreeMap::<SmolStr, ListNode>::new();
+        for define in defines {
+            Checker::new(functions).list(&define.body)?;
+            if definitions.get(&define.name).is_none_or(ListNode::is_empty_tree) {
+                definitions.insert(define.name, define.body);
+            } else if !define.body.is_empty_tree() {
+                return Err(invalid(define.pos.offset, "multiple definition of template"));
+            }
         }
-    }
-    Ok(blocks::check(source)?)
-}
-
-struct Converter<'a> {
-    source: &'a str,
-    allows_lookups: bool,
-}
-
-impl Converter<'_> {
-    fn parse(&self) -> Result<Template, TemplateError> {
-        check_actions(self.source)?;
-        match Parser::new(self.source, "{{", "}}").and_then(Parser::parse) {
-            Ok((tree, _)) => Ok(Template { segments: self.segments(&tree)? }),
-            Err(
-                gotmpl::TemplateError::Parse { line, col, .. }
-                | gotmpl::TemplateError::Lex { line, col, .. },
-            ) => Err(self.unknown_at(self.offset(line, col))),
-            Err(_) => Err(self.unknown_at(0)),
-        }
+        Ok(Self { root, definitions })
     }
 
-    /// Converts a position with a 1-based line and column to a byte offset.
-    fn offset(&self, line: usize, column: usize) -> usize {
-        let previous_lines = self.source.split_inclusive('\n').take(line.saturating_sub(1));
-        let start: usize = previous_lines.map(str::len).sum();
-        let previous_chars = self.source[start..].chars().take(column.saturating_sub(1));
-        start + previous_chars.map(char::len_utf8).sum::<usize>()
+    /// Returns the literal text, with `x` in place of each substituted value.
+    pub(super) fn mask_placeholders(&self) -> String {
+        self.root.nodes.iter().map(mask).collect()
     }
 
-    /// Returns the error for the placeholder that contains `offset`.
-    fn unknown_at(&self, offset: usize) -> TemplateError {
-        let action = blocks::actions(self.source).take_while(|a| a.offset <= offset).last();
-        TemplateError::Unknown(excerpt(action.map_or("", |action| action.text)))
-    }
-
-    fn segments(&self, list: &ListNode) -> Result<Vec<Segment>, TemplateError> {
-        let convert = |node: &Node| match node {
-            Node::Text(text) => Ok(Segment::Text(text.text.to_string())),
-            Node::Action(action) => self.placeholder(&action.pipe).map(Segment::Value),
-            Node::If(branch) => self.conditional(branch),
-            Node::With(branch) => Err(self.unknown_at(branch.pos.offset)),
-            _ => Err(self.unknown_at(list.pos.offset)),
-        };
-        list.nodes.iter().map(convert).collect()
-    }
-
-    fn conditional(&self, branch: &BranchNode) -> Result<Segment, TemplateError> {
-        let otherwise = branch.else_body.as_ref().map(|body| self.segments(body)).transpose()?;
-        Ok(Segment::Conditional {
-            condition: self.placeholder(&branch.pipe)?,
-            then: self.segments(&branch.body)?,
-            otherwise: otherwise.unwrap_or_default(),
+    /// Returns the offsets and paths of the fields that every execution evaluates at the start of an action.
+    pub(super) fn unconditional_fields(&self) -> impl Iterator<Item = (usize, &[SmolStr])> {
+        self.root.nodes.iter().filter_map(|node| {
+            let pipe = match node {
+                Node::Action(action) => &action.pipe,
+                Node::If(branch) | Node::With(branch) | Node::Range(branch) => &branch.pipe,
+                _ => return None,
+            };
+            match pipe.commands.first()?.args.first()? {
+                Expr::Field(pos, path) => Some((pos.offset, path.as_slice())),
+                _ => None,
+            }
         })
     }
+}
 
-    fn placeholder(&self, pipe: &PipeNode) -> Result<Expression, TemplateError> {
-        self.pipeline(pipe, 0).ok_or_else(|| self.unknown_at(pipe.pos.offset))
-    }
-
-    /// Converts a pipeline. `a | b` is equivalent to `b a`.
-    fn pipeline(&self, pipe: &PipeNode, depth: usize) -> Option<Expression> {
-        let depth = depth + pipe.commands.len();
-        if depth > MAX_DEPTH || !pipe.decl.is_empty() {
-            return None;
-        }
-        let mut commands = pipe.commands.iter();
-        commands.try_fold(None, |input, command| self.command(command, input, depth).map(Some))?
-    }
-
-    /// Converts an operand or a function call. `input` becomes the final argument of the call.
-    fn command(
-        &self,
-        command: &CommandNode,
-        input: Option<Expression>,
-        depth: usize,
-    ) -> Option<Expression> {
-        match command.args.as_slice() {
-            [Expr::Identifier(_, name), operands @ ..] => {
-                let function = Function::parse(name, self.allows_lookups)?;
-                let operands = operands.iter().map(|operand| self.operand(operand, depth));
-                let arguments: Vec<_> = operands.chain(input.map(Some)).collect::<Option<_>>()?;
-                let is_valid = function.accepts_arity(arguments.len());
-                is_valid.then_some(Expression::Call(function, arguments))
+fn mask(node: &Node) -> &str {
+    match node {
+        Node::Text(text) => &text.text,
+        Node::Action(action) if !action.pipe.decl.is_empty() => "",
+        Node::Action(action) => {
+            match action.pipe.commands.last().map(|last| last.args.as_slice()) {
+                Some([Expr::String(_, text)]) => text,
+                _ => "x",
             }
-            [operand] if input.is_none() => self.operand(operand, depth),
-            _ => None,
         }
+        _ => "x",
+    }
+}
+
+fn syntax_failure(source: &str, error: &gotmpl::TemplateError) -> Failure {
+    let (gotmpl::TemplateError::Parse { line, col, message, .. }
+    | gotmpl::TemplateError::Lex { line, col, message, .. }) = error
+    else {
+        return Failure { offset: 0, cause: Cause::Syntax(error.to_string()) };
+    };
+    let previous_lines = source.split_inclusive('\n').take(line.saturating_sub(1));
+    let start: usize = previous_lines.map(str::len).sum();
+    let previous_chars = source[start..].chars().take(col.saturating_sub(1));
+    let offset = start + previous_chars.map(char::len_utf8).sum::<usize>();
+    Failure { offset, cause: Cause::Syntax(format!("{line}:{col}: {message}")) }
+}
+
+fn invalid(offset: usize, reason: impl Into<String>) -> Failure {
+    Failure { offset, cause: Cause::Invalid(reason.into()) }
+}
+
+/// Checks the functions, variables and loop actions of one template body.
+struct Checker<'a> {
+    functions: &'a [&'a str],
+    /// The variables in scope, in declaration order.
+    declared: Vec<&'a str>,
+    /// Number of declarations in scope, by name.
+    counts: HashMap<&'a str, usize>,
+    is_in_loop: bool,
+}
+
+impl<'a> Checker<'a> {
+    fn new(functions: &'a [&'a str]) -> Self {
+        Self { functions, declared: Vec::new(), counts: [("$", 1)].into(), is_in_loop: false }
     }
 
-    fn operand(&self, operand: &Expr, depth: usize) -> Option<Expression> {
-        match operand {
-            Expr::String(_, text) => Some(Expression::Text(text.to_string())),
-            Expr::Number(_, Number::Int(number)) => Some(Expression::Text(number.to_string())),
-            Expr::Pipe(_, pipe) => self.pipeline(pipe, depth),
-            Expr::Field(_, names) => {
-                let path: String = names.iter().flat_map(|name| [".", name.as_str()]).collect();
-                match path.strip_prefix(".Service.Labels.") {
-                    Some(label) => Some(Expression::Label(label.to_owned())),
-                    None => FIELDS.into_iter().find(|field| *field == path).map(Expression::Field),
+    fn list(&mut self, list: &'a ListNode) -> Result<(), Failure> {
+        for node in &list.nodes {
+            match node {
+                Node::Action(action) => self.pipeline(&action.pipe)?,
+                Node::If(branch) | Node::With(branch) => self.branch(branch, false)?,
+                Node::Range(branch) => self.branch(branch, true)?,
+                Node::Template(call) => call.pipe.iter().try_for_each(|p| self.pipeline(p))?,
+                Node::Break(pos) | Node::Continue(pos) if !self.is_in_loop => {
+                    return Err(invalid(pos.offset, "not allowed outside {{range}}"));
                 }
+                Node::List(list) => self.list(list)?,
+                Node::Text(_) | Node::Define(_) | Node::Break(_) | Node::Continue(_) => {}
             }
-            _ => None,
+        }
+        Ok(())
+    }
+
+    fn branch(&mut self, branch: &'a BranchNode, is_loop: bool) -> Result<(), Failure> {
+        let (scope, was_in_loop) = (self.declared.len(), self.is_in_loop);
+        self.pipeline(&branch.pipe)?;
+        self.is_in_loop |= is_loop;
+        self.list(&branch.body)?;
+        self.is_in_loop = was_in_loop;
+        if let Some(body) = &branch.else_body {
+            self.list(body)?;
+        }
+        for name in self.declared.drain(scope..) {
+            self.counts.entry(name).and_modify(|count| *count -= 1);
+        }
+        Ok(())
+    }
+
+    fn pipeline(&mut self, pipe: &'a PipeNode) -> Result<(), Failure> {
+        for name in &pipe.decl {
+            self.declared.push(name);
+            *self.counts.entry(name).or_default() += 1;
+        }
+        for (stage, command) in pipe.commands.iter().enumerate() {
+            let is_constant = matches!(
+                command.args.first(),
+                Some(
+                    Expr::Bool(..)
+                        | Expr::Dot(_)
+                        | Expr::Nil(_)
+                        | Expr::Number(..)
+                        | Expr::String(..)
+                )
+            );
+            if stage > 0 && is_constant {
+                let reason = format!("non executable command in pipeline stage {}", stage + 1);
+                return Err(invalid(command.pos.offset, reason));
+            }
+            command.args.iter().try_for_each(|operand| self.operand(operand))?;
+        }
+        Ok(())
+    }
+
+    fn operand(&mut self, operand: &'a Expr) -> Result<(), Failure> {
+        match operand {
+            Expr::Pipe(_, pipe) => self.pipeline(pipe),
+            Expr::Chain(_, object, _) => self.operand(object),
+            Expr::Identifier(pos, name)
+                if !builtins::NAMES.contains(&name.as_str())
+                    && !self.functions.contains(&name.as_str()) =>
+            {
+                Err(Failure { offset: pos.offset, cause: Cause::UnknownFunction(name.to_string()) })
+            }
+            Expr::Variable(pos, name, _)
+                if self.counts.get(name.as_str()).is_none_or(|count| *count == 0) =>
+            {
+                Err(invalid(pos.offset, format!("undefined variable \"{name}\"")))
+            }
+            _ => Ok(()),
         }
     }
 }

@@ -104,7 +104,7 @@ fn expand(service: &Service, mount: &Mount, slot: u64, unknown: &str) -> Option<
         os: unknown.to_owned(),
         architecture: unknown.to_owned(),
     };
-    Expander::new(&context).expand_value(&mount.source).ok()
+    Expander::new(&context).expand_name(&mount.source).ok()
 }
 
 fn is_template(mount: &Mount) -> bool {

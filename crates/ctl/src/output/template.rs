@@ -1,33 +1,22 @@
-//! Go templates for `--format`, compatible with the Docker CLI. The `gotmpl` crate parses and executes templates; this
+//! Go templates for `--format`, compatible with the Docker CLI. `swarm_api::template` parses and executes templates; this
 //! module adds data conversion, Docker's functions and Docker's handling of omitted fields.
 //!
-//! - [`rewrite`]: routes every field access through [`field`].
 //! - [`field`]: field lookup.
 //! - [`functions`]: Docker's template functions.
 //! - [`value`]: conversion between JSON and template values.
 
 mod field;
 mod functions;
-mod rewrite;
 mod value;
 
-use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use anyhow::{Error, Result, anyhow};
-use gotmpl::{TemplateError, Value};
 use serde_json::Value as Json;
-use swarm_api::template::blocks;
+use swarm_api::template::{self, Budget, Cause, Environment, Failure, Value};
 
 /// Template name used in error messages.
 const TEMPLATE_NAME: &str = "--format";
-/// Maximum total loop iterations per object. Exceeds the size of any real object while bounding the run time.
-const MAX_ITERATIONS: u64 = 1_000_000;
-/// Maximum number of template calls per object. Bounds the exponential growth of a template that calls itself twice.
-const MAX_CALLS: u64 = 100_000;
-/// Maximum output size per object in bytes, which guards against runaway templates.
-const MAX_OUTPUT_BYTES: usize = 64 << 20;
+/// Budget per object in bytes. Exceeds the needs of any real object while bounding the run time and the output.
+const BUDGET_BYTES: usize = 64 << 20;
 
 /// Kind of data that a template is applied to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,108 +30,91 @@ pub enum DataKind {
 /// A parsed template.
 #[derive(Clone)]
 pub struct Template {
-    parsed: gotmpl::Template,
+    parsed: template::Template,
     kind: DataKind,
-    /// Number of template calls while rendering the current object.
-    call_count: Arc<AtomicU64>,
 }
 
 impl Template {
     /// Parses `source`, expanding the escape sequences `\t` and `\n`.
     pub fn parse(source: &str, kind: DataKind) -> Result<Self> {
-        let source = unescape(source);
-        blocks::check(&source).map_err(|message| anyhow!("template: {TEMPLATE_NAME}:{message}"))?;
-        let call_count = Arc::new(AtomicU64::new(0));
-        let mut parsed = functions::register(
-            gotmpl::Template::new(TEMPLATE_NAME).max_range_iters(MAX_ITERATIONS),
-        )
-        .func(rewrite::FIELD_FN, move |args| field::lookup(args, kind))
-        .func(rewrite::PRINTF_ARG_FN, functions::printf_arg)
-        .func(rewrite::OUTPUT_FN, functions::format_output)
-        .func(rewrite::PRINTF_FORMAT_FN, functions::adapt_format)
-        .func(rewrite::COUNT_CALL_FN, call_counter(call_count.clone()))
-        .parse(&source)
-        .map_err(template_error)?;
-        let names: Vec<String> = parsed.templates().into_iter().map(str::to_owned).collect();
-        for name in names {
-            if let Some(mut tree) = parsed.lookup(&name).cloned() {
-                rewrite::rewrite_tree(&mut tree)
-                    .map_err(|message| anyhow!("template: {message}"))?;
-                parsed = parsed.add_parse_tree(&name, tree);
-            }
-        }
-        Ok(Self { parsed, kind, call_count })
+        let parsed = template::Template::parse(&unescape(source), &functions::NAMES);
+        Ok(Self { parsed: parsed.map_err(template_error)?, kind })
     }
 
     /// Renders the template for one object.
     pub fn render(&self, object: &Json) -> Result<String> {
-        let data = match self.kind {
-            DataKind::Row => value::from_row(object),
-            DataKind::Object => value::from_json(object),
+        let (data, labels) = match self.kind {
+            DataKind::Row => (value::from_row(object), object.get(value::LABELS_FIELD)),
+            DataKind::Object => (value::from_json(object), None),
         };
-        self.call_count.store(0, Ordering::Relaxed);
-        execute(&self.parsed, &data)
+        self.execute(&data, &ObjectEnvironment { kind: self.kind, labels })
     }
 
     /// Renders the table header: each field is replaced by its column heading, and cell formatting functions are ignored.
-    pub fn render_header(
-        &self,
-        heading: impl Fn(&str) -> String + Send + Sync + 'static,
-    ) -> Result<String> {
-        let last_arg = |args: &[Value]| args.last().map(Value::to_string).unwrap_or_default();
-        let field = move |args: &[Value]| Ok(Value::String(heading(&last_arg(args)).into()));
-        // The only callable field is `Label`; its heading is the last component of the label name.
-        let label = move |args: &[Value]| {
-            let name = last_arg(args);
-            let name = name.rsplit('.').next().unwrap_or_default();
-            Ok(Value::String(name.replace(['-', '_'], " ").into()))
-        };
-        let header = self.parsed.clone().func(rewrite::FIELD_FN, field).func("call", label);
-        execute(&functions::with_header_functions(header), &Value::Nil)
+    pub fn render_header(&self, heading: impl Fn(&str) -> String) -> Result<String> {
+        self.execute(&Value::Nil, &HeaderEnvironment(heading))
+    }
+
+    fn execute(&self, data: &Value, environment: &dyn Environment) -> Result<String> {
+        self.parsed.execute(data, environment, &Budget::new(BUDGET_BYTES)).map_err(template_error)
     }
 }
 
-/// Returns a function that passes its argument through and fails after [`MAX_CALLS`] calls.
-fn call_counter(calls: Arc<AtomicU64>) -> impl Fn(&[Value]) -> gotmpl::Result<Value> {
-    move |args| match calls.fetch_add(1, Ordering::Relaxed) {
-        MAX_CALLS.. => {
-            Err(TemplateError::Exec(format!("exceeded the maximum of {MAX_CALLS} template calls")))
+/// The environment for rendering an object or a row.
+struct ObjectEnvironment<'a> {
+    kind: DataKind,
+    /// The labels of a row that has the method `Label`.
+    labels: Option<&'a Json>,
+}
+
+impl Environment for ObjectEnvironment<'_> {
+    fn call(&self, name: &str, args: &[Value], budget: &Budget) -> Option<Result<Value, Cause>> {
+        functions::call(name, args, budget)
+    }
+
+    fn field(&self, object: &Value, parent: &str, name: &str) -> Result<Value, Cause> {
+        field::lookup(object, parent, name, self.kind)
+    }
+
+    fn call_method(&self, name: &str, args: &[Value]) -> Result<Value, Cause> {
+        match (name, self.labels, args) {
+            ("Label", Some(labels), [Value::String(key)]) => {
+                Ok(labels.get(key.as_str()).and_then(Json::as_str).unwrap_or_default().into())
+            }
+            _ => Err(Cause::failed(format!("{name} cannot be called with these arguments"))),
         }
-        _ => Ok(args.first().cloned().unwrap_or(Value::Nil)),
     }
 }
 
-fn execute(template: &gotmpl::Template, data: &Value) -> Result<String> {
-    let mut writer = BoundedWriter(String::new());
-    let result = match template.lookup(TEMPLATE_NAME) {
-        Some(_) => template.execute_template_fmt(&mut writer, TEMPLATE_NAME, data),
-        // The template is empty.
-        None => template.execute_fmt(&mut writer, data),
-    };
-    result.map_err(template_error)?;
-    Ok(writer.0)
-}
+/// The environment for rendering a table header, with a function that returns the heading of a field.
+struct HeaderEnvironment<F>(F);
 
-/// String writer limited to [`MAX_OUTPUT_BYTES`].
-struct BoundedWriter(String);
-
-impl fmt::Write for BoundedWriter {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        if self.0.len() + text.len() > MAX_OUTPUT_BYTES {
-            return Err(fmt::Error);
+impl<F: Fn(&str) -> String> Environment for HeaderEnvironment<F> {
+    fn call(&self, name: &str, args: &[Value], budget: &Budget) -> Option<Result<Value, Cause>> {
+        match args.first().filter(|_| functions::CELL_FUNCTIONS.contains(&name)) {
+            Some(heading) => Some(Ok(heading.clone())),
+            None => functions::call(name, args, budget),
         }
-        self.0.push_str(text);
-        Ok(())
+    }
+
+    fn field(&self, _: &Value, _: &str, name: &str) -> Result<Value, Cause> {
+        Ok(self.0(name).into())
+    }
+
+    /// The only method is `Label`; its heading is the last component of the label name.
+    fn call_method(&self, _: &str, args: &[Value]) -> Result<Value, Cause> {
+        let label = args.last().and_then(Value::as_str).unwrap_or_default();
+        Ok(label.rsplit('.').next().unwrap_or_default().replace(['-', '_'], " ").into())
     }
 }
 
-fn template_error(error: TemplateError) -> Error {
-    let text = match error {
-        TemplateError::Exec(message) => message,
-        TemplateError::Write => format!("output exceeds {} MB", MAX_OUTPUT_BYTES >> 20),
-        error => error.to_string(),
-    };
-    anyhow!("template: {}", text.trim_start_matches("template: "))
+fn template_error(failure: Failure) -> Error {
+    match failure.cause {
+        cause @ (Cause::Syntax(_) | Cause::Blocks(_)) => {
+            anyhow!("template: {TEMPLATE_NAME}:{cause}")
+        }
+        cause => anyhow!("template: {cause}"),
+    }
 }
 
 /// Expands `\t` and `\n` in the literal text of `source`, leaving actions unchanged.

@@ -269,7 +269,7 @@ fn expanded_hostname(view: &View, task: &Task) -> String {
         os: platform.os,
         architecture: platform.architecture,
     };
-    let hostname = template::Expander::new(&context).expand_hostname(configured).ok();
+    let hostname = template::Expander::new(&context).expand_name(configured).ok();
     // The node rejects the task if the result is invalid.
     hostname
         .filter(|hostname| swarm_api::name::validate_container_hostname(hostname).is_ok())

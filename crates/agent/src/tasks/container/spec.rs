@@ -94,7 +94,7 @@ pub fn container_spec(
 
 /// Expands `template` and validates the result, because labels can contain arbitrary text.
 fn expand_hostname(template: &str, expander: &Expander<'_>) -> Result<String, SpecError> {
-    let name = expander.expand_hostname(template)?;
+    let name = expander.expand_name(template)?;
     match name::validate_container_hostname(&name) {
         Ok(()) => Ok(name),
         Err(_) => Err(SpecError::Invalid { field: "hostname", value: name }),

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use gotmpl::{Result, TemplateError, Value};
+use swarm_api::template::{Cause, Value};
 
 use super::DataKind;
 
@@ -57,19 +57,9 @@ const LIST_FIELDS: &str = "\
     Platforms Plugins Ports Preferences RepoDigests RepoTags Runs ScaleEvents Search Secrets \
     Shell Test Ulimits VirtualIPs";
 
-/// Resolves a field path. The first argument is the object, and the rest are field names.
-pub fn lookup(args: &[Value], kind: DataKind) -> Result<Value> {
-    let Some((object, path)) = args.split_first() else { return Ok(Value::Nil) };
-    let (mut current, mut parent) = (object.clone(), "");
-    for name in path.iter().filter_map(Value::as_str) {
-        current = lookup_field(&current, parent, name, kind)?;
-        parent = name;
-    }
-    Ok(current)
-}
-
-fn lookup_field(object: &Value, parent: &str, name: &str, kind: DataKind) -> Result<Value> {
-    if let Some(value) = object.field(name) {
+/// Returns the field `name` of `object`, which is the field `parent` of another object.
+pub fn lookup(object: &Value, parent: &str, name: &str, kind: DataKind) -> Result<Value, Cause> {
+    if let Some(value) = object.get(name) {
         return Ok(value.clone());
     }
     let message = match object {
@@ -84,7 +74,7 @@ fn lookup_field(object: &Value, parent: &str, name: &str, kind: DataKind) -> Res
             if let Some(empty) = zero_value(name).filter(|_| kind == DataKind::Object) {
                 return Ok(empty);
             }
-            let available: Vec<&str> = fields.keys().map(|name| &**name).collect();
+            let available: Vec<&str> = fields.keys().map(String::as_str).collect();
             format!("no field \"{name}\" (available fields: {})", available.join(", "))
         }
         Value::Nil if parent.is_empty() => format!("cannot access field \"{name}\" of a nil value"),
@@ -92,9 +82,9 @@ fn lookup_field(object: &Value, parent: &str, name: &str, kind: DataKind) -> Res
             "cannot access field \"{name}\" because {parent} is not set: guard it with {{{{if \
              .{parent}}}}}"
         ),
-        other => format!("no field \"{name}\" in {other}"),
+        other => format!("no field \"{name}\" in a value of type {}", other.type_name()),
     };
-    Err(TemplateError::Exec(message))
+    Err(Cause::Failed(message))
 }
 
 fn starts_with_uppercase(name: &str) -> bool {
@@ -106,7 +96,7 @@ fn zero_value(name: &str) -> Option<Value> {
     let is_in = |names: &str| names.split(' ').any(|field| field == name);
     Some(match name {
         _ if is_in(NIL_FIELDS) => Value::Nil,
-        _ if is_in(STRING_FIELDS) => Value::String("".into()),
+        _ if is_in(STRING_FIELDS) => "".into(),
         _ if is_in(NUMBER_FIELDS) => Value::Int(0),
         _ if is_in(BOOL_FIELDS) => Value::Bool(false),
         _ if is_in(LIST_FIELDS) => Value::List(Arc::from([])),

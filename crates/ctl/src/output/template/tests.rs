@@ -105,7 +105,7 @@ fn runaway_templates_are_aborted() {
         r#"{{template "a" (slice . 1)}}{{end}}{{end}}{{template "a" .N}}"#,
     );
     let error = render(halving, DataKind::Row, &json!({"N": "x".repeat(40)})).unwrap_err();
-    assert!(error.to_string().contains("template calls"), "{error}");
+    assert!(error.to_string().contains("exceeded the limit"), "{error}");
     let long = "{{range .N}}{{range $.N}}{{range $.N}}{{range $.N}}{{end}}{{end}}{{end}}{{end}}";
     assert!(render(long, DataKind::Row, &json!({"N": vec![0; 100]})).is_err());
 }
