@@ -2,6 +2,7 @@
 
 mod create;
 mod images;
+mod swarm;
 
 use support::docker::DockerCli;
 use support::{Cluster, Outcome};

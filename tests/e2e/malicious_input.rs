@@ -87,6 +87,6 @@ fn rejects_templates_that_amplify_labels() {
     let arguments = format!("--env=A={{{{if or{}}}}}x{{{{end}}}}", " .Service.Labels".repeat(1000));
     assert!(create("arguments", &[arguments]).failure().contains("too complex"));
     let variable = |index| format!("--env=A{index}={{{{.Service.Labels.a}}}}");
-    create("variables", &(0..100).map(variable).collect::<Vec<_>>()).ok();
-    cluster.wait_task_error("m1", "variables", "exceed their limit");
+    let error = create("variables", &(0..100).map(variable).collect::<Vec<_>>()).failure();
+    assert!(error.contains("exceed their limit"), "{error}");
 }

@@ -125,7 +125,7 @@ impl Constraint {
         let allowed = if key_is("node.role") {
             let is_valid =
                 ["manager", "worker"].iter().any(|role| role.eq_ignore_ascii_case(value));
-            (!is_valid).then_some("manager or worker")
+            (!is_valid && constraint.operator == Operator::Equal).then_some("manager or worker")
         } else if key_is("node.ip") {
             let is_valid = value.parse::<IpAddr>().is_ok() || value.parse::<IpNet>().is_ok();
             (!is_valid).then_some("an IP address or a subnet")

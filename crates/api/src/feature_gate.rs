@@ -6,7 +6,7 @@
 use crate::generated::{ContainerSpec, DockerSocket, Node, Privileges, TaskSpec, Userns};
 
 /// Feature level of this release. Increment it in each release that adds a field that is unsafe to drop.
-pub const CURRENT_LEVEL: u32 = 2;
+pub const CURRENT_LEVEL: u32 = 3;
 
 /// A feature that older nodes do not support.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,6 +29,12 @@ pub const DOCKER_SOCKET: Feature = Feature { name: "docker-socket", min_level: 1
 pub const REGISTRY_AUTH: Feature = Feature { name: "with-registry-auth", min_level: 1 };
 /// Templated secrets and configs, expanded per task.
 pub const TEMPLATE_DRIVER: Feature = Feature { name: "template-driver", min_level: 1 };
+/// Dependencies with a bounded wait. An older manager would wait indefinitely.
+pub const ORDERING_DEPENDENCY: Feature =
+    Feature { name: "depends_on without a condition", min_level: 3 };
+/// The Raft settings that only the Docker API reports.
+pub const REPORTED_RAFT: Feature =
+    Feature { name: "Raft ticks and KeepOldSnapshots", min_level: 3 };
 /// Remote API clients and their roles. An older node would grant every client full access.
 pub const API_CLIENTS: Feature = Feature { name: "client", min_level: 1 };
 /// The cluster registry.

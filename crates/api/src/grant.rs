@@ -97,7 +97,7 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
         ) => {}
     }
     autoscale.iter().for_each(|Autoscale { min: _, max: _, cpu_percent: _, cooldown: _ }| {});
-    depends_on.iter().for_each(|Dependency { service: _, condition: _ }| {});
+    depends_on.iter().for_each(|Dependency { service: _, condition: _, ordering_only: _ }| {});
     update.iter().chain(rollback).for_each(allow_update_config);
 
     let mut grants: Vec<Grant> = task.iter().flat_map(task_grants).collect();

@@ -10,11 +10,16 @@ pub fn is_address(text: &str) -> bool {
     text == HOST_GATEWAY || text.parse::<IpAddr>().is_ok()
 }
 
-/// Returns whether `line` is an address followed by one or more space-separated names.
+/// Returns the address of an entry and its names, separated by single spaces. Any whitespace separates the fields.
+pub fn split_entry(line: &str) -> Option<(&str, String)> {
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    let (address, names) = fields.split_first()?;
+    (is_address(address) && !names.is_empty()).then(|| (*address, names.join(" ")))
+}
+
+/// Returns whether `line` is an address followed by one or more names.
 pub fn is_valid_entry(line: &str) -> bool {
-    let (address, names) = line.split_once(' ').unwrap_or_default();
-    let is_name = |name: &str| !name.is_empty() && !name.contains(char::is_whitespace);
-    is_address(address) && names.split(' ').all(is_name)
+    split_entry(line).is_some()
 }
 
 #[cfg(test)]
@@ -26,7 +31,8 @@ mod tests {
         for line in ["10.0.0.1 db", "::1 a b", "host-gateway host.docker.internal"] {
             assert!(is_valid_entry(line), "{line}");
         }
-        for line in ["", "10.0.0.1", "10.0.0.1 ", "db 10.0.0.1", "10.0.0.1 a\tb", "gateway a"] {
+        assert_eq!(split_entry("10.0.0.1  a\tb\nc"), Some(("10.0.0.1", "a b c".into())));
+        for line in ["", "10.0.0.1", "10.0.0.1 ", "db 10.0.0.1", "gateway a"] {
             assert!(!is_valid_entry(line), "{line}");
         }
     }

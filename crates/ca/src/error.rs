@@ -22,8 +22,9 @@ pub enum CaError {
     Locked,
     /// The remote root CA does not match the join token. The address or the token is wrong.
     #[error(
-        "the root certificate of {addr} does not match the join token (token {expected}, remote \
-         {actual}): check the address and get a new token with join-token"
+        "remote CA does not match fingerprint: the root certificate of {addr} does not match the \
+         join token (token {expected}, remote {actual}): check the address and get a new \
+         token with join-token"
     )]
     RootMismatch {
         /// Address of the remote node.

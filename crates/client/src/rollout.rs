@@ -239,7 +239,8 @@ fn volumes_with_operations<'a>(cache: &'a Cache, service: &Service) -> Vec<&'a V
 fn pending_dependencies(service: &Service) -> impl Iterator<Item = &String> {
     let is_blocked = service.dependencies_met_version != Some(service.spec_version);
     let spec = service.spec.iter().filter(move |_| is_blocked);
-    spec.flat_map(|spec| &spec.depends_on).map(|dependency| &dependency.service)
+    let strict = spec.flat_map(|spec| &spec.depends_on).filter(|d| !d.ordering_only);
+    strict.map(|dependency| &dependency.service)
 }
 
 /// Returns whether reconnecting cannot resolve the error.

@@ -15,6 +15,7 @@ mod network;
 mod port;
 mod resources;
 mod service;
+mod start_order;
 mod volume_policy;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,6 +12,7 @@ use swarm_client::{Client, Control};
 use swarm_engine::{ContainerState, Engine};
 use swarm_plugin::Plugins;
 use swarm_standalone::Containers;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
 
@@ -68,6 +69,7 @@ pub struct NodeAssignments {
 #[derive(Clone)]
 pub struct Api {
     client: Client,
+    started_at: Instant,
     engine: Engine,
     containers: Containers,
     plugins: Plugins,
@@ -112,6 +114,7 @@ impl Api {
         let (system_info, execs) = (Arc::new(system_info), Execs::default());
         Api {
             client,
+            started_at: Instant::now(),
             engine,
             containers,
             plugins,
@@ -160,6 +163,11 @@ impl Api {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         Ok(self.client.call(method, attempt).await?)
+    }
+
+    /// Returns the time at which the daemon started to serve the API.
+    pub(crate) fn started_at(&self) -> Instant {
+        self.started_at
     }
 
     /// Returns the client for the daemon's other gRPC services (node, images, logs, watch). Convert its errors

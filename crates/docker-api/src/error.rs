@@ -1,6 +1,6 @@
 //! Docker-compatible error responses: an HTTP status code and a `{"message"}` body.
 
-mod hints;
+pub mod hints;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
@@ -248,7 +248,12 @@ impl From<CallError> for Error {
         match error {
             CallError::Rejected(status) => status.into(),
             CallError::NotManager(info) => unavailable(not_manager_message(&info)),
-            CallError::NoLeader(_) | CallError::ConnectionLost => unavailable(error.to_string()),
+            CallError::NoLeader(status) => unavailable(format!(
+                "The swarm does not have a leader{}. It's possible that too few managers are \
+                 online. Make sure more than half of the managers are online.",
+                hints::with_docker_commands(&swarm_client::format_cause(&status))
+            )),
+            CallError::ConnectionLost => unavailable(error.to_string()),
             CallError::Indeterminate(cause) => {
                 let cause = Self::from(*cause).message;
                 let message = "the change may or may not have been applied: check the current \

@@ -117,6 +117,7 @@ objects! {
     pub struct Dependency mirrors api::Dependency {
         service: String,
         condition: Name<DependencyCondition>,
+        ordering_only: bool [omitempty],
     }
 }
 
@@ -163,9 +164,10 @@ impl Mirror for ServiceSpec {
         if !matches!(task.runtime.as_str(), "" | RUNTIME) {
             return Err(DecodeError::Unsupported(format!("runtime {}", task.runtime)));
         }
-        if task.container.is_none() {
+        let Some(container) = &task.container else {
             return Err(DecodeError::Invalid("mismatched Runtime and *Spec fields".into()));
-        }
+        };
+        container.check_references()?;
         let legacy_networks = task.networks.is_empty() && !self.networks.is_empty();
         if legacy_networks {
             task.networks = self.networks;

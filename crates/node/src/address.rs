@@ -23,8 +23,10 @@ pub enum AddressError {
     Ambiguous(String),
     #[error("invalid port in \"{0}\": expected a number from 1 to 65535")]
     InvalidPort(String),
-    #[error("advertise address {0} must be an address that other nodes can reach")]
+    #[error("advertise address must be a non-zero IP address or network interface, not {0}")]
     Unspecified(IpAddr),
+    #[error("data path address must be a non-zero IP address or network interface, not {0}")]
+    InvalidDataPath(String),
 }
 
 /// Interface name and one of its addresses.

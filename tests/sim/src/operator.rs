@@ -106,7 +106,8 @@ async fn random_action(
             Workload::Stateful => add_volumes(&mut spec, number),
         }
         let spec = Some(spec);
-        let mut request = Request::new(CreateServiceRequest { spec, registry_auth: None });
+        let mut request =
+            Request::new(CreateServiceRequest { spec, registry_auth: None, ..Default::default() });
         if let Ok(id) = format!("operator-{action_number}").parse() {
             request.metadata_mut().insert(request_id::HEADER, id);
         }

@@ -125,6 +125,9 @@ struct ContainerController {
 #[tonic::async_trait]
 impl Controller for ContainerController {
     async fn prepare(&self) -> Result<(), StepError> {
+        let ports = self.task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
+        let spec = self.task.spec.as_ref();
+        spec.map_or(Ok(()), |spec| swarm_api::runnable::check(spec, ports)).map_err(fatal)?;
         let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
         let auth = assignments.registry_auths.get(&self.task.service_id).map(|auth| &**auth);
         let fetched = self.node.fetcher.ensure_image(&self.task, auth, &self.progress).await;
@@ -292,9 +295,11 @@ impl ContainerController {
 
     /// Returns the task error for an unhealthy container, including the last health check failure.
     fn unhealthy_message(&self) -> String {
+        // Tools match on Docker's phrase.
+        const PHRASE: &str = "dockerexec: unhealthy container";
         match self.find_container().map(|container| container.health_failure) {
-            Some(failure) if !failure.is_empty() => format!("unhealthy container: {failure}"),
-            _ => "unhealthy container".to_owned(),
+            Some(failure) if !failure.is_empty() => format!("{PHRASE}: {failure}"),
+            _ => PHRASE.to_owned(),
         }
     }
 

@@ -1,9 +1,10 @@
 //! Conversion of `depends_on`, and the resulting deployment order of services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use swarm_api::{Dependency, DependencyCondition};
 
+use super::start_order::StartOrder;
 use super::{Converter, scoped_name};
 use crate::diagnostic::Diagnostic;
 use crate::stack::StackService;
@@ -18,7 +19,8 @@ const CONDITIONS: [(&str, DependencyCondition); 3] = [
 /// A `depends_on` entry. `key` identifies the referenced service.
 struct DependsOnEntry<'a> {
     key: String,
-    condition: DependencyCondition,
+    /// `None` in the short form, which only orders startup.
+    condition: Option<DependencyCondition>,
     required: bool,
     view: View<'a>,
 }
@@ -32,7 +34,9 @@ impl<'a> Converter<'a> {
         for entry in entries {
             if self.top_level_object("services", &entry.key).is_some() {
                 let service = scoped_name(self.stack, &entry.key, None);
-                dependencies.push(Dependency { service, condition: entry.condition.into() });
+                let (condition, ordering_only) =
+                    (entry.condition.unwrap_or_default().into(), entry.condition.is_none());
+                dependencies.push(Dependency { service, condition, ordering_only });
             } else if entry.required {
                 let message =
                     format!("ignored: service \"{}\" is not defined in this stack", entry.key);
@@ -51,50 +55,34 @@ impl<'a> Converter<'a> {
             .filter_map(|(_, service)| parse_depends_on(&service.get("depends_on")?).ok())
             .flatten();
         let needs_completion =
-            |n: &DependsOnEntry<'_>| n.condition == DependencyCondition::ServiceCompleted;
+            |n: &DependsOnEntry<'_>| n.condition == Some(DependencyCondition::ServiceCompleted);
         entries.filter(needs_completion).map(|n| n.key).collect()
     }
 
-    /// Sorts services topologically, otherwise preserving their order. Reports an error for circular dependencies.
-    pub fn sort_by_dependencies(&mut self, services: Vec<StackService>) -> Vec<StackService> {
-        let indices: BTreeMap<String, usize> = services.iter().map(service_name).zip(0..).collect();
-        // For each service, record the indices of its dependents and its number of unresolved dependencies.
-        let mut dependents = vec![Vec::new(); services.len()];
-        let mut in_degree = vec![0; services.len()];
-        for (index, service) in services.iter().enumerate() {
-            let dependencies =
-                service.spec.depends_on.iter().filter_map(|d| indices.get(&d.service));
-            for dependency in dependencies {
-                dependents[*dependency].push(index);
-                in_degree[index] += 1;
-            }
-        }
-        let ready = in_degree.iter().enumerate().filter(|(_, in_degree)| **in_degree == 0);
-        let mut ready: BTreeSet<usize> = ready.map(|(index, _)| index).collect();
-        let mut remaining: Vec<_> = services.into_iter().map(Some).collect();
-        let mut ordered = Vec::with_capacity(remaining.len());
-        while let Some(index) = ready.pop_first() {
-            ordered.extend(remaining[index].take());
-            for next in std::mem::take(&mut dependents[index]) {
-                in_degree[next] -= 1;
-                if in_degree[next] == 0 {
-                    ready.insert(next);
-                }
-            }
-        }
-        let remaining: Vec<StackService> = remaining.into_iter().flatten().collect();
-        if !remaining.is_empty() {
-            let keys: Vec<&str> = remaining.iter().map(|s| s.key.as_str()).collect();
+    /// Sorts services topologically, otherwise preserving their order. A cycle is broken at a dependency without a
+    /// condition, with a warning. A cycle of explicit conditions is an error.
+    pub fn sort_by_dependencies(&mut self, mut services: Vec<StackService>) -> Vec<StackService> {
+        let mut order = StartOrder::new(&services);
+        while let Some(cycle) = order.next_cycle() {
+            let keys: Vec<&str> =
+                cycle.iter().map(|(index, _)| services[*index].key.as_str()).collect();
             let message = format!("circular dependency in depends_on: {}", keys.join(", "));
-            self.report.errors.push(self.root.error(message));
+            let Some(&(from, to)) = cycle.iter().rev().find(|edge| order.is_ordering_only(**edge))
+            else {
+                self.report.errors.push(self.root.error(message));
+                return services;
+            };
+            order.remove_dependency((from, to));
+            let (name, key) = (services[to].spec.name().to_owned(), services[to].key.clone());
+            services[from].spec.depends_on.retain(|dependency| dependency.service != name);
+            let service = self.top_level_object("services", &services[from].key);
+            let view = service.and_then(|service| service.get("depends_on")?.get(&key));
+            let view = view.unwrap_or_else(|| self.root.clone());
+            self.report.warn(&view.node.position, &view.path, format!("ignored: {message}"));
         }
-        ordered.extend(remaining);
-        ordered
+        let mut services: Vec<_> = services.into_iter().map(Some).collect();
+        order.into_indices().into_iter().filter_map(|index| services[index].take()).collect()
     }
-}
-
-fn service_name(service: &StackService) -> String {
-    service.spec.annotations.as_ref().map_or_else(String::new, |a| a.name.clone())
 }
 
 fn parse_depends_on<'a>(view: &View<'a>) -> Result<Vec<DependsOnEntry<'a>>, Diagnostic> {
@@ -104,7 +92,7 @@ fn parse_depends_on<'a>(view: &View<'a>) -> Result<Vec<DependsOnEntry<'a>>, Diag
         let required = view.get("required").map(|v| v.boolean()).transpose()?;
         Ok(DependsOnEntry {
             key: key.to_owned(),
-            condition: condition.unwrap_or_default(),
+            condition,
             required: required.unwrap_or(true),
             view,
         })

@@ -209,7 +209,7 @@ pub fn parse_restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Diagnosti
 }
 
 fn parse_constraint(view: &View<'_>) -> Result<String, Diagnostic> {
-    view.parse_with(Constraint::parse_satisfiable)?;
+    view.parse_with(Constraint::parse)?;
     view.string()
 }
 

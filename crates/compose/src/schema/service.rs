@@ -80,8 +80,8 @@ pub const SERVICE_KEYS: &[Key] = &[
     unsupported("services.*.credential_spec", "for Windows containers only; remove the key"),
     supported_with_note(
         "services.*.depends_on",
-        "delays the initial start and updates, but not restarts; `service ps` shows pending \
-         dependencies",
+        "delays the initial start and updates, but not restarts, for at most 30 seconds unless a \
+         condition is set; `service ps` shows pending dependencies",
     ),
     supported("services.*.depends_on.*"),
     supported_with_note(

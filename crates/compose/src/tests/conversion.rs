@@ -337,8 +337,28 @@ fn sorts_services_after_their_dependencies() {
 }
 
 #[test]
+fn breaks_cycles_at_dependencies_without_condition() {
+    let text = "
+services:
+  a: {image: i, depends_on: [b, a]}
+  b: {image: i, depends_on: {a: {condition: service_healthy}}}
+  c: {image: i, depends_on: [b]}
+";
+    let stack = load_text(text).unwrap();
+    let summary = stack.services.iter().map(|service| {
+        let dependencies = service.spec.depends_on.iter();
+        dependencies.map(|d| (d.service.as_str(), d.ordering_only)).collect::<Vec<_>>()
+    });
+    let expected = [vec![], vec![("shop_a", false)], vec![("shop_b", true)]];
+    assert_eq!(summary.collect::<Vec<_>>(), expected);
+    let warning = "services.a.depends_on.b: ignored: circular dependency in depends_on: a, b";
+    assert!(stack.warnings.iter().any(|w| w.ends_with(warning)), "{:?}", stack.warnings);
+}
+
+#[test]
 fn rejects_unsatisfiable_dependencies() {
-    assert!(service_errors("depends_on: [web]").contains("circular dependency in depends_on: web"));
+    let cycle = service_errors("depends_on: {web: {condition: service_started}}");
+    assert!(cycle.contains("circular dependency in depends_on: web"), "{cycle}");
     assert!(service_errors("depends_on: {web: {condition: ready}}").contains("must be one of"));
 }
 

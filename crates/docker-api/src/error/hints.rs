@@ -3,13 +3,17 @@
 //! Managers and nodes suggest `swarmctl` commands, because they do not know which client sent the request.
 
 /// `swarmctl` commands and their Docker equivalents. Commands that Docker does not have are not listed.
-const EQUIVALENTS: [(&str, &str); 7] = [
+const EQUIVALENTS: [(&str, &str); 11] = [
     ("swarmctl info", "docker info"),
     ("swarmctl init", "docker swarm init"),
     ("swarmctl join", "docker swarm join"),
     ("swarmctl leave", "docker swarm leave"),
     ("swarmctl unlock", "docker swarm unlock"),
     ("swarmctl node ", "docker node "),
+    ("swarmctl image rm", "docker image rm"),
+    ("swarmctl service ps", "docker service ps"),
+    ("swarmctl service logs", "docker service logs"),
+    ("swarmctl service rm", "docker service rm"),
     ("swarmctl service update", "docker service update"),
 ];
 

@@ -154,6 +154,7 @@ pub async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) ->
     let request = CreateServiceRequest {
         registry_auth: registry_auth::for_image(&headers, image(&spec))?,
         spec: Some(spec),
+        allow_unrunnable: true,
     };
     let response = call!(api, create_service, request)?;
     let id = response.service.unwrap_or_default().id;
@@ -192,6 +193,7 @@ pub async fn update(
         service_id: stored.id,
         version,
         rollback,
+        allow_unrunnable: true,
         ..UpdateServiceRequest::default()
     };
     if !rollback {

@@ -25,6 +25,8 @@ use crate::query::Query;
 /// Maximum wait for the node to become ready. This usually takes under a second, and clients should not block much longer
 /// on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum wait for a pending node to reach the managers. Covers several elections; a longer wait indicates a lost quorum.
+const ACTIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval for polling the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -63,14 +65,16 @@ fn to_api_error(status: Status) -> Error {
 pub async fn init(State(api): State<Api>, body: Fields) -> Result<Json<String>> {
     let mut request: InitRequest = body.decode()?;
     let mut changes = std::mem::take(&mut request.spec);
-    changes.validate()?;
     if request.auto_lock_managers {
         changes.encryption_config.auto_lock_managers = Some(true);
     }
-    let request = request.into_api()?;
-    if !request.force_new_cluster && local_state(&api).await? != LocalState::Inactive {
+    let mut request = request.into_api()?;
+    if local_state(&api).await? == LocalState::Inactive {
+        request.force_new_cluster = false;
+    } else if !request.force_new_cluster {
         return Err(unavailable(ALREADY_IN_SWARM_MESSAGE));
     }
+    require_address("ListenAddr", &request.listen_addr)?;
     let is_new_swarm = !request.force_new_cluster;
     let response = api.client().node().init(request).await.map_err(to_api_error)?.into_inner();
     // This call waits until the new manager is serving requests.
@@ -83,8 +87,29 @@ pub async fn init(State(api): State<Api>, body: Fields) -> Result<Json<String>> 
         }
         return Err(error);
     }
+    wait_until_active(&api, Instant::now() + ACTIVE_TIMEOUT).await;
     wait_until_ready(&api, &response.node_id).await?;
     Ok(Json(response.node_id))
+}
+
+fn require_address(field: &str, address: &str) -> Result<()> {
+    match address {
+        "" => Err(Error::invalid(format!("invalid {field} \"\": invalid empty address"))),
+        _ => Ok(()),
+    }
+}
+
+/// Waits while the node is pending after the daemon has started. Docker serves its API only after this wait, and clients
+/// take a response from `/_ping` or `/info` to mean that the node is usable.
+pub async fn wait_for_startup(api: &Api) {
+    wait_until_active(api, api.started_at() + ACTIVE_TIMEOUT).await;
+}
+
+/// Waits until the node has a session with the managers or is in no swarm, or until `deadline`.
+async fn wait_until_active(api: &Api, deadline: Instant) {
+    while Instant::now() < deadline && local_state(api).await == Ok(LocalState::Joining) {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Waits for the first node to become ready, as Docker does. A timeout is not an error, because the swarm already exists.
@@ -132,6 +157,11 @@ pub async fn join(State(api): State<Api>, body: Fields) -> Result<()> {
     if local_state(&api).await? != LocalState::Inactive {
         return Err(unavailable(ALREADY_IN_SWARM_MESSAGE));
     }
+    require_address("ListenAddr", &request.listen_addr)?;
+    if request.remote_addrs.is_empty() {
+        return Err(Error::invalid("at least 1 RemoteAddr is required to join"));
+    }
+    request.remote_addrs.iter().try_for_each(|address| require_address("remoteAddr", address))?;
     api.client().node().join(request).await.map_err(to_api_error)?;
     Ok(())
 }
@@ -150,7 +180,6 @@ pub async fn leave(State(api): State<Api>, query: Query) -> Result<()> {
 pub async fn update(State(api): State<Api>, query: Query, body: Fields) -> Result<()> {
     let mut version = query.object_version("swarm")?;
     let changes: ClusterSpec = body.decode()?;
-    changes.validate()?;
     let mut spec = fetch_cluster(&api).await?.spec.unwrap_or_default();
     if changes.requests_ca_rotation(&spec) {
         let request = RotateRootCaRequest {
@@ -195,5 +224,6 @@ pub async fn unlock(State(api): State<Api>, body: Fields) -> Result<()> {
             to_api_error(status)
         }
     })?;
+    wait_until_active(&api, Instant::now() + ACTIVE_TIMEOUT).await;
     Ok(())
 }

@@ -71,6 +71,7 @@ pub async fn version(State(api): State<Api>) -> Json<Version> {
 
 /// Returns the node's cluster membership, or the inactive state if the daemon does not respond.
 async fn fetch_membership(api: &Api) -> InfoResponse {
+    super::swarm::wait_for_startup(api).await;
     let result = api.client().node().info(InfoRequest {}).await;
     result.map(tonic::Response::into_inner).unwrap_or_default()
 }

@@ -3,12 +3,11 @@
 
 use swarm_api::{self as api, defaults};
 
-use crate::wire::decode::{DecodeError, Result};
+use crate::wire::decode::Result;
 use crate::wire::value::{Nanos, Sensitive, Unsupported, ZeroIsUnset};
 use crate::wire::{Mirror, StringMap, objects};
 
-/// Docker's default election timeout, in ticks. This daemon's Raft implementation does not use ticks, so it always
-/// reports this value and rejects any other.
+/// Docker's default election timeout, in ticks. As in Docker, the ticks of the cluster spec are stored but have no effect.
 const ELECTION_TICK: u64 = 10;
 /// Docker's default heartbeat tick. See [`ELECTION_TICK`].
 const HEARTBEAT_TICK: u64 = 1;
@@ -34,7 +33,7 @@ objects! {
     /// The Raft settings.
     pub struct Raft {
         snapshot_interval: u64 [omitempty],
-        keep_old_snapshots: u64,
+        keep_old_snapshots: Option<u64>,
         log_entries_for_slow_followers: u64,
         election_tick: u64,
         heartbeat_tick: u64,
@@ -70,6 +69,7 @@ impl ClusterSpec {
     /// Converts the settings that Docker has.
     pub fn new(spec: &api::ClusterSpec) -> Self {
         let api::Annotations { name, labels } = spec.annotations.clone().unwrap_or_default();
+        let reported = spec.reported_raft.unwrap_or_default();
         let task_history_retention_limit = Some(spec.task_history_limit);
         Self {
             name,
@@ -77,11 +77,11 @@ impl ClusterSpec {
             orchestration: Orchestration { task_history_retention_limit },
             raft: Raft {
                 snapshot_interval: spec.snapshot_interval,
-                keep_old_snapshots: 0,
+                keep_old_snapshots: Some(reported.keep_old_snapshots),
                 log_entries_for_slow_followers: non_zero(spec.log_entries_for_slow_followers)
                     .unwrap_or(defaults::LOG_ENTRIES_FOR_SLOW_FOLLOWERS),
-                election_tick: ELECTION_TICK,
-                heartbeat_tick: HEARTBEAT_TICK,
+                election_tick: non_zero(reported.election_tick).unwrap_or(ELECTION_TICK),
+                heartbeat_tick: non_zero(reported.heartbeat_tick).unwrap_or(HEARTBEAT_TICK),
             },
             dispatcher: Dispatcher { heartbeat_period: Mirror::from_api(&spec.heartbeat_period) },
             ca_config: CaConfig {
@@ -92,20 +92,6 @@ impl ClusterSpec {
             task_defaults: TaskDefaults::default(),
             encryption_config: EncryptionConfig { auto_lock_managers: Some(spec.autolock) },
         }
-    }
-
-    /// Rejects Raft settings that this daemon does not support.
-    pub fn validate(&self) -> Result<()> {
-        for (key, value, supported) in [
-            ("KeepOldSnapshots", self.raft.keep_old_snapshots, 0),
-            ("ElectionTick", self.raft.election_tick, ELECTION_TICK),
-            ("HeartbeatTick", self.raft.heartbeat_tick, HEARTBEAT_TICK),
-        ] {
-            if value != 0 && value != supported {
-                return Err(DecodeError::Unsupported(format!("Raft.{key} other than {supported}")));
-            }
-        }
-        Ok(())
     }
 
     /// Returns whether the certificate or key of a root CA is provided.
@@ -131,11 +117,27 @@ impl ClusterSpec {
             &mut spec.log_entries_for_slow_followers,
             non_zero(raft.log_entries_for_slow_followers),
         );
+        spec.reported_raft = raft.apply_reported(spec.reported_raft.unwrap_or_default());
         set(&mut spec.autolock, self.encryption_config.auto_lock_managers);
         set(&mut spec.force_rotate, ca_config.force_rotate);
         set(&mut spec.heartbeat_period, self.dispatcher.heartbeat_period.into_api()?.map(Some));
         set(&mut spec.node_cert_expiry, ca_config.node_cert_expiry.into_api()?.map(Some));
         Ok(())
+    }
+}
+
+impl Raft {
+    /// Applies the settings that are only reported. Defaults are not stored, so they do not require the feature.
+    fn apply_reported(
+        &self,
+        mut reported: api::ReportedRaftSettings,
+    ) -> Option<api::ReportedRaftSettings> {
+        let change =
+            |tick, default| non_zero(tick).map(|tick| if tick == default { 0 } else { tick });
+        set(&mut reported.keep_old_snapshots, self.keep_old_snapshots);
+        set(&mut reported.election_tick, change(self.election_tick, ELECTION_TICK));
+        set(&mut reported.heartbeat_tick, change(self.heartbeat_tick, HEARTBEAT_TICK));
+        Some(reported).filter(|reported| *reported != api::ReportedRaftSettings::default())
     }
 }
 
@@ -160,8 +162,7 @@ mod tests {
     use crate::wire::decode::{DecodeError, Result, decode};
 
     fn parse(json: &serde_json::Value) -> Result<super::ClusterSpec> {
-        let spec: super::ClusterSpec = decode(json.clone())?;
-        spec.validate().map(|()| spec)
+        decode(json.clone())
     }
 
     #[test]
@@ -202,6 +203,20 @@ mod tests {
     }
 
     #[test]
+    fn raft_settings_are_read_back() {
+        let mut spec = ClusterSpec::default();
+        for raft in [json!({"KeepOldSnapshots": 2, "ElectionTick": 3}), json!({"HeartbeatTick": 2})]
+        {
+            parse(&json!({"Raft": raft})).unwrap().apply(&mut spec).unwrap();
+        }
+        let raft = super::ClusterSpec::new(&spec).raft;
+        assert_eq!(
+            (raft.keep_old_snapshots, raft.election_tick, raft.heartbeat_tick),
+            (Some(2), 3, 2)
+        );
+    }
+
+    #[test]
     fn force_rotate_increment_rotates_root_ca() {
         let spec = ClusterSpec { force_rotate: 1, ..ClusterSpec::default() };
         let changes = |count: u64| parse(&json!({"CAConfig": {"ForceRotate": count}})).unwrap();
@@ -211,8 +226,6 @@ mod tests {
     #[test]
     fn unsupported_setting_error_names_field() {
         for (spec, name) in [
-            (json!({"Raft": {"KeepOldSnapshots": 2}}), "Raft.KeepOldSnapshots other than 0"),
-            (json!({"Raft": {"ElectionTick": 3}}), "Raft.ElectionTick other than 10"),
             (json!({"CAConfig": {"ExternalCAs": [{"URL": "x"}]}}), "CAConfig.ExternalCAs"),
             (json!({"TaskDefaults": {"LogDriver": {"Name": "x"}}}), "TaskDefaults.LogDriver"),
         ] {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use swarm_api::time::to_std;
 use swarm_api::*;
 use swarm_ca::{JoinToken, Root};
-use swarm_raft_store::LogLimits;
 
 use super::context::{ControlContext, stored_cluster};
 use super::redact;
@@ -29,10 +28,6 @@ const MAX_TARGET_MANAGERS: u64 = 31;
 
 /// Minimum delay before a manager is replaced. Allows enough time for a host to reboot.
 const MIN_REPLACE_AFTER: Duration = Duration::from_secs(10);
-
-/// Allowed heartbeat period. Shorter values would mark busy nodes as down.
-const HEARTBEAT_RANGE: std::ops::RangeInclusive<Duration> =
-    Duration::from_millis(100)..=Duration::from_secs(300);
 
 pub async fn get(
     context: &ControlContext,
@@ -61,6 +56,9 @@ pub async fn update(
                 }
                 if spec.default_docker_socket() != DockerSocket::Default {
                     require_support(tx.view(), std::iter::once(&feature_gate::DOCKER_SOCKET))?;
+                }
+                if spec.reported_raft.is_some() {
+                    require_support(tx.view(), std::iter::once(&feature_gate::REPORTED_RAFT))?;
                 }
                 if spec.forbid_host_access {
                     require_support(tx.view(), std::iter::once(&feature_gate::HOST_ACCESS))?;
@@ -96,17 +94,6 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
             duration::format(*CERT_EXPIRY_RANGE.end())
         )));
     }
-    for (field, entries) in [
-        ("snapshot interval", spec.snapshot_interval),
-        ("log entries for slow followers", spec.log_entries_for_slow_followers),
-    ] {
-        if entries > LogLimits::MAX_RETAINED {
-            let max = LogLimits::MAX_RETAINED;
-            let message =
-                format!("{field}: {entries} is out of range, expected at most {max} entries");
-            return Err(ApiError::Invalid(message));
-        }
-    }
     keys::check_auto_snapshots(spec)?;
     if spec.target_manager_count > MAX_TARGET_MANAGERS {
         let count = spec.target_manager_count;
@@ -122,14 +109,10 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
             duration::format(after)
         )));
     }
-    let heartbeat = spec.heartbeat_period.as_ref().map(to_std);
-    if let Some(period) = heartbeat.filter(|p| !HEARTBEAT_RANGE.contains(p)) {
-        return Err(ApiError::Invalid(format!(
-            "heartbeat period {} must be between {} and {}",
-            duration::format(period),
-            duration::format(*HEARTBEAT_RANGE.start()),
-            duration::format(*HEARTBEAT_RANGE.end())
-        )));
+    if spec.heartbeat_period.is_some_and(|period| period.seconds < 0 || period.nanos < 0) {
+        return Err(ApiError::Invalid(
+            "heartbeat time period cannot be a negative duration".into(),
+        ));
     }
     Ok(())
 }

@@ -155,7 +155,7 @@ pub async fn update<T: SecretOrConfig>(
 pub fn relabel<T: SecretOrConfig>(stored: &T, desired: &T) -> Result<T, ApiError> {
     stored.with_labels_from(desired).map_err(|differences| {
         ApiError::Invalid(format!(
-            "{} {}: only updates to labels are allowed; cannot change {}",
+            "{} {}: only updates to Labels are allowed; cannot change {}",
             T::NOUN,
             stored.name(),
             differences.join(" and ")

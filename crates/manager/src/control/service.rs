@@ -8,8 +8,8 @@ use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
 use super::context::{ControlContext, stored_cluster};
-use super::operator::dns_scope;
 use super::operator::update::enforce_private_userns;
+use super::operator::{dns_scope, restricted_client};
 use super::status::{service_status, task_counts};
 use super::{backup_target, filter, redact};
 use crate::error::ApiError;
@@ -90,7 +90,7 @@ fn new_service(id: String, request: CreateServiceRequest) -> Result<Service, Api
     validate::registry_auth(request.registry_auth.as_ref())?;
     Ok(Service {
         id,
-        spec: Some(validate::service(require_spec(request.spec)?)?),
+        spec: Some(validate::service(require_spec(request.spec)?, request.allow_unrunnable)?),
         registry_auth: request.registry_auth,
         ..Service::default()
     })
@@ -104,6 +104,10 @@ fn prepare_spec(
     stored: Option<&Service>,
     spec: ServiceSpec,
 ) -> Result<ServiceSpec, ApiError> {
+    // The checks of grants and ownership assume a well-formed spec.
+    if restricted_client(context.client.as_ref()).is_some() {
+        validate::runnable(&spec)?;
+    }
     let mut spec = resolve::service(view, spec)?;
     let before = stored.and_then(|service| service.spec.as_ref());
     enforce_private_userns(context.client.as_ref(), before, &mut spec)?;
@@ -207,7 +211,7 @@ impl ServiceUpdate {
         let spec = if is_rollback {
             None
         } else {
-            Some(validate::service(require_spec(request.spec.take())?)?)
+            Some(validate::service(require_spec(request.spec.take())?, request.allow_unrunnable)?)
         };
         validate::registry_auth(request.registry_auth.as_ref())?;
         Ok(ServiceUpdate { request, spec })
@@ -281,7 +285,10 @@ fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
         .filter_map(|spec| spec.task.as_ref())
         .flat_map(feature_gate::required_to_store);
     let auth = service.registry_auth.as_ref().map(|_| &feature_gate::REGISTRY_AUTH);
-    crate::feature_gate::require_support(view, task_features.chain(auth))
+    let mut dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
+    let ordering =
+        dependencies.any(|d| d.ordering_only).then_some(&feature_gate::ORDERING_DEPENDENCY);
+    crate::feature_gate::require_support(view, task_features.chain(auth).chain(ordering))
 }
 
 /// Removes a service. The reconciler then removes its tasks.

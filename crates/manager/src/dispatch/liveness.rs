@@ -14,6 +14,8 @@ use super::{DispatchError, Shared};
 const DEFAULT_PERIOD: Duration = Duration::from_secs(1);
 /// Minimum heartbeat period. Shorter periods would overload managers with liveness checks.
 const MIN_PERIOD: Duration = Duration::from_millis(100);
+/// Maximum heartbeat period. Longer periods would leave the tasks of a failed node unreplaced for too long.
+const MAX_PERIOD: Duration = Duration::from_secs(300);
 /// Maximum heartbeats per second at the leader. The period increases for clusters above 1,000 nodes.
 const MAX_HEARTBEATS_PER_SECOND: u32 = 1000;
 /// Number of missed heartbeats after which a node is marked down.
@@ -30,7 +32,7 @@ const CHECKS_PER_PERIOD: u32 = 4;
 pub(super) fn heartbeat_period(view: &View) -> Duration {
     let spec = view.cluster().and_then(|c| c.spec.as_ref());
     let configured = to_std_or(spec.and_then(|s| s.heartbeat_period.as_ref()), DEFAULT_PERIOD);
-    configured.max(MIN_PERIOD).max(min_period(view.count::<Node>()))
+    configured.clamp(MIN_PERIOD, MAX_PERIOD).max(min_period(view.count::<Node>()))
 }
 
 /// Returns the minimum heartbeat period for a cluster of this size.

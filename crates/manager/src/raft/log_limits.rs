@@ -24,9 +24,11 @@ pub async fn run(replica: Replica) -> Result<(), String> {
     }
 }
 
-/// Returns the log limits in `spec`. Zero values select the defaults.
+/// Returns the log limits in `spec`. Zero values select the defaults, and larger values than the log supports are capped.
 fn log_limits_from_spec(spec: &ClusterSpec) -> LogLimits {
-    let or_default = |value: u64, default: u64| if value == 0 { default } else { value };
+    let or_default = |value: u64, default: u64| {
+        if value == 0 { default } else { value.min(LogLimits::MAX_RETAINED) }
+    };
     LogLimits {
         snapshot_interval: or_default(spec.snapshot_interval, defaults::SNAPSHOT_INTERVAL),
         retained_entries: or_default(

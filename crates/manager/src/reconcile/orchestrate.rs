@@ -52,6 +52,7 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupT
         update::advance_update(pass, &service, &mut wakeup);
     }
     let service = pass.service(service_id).cloned().unwrap_or(service);
+    depends_on::request_wakeup(pass, &service, &mut wakeup);
     restart::shut_down_redundant(pass, &service);
     restart::start_prepared_tasks(pass, &service, &mut wakeup);
     reap::shut_down_unassigned(pass, service_id);

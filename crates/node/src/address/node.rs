@@ -24,7 +24,10 @@ impl NodeAddresses {
         let advertise =
             address::advertise_addr(non_empty(&request.advertise).as_deref(), listen, interfaces)?;
         let data_path = match non_empty(&request.data_path) {
-            Some(text) => address::parse(&text, interfaces)?.ip(),
+            Some(text) => match address::parse(&text, interfaces)?.ip() {
+                ip if ip.is_unspecified() => return Err(AddressError::InvalidDataPath(text)),
+                ip => ip,
+            },
             None => advertise.ip(),
         };
         Ok(Self { listen, advertise, data_path })

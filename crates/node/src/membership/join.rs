@@ -102,6 +102,11 @@ impl Membership {
         if current_member.is_some() {
             return Err(Status::failed_precondition(ALREADY_IN_SWARM));
         }
+        if request.token.is_empty() {
+            return Err(Status::invalid_argument(
+                "a valid join token is necessary to join this cluster",
+            ));
+        }
         let token: JoinToken = request
             .token
             .parse()

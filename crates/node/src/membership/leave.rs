@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use crate::membership::cleanup::clean_up;
-use crate::membership::{LOCKED_MESSAGE, LockedState, Member, Membership};
+use crate::membership::{LockedState, Member, Membership};
 
 /// Timeout for the leader to remove this node from the voters, after which the node leaves regardless. Long enough to
 /// cover an election.
@@ -53,7 +53,8 @@ impl Membership {
     /// Leaves without the keys, and therefore without notifying the other managers.
     async fn leave_locked(&self, locked: &LockedState, force: bool) -> Result<String, Status> {
         if !force {
-            let message = format!("{LOCKED_MESSAGE} To leave without the key, use `--force`.");
+            let message = "Swarm is encrypted and locked. Unlock it first with \"swarmctl unlock\". \
+                           To leave without the key, use `--force`.";
             return Err(Status::failed_precondition(message));
         }
         let failed = |e: anyhow::Error| Status::internal(format!("{e:#}"));

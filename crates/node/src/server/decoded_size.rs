@@ -215,7 +215,8 @@ mod tests {
         container.env = vec!["A=1".to_owned(); 100];
         container.mounts = vec![swarm_api::Mount::default(); 20];
         container.labels.insert("a".into(), "b".into());
-        let service = CreateServiceRequest { spec: Some(spec), registry_auth: None };
+        let service =
+            CreateServiceRequest { spec: Some(spec), registry_auth: None, ..Default::default() };
         let request =
             BatchUpdateServicesRequest { creations: vec![service; 500], ..Default::default() };
         let body = framed(&request.encode_to_vec());

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
+use swarm_api::ContainerSpec;
+use swarm_api::file_target::File;
 use swarm_api::template::{Expander, LookupSource, TemplateError};
-use swarm_api::{ContainerSpec, FileTarget};
 use swarm_engine::spec as engine;
 use zeroize::Zeroizing;
 
@@ -30,12 +31,12 @@ impl<'a> FileBuilder<'a> {
         let secrets = self.spec.secrets.iter().map(|s| {
             let data = self.assignments.secrets.get(&s.secret_id);
             let data = self.expanded_data(&s.secret_id, data, &s.secret_name, &values)?;
-            build_file("secret", &s.secret_name, s.file.as_ref(), data, "/run/secrets")
+            build_file(s.into(), data)
         });
         let configs = self.spec.configs.iter().map(|c| {
             let data = self.assignments.configs.get(&c.config_id);
             let data = self.expanded_data(&c.config_id, data, &c.config_name, &values)?;
-            build_file("config", &c.config_name, c.file.as_ref(), data, "/")
+            build_file(c.into(), data)
         });
         secrets.chain(configs).collect()
     }
@@ -75,23 +76,16 @@ impl<'a> FileBuilder<'a> {
     }
 }
 
-fn build_file(
-    kind: &'static str,
-    name: &str,
-    target: Option<&FileTarget>,
-    data: Option<Payload>,
-    dir: &str,
-) -> Result<engine::SecretFile, SpecError> {
-    let data = data.ok_or_else(|| SpecError::MissingFile { kind, name: name.to_owned() })?;
-    let target = target.cloned().unwrap_or_default();
-    let path = if target.name.is_empty() { name } else { &target.name };
+fn build_file(file: File<'_>, data: Option<Payload>) -> Result<engine::SecretFile, SpecError> {
+    let data =
+        data.ok_or_else(|| SpecError::MissingFile { kind: file.kind, name: file.name.to_owned() })?;
+    let target = file.target.cloned().unwrap_or_default();
     let parse_id = |field: &'static str, text: &str| match text {
         "" => Ok(0),
         text => text.parse().map_err(|_| SpecError::Invalid { field, value: text.to_owned() }),
     };
     Ok(engine::SecretFile {
-        // An absolute target overrides the default directory.
-        target: PathBuf::from(dir).join(path),
+        target: PathBuf::from(file.path()),
         uid: parse_id("uid", &target.uid)?,
         gid: parse_id("gid", &target.gid)?,
         mode: target.mode,

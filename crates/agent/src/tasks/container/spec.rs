@@ -154,9 +154,9 @@ pub fn parse_hosts(
 ) -> Result<Vec<(IpAddr, String)>, SpecError> {
     let invalid = |line: &String| SpecError::Invalid { field: "host entry", value: line.clone() };
     let parse = |line: &String| {
-        let (ip, name) = line.split_once(' ').ok_or_else(|| invalid(line))?;
+        let (ip, name) = hosts::split_entry(line).ok_or_else(|| invalid(line))?;
         let ip = if ip == hosts::HOST_GATEWAY { node_address } else { ip };
-        Ok((ip.parse().map_err(|_| invalid(line))?, name.trim().to_owned()))
+        Ok((ip.parse().map_err(|_| invalid(line))?, name))
     };
     spec.hosts.iter().map(parse).collect()
 }
@@ -173,7 +173,10 @@ fn resolv_conf(
     host_resolv_conf: &ResolvConf,
 ) -> Option<String> {
     let overrides = dns_overrides(&spec.dns.clone().unwrap_or_default());
-    if !uses_host_network(task) {
+    // A task without networks has no names to resolve in the cluster, so it queries its name servers directly, as in Docker.
+    let is_direct = task.networks.is_empty()
+        && spec.dns.as_ref().is_some_and(|dns| !dns.nameservers.is_empty());
+    if !uses_host_network(task) && !is_direct {
         return Some(host_resolv_conf.for_container(&overrides).to_string());
     }
     (overrides != DnsOverrides::default())
@@ -186,7 +189,10 @@ fn to_engine_mount(
 ) -> Result<engine::Mount, SpecError> {
     let source = expander.expand_value(&to_engine_mount.source)?;
     // An expanded label or hostname must not escape the directory specified in the spec.
-    if source != to_engine_mount.source && source.split('/').any(|component| component == "..") {
+    let is_relative_bind = to_engine_mount.r#type() == Type::Bind && !source.starts_with('/');
+    if source != to_engine_mount.source
+        && (is_relative_bind || source.split('/').any(|component| component == ".."))
+    {
         return Err(SpecError::Invalid { field: "expanded mount source", value: source });
     }
     let read_only = to_engine_mount.read_only;

@@ -201,7 +201,11 @@ async fn create_service(
         call!(client, create_secret, CreateSecretRequest { spec: Some(spec) })?;
     }
     image::pin(client, spec).await?;
-    let request = CreateServiceRequest { spec: Some(spec.clone()), registry_auth: None };
+    let request = CreateServiceRequest {
+        spec: Some(spec.clone()),
+        registry_auth: None,
+        ..Default::default()
+    };
     let response = call!(client, create_service, request)?;
     service::print_warnings(&response.warnings);
     Ok(response.service.unwrap_or_default().id)

@@ -207,7 +207,8 @@ impl CreateFlags {
         } else {
             None
         };
-        let request = CreateServiceRequest { spec: Some(spec), registry_auth };
+        let request =
+            CreateServiceRequest { spec: Some(spec), registry_auth, ..Default::default() };
         if self.shared.dry_run {
             dry_run::simulate_and_print(client, Change::CreateService(request)).await?;
             if !pinned {

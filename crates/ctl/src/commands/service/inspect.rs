@@ -89,7 +89,9 @@ fn format_service(service: &Service) -> String {
         out.line_if_set(" Message", &status.message);
     }
     for d in &spec.depends_on {
-        out.line("Depends On", format!("{} ({})", d.service, dependency_condition(d.condition())));
+        let condition =
+            if d.ordering_only { "startup order" } else { dependency_condition(d.condition()) };
+        out.line("Depends On", format!("{} ({condition})", d.service));
     }
     let task = spec.task.clone().unwrap_or_default();
     write_placement(&mut out, &task);

@@ -21,6 +21,7 @@ use swarm_engine::{Phase, cdi, cgroup};
 
 use super::{fetch_membership, is_manager};
 use crate::api::{Api, SystemInfo};
+use crate::error::hints::with_docker_commands;
 use crate::error::{Error, Result};
 use crate::version::{Version, server_version};
 
@@ -180,7 +181,7 @@ async fn swarm_info(api: &Api) -> SwarmInfo {
         ..SwarmInfo::default()
     };
     if !is_manager(&membership) {
-        return SwarmInfo { error: membership.error, ..info };
+        return SwarmInfo { error: with_docker_commands(&membership.error), ..info };
     }
     match tokio::time::timeout(CLUSTER_INFO_TIMEOUT, add_cluster_info(api, &mut info)).await {
         Ok(Ok(())) => info,
@@ -192,7 +193,7 @@ async fn swarm_info(api: &Api) -> SwarmInfo {
 fn no_leader_message(membership: &InfoResponse) -> String {
     match membership.error.as_str() {
         "" => "the swarm does not have a reachable leader".into(),
-        error => error.to_owned(),
+        error => with_docker_commands(error),
     }
 }
 

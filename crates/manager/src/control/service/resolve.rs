@@ -50,7 +50,10 @@ fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiErr
 /// Resolves a secret or config by ID if specified, otherwise by name.
 fn by_id_or_name<'a, T: Stored>(view: &'a View, id: &str, name: &str) -> Result<&'a T, ApiError> {
     let result = if id.is_empty() { view.resolve::<T>(name) } else { view.resolve::<T>(id) };
-    result.map_err(|error| match error {
+    // As in SwarmKit, the spec is invalid: the status for a missing object would refer to the service.
+    let not_found =
+        |reference: &str| ApiError::Invalid(format!("{} not found: {reference}", T::NOUN));
+    let stored = result.map_err(|error| match error {
         // The spec was read before the object was removed, or is an earlier revision.
         ResolveError::NotFound { .. } if !id.is_empty() && !name.is_empty() => {
             let (noun, is_recreated) = (T::NOUN, view.resolve::<T>(name).is_ok());
@@ -59,13 +62,15 @@ fn by_id_or_name<'a, T: Stored>(view: &'a View, id: &str, name: &str) -> Result<
                  add it to the service"
             );
             let hint = if is_recreated { hint } else { String::new() };
-            ApiError::NotFound(format!("{noun} {name} ({id}) was removed{hint}"))
+            ApiError::Invalid(format!("{noun} not found: {name} ({id}) was removed{hint}"))
         }
-        ResolveError::NotFound { reference, .. } => {
-            ApiError::NotFound(format!("{} not found: {reference}", T::NOUN))
-        }
+        ResolveError::NotFound { reference, .. } => not_found(&reference),
         error => error.into(),
-    })
+    })?;
+    if !id.is_empty() && !name.is_empty() && stored.name() != name {
+        return Err(not_found(name));
+    }
+    Ok(stored)
 }
 
 fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError> {

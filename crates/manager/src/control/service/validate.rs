@@ -14,6 +14,7 @@ mod endpoint;
 mod job;
 mod limits;
 mod network;
+mod templates;
 #[cfg(test)]
 mod tests;
 mod volume_policy;
@@ -29,8 +30,8 @@ const MAX_DURATION_SECS: i64 = 10 * 365 * 24 * 3600;
 /// Maximum count of a generic resource.
 const MAX_GENERIC_RESOURCE_COUNT: i64 = 1_000_000_000;
 
-/// Applies defaults to a spec and validates it.
-pub fn service(mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
+/// Applies defaults to a spec and validates it. `allow_unrunnable` accepts a spec whose tasks every node rejects.
+pub fn service(mut spec: ServiceSpec, allow_unrunnable: bool) -> Result<ServiceSpec, ApiError> {
     let name = spec.name().to_owned();
     name::validate_service(&name).map_err(invalid)?;
     let with_name = |error: ApiError| match error {
@@ -44,7 +45,16 @@ pub fn service(mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     limits::check(&spec).map_err(with_name)?;
     spec.fill_defaults();
     check(&spec).map_err(with_name)?;
+    if !allow_unrunnable {
+        runnable(&spec)?;
+    }
     Ok(spec)
+}
+
+/// Rejects a spec whose tasks every node rejects.
+pub fn runnable(spec: &ServiceSpec) -> Result<(), ApiError> {
+    let result = spec.task.as_ref().map_or(Ok(()), |task| runnable::check(task, spec.ports()));
+    result.map_err(|error| invalid(format!("service {}: {error}", spec.name())))
 }
 
 /// Maximum size in bytes of a registry name, username, password or token. Cloud registry tokens are a few kilobytes.
@@ -96,10 +106,11 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_placement(task.placement.as_ref())?;
     check_restart(task.restart.as_ref())?;
     check_log_driver(task.log_driver.as_ref())?;
-    network::check(&task.networks, spec.endpoint.as_ref())?;
+    network::check(&task.networks)?;
     check_userns(task)?;
     let container = task.container.as_ref();
     container::check(container.ok_or_else(|| invalid("the container spec is missing"))?)?;
+    templates::check(spec)?;
     volume_policy::check(spec)
 }
 
@@ -202,10 +213,6 @@ fn check_resources(resources: Option<&ResourceRequirements>) -> Result<(), ApiEr
                 resource.count, resource.kind
             )));
         }
-        if amount.pids < 0 {
-            let message = format!("invalid pids limit {}: must not be negative", amount.pids);
-            return Err(ApiError::Invalid(message));
-        }
     }
     Ok(())
 }
@@ -213,7 +220,7 @@ fn check_resources(resources: Option<&ResourceRequirements>) -> Result<(), ApiEr
 fn check_placement(placement: Option<&Placement>) -> Result<(), ApiError> {
     let Some(placement) = placement else { return Ok(()) };
     for expression in &placement.constraints {
-        Constraint::parse_satisfiable(expression).map_err(invalid)?;
+        Constraint::parse(expression).map_err(invalid)?;
     }
     Ok(())
 }

@@ -11,6 +11,9 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
     let Some(task) = service.task_spec() else { return Vec::new() };
     let placement = task.placement.clone().unwrap_or_default();
     let mut warnings = unmet_constraints(view, &placement.constraints);
+    let ports = service.spec.as_ref().map_or(&[][..], ServiceSpec::ports);
+    let unrunnable = runnable::check(task, ports).err();
+    warnings.extend(unrunnable.map(|error| format!("{error}: tasks will be rejected")));
     warnings
         .extend(placement.preferences.iter().filter_map(|p| ineffective_spread(view, &p.spread)));
     warnings.extend(task.restart.as_ref().and_then(unreachable_restart_limit));
@@ -28,7 +31,10 @@ fn unmet_constraints(view: &View, constraints: &[String]) -> Vec<String> {
     let individual: Vec<String> = parsed
         .iter()
         .filter(is_unmet)
-        .map(|c| format!("no node satisfies the constraint {c}: {effect}"))
+        .map(|c| match Constraint::parse_satisfiable(&c.to_string()) {
+            Ok(_) => format!("no node satisfies the constraint {c}: {effect}"),
+            Err(error) => format!("{effect}: {error}"),
+        })
         .collect();
     let is_satisfiable = view.all::<Node>().any(|node| parsed.iter().all(|c| c.matches(node)));
     if individual.is_empty() && !is_satisfiable && !parsed.is_empty() {

@@ -45,7 +45,8 @@ async fn rejects_features_unsupported_by_older_manager() {
         .unwrap_err();
     assert_eq!(error.to_string(), format!("userns {reason}"));
     let registry_auth = Some(RegistryAuth { registry: "docker.io".into(), ..Default::default() });
-    let request = CreateServiceRequest { spec: Some(spec("app")), registry_auth };
+    let request =
+        CreateServiceRequest { spec: Some(spec("app")), registry_auth, ..Default::default() };
     let error = service::create(&context, request).await.unwrap_err();
     assert_eq!(error.to_string(), format!("with-registry-auth {reason}"));
 }

@@ -64,8 +64,11 @@ async fn operator_cannot_use_stored_credentials_for_another_repository() {
         password: "hidden".into(),
         ..RegistryAuth::default()
     });
-    let request =
-        CreateServiceRequest { spec: Some(spec_with_image("r.example/web:1")), registry_auth };
+    let request = CreateServiceRequest {
+        spec: Some(spec_with_image("r.example/web:1")),
+        registry_auth,
+        ..Default::default()
+    };
     service::create(&admin, request).await.unwrap();
     set_image(&operator, "r.example/web:2").await;
     assert!(stored_service(&admin).registry_auth.is_some());

@@ -34,7 +34,8 @@ pub fn update_request(service: &Service, spec: ServiceSpec) -> UpdateServiceRequ
 #[tokio::test]
 async fn retried_create_produces_one_service() {
     let context = test_context().await;
-    let request = CreateServiceRequest { spec: Some(spec("web")), registry_auth: None };
+    let request =
+        CreateServiceRequest { spec: Some(spec("web")), registry_auth: None, ..Default::default() };
     let call = with_request_id(&context, "create_service", "r1");
     let first = service::create(&call, request.clone()).await.unwrap();
     let second = service::create(&call, request).await.unwrap();
@@ -166,7 +167,7 @@ async fn rollback_reports_removed_secret() {
     let mut rollback = update_request(&response.service.unwrap(), spec("web"));
     rollback.rollback = true;
     let error = service::update(&context, rollback).await.unwrap_err().to_string();
-    let expected = format!("secret password ({}) was removed", secret.id);
+    let expected = format!("secret not found: password ({}) was removed", secret.id);
     assert!(error.starts_with(&expected), "{error}");
 }
 

@@ -1,10 +1,13 @@
 //! Service dependencies. Tasks wait for the dependency conditions on initial start and before an update replaces
-//! existing tasks. Restarts do not wait.
+//! existing tasks. Restarts do not wait. The wait for a dependency that only orders startup is bounded (ADR 62).
 
 use swarm_api::object::Stored;
-use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskState};
+use swarm_api::service_spec::Mode;
+use swarm_api::time::{nanos, to_nanos};
+use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskState, defaults};
 
 use crate::reconcile::pass::Pass;
+use crate::reconcile::pass::wake::WakeupTime;
 
 /// Records that the service's dependencies are met, if they are.
 pub(crate) fn mark_if_met(pass: &mut Pass<'_>, service: &Service) {
@@ -25,9 +28,34 @@ pub(crate) fn wait_reason(pass: &Pass<'_>, service: &Service) -> Option<String> 
     if is_blocked(service) { first_unmet(pass, service) } else { None }
 }
 
+/// Requests a pass at the time when the service stops waiting for the dependencies that only order its startup.
+pub(crate) fn request_wakeup(pass: &Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
+    if let Some(deadline) = ordering_deadline(pass, service).filter(|time| *time > pass.now) {
+        wakeup.request_at(deadline);
+    }
+}
+
+/// Returns the end of the bounded wait, which begins with the update or with the first task of the current spec. Both
+/// times are stored, so a new leader continues the wait.
+fn ordering_deadline(pass: &Pass<'_>, service: &Service) -> Option<i64> {
+    if !is_blocked(service) || !dependencies(service).iter().any(|d| d.ordering_only) {
+        return None;
+    }
+    let update = service.update_status.as_ref().filter(|_| service.is_updating());
+    let update_start = update.and_then(|status| status.started_at.as_ref()).map(to_nanos);
+    let tasks = pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
+    let start = tasks.map(|task| pass.created_at(task)).chain(update_start).min()?;
+    Some(start.saturating_add(nanos(defaults::DEPENDENCY_WAIT)))
+}
+
+fn dependencies(service: &Service) -> &[Dependency] {
+    service.spec.as_ref().map_or(&[], |spec| &spec.depends_on)
+}
+
 fn first_unmet(pass: &Pass<'_>, service: &Service) -> Option<String> {
-    let dependencies = service.spec.as_ref().map_or(&[][..], |s| &s.depends_on);
-    dependencies.iter().find_map(|dependency| unmet_reason(pass, dependency))
+    let has_timed_out = ordering_deadline(pass, service).is_some_and(|time| time <= pass.now);
+    let mut awaited = dependencies(service).iter().filter(|d| !(d.ordering_only && has_timed_out));
+    awaited.find_map(|dependency| unmet_reason(pass, dependency))
 }
 
 fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
@@ -36,6 +64,9 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
         return Some(format!("waiting for service {name} to be created"));
     };
     let service = pass.service(stored.id()).unwrap_or(stored);
+    if dependency.ordering_only && !is_expected_to_start(service) {
+        return None;
+    }
     let tasks = || pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
     match dependency.condition() {
         DependencyCondition::ServiceStarted => {
@@ -57,6 +88,13 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
             _ => Some(format!("waiting for {name} to complete")),
         },
     }
+}
+
+/// Returns whether the service starts a task without being scaled up or triggered by its schedule.
+fn is_expected_to_start(service: &Service) -> bool {
+    let mode = service.spec.as_ref().and_then(|spec| spec.mode);
+    !matches!(mode, Some(Mode::Replicated(mode)) if mode.replicas == 0)
+        && service.schedule().is_none()
 }
 
 /// Returns whether the task has the service's current spec version.

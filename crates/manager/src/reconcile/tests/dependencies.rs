@@ -5,7 +5,8 @@ use swarm_api::{Dependency, DependencyCondition, ReplicatedJobMode};
 use super::*;
 
 fn depends_on(service: &str, condition: DependencyCondition) -> impl Fn(&mut ServiceSpec) {
-    let dependency = Dependency { service: service.into(), condition: condition.into() };
+    let dependency =
+        Dependency { service: service.into(), condition: condition.into(), ordering_only: false };
     move |spec| spec.depends_on.push(dependency.clone())
 }
 
@@ -70,4 +71,39 @@ fn update_waits_for_dependency_job_to_complete() {
     world.advance_secs(60);
     assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
     assert!(world.active_tasks("web").iter().all(|t| !before.contains(&t.id)));
+}
+
+fn starts_after(service: &str) -> impl Fn(&mut ServiceSpec) {
+    let dependency =
+        Dependency { service: service.into(), ordering_only: true, ..Default::default() };
+    move |spec| spec.depends_on.push(dependency.clone())
+}
+
+#[test]
+fn only_ordering_dependencies_time_out() {
+    let mut world = World::new(&["a"]);
+    world.create_service("db", 1, |spec| {
+        task_template(spec).placement.get_or_insert_default().constraints =
+            vec!["node.id==b".into()];
+    });
+    world.create_service("web", 1, starts_after("db"));
+    world.create_service("strict", 1, depends_on("db", DependencyCondition::ServiceStarted));
+    world.advance_secs(25);
+    assert_eq!(status_message(&world, "web"), "waiting for db to start");
+    world.advance_secs(10);
+    assert_eq!((world.running_count("web"), world.running_count("strict")), (1, 0));
+    world.set_image("web", "app:2");
+    world.advance_secs(25);
+    assert_eq!(world.update_state("web"), UpdateState::Updating);
+    world.advance_secs(25);
+    assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
+}
+
+#[test]
+fn ordering_dependency_without_replicas_causes_no_wait() {
+    let mut world = World::new(&["a"]);
+    world.create_service("zero", 0, |_| {});
+    world.create_service("web", 1, starts_after("zero"));
+    world.converge();
+    assert_eq!(world.running_count("web"), 1);
 }

@@ -10,8 +10,11 @@ use crate::reconcile::cron::CronSchedule;
 const MAX_RETAINED_RUNS: u32 = 100;
 
 pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
-    if spec.is_job() && (spec.update.is_some() || spec.rollback.is_some()) {
-        return Err(invalid("update and rollback configuration is not supported for jobs"));
+    // SwarmKit accepts a rollback configuration, which has no effect on a job.
+    if spec.is_job() && spec.update.is_some() {
+        return Err(invalid(
+            "Jobs may not have an update config: rolling updates are not supported for jobs",
+        ));
     }
     let Some(schedule) = &spec.schedule else { return Ok(()) };
     if !spec.is_job() {

@@ -2,6 +2,10 @@ use swarm_api::mount::Type;
 
 use super::*;
 
+fn service(spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
+    super::service(spec, false)
+}
+
 fn spec() -> ServiceSpec {
     let annotations = Annotations { name: "web".into(), ..Annotations::default() };
     let container = ContainerSpec { image: "nginx:1".into(), ..ContainerSpec::default() };
@@ -198,7 +202,7 @@ fn rejects_invalid_container_settings() {
     assert_rejected("unknown ulimit \"files\"", |s| {
         container(s).ulimits.push(Ulimit { name: "files".into(), soft: 1, hard: 2 });
     });
-    for line in ["10.0.0.1\tdb", "10.0.0.1  db", "10.0.0.1 ", "db 10.0.0.1", "10.0.0.1"] {
+    for line in ["10.0.0.1 ", "db 10.0.0.1", "10.0.0.1"] {
         assert_rejected("expected \"IP NAME\"", |s| container(s).hosts.push(line.into()));
     }
     assert_rejected("{{ is not closed", |s| container(s).hostname = "{{.Task.Slot".into());
@@ -372,5 +376,26 @@ fn rejects_oversized_lists_and_specs() {
     });
     assert_rejected("put large data into configs", |s| {
         container(s).env.push(format!("A={}", "x".repeat(2 << 20)));
+    });
+}
+
+#[test]
+fn unrunnable_spec_is_accepted_on_request() {
+    let mut spec = spec();
+    container(&mut spec).mounts = vec![Mount { target: "relative".into(), ..Mount::default() }];
+    assert!(service(spec.clone()).unwrap_err().to_string().contains("must be an absolute path"));
+    assert!(super::service(spec, true).is_ok());
+}
+
+#[test]
+fn templates_are_expanded_for_a_sample_task() {
+    let env =
+        |value: &'static str| move |s: &mut ServiceSpec| container(s).env = vec![value.into()];
+    assert_rejected("map has no entry for key", env("A={{.Service.Labels.none}}"));
+    assert_rejected("incompatible types", env("A={{eq .Task.Slot 1}}"));
+    assert_rejected("exceed their limit", env("A={{range 1000000}}{{end}}"));
+    assert_rejected("duplicate mount point", |s| {
+        let mount = |target: &str| Mount { target: target.into(), ..Mount::default() };
+        container(s).mounts = vec![mount("/1"), mount("{{printf \"/%s\" .Task.Slot}}")];
     });
 }

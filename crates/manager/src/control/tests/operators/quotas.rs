@@ -189,7 +189,7 @@ async fn bounds_work_per_transaction() {
             mount::parse_csv(&format!("source=shop_{number}x{index},target=/{index}")).unwrap()
         };
         container_mut(&mut spec).mounts = (0..1000).map(volume).collect();
-        CreateServiceRequest { spec: Some(spec), registry_auth: None }
+        CreateServiceRequest { spec: Some(spec), registry_auth: None, ..Default::default() }
     };
     let change = async |creations, updates| {
         let request = BatchUpdateServicesRequest { creations, updates, removals: Vec::new() };

@@ -1,0 +1,41 @@
+//! Validates the templates of a service by expanding them for a sample task, as SwarmKit does.
+
+use std::collections::BTreeSet;
+
+use swarm_api::ServiceSpec;
+use swarm_api::template::{Context, Expander};
+
+use super::invalid;
+use crate::error::ApiError;
+
+/// Maximum size in bytes of a hostname template. Managers parse it for every task.
+const MAX_HOSTNAME_TEMPLATE_BYTES: usize = 4096;
+
+pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
+    let Some(container) = spec.container() else { return Ok(()) };
+    if container.hostname.len() > MAX_HOSTNAME_TEMPLATE_BYTES {
+        return Err(invalid(format!(
+            "the hostname is longer than {MAX_HOSTNAME_TEMPLATE_BYTES} bytes"
+        )));
+    }
+    let context = Context::sample(spec.annotations.clone().unwrap_or_default().labels);
+    let expander = Expander::new(&context);
+    for (name, value) in container.env.iter().filter_map(|entry| entry.split_once('=')) {
+        let failed = |error| invalid(format!("expanding env failed: variable {name}: {error}"));
+        expander.expand_value(value).map_err(failed)?;
+    }
+    let failed = |error| invalid(format!("expanding mounts failed: {error}"));
+    let mut targets = BTreeSet::new();
+    for mount in &container.mounts {
+        expander.expand_name(&mount.source).map_err(failed)?;
+        for value in mount.volume_labels.values().chain(mount.volume_driver_opts.values()) {
+            expander.expand_value(value).map_err(failed)?;
+        }
+        let target = expander.expand_value(&mount.target).map_err(failed)?;
+        if !targets.insert(target.trim_end_matches('/').to_owned()) {
+            return Err(invalid(format!("ContainerSpec: duplicate mount point: {}", mount.target)));
+        }
+    }
+    let hostname = expander.expand_name(&container.hostname);
+    hostname.map(drop).map_err(|error| invalid(format!("expanding hostname failed: {error}")))
+}
