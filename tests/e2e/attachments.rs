@@ -33,7 +33,7 @@ impl Fixture {
 
     /// Returns the container's address on the `app` network.
     fn address(&self, node: &str, name: &str) -> String {
-        let format = "{{.NetworkSettings.Networks.app.IPAddress}}";
+        let format = "{{with index .NetworkSettings.Networks \"app\"}}{{.IPAddress}}{{end}}";
         self.docker(node, &format!("inspect -f '{format}' {name}")).ok()
     }
 

@@ -3,6 +3,7 @@
 mod create;
 mod images;
 mod swarm;
+mod network;
 
 use support::docker::DockerCli;
 use support::{Cluster, Outcome};

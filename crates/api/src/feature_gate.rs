@@ -43,6 +43,8 @@ pub const REGISTRY: Feature = Feature { name: "the cluster registry", min_level:
 pub const AUDIT: Feature = Feature { name: "audit", min_level: 1 };
 /// Deferred deletion of networks that tasks still use.
 pub const PENDING_DELETE: Feature = Feature { name: "deferred network removal", min_level: 1 };
+/// IPAM options and the source configuration of a network.
+pub const NETWORK_ORIGIN: Feature = Feature { name: "ipam-opt and config-from", min_level: 3 };
 
 /// Standalone containers attached to cluster networks.
 pub const CONTAINER_ATTACHMENTS: Feature =

@@ -120,13 +120,15 @@ pub fn restricted_network_setting(spec: &NetworkSpec) -> Option<String> {
     let NetworkSpec {
         annotations,
         driver,
-        // The overlay driver accepts only `encrypted` and the MTU.
+        // The overlay driver interprets only `encrypted` and the MTU.
         driver_opts: _,
         internal: _,
         attachable: _,
         ingress,
         ipv6: _,
         ipam,
+        ipam_options: _,
+        config_from: _,
     } = spec;
     allow_annotations(annotations.as_ref());
     if *ingress {

@@ -62,6 +62,8 @@ async fn open_containers(dir: &Path, engine: &Engine, cancel: &CancellationToken
             Box::pin(async { Err("networking is not available in this benchmark".to_owned()) })
         }),
         dns: DnsProcessConfig { command: Vec::new(), dir: dir.to_owned() },
+        was_net_opened: false,
+        network_defaults: Default::default(),
         networks_dir: dir.join("networks"),
         resolv_conf: dir.join("resolv.conf"),
     };

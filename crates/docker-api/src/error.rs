@@ -162,24 +162,22 @@ impl From<ContainersError> for Error {
 impl From<SandboxError> for Error {
     fn from(error: SandboxError) -> Self {
         use SandboxError::{
-            AddressInUse, AddressesExhausted, Dns, Invalid, Net, NetUnavailable, NetworkExists,
-            NetworkInUse, NetworkNotFound, NetworkStore, PortInUse, PredefinedNetwork,
+            AddressInUse, AddressesExhausted, Dns, Forbidden, Invalid, Net, NetUnavailable,
+            NetworkExists, NetworkInUse, NetworkNotFound, NetworkStore, PortAllocated, PortInUse,
+            PredefinedNetwork,
         };
         let status = match error {
-            // Scripts match on this message.
-            PortInUse { port, holder } => {
-                let message = format!(
-                    "Bind for 0.0.0.0:{port} failed: port is already allocated (by {holder})"
-                );
+            // Capitalize the message to match Docker.
+            PortAllocated { .. } => {
+                let message = error.to_string().replacen("bind", "Bind", 1);
                 return Self::new(StatusCode::INTERNAL_SERVER_ERROR, message);
             }
-            // Capitalize the message to match Docker.
             AddressInUse => return Self::new(StatusCode::BAD_REQUEST, "Address already in use"),
             Invalid(_) | AddressesExhausted(_) => StatusCode::BAD_REQUEST,
             NetworkNotFound(_) => StatusCode::NOT_FOUND,
-            NetworkInUse { .. } | PredefinedNetwork(_) => StatusCode::FORBIDDEN,
+            Forbidden(_) | NetworkInUse { .. } | PredefinedNetwork(_) => StatusCode::FORBIDDEN,
             NetworkExists(_) => StatusCode::CONFLICT,
-            Dns(_) | Net(_) | NetUnavailable(_) | NetworkStore(_) => {
+            Dns(_) | Net(_) | NetUnavailable(_) | NetworkStore(_) | PortInUse { .. } => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
         };

@@ -2,10 +2,26 @@
 //! objects do not contain them.
 
 use swarm_api::TASK_LABEL;
-use swarm_engine::{ContainerState, Phase};
-use swarm_standalone::host_config::Endpoint;
+use swarm_engine::{ContainerState, NetworkMode as EngineMode, Owner, Phase};
+use swarm_standalone::host_config::{Endpoint, NetworkMembership, NetworkMode};
 
 use crate::api::Api;
+
+/// Returns `host` or `none` if the container is on that network.
+pub fn mode_network(container: &ContainerState) -> Option<&'static str> {
+    if container.owner() == Owner::User {
+        return match NetworkMembership::from_container(container).network {
+            NetworkMode::Host => Some("host"),
+            NetworkMode::None => Some("none"),
+            NetworkMode::Private | NetworkMode::Container(_) => None,
+        };
+    }
+    match container.spec().network {
+        EngineMode::Host => Some("host"),
+        EngineMode::None => Some("none"),
+        EngineMode::Namespace(_) => None,
+    }
+}
 
 impl Api {
     /// Returns the endpoint of a running task container on a local network.

@@ -12,14 +12,15 @@ use swarm_api::Network;
 pub use members::{Members, NetworkEndpoint, NetworkService, NetworkTask, Peer, containers, peers};
 pub use paths::{Mtu, NetworkPath, PathProbe, Tunnel};
 pub use requests::{
-    ConnectOptions, NetworkConnect, NetworkCreate, NetworkCreated, NetworkDisconnect,
-    NetworksPruned,
+    NetworkConnect, NetworkCreate, NetworkCreated, NetworkDisconnect, NetworksPruned,
 };
 
 use crate::time::rfc3339_or_zero;
 
 /// Driver option that Docker uses to report an overlay network's VXLAN IDs.
 const VXLAN_IDS_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
+/// IPAM option that Docker reports because a cluster uses fresh addresses before released ones.
+const SERIAL_IPAM_OPTION: &str = "com.docker.network.ipam.serial";
 
 /// A network, as listed and inspected.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -63,7 +64,7 @@ pub struct NetworkInspect {
     pub services: Option<BTreeMap<String, NetworkService>>,
 }
 
-/// Reference to the network that provides the configuration. Always empty, because config-only networks are not supported.
+/// Reference to the network that provides the configuration.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ConfigReference {
@@ -97,7 +98,13 @@ impl From<&Network> for NetworkInspect {
     fn from(network: &Network) -> Self {
         let spec = network.spec.clone().unwrap_or_default();
         let annotations = spec.annotations.unwrap_or_default();
-        let has_ipam = !matches!(spec.driver.as_str(), "host" | "null");
+        // As in Docker, config-only networks share their driver with the `none` network.
+        let is_config_only = spec.driver == "null" && annotations.name != "none";
+        let has_ipam = is_config_only || !matches!(spec.driver.as_str(), "host" | "null");
+        let mut ipam_options = crate::non_empty(spec.ipam_options);
+        if let Some(options) = ipam_options.as_mut().filter(|_| network.scope() == "swarm") {
+            options.insert(SERIAL_IPAM_OPTION.to_owned(), "true".to_owned());
+        }
         let config = has_ipam.then(|| ipam_configs(network));
         let vni = (network.vni != 0).then_some(network.vni);
         let mut options = spec.driver_opts;
@@ -110,7 +117,9 @@ impl From<&Network> for NetworkInspect {
             driver: spec.driver,
             enable_ipv4: true,
             enable_ipv6: spec.ipv6,
-            ipam: Ipam { driver: "default".to_owned(), options: None, config },
+            ipam: Ipam { driver: "default".to_owned(), options: ipam_options, config },
+            config_from: ConfigReference { network: spec.config_from },
+            config_only: is_config_only,
             internal: spec.internal,
             attachable: spec.attachable,
             ingress: spec.ingress,

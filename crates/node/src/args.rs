@@ -1,6 +1,7 @@
 //! Command-line flags of the daemon. The defaults are suitable for a host that runs a single daemon.
 
 mod docker_api;
+mod network;
 mod runtime;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,8 @@ pub struct Args {
     #[arg(long)]
     #[arg(value_name = "ADDRESS")]
     pub data_path_addr: Option<String>,
+    #[command(flatten)]
+    pub network: network::NetworkArgs,
     /// Node hostname (default: the system hostname)
     #[arg(long)]
     pub hostname: Option<String>,

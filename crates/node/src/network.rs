@@ -57,6 +57,8 @@ impl NodeNetwork {
         });
         let config = SandboxesConfig {
             open_net,
+            was_net_opened: data_plane.run_dir.exists(),
+            network_defaults: args.network.defaults(),
             dns: DnsProcessConfig {
                 command: helper_command(args, dns),
                 dir: args.run_dir.join("dns"),

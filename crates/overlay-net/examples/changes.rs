@@ -162,6 +162,7 @@ fn table() -> NetworkTable {
         internal: false,
         host_reachable: false,
         isolated_range: None,
+        uplink: Default::default(),
         ingress: false,
         encrypted: false,
         peers: vec![Peer {

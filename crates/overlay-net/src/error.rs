@@ -1,6 +1,7 @@
 //! Data plane errors, classified by how the caller can handle them.
 
 use std::io;
+use std::net::SocketAddr;
 
 use rtnetlink::packet_core::ErrorMessage;
 
@@ -35,16 +36,19 @@ pub enum NetError {
         sandbox: String,
     },
     /// A host port is in use by another container or a host process.
-    #[error("port {port}/{protocol} requested by {requested_by} is already used by {holder}")]
+    #[error(
+        "port {}/{protocol} requested by {requested_by} is already used by {holder}",
+        .address.port()
+    )]
     PortInUse {
-        /// Host port number.
-        port: u16,
+        /// Host address and port.
+        address: SocketAddr,
         /// `tcp` or `udp`.
         protocol: &'static str,
         /// The sandbox that requested the port.
         requested_by: String,
         /// The current owner of the port.
-        holder: String,
+        holder: PortHolder,
     },
     /// Creating a user namespace for a container failed.
     #[error("failed to create user namespace: {0}")]
@@ -57,6 +61,18 @@ pub enum NetError {
         /// The error returned by the kernel.
         source: io::Error,
     },
+}
+
+/// Owner of a host port.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PortHolder {
+    #[error("a host process")]
+    Process,
+    #[error("a published service")]
+    Service,
+    /// The sandbox with this ID.
+    #[error("sandbox {0}")]
+    Sandbox(String),
 }
 
 impl From<tokio::task::JoinError> for NetError {

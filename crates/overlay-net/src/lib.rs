@@ -11,7 +11,7 @@
 //! Networks cannot conflict with each other or with host networks, even if their subnets overlap: the host namespace
 //! only contains the link-local uplink addresses, which are unique per node.
 //!
-//! - `node`: the entry point, [`NodeNet`]; `table`: the input types.
+//! - `node`: the entry point, [`NodeNet`]; `table`, `link_options`, `port_range`: the input types.
 //! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and containers.
 //! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
 //! - `netfilter`, [`netlink`], [`kernel`]: Linux kernel interfaces.
@@ -20,12 +20,14 @@
 mod change;
 mod error;
 pub mod kernel;
+mod link_options;
 mod map_diff;
 mod naming;
 mod netfilter;
 pub mod netlink;
 mod network;
 mod node;
+mod port_range;
 mod probe;
 mod record;
 mod rules;
@@ -38,15 +40,19 @@ mod uplink;
 pub use self::kernel::ping::ping_all;
 pub use self::network::underlay::encapsulation;
 pub use change::{Change, ObjectKind, summarize_changes};
-pub use error::NetError;
-pub use node::{NetConfig, NodeNet, Repair, VXLAN_PORT};
+pub use error::{NetError, PortHolder};
+pub use link_options::{
+    Egress, InterfaceName, InterfaceOptions, InterfaceSysctl, UplinkOptions, is_valid_link_name,
+};
+pub use node::{NetConfig, NodeNet, Repair, SandboxConfig, VXLAN_PORT, read_host_routes};
+pub use port_range::PortRange;
 pub use probe::{PathReport, ProbeReport};
 pub use swarm_wireguard::key::PublicKey;
 pub use swarm_wireguard::keyring::Secret as TunnelSecret;
 pub use swarm_wireguard::protocol::Status as TunnelStatus;
 pub use table::{
     ApplyResult, Attachment, Balance, BalancePolicy, HostPort, IngressPort, Ipv6Subnet,
-    MAX_IDLE_SECS, MacvlanMode, MacvlanNetwork, NODE_LOCAL_PREFIX, NetworkTable, Peer, Protocol,
-    RemoteEndpoint, Sandbox, Vip,
+    MAX_IDLE_SECS, MTU_RANGE, MacvlanMode, MacvlanNetwork, NODE_LOCAL_PREFIX, NetworkTable, Peer,
+    Protocol, RemoteEndpoint, Sandbox, Vip,
 };
 pub use tunnel::{Mesh, MeshPeer, TunnelKey, encrypted_port};

@@ -418,7 +418,7 @@ impl Network {
             peer: naming::UPLINK_PEER,
             peer_mac: None,
             peer_ns: self.ns(),
-            mtu: None,
+            mtu: self.record.uplink.mtu,
             gso_max_size: None,
         };
         self.links.delete(naming::UPLINK_PEER).await?;
@@ -428,7 +428,13 @@ impl Network {
         sysctl::write(host.links.ns(), sysctl::host_uplink_settings(name)).await?;
         sysctl::write(self.ns(), sysctl::trunk_link_settings(naming::UPLINK_PEER)).await?;
         let peer = self.links.index(naming::UPLINK_PEER).await?;
-        self.links.add_address_by_index(peer, IpAddr::V4(address), 32, true).await
+        self.links.add_address_by_index(peer, IpAddr::V4(address), 32, true).await?;
+        let Some(alt_name) = &self.record.uplink.alt_name else { return Ok(()) };
+        match host.links.add_alt_name(name, alt_name).await {
+            // Alternative names require Linux 5.5. Traffic does not depend on them.
+            Err(error) if error.errno() == Some(libc::EOPNOTSUPP) => Ok(()),
+            result => result,
+        }
     }
 
     /// Assigns the gateway, node and uplink addresses, and removes stale addresses from `lo`.

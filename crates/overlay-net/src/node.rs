@@ -5,7 +5,8 @@
 //! - `sandbox`: container network namespaces.
 //! - `attach`: connects and disconnects running containers.
 //! - `macvlan`: attachments to macvlan networks.
-//! - `host_ports`: host ports that forward to a single container.
+//! - `host_ports`: host ports that forward to a single container; `port_allocator`: their selection.
+//! - `host_rules`: the nftables rules of the host namespace.
 //! - `sockets`: sockets inside container namespaces.
 //! - `mesh`: peer nodes and encrypted networks.
 //! - `host`: host configuration that networks depend on.
@@ -14,8 +15,10 @@
 mod attach;
 mod host;
 mod host_ports;
+mod host_rules;
 mod macvlan;
 mod mesh;
+mod port_allocator;
 mod port_reservation;
 mod repair;
 mod restore;
@@ -32,26 +35,25 @@ use ipnet::Ipv4Net;
 use tokio::sync::{Mutex, watch};
 use tokio_util::task::TaskTracker;
 
+pub use self::host::read_host_routes;
 use self::port_reservation::Reservation;
 pub use self::repair::Repair;
+pub use self::sandbox::SandboxConfig;
 use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
 use crate::kernel::netns::NetNs;
 use crate::naming;
-use crate::netfilter::conntrack::{ConntrackTable, Flow};
-use crate::netfilter::nftables::{Nftables, TableState};
+use crate::netfilter::conntrack::ConntrackTable;
+use crate::netfilter::nftables::Nftables;
 use crate::netlink::link::Link;
 use crate::network::underlay::Underlay;
 use crate::network::{
-    Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, assign_uplink_ports,
-    ruleset,
+    Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, ruleset,
 };
 use crate::record::{NetworkRecord, RecordStore, SandboxRecord};
-use crate::rules::host::{DataPath, HostRules};
-use crate::table::{
-    ApplyResult, Attachment, IngressPort, NetworkTable, Protocol, require_ipv4, validate_id,
-};
-use crate::tunnel::{Tunnel, encrypted_port};
+use crate::rules::host::HostRules;
+use crate::table::{ApplyResult, Attachment, IngressPort, NetworkTable, require_ipv4, validate_id};
+use crate::tunnel::Tunnel;
 use crate::uplink;
 
 /// Default VXLAN UDP port (RFC 7348).
@@ -333,42 +335,6 @@ impl NodeNet {
         changes.record(ObjectKind::Namespace, &table.id);
         Ok(false)
     }
-
-    /// Commits the host rules unless they are up to date.
-    async fn set_host_rules(&self, state: &mut State, changes: &mut Changes) -> Result<()> {
-        let data_path = state.data_path(&self.inner.host);
-        let desired = HostRules { data_path, ..state.host_rules() };
-        let table_state = state.nftables.check_table().await?;
-        if state.committed_rules.as_ref() == Some(&desired) && table_state == TableState::Unchanged
-        {
-            return Ok(());
-        }
-        let old = state.committed_rules.take().unwrap_or_default();
-        let operation = || "set host rules".to_owned();
-        state.nftables.commit(desired.replacement_batch(), operation).await?;
-        changes.record_rules(table_state);
-        let udp_ports = |rules: &HostRules| -> BTreeSet<(u16, (Ipv4Addr, u16))> {
-            let ports = rules.ports.iter().filter(|(key, _)| key.1 == Protocol::Udp);
-            ports.map(|(key, to)| (key.2, *to)).collect()
-        };
-        let (before, after) = (udp_ports(&old), udp_ports(&desired));
-        let changed: Vec<_> = before.symmetric_difference(&after).copied().collect();
-        state.committed_rules = Some(desired);
-        if !changed.is_empty() {
-            // An active UDP flow keeps the destination of its first packet, so delete stale flows.
-            let is_stale = move |flow: &Flow| changed.iter().any(|port| is_stale(flow, port));
-            state.conntrack.delete_ipv4(is_stale).await?;
-        }
-        Ok(())
-    }
-}
-
-/// Returns whether a flow predates the publication of a UDP port or is forwarded to the port's previous target.
-fn is_stale(flow: &Flow, (published, (address, uplink_port)): &(u16, (Ipv4Addr, u16))) -> bool {
-    let is_udp = flow.original.protocol == Protocol::Udp.number();
-    let is_untranslated = flow.reply.source == flow.original.destination;
-    let has_old_target = flow.reply.source == *address && flow.reply.source_port == *uplink_port;
-    is_udp && flow.original.destination_port == *published && (is_untranslated || has_old_target)
 }
 
 impl Network {
@@ -436,43 +402,6 @@ impl State {
         };
         let rules = ruleset(&network.record, table, node);
         self.network_mut(id)?.set_rules(rules, changes).await
-    }
-
-    /// Returns the data-path configuration, or `None` until the other nodes have been received.
-    fn data_path(&self, host: &Host) -> Option<DataPath> {
-        let unencrypted = self.networks.values().map(|network| &network.record);
-        let unencrypted = unencrypted.filter(|record| record.vni != 0 && !record.encrypted);
-        let endpoint = host.endpoint();
-        Some(DataPath {
-            address: endpoint.address,
-            nodes: self.peer_addresses.clone()?,
-            unencrypted_port: endpoint.vxlan_port,
-            encrypted_port: encrypted_port(endpoint.vxlan_port),
-            unencrypted_vnis: unencrypted.map(|record| record.vni).collect(),
-        })
-    }
-
-    fn host_rules(&self) -> HostRules {
-        let has_networks = !self.networks.is_empty();
-        let mut rules = HostRules { has_networks, ..HostRules::default() };
-        let ingress = self.networks.values().find(|n| n.record.ingress);
-        if let Some(network) = ingress {
-            let to = uplink::network_end(network.record.slot);
-            for (port, uplink_port) in assign_uplink_ports(&self.ingress_ports) {
-                let key = (port.host_ip, port.protocol, port.published);
-                rules.ports.insert(key, (to, uplink_port));
-            }
-        }
-        for bound in self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports) {
-            let Some(network) = self.networks.get(&bound.network_id) else { continue };
-            let address = match bound.port.host_ip {
-                Some(IpAddr::V4(address)) if !address.is_unspecified() => Some(address),
-                _ => None,
-            };
-            let key = (address, bound.port.protocol, bound.port.published);
-            rules.ports.insert(key, (uplink::network_end(network.record.slot), bound.inner));
-        }
-        rules
     }
 }
 

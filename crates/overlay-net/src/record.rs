@@ -18,6 +18,8 @@ use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
 
 use crate::error::{Context, NetError, Result};
+use crate::link_options::{InterfaceName, UplinkOptions};
+use crate::naming;
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, MacvlanNetwork, NetworkTable};
 use crate::uplink::Slot;
 
@@ -46,14 +48,19 @@ pub(crate) struct NetworkRecord {
     pub encrypted: bool,
     /// Uplink slot number.
     pub slot: Slot,
+    #[serde(default)]
+    pub uplink: UplinkOptions,
 }
 
 /// Persistent state of a container's network namespace.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SandboxRecord {
     pub id: String,
     /// Attachment of each link (`eth0`, `eth1`, …), or `None` if that link was disconnected.
     pub links: Vec<Option<Attachment>>,
+    /// Interface names by position. A link without an entry is named after its position.
+    #[serde(default)]
+    pub names: BTreeMap<usize, String>,
     pub ports: Vec<BoundPort>,
     pub macvlans: Vec<MacvlanAttachment>,
     /// First host UID mapped into the container's user namespace, if it has one.
@@ -85,11 +92,36 @@ impl SandboxRecord {
         macvlans.max().unwrap_or_default().max(self.links.len())
     }
 
-    /// Adds an attachment at the next position.
-    pub fn attach(&mut self, attachment: Attachment) {
+    /// Returns the interface name of the link at `position`.
+    pub fn interface_name(&self, position: usize) -> String {
+        self.names.get(&position).cloned().unwrap_or_else(|| naming::eth(position))
+    }
+
+    /// Adds an attachment at the next position. A generated interface name avoids the names in `reserved`. Fails if the
+    /// requested name is in use.
+    pub fn attach(&mut self, attachment: Attachment, reserved: &[String]) -> Result<()> {
         let position = self.next_position();
+        let veths = self.links.iter().enumerate().filter(|(_, link)| link.is_some());
+        let positions = veths.map(|(at, _)| at).chain(self.macvlans.iter().map(|m| m.position));
+        let mut used: BTreeSet<String> = positions.map(|at| self.interface_name(at)).collect();
+        used.insert("lo".to_owned());
+        let generate = |prefix: &str, preferred: usize| {
+            let mut names = [preferred].into_iter().chain(0..).map(|n| format!("{prefix}{n}"));
+            names.find(|name| !used.contains(name) && !reserved.contains(name)).unwrap_or_default()
+        };
+        let name = match &attachment.interface.name {
+            InterfaceName::Default => generate(naming::ETH_PREFIX, position),
+            InterfaceName::Prefix(prefix) => generate(prefix, 0),
+            InterfaceName::Exact(name) if used.contains(name) => {
+                let message = format!("error renaming interface to {name}: file exists");
+                return Err(NetError::Invalid(message));
+            }
+            InterfaceName::Exact(name) => name.clone(),
+        };
         self.links.resize(position, None);
         self.links.push(Some(attachment));
+        self.names.insert(position, name);
+        Ok(())
     }
 
     /// Removes an attachment. The remaining links keep their positions.
@@ -111,6 +143,9 @@ pub(crate) struct BoundPort {
     pub address: Ipv4Addr,
     /// Corresponding port on the network-side end of the uplink.
     pub inner: u16,
+    /// Host address that stands for the requested address, if that is the gateway of a node-local network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway_alias: Option<Ipv4Addr>,
 }
 
 /// Store for records and namespace pins.
@@ -145,6 +180,7 @@ impl NetworkRecord {
             ingress: table.ingress,
             encrypted: table.encrypted,
             slot,
+            uplink: table.uplink.clone(),
         }
     }
 

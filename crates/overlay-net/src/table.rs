@@ -11,6 +11,7 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{NetError, Result};
+use crate::link_options::{InterfaceOptions, UplinkOptions};
 
 /// Maximum VXLAN network identifier.
 const MAX_VNI: u32 = (1 << 24) - 1;
@@ -19,7 +20,7 @@ const MAX_VNI: u32 = (1 << 24) - 1;
 const MAX_INGRESS_ADDRESSES: u64 = 1 << 16;
 
 /// Valid MTU range, in bytes.
-const MTU_RANGE: RangeInclusive<u32> = 576..=65_485;
+pub const MTU_RANGE: RangeInclusive<u32> = 576..=65_485;
 
 /// Maximum IPv6 prefix length. The host part must be able to hold an IPv4 address.
 const MAX_IPV6_PREFIX_LEN: u8 = 96;
@@ -58,6 +59,8 @@ pub struct NetworkTable {
     pub host_reachable: bool,
     /// IPv4 addresses of containers that may exchange packets only with the host and external networks.
     pub isolated_range: Option<Ipv4Net>,
+    /// Settings of the link to the host.
+    pub uplink: UplinkOptions,
     /// Whether this is the ingress network, which carries published ports. At most one exists. Attached containers use
     /// it as their default route, so that replies return through the entry node.
     pub ingress: bool,
@@ -160,13 +163,22 @@ pub struct Attachment {
     /// Secondary addresses, reachable from this node and its containers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extra: Vec<IpAddr>,
+    /// Settings of the interface inside the container.
+    #[serde(default)]
+    pub interface: InterfaceOptions,
 }
 
 impl Attachment {
     /// Creates an attachment with a single address.
     pub fn new(network_id: impl Into<String>, address: impl Into<IpAddr>) -> Self {
         let (network_id, address) = (network_id.into(), address.into());
-        Self { network_id, address, mac: None, extra: Vec::new() }
+        Self {
+            network_id,
+            address,
+            mac: None,
+            extra: Vec::new(),
+            interface: InterfaceOptions::default(),
+        }
     }
 }
 

@@ -59,6 +59,7 @@ pub(crate) fn sample_table() -> NetworkTable {
         internal: false,
         host_reachable: false,
         isolated_range: None,
+        uplink: Default::default(),
         ingress: false,
         encrypted: false,
         peers: vec![Peer {

@@ -94,6 +94,8 @@ mod tests {
             range: None,
             reserved: Vec::new(),
             subnet6: None,
+            gateway6: None,
+            bridge: Default::default(),
             is_internal: false,
             is_reachable: true,
             request: Default::default(),

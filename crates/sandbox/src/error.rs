@@ -1,15 +1,22 @@
 //! Errors for sandboxes and node-local networks.
 
-use swarm_overlay_net::NetError;
+use std::net::SocketAddr;
+
+use swarm_overlay_net::{NetError, PortHolder};
 
 /// Error returned by operations on sandboxes and node-local networks.
 #[derive(Debug, thiserror::Error)]
 pub enum SandboxError {
     #[error(transparent)]
-    Net(#[from] NetError),
-    /// The host port is used by another container, a service or a host process.
-    #[error("host port {port} is already in use by {holder}")]
-    PortInUse { port: u16, holder: String },
+    Net(NetError),
+    /// The host port is used by another container or a service. Scripts match on this message.
+    #[error("bind for {address} failed: port is already allocated (by {holder})")]
+    PortAllocated { address: SocketAddr, holder: PortHolder },
+    /// The host port is used by a host process.
+    #[error(
+        "failed to bind host port {address}/{protocol}: address already in use by a host process"
+    )]
+    PortInUse { address: SocketAddr, protocol: &'static str },
     /// The node's data plane could not be opened.
     #[error("node networking is unavailable: {0}")]
     NetUnavailable(String),
@@ -18,6 +25,9 @@ pub enum SandboxError {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
+    /// The request conflicts with existing networks or endpoints.
+    #[error("{0}")]
+    Forbidden(String),
     /// The requested address is allocated or reserved.
     #[error("address already in use")]
     AddressInUse,
@@ -33,6 +43,18 @@ pub enum SandboxError {
     PredefinedNetwork(String),
     #[error("failed to access network records: {0}")]
     NetworkStore(#[source] std::io::Error),
+}
+
+impl From<NetError> for SandboxError {
+    fn from(error: NetError) -> Self {
+        match error {
+            NetError::PortInUse { address, protocol, holder: PortHolder::Process, .. } => {
+                Self::PortInUse { address, protocol }
+            }
+            NetError::PortInUse { address, holder, .. } => Self::PortAllocated { address, holder },
+            error => Self::Net(error),
+        }
+    }
 }
 
 pub(crate) type Result<T, E = SandboxError> = std::result::Result<T, E>;

@@ -6,18 +6,17 @@
 //!
 //! - [`network`]: node-local networks, including `bridge`; `allocator`: their addresses.
 //! - `sandboxes`: sandbox creation and removal, the DNS server, and periodic repair.
-//! - `port_range`: host port selection; `repair_counters`: repair logging and statistics.
+//! - `repair_counters`: repair logging and statistics.
 #![forbid(unsafe_code)]
 
 mod allocator;
 mod error;
 pub mod network;
-mod port_range;
 mod repair_counters;
 mod sandboxes;
 
 pub use allocator::AddressRequest;
 pub use error::SandboxError;
-pub use port_range::PortRange;
-pub use sandboxes::{NetOpener, ResolverConfig, SandboxConfig, Sandboxes, SandboxesConfig};
+pub use sandboxes::{NetOpener, ResolverConfig, Sandboxes, SandboxesConfig};
 pub use swarm_dns::supervisor::DnsProcessConfig;
+pub use swarm_overlay_net::{PortRange, SandboxConfig};

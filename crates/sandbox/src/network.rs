@@ -2,21 +2,28 @@
 //!
 //! Tasks and standalone containers share the default network. As in Docker, it does not resolve container names.
 
+mod bridge;
+mod defaults;
+mod records;
 pub(crate) mod store;
 pub(crate) mod subnet;
 
-use std::net::Ipv4Addr;
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::{Deserialize, Deserializer, Serialize};
 pub use swarm_overlay_net::Ipv6Subnet;
-use swarm_overlay_net::{NODE_LOCAL_PREFIX, NetworkTable};
+use swarm_overlay_net::{NODE_LOCAL_PREFIX, NetworkTable, UplinkOptions};
 
+pub use self::bridge::BridgeOptions;
+pub use self::defaults::{AddressPool, NetworkDefaults};
 use crate::error::{Result, SandboxError};
 
 /// Name of the default network.
 pub const DEFAULT_NETWORK_NAME: &str = "bridge";
+/// Length of the ID prefix in the default name of a network's host interface.
+const SHORT_ID_LEN: usize = 12;
 
 /// A node-local network.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -33,16 +40,52 @@ pub struct Network {
     /// Addresses excluded from allocation.
     pub reserved: Vec<Ipv4Addr>,
     pub subnet6: Option<Ipv6Net>,
+    /// IPv6 gateway. Networks created by earlier versions use the first address of the subnet.
+    #[serde(default)]
+    pub gateway6: Option<Ipv6Addr>,
     /// Whether external connectivity is disabled.
     pub is_internal: bool,
     /// Whether the host can reach containers directly at their addresses.
     pub is_reachable: bool,
-    /// Original Docker API create request, returned unchanged on inspect.
-    pub request: Value,
+    #[serde(default)]
+    pub bridge: BridgeOptions,
+    #[serde(deserialize_with = "default_if_null")]
+    pub request: NetworkRequest,
+}
+
+/// The parts of a Docker API create request that inspect returns unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkRequest {
+    pub labels: BTreeMap<String, String>,
+    /// Driver options.
+    pub options: BTreeMap<String, String>,
+    pub attachable: bool,
+    /// Reserved addresses by name.
+    pub reserved: BTreeMap<String, String>,
+    /// Options for the IPAM driver. Docker's default driver does not interpret them either.
+    pub ipam_options: BTreeMap<String, String>,
+    /// Name of the configuration that the network was created from, or empty.
+    pub config_from: String,
+}
+
+fn default_if_null<'de, D: Deserializer<'de>>(input: D) -> Result<NetworkRequest, D::Error> {
+    Option::deserialize(input).map(Option::unwrap_or_default)
+}
+
+/// A config-only network: options from which other networks are created. Containers cannot connect to it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NetworkConfig {
+    /// ID of 64 hexadecimal digits.
+    pub id: String,
+    /// Creation time in nanoseconds since the Unix epoch.
+    pub created_at: u64,
+    pub options: NetworkOptions,
 }
 
 /// Options for creating a network.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct NetworkOptions {
     pub name: String,
     pub subnet: Option<Ipv4Net>,
@@ -52,8 +95,9 @@ pub struct NetworkOptions {
     /// Whether IPv6 is enabled, even if no IPv6 subnet is specified.
     pub has_ipv6: bool,
     pub subnet6: Option<Ipv6Net>,
+    pub gateway6: Option<Ipv6Addr>,
     pub is_internal: bool,
-    pub request: Value,
+    pub request: NetworkRequest,
 }
 
 impl Network {
@@ -108,7 +152,13 @@ impl Network {
     /// Returns the IPv6 subnet and its gateway, if IPv6 is enabled.
     pub fn ipv6(&self) -> Option<Ipv6Subnet> {
         let subnet = self.subnet6?;
-        Some(Ipv6Subnet { subnet, gateway: subnet.hosts().next()? })
+        Some(Ipv6Subnet { subnet, gateway: self.gateway6.unwrap_or(subnet.network()) })
+    }
+
+    /// Returns Docker's name for the host interface. The name `docker0` is left to a Docker Engine on the same host.
+    fn host_interface_name(&self) -> Option<String> {
+        let short_id = self.id.get(..SHORT_ID_LEN).filter(|_| !self.is_default());
+        self.bridge.name.clone().or_else(|| short_id.map(|id| format!("br-{id}")))
     }
 
     /// Returns the data plane configuration for this network.
@@ -122,10 +172,19 @@ impl Network {
             ipv6: self.ipv6(),
             gateway: self.gateway,
             node_address: self.gateway,
-            mtu: None,
+            mtu: self.bridge.mtu,
             internal: self.is_internal,
             host_reachable: self.is_reachable,
-            isolated_range: self.isolated_range(),
+            isolated_range: self
+                .bridge
+                .is_isolated
+                .then_some(self.subnet)
+                .or(self.isolated_range()),
+            uplink: UplinkOptions {
+                alt_name: self.host_interface_name(),
+                mtu: self.bridge.mtu,
+                egress: self.bridge.egress,
+            },
             ingress: false,
             encrypted: false,
             peers: Vec::new(),
@@ -137,5 +196,10 @@ impl Network {
 
 /// Returns the ID of the default network.
 pub fn default_network_id() -> String {
-    format!("{:0<64}", hex::encode(DEFAULT_NETWORK_NAME))
+    predefined_network_id(DEFAULT_NETWORK_NAME)
+}
+
+/// Returns the fixed ID of a predefined network: the bytes of its name, padded to 64 hexadecimal digits.
+pub fn predefined_network_id(name: &str) -> String {
+    format!("{:0<64}", hex::encode(name))
 }

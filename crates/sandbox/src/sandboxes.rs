@@ -15,14 +15,14 @@ use parking_lot::Mutex;
 use swarm_dns::host_config::HostResolvConf;
 use swarm_dns::resolv_conf::ResolvConf;
 use swarm_dns::supervisor::{DnsProcessConfig, Supervisor};
-use swarm_overlay_net::{Attachment, NODE_LOCAL_PREFIX, NetError, NodeNet, Sandbox};
+use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet, PortRange, Sandbox, SandboxConfig};
 use tokio::sync::{Notify, OnceCell};
 
 pub use self::dns::ResolverConfig;
 use crate::allocator::Allocator;
 use crate::error::{Result, SandboxError};
+use crate::network::NetworkDefaults;
 use crate::network::store::NetworkStore;
-use crate::port_range::{PortRange, skip_port};
 use crate::repair_counters::RepairCounters;
 
 /// Callback that opens the node's data plane. The error is a user-facing message.
@@ -32,22 +32,14 @@ pub type NetOpener = Box<dyn Fn() -> BoxFuture<'static, Result<NodeNet, String>>
 pub struct SandboxesConfig {
     /// Called on first use, so that an unused daemon does not modify the host's network configuration.
     pub open_net: NetOpener,
+    /// Whether a previous daemon has opened the data plane since the host booted.
+    pub was_net_opened: bool,
     pub dns: DnsProcessConfig,
     /// Directory for network records.
     pub networks_dir: PathBuf,
+    pub network_defaults: NetworkDefaults,
     /// Path to the host's resolv.conf(5).
     pub resolv_conf: PathBuf,
-}
-
-/// Configuration of one sandbox.
-#[derive(Debug, Clone, Default)]
-pub struct SandboxConfig {
-    /// Networks and addresses, in interface order.
-    pub attachments: Vec<Attachment>,
-    /// Host ports to publish. The ports of an existing sandbox are not changed.
-    pub ports: Vec<PortRange>,
-    /// Whether the sandbox belongs to a private user namespace for the container.
-    pub private_userns: bool,
 }
 
 /// Manages the sandboxes and the local networks of this node. Clones share state.
@@ -58,10 +50,11 @@ pub struct Sandboxes {
 
 struct Inner {
     open_net: NetOpener,
+    was_net_opened: bool,
     net: OnceCell<NodeNet>,
     /// Wakes the repair loop when the data plane has been opened.
     net_opened: Notify,
-    networks: NetworkStore,
+    store: NetworkStore,
     /// Serializes network creation and removal with address allocation.
     network_lock: tokio::sync::Mutex<()>,
     allocator: Mutex<Allocator>,
@@ -86,7 +79,8 @@ impl Sandboxes {
             open_net: config.open_net,
             net: OnceCell::new(),
             net_opened: Notify::new(),
-            networks: NetworkStore::open(config.networks_dir).await?,
+            was_net_opened: config.was_net_opened,
+            store: NetworkStore::open(config.networks_dir, config.network_defaults).await?,
             network_lock: tokio::sync::Mutex::default(),
             allocator: Mutex::default(),
             dns_dir: config.dns.dir.clone(),
@@ -97,7 +91,16 @@ impl Sandboxes {
             host_resolv_conf,
             repairs: RepairCounters::default(),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        let sandboxes = Self { inner: Arc::new(inner) };
+        if let Err(error) = sandboxes.prepare_default_network().await {
+            tracing::warn!(%error, "failed to create the default network");
+        }
+        Ok(sandboxes)
+    }
+
+    /// Returns whether a previous daemon may have left sandboxes behind.
+    pub fn has_previous_state(&self) -> bool {
+        self.inner.was_net_opened
     }
 
     /// Returns the node's data plane. The first call opens it and restores the addresses of the existing sandboxes.
@@ -111,7 +114,7 @@ impl Sandboxes {
                     self.inner.allocator.lock().insert(network_id, &id, address);
                 }
             }
-            if let Err(error) = self.resolve_default_subnet_conflict(&net).await {
+            if let Err(error) = self.update_default_network(&net).await {
                 tracing::warn!(%error, "failed to change the subnet of the default network");
             }
             self.inner.net_opened.notify_one();
@@ -122,23 +125,14 @@ impl Sandboxes {
 
     /// Creates a sandbox, restores it after a daemon restart, or updates its attachments.
     pub async fn ensure(&self, id: &str, config: SandboxConfig) -> Result<Sandbox> {
-        let SandboxConfig { attachments, mut ports, private_userns } = config;
-        let net = self.net().await?;
-        loop {
-            let host_ports = ports.iter().map(PortRange::first).collect();
-            let result = if private_userns {
-                net.create_userns_sandbox(id, attachments.clone(), host_ports).await
-            } else {
-                net.create_sandbox(id, attachments.clone(), host_ports).await
-            };
-            match result {
-                Err(NetError::PortInUse { port, .. }) if skip_port(&mut ports, port) => {}
-                Err(NetError::PortInUse { port, holder, .. }) => {
-                    return Err(SandboxError::PortInUse { port, holder });
-                }
-                result => return Ok(result?),
-            }
-        }
+        self.activate_gateways(&config.ports).await?;
+        Ok(self.net().await?.ensure_sandbox(id, config).await?)
+    }
+
+    /// Publishes host ports for an existing sandbox. Has no effect if the sandbox already has host ports.
+    pub async fn publish_ports(&self, id: &str, ports: &[PortRange]) -> Result<Sandbox> {
+        self.activate_gateways(ports).await?;
+        Ok(self.net().await?.publish_ports(id, ports).await?)
     }
 
     /// Removes a sandbox, if it exists, and releases its addresses, host ports and resolver.

@@ -88,7 +88,7 @@ impl Containers {
         };
         if let Some(endpoint) = settings.endpoints.iter_mut().find(is_attached) {
             endpoint.address = None;
-            self.apply_endpoints(&container, settings, true).await?;
+            self.apply_endpoints(&container, settings).await?;
         }
         self.inner.cluster.detach(&container.id, Some(network));
         Ok(())
@@ -96,19 +96,23 @@ impl Containers {
 
     /// Returns whether the container is attached to any non-internal network.
     pub(crate) fn has_external_access(&self, settings: &ContainerSettings) -> bool {
-        settings.endpoints.iter().any(|endpoint| match &endpoint.cluster {
-            Some(network) => endpoint.address.is_some() && !network.is_internal,
-            None => self.network(&endpoint.network).is_ok_and(|network| !network.is_internal),
-        })
+        self.gateway_endpoint(settings).is_some()
     }
 }
 
 fn to_attachment(container: &ContainerState, endpoint: &Endpoint) -> ClusterAttachment {
+    // The managers accept only valid names, and a name with dots could shadow an external domain.
+    let hostname = container.spec().hostname.clone().filter(|name| {
+        !name.contains('.')
+            && swarm_api::name::validate_container_hostname(name).is_ok()
+            && *name != container.name
+            && !endpoint.aliases.contains(name)
+    });
     ClusterAttachment {
         container_id: container.id.clone(),
         container_name: container.name.clone(),
         network: endpoint.network.clone(),
-        aliases: endpoint.aliases.clone(),
+        aliases: endpoint.aliases.iter().cloned().chain(hostname).collect(),
         address: endpoint.address,
     }
 }

@@ -2,11 +2,15 @@
 //! effect on the next start.
 
 use swarm_engine::{ContainerState, Phase};
+use swarm_sandbox::SandboxError;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
-use crate::start::sandbox_config;
+use crate::host_config::{ContainerSettings, Endpoint, NetworkMode, PortRange};
+
+/// Names of the predefined networks that stand for a network mode.
+const HOST_NETWORK: &str = "host";
+const NONE_NETWORK: &str = "none";
 
 impl Containers {
     /// Connects a container to a network.
@@ -17,38 +21,60 @@ impl Containers {
         let _guard = entry.op_lock.lock().await;
         let container = self.get_standalone(&id)?;
         let mut settings = ContainerSettings::from_container(&container);
-        if settings.endpoints.iter().any(|other| other.matches_network(&network)) {
-            let (name, network) = (&container.name, self.network_name(&network));
-            let message = format!("endpoint with name {name} already exists in network {network}");
-            return Err(ContainersError::Invalid(message));
+        check_mode(&settings, &network)?;
+        if network == NONE_NETWORK {
+            settings.network = NetworkMode::None;
+            return self.apply_endpoints(&container, settings).await;
         }
-        match settings.network {
-            NetworkMode::Private => {}
-            NetworkMode::None => settings.network = NetworkMode::Private,
-            NetworkMode::Host | NetworkMode::Container(_) => {
-                let message = "container cannot be disconnected from host network or connected to \
-                               another network while it shares a network namespace";
-                return Err(ContainersError::Invalid(message.to_owned()));
+        let mut endpoint = Endpoint { network: network.clone(), ..endpoint };
+        let index = settings.endpoints.iter().position(|other| other.matches_network(&network));
+        if let Some(existing) = index.map(|index| settings.endpoints.remove(index)) {
+            if container.phase == Phase::Running && existing.address.is_some() {
+                return Err(self.already_connected_error(&container.name, &existing));
+            }
+            // A request without settings keeps those from the container's creation.
+            if endpoint == (Endpoint { network: network.clone(), ..Endpoint::default() }) {
+                endpoint = existing;
             }
         }
+        let (links, endpoints) = (settings.links.clone(), vec![endpoint]);
         let mut added_settings =
-            ContainerSettings { links: settings.links.clone(), ..ContainerSettings::default() };
-        added_settings.endpoints.push(Endpoint { network: network.clone(), ..endpoint });
-        self.validate_addresses(&added_settings)?;
+            ContainerSettings { links, endpoints, ..ContainerSettings::default() };
+        self.validate_endpoints(&added_settings)?;
         if container.phase == Phase::Running {
             self.attach_cluster_networks(&container, &mut added_settings).await?;
         }
         let cluster_network =
             added_settings.endpoints.iter().find_map(|endpoint| endpoint.cluster.clone());
-        settings.endpoints.append(&mut added_settings.endpoints);
-        let result = self.apply_endpoints(&container, settings, false).await;
+        // A stopped container keeps the order of its interfaces.
+        let index =
+            index.filter(|_| container.phase != Phase::Running).unwrap_or(settings.endpoints.len());
+        settings.endpoints.splice(index..index, added_settings.endpoints);
+        let result = self.apply_endpoints(&container, settings).await;
         if result.is_err() {
+            // Undo a partial change, so that the container keeps its ports and the address can be reused.
+            let previous = ContainerSettings::from_container(&container);
+            if let Err(error) = self.restore_sandbox(&container, &previous).await {
+                let name = &container.name;
+                tracing::warn!(container = %name, %error, "failed to undo network connect");
+            }
             self.sandboxes().release_address(&network, &Self::sandbox_id(&container.id));
             if let Some(network) = cluster_network {
                 self.inner.cluster.detach(&container.id, Some(&network.id));
             }
         }
         result
+    }
+
+    fn already_connected_error(&self, name: &str, endpoint: &Endpoint) -> ContainersError {
+        let network = self.network_name(&endpoint.network);
+        if endpoint.cluster.is_some() {
+            return ContainersError::InvalidState(format!(
+                "{name} is already attached to network {network}"
+            ));
+        }
+        let message = format!("endpoint with name {name} already exists in network {network}");
+        SandboxError::Forbidden(message).into()
     }
 
     /// Returns the ID of a local network. Other references are returned unchanged because they may name a cluster network.
@@ -67,6 +93,18 @@ impl Containers {
         let _guard = entry.op_lock.lock().await;
         let container = self.get_standalone(&id)?;
         let mut settings = ContainerSettings::from_container(&container);
+        match (&settings.network, network.as_str()) {
+            (NetworkMode::None, NONE_NETWORK) => {
+                settings.network = NetworkMode::Private;
+                return self.apply_endpoints(&container, settings).await;
+            }
+            (NetworkMode::Host, HOST_NETWORK) => {
+                let message = "cannot disconnect container from host network - container was \
+                               created in host network mode";
+                return Err(ContainersError::Invalid(message.to_owned()));
+            }
+            _ => {}
+        }
         let Some(index) =
             settings.endpoints.iter().position(|endpoint| endpoint.matches_network(&network))
         else {
@@ -75,7 +113,7 @@ impl Containers {
             return Err(ContainersError::InvalidState(message));
         };
         let removed = settings.endpoints.remove(index);
-        self.apply_endpoints(&container, settings, true).await?;
+        self.apply_endpoints(&container, settings).await?;
         if let Some(network) = removed.cluster {
             self.inner.cluster.detach(&container.id, Some(&network.id));
             return Ok(());
@@ -88,34 +126,84 @@ impl Containers {
         self.update_dns_records(&removed).await
     }
 
-    /// Applies `settings` to the container's network sandbox and saves them. On disconnect, published ports are set up
-    /// again because they may have been forwarded through the removed network.
+    /// Applies `settings` to the container's network sandbox and saves them. `container` has the previous settings.
     pub(crate) async fn apply_endpoints(
         &self,
         container: &ContainerState,
         mut settings: ContainerSettings,
-        is_disconnect: bool,
+    ) -> Result<()> {
+        let (id, engine) = (&container.id, &self.inner.engine);
+        if container.phase != Phase::Running {
+            return Ok(engine.set_metadata(id, settings.to_value()).await?);
+        }
+        let (sandbox, previous) =
+            (Self::sandbox_id(id), ContainerSettings::from_container(container));
+        self.assign_addresses(id, &mut settings).await?;
+        let gateway = |settings: &ContainerSettings| {
+            self.gateway_endpoint(settings).map(|e| e.network.clone())
+        };
+        // Published ports follow the default route, which carries their replies.
+        let moves_ports = gateway(&previous) != gateway(&settings);
+        if moves_ports {
+            self.sandboxes().net().await?.unpublish_ports(&sandbox).await?;
+        }
+        self.sandboxes().ensure(&sandbox, self.sandbox_config(&settings, Vec::new())).await?;
+        if moves_ports {
+            let ports = if settings.bound_ports.is_empty() || !self.has_external_access(&settings) {
+                self.ports_to_publish(container, &settings).await
+            } else {
+                bound_ranges(&settings)
+            };
+            settings.bound_ports =
+                self.sandboxes().publish_ports(&sandbox, &ports).await?.host_ports;
+        }
+        engine.set_metadata(id, settings.to_value()).await?;
+        self.update_dns_records(&settings).await?;
+        self.serve_dns(id, &settings).await?;
+        match self.resolv_conf(&settings) {
+            Some(text) if self.resolv_conf(&previous).as_ref() != Some(&text) => {
+                Ok(engine.set_resolv_conf(id, text).await?)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the sandbox of a running container to the links and ports in `settings`.
+    async fn restore_sandbox(
+        &self,
+        container: &ContainerState,
+        settings: &ContainerSettings,
     ) -> Result<()> {
         if container.phase == Phase::Running {
-            let net = self.sandboxes().net().await?;
-            self.assign_addresses(&container.id, &mut settings).await?;
             let sandbox = Self::sandbox_id(&container.id);
-            if is_disconnect {
-                net.unpublish_ports(&sandbox).await?;
-            }
-            self.sandboxes().ensure(&sandbox, sandbox_config(&settings, Vec::new())).await?;
-            if !self.has_external_access(&settings) {
-                settings.bound_ports.clear();
-            } else if is_disconnect {
-                settings.bound_ports =
-                    net.publish_ports(&sandbox, &settings.bound_ports).await?.host_ports;
-            }
-        }
-        self.inner.engine.set_metadata(&container.id, settings.to_value()).await?;
-        if container.phase == Phase::Running {
-            self.update_dns_records(&settings).await?;
-            self.serve_dns(&container.id, &settings).await?;
+            self.sandboxes().ensure(&sandbox, self.sandbox_config(settings, Vec::new())).await?;
+            self.sandboxes().publish_ports(&sandbox, &bound_ranges(settings)).await?;
         }
         Ok(())
     }
+}
+
+fn bound_ranges(settings: &ContainerSettings) -> Vec<PortRange> {
+    settings.bound_ports.iter().copied().map(PortRange::from).collect()
+}
+
+/// Rejects a connection to `network` that conflicts with the container's network mode.
+fn check_mode(settings: &ContainerSettings, network: &str) -> Result<()> {
+    let message = match (&settings.network, network) {
+        (NetworkMode::Host | NetworkMode::Container(_), _) => {
+            "container sharing network namespace with another container or host cannot be \
+             connected to any other network"
+        }
+        (_, HOST_NETWORK) => {
+            "cannot connect container to host network - container must be created in host \
+             network mode"
+        }
+        (_, NONE_NETWORK) if settings.endpoints.is_empty() => return Ok(()),
+        (NetworkMode::None, _) | (_, NONE_NETWORK) => {
+            "container cannot be connected to multiple networks with one of the networks in \
+             private (none) mode"
+        }
+        (NetworkMode::Private, _) => return Ok(()),
+    };
+    Err(ContainersError::Invalid(message.to_owned()))
 }

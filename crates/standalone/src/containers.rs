@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::cluster::ClusterNetworks;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
+use crate::host_config::{ContainerSettings, Endpoint, NetworkMembership, NetworkMode};
 use crate::restart::RestartPolicy;
 
 /// Maximum number of attempts to generate an unused container name.
@@ -117,7 +117,8 @@ impl Containers {
             let network = self.default_network().await?.id;
             settings.endpoints.push(Endpoint { network, ..Endpoint::default() });
         }
-        self.validate_addresses(&settings)?;
+        self.validate_endpoints(&settings)?;
+        self.resolve_links(&mut settings)?;
         let spec = ContainerSpec { owner: Owner::User, ..spec };
         let container = match rootfs {
             Some(rootfs) => self.inner.engine.create_with_rootfs(spec, rootfs).await?,
@@ -259,7 +260,7 @@ impl Containers {
         Ok(self.sandboxes().create_network(options).await?)
     }
 
-    /// Returns the default network, creating it on first use.
+    /// Returns the default network.
     pub async fn default_network(&self) -> Result<Network> {
         Ok(self.sandboxes().default_network().await?)
     }
@@ -278,7 +279,7 @@ impl Containers {
     /// Returns the containers that are currently attached to a network, with their endpoints.
     pub fn attached_containers(&self, network: &str) -> Vec<(ContainerState, Endpoint)> {
         let member = |container: ContainerState| {
-            let endpoints = ContainerSettings::from_container(&container).endpoints;
+            let endpoints = NetworkMembership::from_container(&container).endpoints;
             let is_attached = |endpoint: &Endpoint| {
                 endpoint.matches_network(network) && endpoint.address.is_some()
             };

@@ -1,5 +1,5 @@
 //! DNS records for standalone containers. On every network except the default network, containers are resolvable by
-//! name, short ID and network alias.
+//! name, short ID, hostname and network alias.
 
 use std::net::Ipv4Addr;
 
@@ -11,12 +11,8 @@ use swarm_sandbox::{ResolverConfig, SandboxError};
 
 use crate::containers::Containers;
 use crate::error::Result;
-use crate::host_config::{ContainerSettings, Endpoint};
+use crate::host_config::{ContainerSettings, Endpoint, NetworkMembership};
 use crate::links::link_records;
-use crate::start::data_plane_attachments;
-
-/// Length of the short container ID, which is also a DNS name.
-const SHORT_ID_LEN: usize = 12;
 
 impl Containers {
     /// Updates the DNS zones of the local networks in `settings`. Zones include every container with an allocated
@@ -38,7 +34,7 @@ impl Containers {
         let member = |(sandbox_id, address): (String, Ipv4Addr)| {
             let container =
                 self.get_standalone(sandbox_id.strip_prefix(NODE_LOCAL_PREFIX)?).ok()?;
-            let mut endpoints = ContainerSettings::from_container(&container).endpoints.into_iter();
+            let mut endpoints = NetworkMembership::from_container(&container).endpoints.into_iter();
             // The endpoint may reference the network by name.
             let existing = endpoints.find(|e| e.network == network.id || e.network == network.name);
             let endpoint = Endpoint { address: Some(address), ..existing.unwrap_or_default() };
@@ -50,7 +46,8 @@ impl Containers {
     /// Serves DNS on 127.0.0.11 in the container's network namespace.
     pub(crate) async fn serve_dns(&self, id: &str, settings: &ContainerSettings) -> Result<()> {
         let config = ResolverConfig {
-            networks: data_plane_attachments(settings)
+            networks: self
+                .data_plane_attachments(settings)
                 .into_iter()
                 .map(|attachment| attachment.network_id)
                 .collect(),
@@ -71,9 +68,8 @@ fn build_zone(network: &Network, members: &[(ContainerState, Endpoint)]) -> Zone
     let resolvable = if network.is_default() { &[] } else { members };
     for (container, endpoint) in resolvable {
         let addresses = endpoint.addresses(network);
-        let short_id = container.id.get(..SHORT_ID_LEN).unwrap_or_default().to_owned();
-        for name in [container.name.clone(), short_id].iter().chain(&endpoint.aliases) {
-            addresses.iter().for_each(|address| zone.insert(name, *address));
+        for name in endpoint.dns_names(container) {
+            addresses.iter().for_each(|address| zone.insert(&name, *address));
         }
         addresses.iter().for_each(|address| zone.insert_reverse(*address, &container.name));
         let links = link_records(network, container, endpoint, resolvable);

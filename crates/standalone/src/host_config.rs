@@ -1,18 +1,23 @@
 //! Per-container settings that the engine does not interpret. They are stored in the engine's container record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swarm_dns::resolv_conf::DnsOverrides;
 use swarm_engine::ContainerState;
-pub use swarm_overlay_net::{HostPort, Protocol};
+pub use swarm_overlay_net::{
+    HostPort, InterfaceName, InterfaceOptions, InterfaceSysctl, Protocol, is_valid_link_name,
+};
 pub use swarm_sandbox::PortRange;
 use swarm_sandbox::network::Network;
 
 use crate::cluster::ClusterNetwork;
 use crate::restart::RestartPolicy;
+
+/// Length of the short container ID, which is also a DNS name.
+const SHORT_ID_LEN: usize = 12;
 
 /// Host configuration and persistent runtime state of a standalone container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -34,7 +39,7 @@ pub struct ContainerSettings {
     pub dns: DnsOverrides,
     /// Extra hosts file entries: a hostname and its address or `host-gateway`.
     pub hosts: Vec<(String, String)>,
-    /// Legacy links, as pairs of target container and alias.
+    /// Legacy links, as pairs of target container and alias. On the default network, the target is an ID.
     pub links: Vec<(String, String)>,
     /// Container to share a PID namespace with.
     pub pid: Option<String>,
@@ -52,6 +57,22 @@ pub struct ContainerSettings {
     pub started: bool,
     /// Error from the last start attempt, if it failed.
     pub failure: Option<StartFailure>,
+}
+
+/// The part of [`ContainerSettings`] that describes network membership. Reading it does not depend on the number of ports.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct NetworkMembership {
+    pub network: NetworkMode,
+    pub endpoints: Vec<Endpoint>,
+    pub links: Vec<(String, String)>,
+}
+
+impl NetworkMembership {
+    /// Returns the membership of a container, or the defaults for a task container.
+    pub fn from_container(container: &ContainerState) -> Self {
+        Self::deserialize(container.metadata()).unwrap_or_default()
+    }
 }
 
 /// Details of a failed container start.
@@ -92,7 +113,9 @@ pub struct Endpoint {
     pub link_local: Vec<IpAddr>,
     /// Static MAC address.
     pub mac: Option<[u8; 6]>,
-    /// Opaque options provided by the client.
+    /// Interface name, gateway priority and sysctls.
+    pub interface: InterfaceOptions,
+    /// Driver options provided by the client.
     pub options: BTreeMap<String, String>,
     /// Address assigned while the container is running.
     pub address: Option<Ipv4Addr>,
@@ -116,7 +139,7 @@ impl ContainerSettings {
 
     /// Deserializes stored settings, falling back to the defaults if they are missing or invalid.
     fn from_value(value: &Value) -> Self {
-        serde_json::from_value(value.clone()).unwrap_or_default()
+        Self::deserialize(value).unwrap_or_default()
     }
 
     /// Serializes the settings for storage in the engine.
@@ -134,6 +157,15 @@ impl ContainerSettings {
 }
 
 impl Endpoint {
+    /// Returns the names under which `container` is resolvable on a user-defined network.
+    pub fn dns_names(&self, container: &ContainerState) -> Vec<String> {
+        let short_id = container.id.get(..SHORT_ID_LEN).unwrap_or_default().to_owned();
+        let names = std::iter::once(&container.name).chain(&self.aliases);
+        let names = names.chain([&short_id, &container.plan().hostname]);
+        let mut seen = HashSet::new();
+        names.filter(|name| seen.insert(*name)).cloned().collect()
+    }
+
     /// Returns the IPv6 address of a running container: its static address, or the address derived from its IPv4 address.
     pub fn ipv6_address(&self, network: &Network) -> Option<Ipv6Addr> {
         let derived = network.ipv6()?.derive_address(self.address?);

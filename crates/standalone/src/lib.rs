@@ -9,7 +9,7 @@
 //! - [`host_config`]: per-container settings; [`restart`]: restart policies.
 //! - [`cluster`]: the interface to the cluster; `attachments`: attachment to cluster networks.
 //! - `start`, `stop`, `remove`: the container lifecycle.
-//! - `links`: legacy container links.
+//! - `endpoints`: addresses and sandbox configuration; `name_files`: hosts and resolv.conf; `links`: legacy links.
 //! - `connect`: connecting and disconnecting networks; `dns`: DNS records.
 //! - `dial`: TCP connections to ports inside a container.
 //! - `supervise`: exit handling, including exits that occurred while the daemon was down.
@@ -21,9 +21,11 @@ mod connect;
 mod containers;
 mod dial;
 mod dns;
+mod endpoints;
 mod error;
 pub mod host_config;
 mod links;
+mod name_files;
 mod remove;
 pub mod restart;
 mod start;
@@ -32,3 +34,4 @@ mod supervise;
 
 pub use containers::{Containers, ContainersConfig};
 pub use error::ContainersError;
+pub use links::HOST_NETWORK_LINK_CONFLICT;

@@ -13,9 +13,13 @@ use tokio::time::{Instant, timeout_at};
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{
-    ContainerSettings, Endpoint, NetworkMode, PortRange, Protocol, parse_container_port,
+    ContainerSettings, Endpoint, NetworkMembership, NetworkMode, PortRange, Protocol,
+    parse_container_port,
 };
 
+/// Docker's error for a link from or to a container on the host network.
+pub const HOST_NETWORK_LINK_CONFLICT: &str = "conflicting options: host type networking can't be \
+    used with links. This would result in undefined behavior";
 /// Environment variables of a linked container that are not exported.
 const EXCLUDED_ENV: [&str; 2] = ["HOME", "PATH"];
 /// Maximum time that a container waits for its link targets at daemon startup.
@@ -30,16 +34,62 @@ pub(crate) struct LinkTarget {
 }
 
 impl Containers {
-    /// Returns the link targets of a container on the default network. Fails if a target is not running.
-    pub(crate) async fn link_targets(
+    /// Replaces the link targets of a new container on the default network with container IDs, so that its links survive
+    /// a rename. A target that shares another container's network stands for that container.
+    pub(crate) fn resolve_links(&self, settings: &mut ContainerSettings) -> Result<()> {
+        if !self.has_legacy_links(&settings.network, &settings.endpoints) {
+            return Ok(());
+        }
+        for (reference, _) in &mut settings.links {
+            let mut visited = BTreeSet::new();
+            *reference = loop {
+                let target = self.get_standalone(reference).map_err(|error| {
+                    ContainersError::Invalid(format!(
+                        "could not get container for {reference}: {error}"
+                    ))
+                })?;
+                match NetworkMembership::from_container(&target).network {
+                    NetworkMode::Container(owner) if visited.insert(target.id.clone()) => {
+                        *reference = owner
+                    }
+                    NetworkMode::Host => {
+                        return Err(ContainersError::Invalid(
+                            HOST_NETWORK_LINK_CONFLICT.to_owned(),
+                        ));
+                    }
+                    _ => break target.id,
+                }
+            };
+        }
+        Ok(())
+    }
+
+    /// Returns whether links are implemented with the hosts file instead of DNS records.
+    fn has_legacy_links(&self, mode: &NetworkMode, endpoints: &[Endpoint]) -> bool {
+        let is_default =
+            |endpoint: &Endpoint| self.network(&endpoint.network).is_ok_and(|n| n.is_default());
+        *mode == NetworkMode::None || endpoints.iter().any(is_default)
+    }
+
+    /// Returns the target and alias of each link of a container on the default network. A link ends when its target is
+    /// removed. Returns `None` on other networks, where links are DNS aliases.
+    pub fn legacy_links(
         &self,
-        name: &str,
-        settings: &ContainerSettings,
-    ) -> Result<Vec<LinkTarget>> {
-        let mut targets = Vec::new();
-        for (reference, alias) in self.default_network_links(settings) {
-            let container = self.get_standalone(&reference)?;
-            let endpoints = ContainerSettings::from_container(&container).endpoints;
+        container: &ContainerState,
+    ) -> Option<Vec<(ContainerState, String)>> {
+        let NetworkMembership { network, endpoints, links } =
+            NetworkMembership::from_container(container);
+        let resolve =
+            |(target, alias): (String, String)| Some((self.get_standalone(&target).ok()?, alias));
+        (links.is_empty() || self.has_legacy_links(&network, &endpoints))
+            .then(|| links.into_iter().filter_map(resolve).collect())
+    }
+
+    /// Returns the link targets of a container on the default network. Fails if a target is not running.
+    pub(crate) async fn link_targets(&self, parent: &ContainerState) -> Result<Vec<LinkTarget>> {
+        let (name, mut targets) = (&parent.name, Vec::new());
+        for (container, alias) in self.legacy_links(parent).unwrap_or_default() {
+            let endpoints = NetworkMembership::from_container(&container).endpoints;
             let Some(address) = endpoints.iter().find_map(|endpoint| endpoint.address) else {
                 let target = &container.name;
                 return Err(ContainersError::InvalidState(format!(
@@ -50,17 +100,6 @@ impl Containers {
             targets.push(LinkTarget { alias, address, container, ports });
         }
         Ok(targets)
-    }
-
-    /// Returns the container's links if it is on the default network, where links are not DNS records.
-    fn default_network_links(&self, settings: &ContainerSettings) -> Vec<(String, String)> {
-        let is_default =
-            |endpoint: &Endpoint| self.network(&endpoint.network).is_ok_and(|n| n.is_default());
-        if settings.network == NetworkMode::Private && settings.endpoints.iter().any(is_default) {
-            settings.links.clone()
-        } else {
-            Vec::new()
-        }
     }
 
     /// Returns all ports exposed by the container or its image.
@@ -103,11 +142,8 @@ impl Containers {
     pub(crate) async fn wait_for_link_targets(&self, container: &ContainerState) {
         let mut events = self.inner.engine.subscribe_events();
         let deadline = Instant::now() + LINK_WAIT_TIMEOUT;
-        let links = self.default_network_links(&ContainerSettings::from_container(container));
-        let is_running = |(target, _): &(String, String)| {
-            self.get_standalone(target).map_or(true, |target| target.phase == Phase::Running)
-        };
-        while !links.iter().all(is_running) {
+        let is_running = |(target, _): &(ContainerState, String)| target.phase == Phase::Running;
+        while !self.legacy_links(container).unwrap_or_default().iter().all(is_running) {
             if !matches!(timeout_at(deadline, events.recv()).await, Ok(Ok(_))) {
                 return;
             }
@@ -116,11 +152,13 @@ impl Containers {
 }
 
 impl LinkTarget {
-    /// Returns the hosts file entries for this link.
-    pub fn hosts_entries(&self) -> impl Iterator<Item = (IpAddr, String)> {
-        let names: BTreeSet<String> = [self.alias.clone(), self.container.name.clone()].into();
-        let address = IpAddr::V4(self.address);
-        names.into_iter().map(move |name| (address, name))
+    /// Returns the hosts file entry for this link: the alias, the target's hostname and its name.
+    pub fn hosts_entry(&self) -> (IpAddr, String) {
+        let mut names = format!("{} {}", self.alias, self.container.plan().hostname);
+        if self.alias != self.container.name {
+            names = format!("{names} {}", self.container.name);
+        }
+        (IpAddr::V4(self.address), names)
     }
 
     /// Returns the Docker-compatible link environment variables for the container called `name`.
@@ -153,7 +191,7 @@ pub(crate) fn link_records(
     endpoint: &Endpoint,
     members: &[(ContainerState, Endpoint)],
 ) -> ZoneChange {
-    let settings = ContainerSettings::from_container(container);
+    let settings = NetworkMembership::from_container(container);
     let links = endpoint.links.iter().chain(&settings.links);
     let link_record = |(target, alias): &(String, String)| {
         let is_target = |(member, _): &&(ContainerState, Endpoint)| {

@@ -1,7 +1,6 @@
 //! Container startup: allocates addresses, creates the network namespace, sets up DNS and host ports, and starts the process.
 
-use std::collections::HashSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Instant;
 
@@ -9,18 +8,13 @@ use swarm_engine::{
     ContainerState, NetworkMode as EngineNetwork, Phase, SecretEnv, SecretFile, Sharing,
     StartOptions,
 };
-use swarm_overlay_net::Attachment;
-use swarm_sandbox::network::Network;
-use swarm_sandbox::{AddressRequest, SandboxConfig};
+use swarm_sandbox::SandboxConfig;
 use tokio::sync::oneshot;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{ContainerSettings, Endpoint, NetworkMode, PortRange, StartFailure};
-use crate::links::LinkTarget;
+use crate::host_config::{ContainerSettings, NetworkMode, StartFailure};
 
-/// Placeholder for the host's address in extra hosts entries.
-const HOST_GATEWAY: &str = "host-gateway";
 /// Exit code for a start failure that was not caused by the command. Matches Docker.
 const START_FAILURE_CODE: i32 = 128;
 
@@ -116,14 +110,14 @@ impl Containers {
                 swarm_engine::EngineError::Shim { container: container.name.clone(), message }
             })?),
         };
-        let links = self.link_targets(&container.name, settings).await?;
+        let links = self.link_targets(container).await?;
         let secret_env = std::mem::take(&mut self.entry(id).state.lock().secret_env);
         let mut options = StartOptions {
             hostname: None,
             address: settings.endpoints.iter().find_map(|e| e.address).map(IpAddr::V4),
             hosts: self.hosts_entries(settings, &links).await?,
             env: links.iter().flat_map(|link| link.environment(&container.name)).collect(),
-            resolv_conf: self.resolv_conf(settings, &network),
+            resolv_conf: self.resolv_conf(settings),
             network,
             pid,
             ipc: container.spec().ipc.clone(),
@@ -174,7 +168,7 @@ impl Containers {
             // A private namespace provides at least a loopback interface.
             NetworkMode::None => {}
             NetworkMode::Host => return Ok(EngineNetwork::Host),
-            NetworkMode::Container(other) => return self.shared_network(other),
+            NetworkMode::Container(other) => return self.shared_network(&container.id, other),
         }
         let netns_path =
             self.sandboxes().net().await?.sandbox_path(&Self::sandbox_id(&container.id));
@@ -196,85 +190,19 @@ impl Containers {
             }
             NetworkMode::Host | NetworkMode::Container(_) => return Ok(()),
         }
-        let config = sandbox_config(settings, self.ports_to_publish(container, settings).await);
+        let config =
+            self.sandbox_config(settings, self.ports_to_publish(container, settings).await);
         settings.bound_ports = self.sandboxes().ensure(&sandbox_id, config).await?.host_ports;
         self.update_dns_records(settings).await?;
         self.serve_dns(&container.id, settings).await
     }
 
-    /// Allocates an address in each of the container's local networks. The addresses remain allocated until released.
-    pub(crate) async fn assign_addresses(
-        &self,
-        id: &str,
-        settings: &mut ContainerSettings,
-    ) -> Result<()> {
-        let (networks, sandbox_id) = (self.local_networks(settings), Self::sandbox_id(id));
-        for endpoint in &mut settings.endpoints {
-            let Some(network) = networks.get(&endpoint.network) else { continue };
-            self.validate_static_ipv6(id, network, endpoint)?;
-            let address = endpoint.address.or(endpoint.static_ipv4);
-            let request = address.map_or(AddressRequest::Dynamic, AddressRequest::Static);
-            endpoint.address =
-                Some(self.sandboxes().allocate_address(&network.id, &sandbox_id, request).await?);
-        }
-        Ok(())
-    }
-
-    /// Validates the container's static addresses. Networks that do not exist yet are skipped.
-    pub(crate) fn validate_addresses(&self, settings: &ContainerSettings) -> Result<()> {
-        for endpoint in &settings.endpoints {
-            if let (Some(address), Ok(network)) =
-                (endpoint.static_ipv4, self.network(&endpoint.network))
-            {
-                network.validate_static_address(address)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Validates that the static IPv6 address is in the network's subnet and is not in use.
-    fn validate_static_ipv6(&self, id: &str, network: &Network, endpoint: &Endpoint) -> Result<()> {
-        let Some(address) = endpoint.static_ipv6 else { return Ok(()) };
-        let invalid = |message: String| Err(ContainersError::Invalid(message));
-        if !network.subnet6.is_some_and(|subnet| subnet.contains(&address)) {
-            let name = &network.name;
-            return invalid(format!(
-                "address {address} is not in an IPv6 subnet of network {name}"
-            ));
-        }
-        let mut peers =
-            self.attached_containers(&network.id).into_iter().filter(|(other, _)| other.id != id);
-        match peers.find(|(_, peer)| peer.ipv6_address(network) == Some(address)) {
-            Some((other, _)) => invalid(format!("address {address} is in use by {}", other.name)),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns the port mappings to publish for the container.
-    async fn ports_to_publish(
-        &self,
-        container: &ContainerState,
-        settings: &ContainerSettings,
-    ) -> Vec<PortRange> {
-        if !self.has_external_access(settings) {
-            return Vec::new();
-        }
-        let mut ports = settings.ports.clone();
-        if settings.publish_all {
-            let mut mapped: HashSet<_> =
-                ports.iter().map(|p| (p.target, p.protocol.name())).collect();
-            for (target, protocol) in self.exposed_ports(container).await {
-                if mapped.insert((target, protocol.name())) {
-                    ports.push(PortRange { host_ip: None, published: (0, 0), target, protocol });
-                }
-            }
-        }
-        ports
-    }
-
     /// Returns the network of the referenced container, for `--network container:NAME`.
-    fn shared_network(&self, reference: &str) -> Result<EngineNetwork> {
+    fn shared_network(&self, id: &str, reference: &str) -> Result<EngineNetwork> {
         let other = self.inner.engine.inspect(reference)?;
+        if other.id == id {
+            return Err(ContainersError::Invalid("cannot join own network namespace".to_owned()));
+        }
         if other.phase != Phase::Running {
             let message = format!("cannot join network of a non running container: {}", other.name);
             return Err(ContainersError::InvalidState(message));
@@ -298,69 +226,4 @@ impl Containers {
             }
         }
     }
-
-    /// Returns the hosts file entries for extra hosts and links.
-    async fn hosts_entries(
-        &self,
-        settings: &ContainerSettings,
-        links: &[LinkTarget],
-    ) -> Result<Vec<(IpAddr, String)>> {
-        let mut lines = Vec::new();
-        for (name, address) in &settings.hosts {
-            let address = match address.as_str() {
-                HOST_GATEWAY => self.host_address(settings).await?,
-                text => text.parse().map_err(|_| {
-                    let message = format!("invalid IP address in add-host: \"{text}\"");
-                    ContainersError::Invalid(message)
-                })?,
-            };
-            lines.push((address, name.clone()));
-        }
-        lines.extend(links.iter().flat_map(LinkTarget::hosts_entries));
-        Ok(lines)
-    }
-
-    /// Returns the address at which the container can reach the host.
-    async fn host_address(&self, settings: &ContainerSettings) -> Result<IpAddr> {
-        let mut local = self.local_networks(settings).into_values();
-        let local =
-            local.find(|network| !network.is_internal).map(|network| network.data_plane_id());
-        let mut cluster = settings.endpoints.iter().filter_map(|e| e.cluster.as_ref());
-        let cluster = || cluster.find(|network| !network.is_internal).map(|n| n.id.clone());
-        match local.or_else(cluster) {
-            Some(network) => Ok(self.sandboxes().net().await?.host_address(&network).await?.into()),
-            None => Ok(Ipv4Addr::LOCALHOST.into()),
-        }
-    }
-
-    fn resolv_conf(&self, settings: &ContainerSettings, network: &EngineNetwork) -> Option<String> {
-        let host = self.sandboxes().host_resolv_conf().current();
-        match network {
-            EngineNetwork::Namespace(_) if settings.network != NetworkMode::None => {
-                Some(host.for_container(&settings.dns).to_string())
-            }
-            _ if settings.dns == Default::default() => None,
-            _ => Some(host.for_host_network(&settings.dns).to_string()),
-        }
-    }
-}
-
-/// Returns the configuration of a container's sandbox.
-pub(crate) fn sandbox_config(settings: &ContainerSettings, ports: Vec<PortRange>) -> SandboxConfig {
-    SandboxConfig { attachments: data_plane_attachments(settings), ports, private_userns: false }
-}
-
-/// Converts the container's endpoints to data plane attachments.
-pub(crate) fn data_plane_attachments(settings: &ContainerSettings) -> Vec<Attachment> {
-    let attachment = |endpoint: &Endpoint| {
-        let network_id = match &endpoint.cluster {
-            Some(network) => network.id.clone(),
-            None => format!("{}{}", swarm_overlay_net::NODE_LOCAL_PREFIX, endpoint.network),
-        };
-        let static_ipv6 = endpoint.static_ipv6.map(IpAddr::V6);
-        let extra = endpoint.link_local.iter().copied().chain(static_ipv6).collect();
-        let (address, mac) = (IpAddr::V4(endpoint.address?), endpoint.mac);
-        Some(Attachment { network_id, address, mac, extra })
-    };
-    settings.endpoints.iter().filter_map(attachment).collect()
 }

@@ -13,7 +13,6 @@ use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, NetworkMode, PortRange};
 use crate::restart::next_restart_delay;
-use crate::start::sandbox_config;
 
 /// Delay before retrying a start that failed because no manager could allocate an address.
 const MANAGER_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -55,7 +54,7 @@ impl Containers {
 
     /// Deletes the sandboxes of stopped containers that a killed daemon left behind.
     async fn remove_stale_sandboxes(&self) -> Result<()> {
-        if self.networks().is_empty() && !self.inner.cluster.is_cluster_member() {
+        if !self.sandboxes().has_previous_state() && !self.inner.cluster.is_cluster_member() {
             return Ok(());
         }
         let running = self
@@ -109,7 +108,7 @@ impl Containers {
         }
         self.assign_addresses(&container.id, &mut settings).await?;
         let ports = settings.bound_ports.iter().copied().map(PortRange::from).collect();
-        let config = sandbox_config(&settings, ports);
+        let config = self.sandbox_config(&settings, ports);
         self.sandboxes().ensure(&Self::sandbox_id(&container.id), config).await?;
         self.update_dns_records(&settings).await?;
         self.serve_dns(&container.id, &settings).await

@@ -7,7 +7,7 @@
 
 pub(crate) mod firewall;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -351,15 +351,14 @@ fn container_conflicts(
     assignments: &Assignments,
     standalone_ports: &[(String, HostPort)],
 ) -> BTreeSet<Conflict> {
+    let owners = standalone_ports.iter().rev();
+    let owners: HashMap<_, _> =
+        owners.map(|(id, port)| ((port.protocol.name(), u32::from(port.published)), id)).collect();
     let mut conflicts = BTreeSet::new();
     for endpoint in assignments.endpoints.values() {
         for port in &endpoint.ports {
             let protocol = protocol_name(port.protocol());
-            let matches = |(_, host_port): &&(String, HostPort)| {
-                u32::from(host_port.published) == port.published
-                    && host_port.protocol.name() == protocol
-            };
-            conflicts.extend(standalone_ports.iter().find(matches).map(|(id, _)| {
+            conflicts.extend(owners.get(&(protocol, port.published)).map(|id| {
                 Conflict::Container {
                     service: endpoint.service_name.clone(),
                     port: port.published,

@@ -70,6 +70,7 @@ pub fn network_table(
         internal: spec.is_some_and(|s| s.internal),
         host_reachable: false,
         isolated_range: None,
+        uplink: Default::default(),
         ingress: is_ingress,
         encrypted: spec.is_none_or(NetworkSpec::is_encrypted),
         endpoints: remote_endpoints(assignments, &endpoints, local_id, &peers),

@@ -92,6 +92,7 @@ impl<'a> Converter<'a> {
             ingress: false,
             ipv6: report.parse_field(view, "enable_ipv6", View::boolean).unwrap_or(false),
             ipam: self.ipam(view),
+            ..NetworkSpec::default()
         };
         StackNetwork { key: entry.key.clone(), name: meta.name, external: false, spec }
     }

@@ -1,11 +1,14 @@
 //! Parses container network settings: network mode, endpoints, DNS and published ports.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::str::FromStr;
 
 use swarm_engine::ContainerSpec;
+use swarm_standalone::HOST_NETWORK_LINK_CONFLICT;
 use swarm_standalone::host_config::{
-    ContainerSettings, Endpoint, NetworkMode, PortRange, Protocol,
+    ContainerSettings, Endpoint, InterfaceName, InterfaceOptions, InterfaceSysctl, NetworkMode,
+    PortRange, Protocol, is_valid_link_name,
 };
 
 use crate::error::{Error, Result};
@@ -13,6 +16,10 @@ use crate::fields::Fields;
 
 /// Network modes that select the default bridge network.
 const DEFAULT_BRIDGE_MODES: &[&str] = &["", "default", "bridge"];
+/// Endpoint option that names the interface inside the container.
+const INTERFACE_NAME_OPTION: &str = "com.docker.network.endpoint.ifname";
+/// Endpoint option with a comma-separated list of sysctls for the interface.
+const SYSCTLS_OPTION: &str = "com.docker.network.endpoint.sysctls";
 
 /// Parses the network settings. Returns the networks to connect to, by name or ID.
 pub(super) fn parse(
@@ -47,6 +54,7 @@ pub(super) fn parse(
         settings.hosts.push((name.to_owned(), address.trim_matches(['[', ']']).to_owned()));
     }
     settings.links = parse_links(host_config.strings("Links")?);
+    check_mode_conflicts(spec, settings)?;
     let mut endpoints = Vec::new();
     for (name, configs) in body.object("NetworkingConfig")?.named_objects("EndpointsConfig")? {
         endpoints.push((name, parse_endpoint(configs.into_iter().next().unwrap_or_default())?));
@@ -78,6 +86,37 @@ pub(super) fn parse(
     Ok(endpoints)
 }
 
+/// Rejects settings that cannot apply because the container does not own its network namespace.
+fn check_mode_conflicts(spec: &ContainerSpec, settings: &ContainerSettings) -> Result<()> {
+    let has_links = !settings.links.is_empty();
+    let other = match &settings.network {
+        NetworkMode::Host if has_links => return Err(Error::invalid(HOST_NETWORK_LINK_CONFLICT)),
+        NetworkMode::Container(other) => other,
+        _ => return Ok(()),
+    };
+    if other.is_empty() {
+        let message = "invalid network mode: invalid container format container:<name|id>";
+        return Err(Error::invalid(message));
+    }
+    let publishes = settings.publish_all || !settings.ports.is_empty();
+    let conflicts = [
+        (spec.hostname.is_some(), "hostname and the network mode"),
+        (
+            has_links,
+            "container type network can't be used with links. This would result in undefined \
+             behavior",
+        ),
+        (!settings.dns.nameservers.is_empty(), "dns and the network mode"),
+        (!settings.hosts.is_empty(), "custom host-to-IP mapping and the network mode"),
+        (publishes, "port publishing and the container type network mode"),
+        (!settings.exposed.is_empty(), "port exposing and the container type network mode"),
+    ];
+    match conflicts.into_iter().find(|(is_set, _)| *is_set) {
+        Some((_, options)) => Err(Error::invalid(format!("conflicting options: {options}"))),
+        None => Ok(()),
+    }
+}
+
 /// Parses a unicast MAC address. Returns `None` if `text` is empty.
 fn parse_mac(text: &str) -> Result<Option<[u8; 6]>> {
     if text.is_empty() {
@@ -90,11 +129,12 @@ fn parse_mac(text: &str) -> Result<Option<[u8; 6]>> {
     bytes.filter(is_unicast).map(Some).ok_or_else(invalid)
 }
 
-/// Parses links of the form `NAME[:ALIAS]`.
+/// Parses links of the form `NAME[:ALIAS]`, or `/NAME:/CONTAINER/ALIAS` as inspect shows them.
 fn parse_links(specs: Vec<String>) -> Vec<(String, String)> {
-    let parse_link = |text: String| match text.split_once(':') {
-        Some((name, alias)) => (name.to_owned(), alias.to_owned()),
-        None => (text.clone(), text),
+    let parse_link = |text: String| {
+        let (name, alias) = text.split_once(':').unwrap_or((&text, &text));
+        let alias = alias.rsplit('/').next().unwrap_or(alias);
+        (name.trim_start_matches('/').to_owned(), alias.to_owned())
     };
     specs.into_iter().map(parse_link).collect()
 }
@@ -102,12 +142,8 @@ fn parse_links(specs: Vec<String>) -> Vec<(String, String)> {
 /// Parses an `EndpointConfig` object.
 pub fn parse_endpoint(mut config: Fields) -> Result<Endpoint> {
     let mut ipam = config.object("IPAMConfig")?;
-    config.reject_if_set("GwPriority")?;
     let options = config.string_map("DriverOpts")?;
-    // Options outside this namespace are treated as opaque user metadata.
-    if let Some(key) = options.keys().find(|key| key.starts_with("com.docker.network.")) {
-        return Err(Error::unsupported(&format!("endpoint option {key}")));
-    }
+    let interface = parse_interface(&options, config.number("GwPriority")?.unwrap_or(0))?;
     let link_local = ipam.strings("LinkLocalIPs")?;
     Ok(Endpoint {
         aliases: config.strings("Aliases")?,
@@ -119,8 +155,36 @@ pub fn parse_endpoint(mut config: Fields) -> Result<Endpoint> {
             .filter_map(|text| parse_address(text, "link-local IP").transpose())
             .collect::<Result<_>>()?,
         mac: parse_mac(&config.string("MacAddress")?)?,
+        interface,
         options,
         ..Endpoint::default()
+    })
+}
+
+/// Parses the driver options that configure an endpoint's interface. As in Docker, other options are opaque.
+fn parse_interface(
+    options: &BTreeMap<String, String>,
+    gateway_priority: i32,
+) -> Result<InterfaceOptions> {
+    let option = |key: &str| options.get(key).filter(|value| !value.is_empty());
+    let name = match option(INTERFACE_NAME_OPTION) {
+        None => InterfaceName::Default,
+        Some(name) if is_valid_link_name(name) => InterfaceName::Exact(name.clone()),
+        Some(name) => return Err(Error::invalid(format!("invalid interface name \"{name}\""))),
+    };
+    let parse_sysctl = |text: &str| {
+        InterfaceSysctl::parse(text).ok_or_else(|| {
+            Error::invalid(format!(
+                "unrecognised network interface sysctl '{text}': expected \
+                 net.X.Y.IFNAME.Z=V, where X is ipv4, ipv6 or mpls"
+            ))
+        })
+    };
+    let sysctls = option(SYSCTLS_OPTION).into_iter().flat_map(|list| list.split(','));
+    Ok(InterfaceOptions {
+        name,
+        gateway_priority,
+        sysctls: sysctls.map(parse_sysctl).collect::<Result<_>>()?,
     })
 }
 
@@ -147,10 +211,14 @@ fn parse_ports(
         let (target, protocol) = parse_port(&name)?;
         // A port without bindings is published on a dynamically assigned host port.
         let default_binding = bindings.is_empty().then(Fields::default);
+        let has_ipv4 = |binding: &Fields| binding.peek("HostIp").is_none_or(|ip| ip != "::");
+        let skips_ipv6 = bindings.iter().any(has_ipv4);
         for mut binding in bindings.into_iter().chain(default_binding) {
             let (ip, range) = (binding.string("HostIp")?, binding.string("HostPort")?);
             let host_ip = match ip.as_str() {
-                "" | "0.0.0.0" | "::" => None,
+                // Ports are published on IPv4 only, so a pair of wildcard bindings yields one port.
+                "::" if skips_ipv6 => continue,
+                "" | "::" => None,
                 ip => Some(ip.parse::<IpAddr>().map_err(|_| {
                     Error::invalid(format!("invalid port specification: invalid IP {ip}"))
                 })?),

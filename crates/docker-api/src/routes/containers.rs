@@ -10,6 +10,8 @@ mod host_config;
 mod inspect;
 pub mod lifecycle;
 mod limits;
+mod links;
+mod network_details;
 mod network_settings;
 mod port_filter;
 pub mod port_forward;
@@ -94,7 +96,8 @@ pub async fn list_with_sizes(api: &Api) -> Vec<ContainerSummary> {
 /// Looks up a container by name or ID.
 pub fn find(api: &Api, reference: &str) -> Result<ContainerState> {
     // Docker displays and accepts names with a leading slash.
-    match api.engine().inspect(reference.trim_start_matches('/')) {
+    let name = reference.trim_start_matches('/');
+    match links::find_target(api, name).map_or_else(|| api.engine().inspect(name), Ok) {
         Ok(container) if api.can_see(&container) => Ok(container),
         Ok(_) | Err(EngineError::NotFound(_)) => {
             Err(Error::not_found(format!("No such container: {reference}")))
@@ -236,6 +239,7 @@ fn matches_filters(
 /// `GET /containers/{id}/json`
 pub async fn inspect(
     State(api): State<Api>,
+    Extension(version): Extension<Version>,
     Path(id): Path<String>,
     query: Query,
 ) -> Result<Json<ContainerInspect>> {
@@ -245,6 +249,7 @@ pub async fn inspect(
     let net_state = NetworkState::collect(&api, containers).await;
     let sizes = Sizes::measure(&api, if query.flag("size") { containers } else { &[] }).await;
     let mut response = inspect::inspect_response(&container, image.as_ref(), &net_state);
+    network_details::add(&api, &container, version, &mut response);
     if !api.can_see_details(&container) {
         redact::container_inspect(&mut response);
     } else if api.is_restricted() {

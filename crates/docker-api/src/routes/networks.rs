@@ -14,9 +14,9 @@ use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
 use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
-use swarm_api::{CreateNetworkRequest, Network, RemoveNetworkRequest};
+use swarm_api::{CreateNetworkRequest, Network, NetworkSpec, RemoveNetworkRequest};
 use swarm_client::{CallError, call};
-use swarm_docker_types::network::{NetworkCreated, NetworkInspect, NetworksPruned};
+use swarm_docker_types::network::{NetworkCreate, NetworkCreated, NetworkInspect, NetworksPruned};
 use tonic::Code;
 
 use crate::api::Api;
@@ -80,10 +80,13 @@ pub async fn create(
     audit: AuditHandle,
     body: Fields,
 ) -> Result<(StatusCode, Json<NetworkCreated>)> {
-    let created = match spec::parse(body.decode()?)? {
+    let request: NetworkCreate = body.decode()?;
+    audit.set_object(format!("network {}", request.name));
+    ensure_not_predefined(&api, &request.name).await?;
+    let config = source_config(&api, &request.config_from.network)?;
+    let created = match spec::parse(request, config)? {
         ScopedSpec::Swarm(spec) => {
             let name = spec.annotations.as_ref().map_or("", |annotations| &annotations.name);
-            audit.set_object(format!("network {name}"));
             ensure_name_is_unused(name, &local::all(&api))?;
             audit.delegate_to_grpc();
             let request = CreateNetworkRequest { spec: Some(spec) };
@@ -92,18 +95,50 @@ pub async fn create(
             NetworkCreated { id, warning: response.warnings.join("; ") }
         }
         ScopedSpec::Local(config) => {
-            audit.set_object(format!("network {}", config.name));
-            api.deny_operator("managing a node-local network")?;
-            // Local networks must remain usable while the cluster is unavailable.
-            let existing = cluster_networks(&api).await.ok().flatten();
-            let existing = existing.unwrap_or_else(|| assigned_networks(&api));
-            ensure_name_is_unused(&config.name, &existing)?;
+            check_local_create(&api, &config.name).await?;
             let network = api.containers().create_network(config).await?;
             emit_event(&api, "create", &network.id, &network.name);
             NetworkCreated { id: network.id, warning: String::new() }
         }
+        ScopedSpec::ConfigOnly(config) => {
+            check_local_create(&api, &config.name).await?;
+            let config = api.containers().sandboxes().create_network_config(config).await?;
+            emit_event(&api, "create", &config.id, &config.options.name);
+            NetworkCreated { id: config.id, warning: String::new() }
+        }
     };
     Ok((StatusCode::CREATED, Json(created)))
+}
+
+/// Rejects the name of a predefined network. On a manager, Docker reports a conflict with its swarm-scoped counterpart.
+async fn ensure_not_predefined(api: &Api, name: &str) -> Result<()> {
+    if !is_predefined_network(name) {
+        return Ok(());
+    }
+    if let Ok(Some(_)) = cluster_networks(api).await {
+        ensure_name_is_unused(name, &predefined::all())?;
+    }
+    let message = format!("operation is not permitted on predefined {name} network");
+    Err(Error::new(StatusCode::FORBIDDEN, message))
+}
+
+/// Returns the config-only network of this node that `reference` names, or `None` if it is empty.
+fn source_config(api: &Api, reference: &str) -> Result<Option<NetworkSpec>> {
+    if reference.is_empty() {
+        return Ok(None);
+    }
+    let config = api.containers().sandboxes().network_config(reference).map_err(|_| {
+        Error::not_found(format!("configuration network \"{reference}\" does not exist"))
+    })?;
+    Ok(Some(local::to_spec(&config.options, "")))
+}
+
+/// Checks that the caller may create a local network, and that no swarm-scoped network has its name.
+async fn check_local_create(api: &Api, name: &str) -> Result<()> {
+    api.deny_operator("managing a node-local network")?;
+    // Local networks must remain usable while the cluster is unavailable.
+    let existing = cluster_networks(api).await.ok().flatten();
+    ensure_name_is_unused(name, &existing.unwrap_or_else(|| assigned_networks(api)))
 }
 
 fn ensure_name_is_unused(name: &str, networks: &[Network]) -> Result<()> {
@@ -129,8 +164,8 @@ pub async fn remove(
     }
     if network.scope() == "local" {
         api.deny_operator("managing a node-local network")?;
-        let removed = api.containers().remove_network(&network.id).await?;
-        emit_event(&api, "destroy", &removed.id, &removed.name);
+        local::remove(&api, &network).await?;
+        emit_event(&api, "destroy", &network.id, network.name());
         return Ok(StatusCode::NO_CONTENT);
     }
     audit.delegate_to_grpc();
@@ -171,7 +206,7 @@ pub async fn prune(
     let is_selected = |n: &Network| may_remove(&api, n) && should_prune(n, &filters, until);
     let mut removed = Vec::new();
     for network in local::all(&api).into_iter().filter(is_selected) {
-        // Fails if a container is attached or the network was removed concurrently.
+        // Fails if a container is attached or the network was removed concurrently. As in Docker, config-only networks remain.
         if let Ok(deleted) = api.containers().remove_network(&network.id).await {
             emit_event(&api, "destroy", &deleted.id, &deleted.name);
             removed.push(deleted.name);

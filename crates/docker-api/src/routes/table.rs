@@ -58,7 +58,7 @@ pub static ROUTES: &[Route] = routes! {
         Admin, Audited("remove_container", Container), ContainerNode;
     DELETE "/containers/**" => lifecycle::remove_link,
         Admin, Audited("remove_link", Path("link")), ContainerNode;
-    GET "/containers/*/json" => containers::inspect, Viewer, ReadOnly, ContainerNode;
+    GET "/containers/**/json" => containers::inspect, Viewer, ReadOnly, ContainerNode;
     GET "/containers/*/changes" => archive::changes, Viewer, ReadOnly, ContainerNode;
     GET "/containers/*/logs" => containers::logs, Viewer, ReadOnly, ContainerNode;
     GET "/containers/*/stats" => stats::stats, Viewer, ReadOnly, ContainerNode;
@@ -120,6 +120,7 @@ pub static ROUTES: &[Route] = routes! {
         Admin, Audited("remove_image", Path("image")), Local;
 
     GET "/networks" => networks::list, Viewer, ReadOnly, Local;
+    GET "/networks/" => networks::list, Viewer, ReadOnly, Local;
     GET "/networks/*" => networks::inspect, Viewer, ReadOnly, Local;
     POST "/networks/create" => networks::create,
         Operator(Managers), Audited("create_network", Path("network")), Local;

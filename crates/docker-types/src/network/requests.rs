@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigReference, Ipam};
+use crate::container::EndpointSettings;
 
 /// Request of `POST /networks/create`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -44,15 +45,7 @@ pub struct NetworkCreated {
 pub struct NetworkConnect {
     /// Name or ID of a container or task.
     pub container: String,
-    pub endpoint_config: ConnectOptions,
-}
-
-/// Settings of the endpoint that [`NetworkConnect`] creates.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct ConnectOptions {
-    /// Additional DNS names.
-    pub aliases: Vec<String>,
+    pub endpoint_config: EndpointSettings,
 }
 
 /// Request of `POST /networks/{id}/disconnect`.

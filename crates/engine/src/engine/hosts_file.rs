@@ -1,25 +1,49 @@
 //! Generates the `/etc/hosts` file of a container.
 
-use crate::plan::Plan;
-use crate::spec::ContainerSpec;
+use std::fs;
 
-/// Returns the contents of the file.
+use crate::plan::Plan;
+use crate::spec::{ContainerSpec, NetworkMode};
+
+const HOST_PATH: &str = "/etc/hosts";
+const LOOPBACK_ENTRIES: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
+                                fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\n\
+                                ff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
+
+/// Returns the contents of the file. A container on the host network starts with the host's entries. Performs blocking I/O.
 pub(super) fn hosts_file(spec: &ContainerSpec, plan: &Plan) -> String {
-    let mut text = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
-                    fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\n\
-                    ff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n"
-        .to_owned();
-    let hostname = &plan.hostname;
-    match (spec.address, &plan.domainname) {
-        (None, _) => {}
-        (Some(address), None) => text.push_str(&format!("{address}\t{hostname}\n")),
-        // `hostname -f` prints the first name.
-        (Some(address), Some(domain)) => {
-            text.push_str(&format!("{address}\t{hostname}.{domain} {hostname}\n"));
+    let host_file =
+        matches!(spec.network, NetworkMode::Host).then(|| fs::read_to_string(HOST_PATH));
+    let mut text = host_file.and_then(Result::ok).unwrap_or_else(|| LOOPBACK_ENTRIES.to_owned());
+    let own_entry =
+        spec.address.map(|ip| (ip, own_names(&plan.hostname, plan.domainname.as_deref())));
+    for (address, names) in own_entry.iter().chain(&spec.hosts) {
+        if !text.is_empty() && !text.ends_with('\n') {
+            text.push('\n');
         }
-    }
-    for (ip, name) in &spec.hosts {
-        text.push_str(&format!("{ip}\t{name}\n"));
+        text.push_str(&format!("{address}\t{names}\n"));
     }
     text
+}
+
+/// Returns the container's full name, which `hostname -f` prints, followed by its short name.
+fn own_names(hostname: &str, domain: Option<&str>) -> String {
+    let full_name =
+        domain.map_or_else(|| hostname.to_owned(), |domain| format!("{hostname}.{domain}"));
+    match full_name.split_once('.') {
+        Some((short_name, _)) => format!("{full_name} {short_name}"),
+        None => full_name,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn qualified_name_is_followed_by_short_name() {
+        assert_eq!(own_names("a", None), "a");
+        assert_eq!(own_names("a.example.com", None), "a.example.com a");
+        assert_eq!(own_names("a", Some("example.com")), "a.example.com a");
+    }
 }

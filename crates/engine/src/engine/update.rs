@@ -53,6 +53,19 @@ impl Engine {
         self.update_record(&entry, |record| record.image_id = image_id).await
     }
 
+    /// Replaces the resolv.conf(5) of a running container.
+    pub async fn set_resolv_conf(&self, id: &str, text: String) -> Result<(), EngineError> {
+        let entry = self.find_entry(id)?;
+        let _guard = entry.op_lock.lock().await;
+        let (path, contents) =
+            (self.container_dir(&entry.id).join(super::resolv_conf::FILE_NAME), text.clone());
+        // Write in place because the file is bind-mounted.
+        let write =
+            move || std::fs::write(path, contents).map_err(EngineError::io("write resolv.conf"));
+        spawn_blocking(write).await??;
+        self.update_record(&entry, |record| record.spec.resolv_conf = Some(text)).await
+    }
+
     /// Updates a container's resource limits, including while it is running.
     pub async fn update_resources(
         &self,

@@ -5,7 +5,7 @@ mod local;
 
 use std::collections::BTreeSet;
 
-use swarm_api::feature_gate::PENDING_DELETE;
+use swarm_api::feature_gate::{NETWORK_ORIGIN, PENDING_DELETE};
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
@@ -13,7 +13,7 @@ use swarm_raft_store::{Transaction, View};
 use super::context::ControlContext;
 use super::{filter, in_use};
 use crate::error::ApiError;
-use crate::feature_gate::is_supported;
+use crate::feature_gate::{is_supported, require_support};
 use crate::reconcile;
 
 pub use ipam::{find_overlap, warnings};
@@ -34,13 +34,17 @@ pub async fn create(
     let network = Network { id: id.clone(), spec: Some(spec), ..Network::default() };
     context.write_idempotent(|tx| create_one(tx, network.clone())).await?;
     let network: Network = context.read_back(&id)?;
-    let warnings = ipam::warnings(&context.store.view(), &network);
+    let mut warnings = ipam::warnings(&context.store.view(), &network);
+    warnings.extend(ignored_option_warnings(&network));
     Ok(CreateNetworkResponse { network: Some(network), warnings })
 }
 
 /// Stores a network whose spec has passed [`validate_spec`].
 pub fn create_one(tx: &mut Transaction, network: Network) -> Result<(), ApiError> {
     check_conflicts(tx.view(), &network)?;
+    let has_origin =
+        |spec: &&NetworkSpec| !spec.ipam_options.is_empty() || !spec.config_from.is_empty();
+    require_support(tx.view(), network.spec.iter().filter(has_origin).map(|_| &NETWORK_ORIGIN))?;
     Ok(tx.create(network)?)
 }
 
@@ -243,14 +247,20 @@ fn check_overlay_options(name: &str, spec: &NetworkSpec) -> Result<(), ApiError>
                 )));
             }
             ("mtu" | DOCKER_MTU_OPTION, value) => check_mtu(name, spec, value)?,
-            _ => {
-                return Err(ApiError::Invalid(format!(
-                    "network {name}: driver option {key}={value} is not supported"
-                )));
-            }
+            // As in Docker, other options are stored and have no effect.
+            _ => {}
         }
     }
     Ok(())
+}
+
+/// Returns a warning for each option that the overlay driver does not interpret.
+fn ignored_option_warnings(network: &Network) -> impl Iterator<Item = String> {
+    let spec = network.spec.iter().filter(|_| network.driver() == Driver::Overlay);
+    let keys = spec.flat_map(|spec| spec.driver_opts.keys());
+    let ignored =
+        keys.filter(|key| !matches!(key.as_str(), "encrypted" | "mtu" | DOCKER_MTU_OPTION));
+    ignored.map(|key| format!("driver option {key} has no effect"))
 }
 
 /// Validates the MTU. The minimum is 576 bytes for IPv4 and 1,280 bytes for IPv6.

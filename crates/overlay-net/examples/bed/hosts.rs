@@ -141,6 +141,7 @@ pub fn table(network: u8, host_index: u8, remote: &[u8]) -> NetworkTable {
         internal: false,
         host_reachable: false,
         isolated_range: None,
+        uplink: Default::default(),
         ingress: false,
         encrypted: false,
         peers: vec![Peer {

@@ -159,6 +159,18 @@ pub(crate) async fn write(ns: &NetNs, settings: Vec<Setting>) -> Result<()> {
     .await?
 }
 
+/// Writes user-specified values, each paired with its path under `/proc/sys/net`.
+pub(crate) async fn write_values(ns: &NetNs, values: Vec<(String, String)>) -> Result<()> {
+    ns.run(move || {
+        let proc = open_proc()?;
+        let mut values = values.into_iter();
+        values.try_for_each(|(path, value)| {
+            write_sysctl(&proc, &(path, value.as_str(), Requirement::Required))
+        })
+    })
+    .await?
+}
+
 /// Rewrites the settings that differ from the expected values and returns their paths.
 pub(crate) async fn restore(ns: &NetNs, settings: Vec<Setting>) -> Result<Vec<String>> {
     ns.run(move || {
@@ -187,7 +199,10 @@ fn is_applied(proc: &OwnedFd, (path, value, requirement): &Setting) -> bool {
     }
 }
 
-fn write_sysctl(proc: &OwnedFd, (path, value, requirement): &Setting) -> Result<()> {
+fn write_sysctl(
+    proc: &OwnedFd,
+    (path, value, requirement): &(String, &str, Requirement),
+) -> Result<()> {
     let write = |mut file: File| file.write_all(value.as_bytes());
     match open_sysctl(proc, path, OFlags::WRONLY).and_then(write) {
         Err(error)

@@ -152,6 +152,13 @@ impl Links {
         self.modify(message, || format!("set MTU of {name} to {mtu}")).await
     }
 
+    /// Adds an alternative name to a link.
+    pub(crate) async fn add_alt_name(&self, name: &str, alt_name: &str) -> Result<()> {
+        let index = self.index(name).await?;
+        let request = self.handle.link().property_add(index).alt_ifname(&[alt_name]);
+        request.execute().await.context(|| format!("add interface name {alt_name}"))
+    }
+
     /// Sets the MAC address and MTU of a link and brings it up.
     pub(crate) async fn configure(&self, name: &str, mac: Mac, mtu: u32) -> Result<()> {
         let message =

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use super::policy_route::conntrack_zones;
+use crate::link_options::Egress;
 use crate::naming;
 use crate::record::{BoundPort, NetworkRecord};
 use crate::rules::network::{Backends, BaseConfig, Frontend, NetworkRules};
@@ -32,6 +33,7 @@ pub(crate) fn ruleset(
         ipv6: record.ipv6,
         node_address: record.node_address,
         uplink,
+        is_routed: record.uplink.egress == Egress::Routed,
         ingress_link: record.ingress.then(|| naming::vxlan(record.vni)),
         isolated_range: table.isolated_range,
         gateway_dnat: (record.id.starts_with(NODE_LOCAL_PREFIX) && !record.internal)

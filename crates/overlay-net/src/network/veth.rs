@@ -25,8 +25,8 @@ use crate::table::{Attachment, Ipv6Subnet};
 pub(crate) struct VethLink<'a> {
     pub network: &'a NetworkRecord,
     pub sandbox_id: &'a str,
-    /// Position among the container's interfaces.
-    pub position: usize,
+    /// Name of the container-side end.
+    pub interface: String,
     pub attachment: &'a Attachment,
     /// Primary address of the attachment.
     pub address: Ipv4Addr,
@@ -40,12 +40,13 @@ impl VethLink<'_> {
     pub async fn create(&self, router: &Links, sandbox_ns: &NetNs) -> Result<u32> {
         let (network, sandbox) = (self.network.clone(), self.sandbox_id.to_owned());
         let attachment = self.attachment.clone();
-        let Self { position, address, has_default_route, .. } = *self;
+        let interface = self.interface.clone();
+        let Self { address, has_default_route, .. } = *self;
         let peer_ns = sandbox_ns.clone();
         // Run all steps on one thread, because container startup blocks on them.
         let create = move || {
             let (network, sandbox_id, attachment) = (&network, sandbox.as_str(), &attachment);
-            VethLink { network, sandbox_id, position, attachment, address, has_default_route }
+            VethLink { network, sandbox_id, interface, attachment, address, has_default_route }
                 .create_in_current_ns(&peer_ns)
         };
         let link = router.ns().run(create).await??;
@@ -54,11 +55,15 @@ impl VethLink<'_> {
             let mac = self.mac();
             router.set_routes6(vec![(Ipv6Net::from(address), Route6::Link { link })]).await?;
             router.set_neighbor6(link, Neighbor6 { address, mac }).await?;
-            let eth = naming::eth(self.position);
-            self.configure_ipv6(&Links::open(sandbox_ns).await?, &eth, subnet).await?;
+            self.configure_ipv6(&Links::open(sandbox_ns).await?, &self.interface, subnet).await?;
         }
         if !self.attachment.extra.is_empty() {
             self.add_extra_addresses(router, link, &Links::open(sandbox_ns).await?).await?;
+        }
+        if !self.attachment.interface.sysctls.is_empty() {
+            let sysctls = self.attachment.interface.sysctls.iter();
+            let values = sysctls.map(|entry| (entry.path(&self.interface), entry.value.clone()));
+            sysctl::write_values(sandbox_ns, values.collect()).await?;
         }
         Ok(link)
     }
@@ -75,7 +80,7 @@ impl VethLink<'_> {
         link: u32,
         container: &Links,
     ) -> Result<()> {
-        let (eth, mac) = (container.index(&naming::eth(self.position)).await?, self.mac());
+        let (eth, mac) = (container.index(&self.interface).await?, self.mac());
         for address in self.attachment.extra.iter().copied() {
             match address {
                 IpAddr::V4(address) => {
@@ -96,7 +101,7 @@ impl VethLink<'_> {
     /// Creates and configures the veth pair. Must be called in the network's namespace, and leaves the calling thread in
     /// the sandbox's namespace.
     fn create_in_current_ns(&self, sandbox_ns: &NetNs) -> Result<u32> {
-        let (name, eth) = (self.name(), naming::eth(self.position));
+        let (name, eth) = (self.name(), self.interface.clone());
         let operation =
             || format!("connect sandbox {} to network {}", self.sandbox_id, self.network.name);
         let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute).context(operation)?;
@@ -136,13 +141,13 @@ impl VethLink<'_> {
 
     /// Sets both ends to the network's current MTU.
     pub async fn set_mtu(&self, router: &Links, container: &Links) -> Result<()> {
-        container.set_mtu(&naming::eth(self.position), self.network.mtu).await?;
+        container.set_mtu(&self.interface, self.network.mtu).await?;
         router.set_mtu(&self.name(), self.network.mtu).await
     }
 
     /// Returns whether both ends exist.
     pub async fn exists(&self, router: &Links, sandbox_ns: &NetNs) -> Result<bool> {
-        let (eth, container) = (naming::eth(self.position), Links::open(sandbox_ns).await?);
+        let (eth, container) = (self.interface.clone(), Links::open(sandbox_ns).await?);
         Ok(router.find(&self.name()).await?.is_some() && container.find(&eth).await?.is_some())
     }
 
@@ -197,7 +202,7 @@ impl VethLink<'_> {
 
     /// Reapplies the container's routes, because the default route may have moved to this link.
     pub async fn set_routes(&self, container: &Links) -> Result<()> {
-        let link = container.index(&naming::eth(self.position)).await?;
+        let link = container.index(&self.interface).await?;
         container.set_routes(self.routes(link)).await
     }
 

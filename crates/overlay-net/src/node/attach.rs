@@ -89,8 +89,8 @@ impl State {
     fn attach_existing(&mut self, id: &str, attachment: Attachment) -> Result<()> {
         let unknown = || NetError::UnknownSandbox(id.to_owned());
         let mut sandbox = self.sandboxes.remove(id).ok_or_else(unknown)?;
-        let result = self.attach(&mut sandbox, attachment);
-        sandbox.ready = false;
+        let result = self.attach(&mut sandbox, attachment, &[]);
+        sandbox.ready &= result.is_err();
         self.sandboxes.insert(id.to_owned(), sandbox);
         result
     }

@@ -92,6 +92,12 @@ impl NodeNet {
     }
 }
 
+/// Like [`NodeNet::host_routes`], without opening the data plane. Includes the routes to existing node-local networks.
+pub async fn read_host_routes() -> Result<Vec<Ipv4Net>> {
+    let routes = tokio::task::spawn_blocking(link::list_host_routes).await?;
+    Ok(summarize_routes(routes.context(|| "list host routes".to_owned())?.into_iter()))
+}
+
 fn summarize_routes(routes: impl Iterator<Item = HostRoute>) -> Vec<Ipv4Net> {
     let is_relevant = |net: &Ipv4Net| {
         net.prefix_len() >= MIN_PREFIX_LEN && !LOCAL_RANGES.iter().any(|local| local.contains(net))

@@ -10,7 +10,6 @@ use nix::sys::socket::{
 };
 
 use crate::error::{Context, Result};
-use crate::kernel::netns::NetNs;
 use crate::table::Protocol;
 
 /// A host port reservation, released on drop.
@@ -21,16 +20,14 @@ pub(crate) struct Reservation {
     _socket: OwnedFd,
 }
 
-/// Reserves a port in the host namespace. Fails with `EADDRINUSE` if the port is in use.
-pub(crate) async fn reserve(
-    host: &NetNs,
+/// Reserves a port in the calling thread's namespace. Fails with `EADDRINUSE` if the port is in use.
+pub(crate) fn reserve(
     address: Option<Ipv4Addr>,
     protocol: Protocol,
     port: u16,
 ) -> Result<Reservation> {
     let addr = SocketAddrV4::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED), port);
-    let result = host.run(move || bind_socket(addr, protocol)).await?;
-    result.context(|| format!("reserve port {port}/{protocol}"))
+    bind_socket(addr, protocol).context(|| format!("bind host port {addr}/{protocol}"))
 }
 
 fn bind_socket(addr: SocketAddrV4, protocol: Protocol) -> nix::Result<Reservation> {

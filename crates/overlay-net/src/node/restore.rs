@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio_util::task::TaskTracker;
 
-use super::port_reservation::reserve;
+use super::port_reservation::{Reservation, reserve};
 use super::{Inner, NetConfig, NodeNet, SandboxState, State};
 use crate::change::Changes;
 use crate::error::Result;
@@ -17,7 +17,7 @@ use crate::netfilter::nftables::Nftables;
 use crate::netlink::link::Links;
 use crate::network::underlay::Underlay;
 use crate::network::{Host, Network};
-use crate::record::RecordStore;
+use crate::record::{BoundPort, RecordStore};
 use crate::table::require_ipv4;
 use crate::tunnel::{Launcher, LocalEndpoint, Tunnel};
 
@@ -83,6 +83,21 @@ async fn restore_networks(records: &RecordStore) -> Result<BTreeMap<String, Netw
     Ok(networks)
 }
 
+/// Reserves a sandbox's ports again. The rules forward to the container even if another process has bound a port.
+fn restore_reservations(id: &str, ports: &[BoundPort]) -> Vec<Reservation> {
+    let restore = |BoundPort { port, gateway_alias, .. }: &BoundPort| {
+        let address = port.host_ip.map(|ip| require_ipv4("host ip", ip)).transpose()?;
+        reserve(gateway_alias.or(address), port.protocol, port.published)
+    };
+    let (reservations, failures): (Vec<_>, Vec<_>) =
+        ports.iter().map(restore).partition(Result::is_ok);
+    if let Some(Err(error)) = failures.first() {
+        let count = failures.len();
+        tracing::warn!(sandbox = id, count, %error, "failed to restore published port reservation");
+    }
+    reservations.into_iter().flatten().collect()
+}
+
 async fn restore_sandboxes(
     records: &RecordStore,
     host: &NetNs,
@@ -94,19 +109,12 @@ async fn restore_sandboxes(
             records.delete_sandbox(&id).await?;
             continue;
         }
-        let mut reservations = Vec::new();
-        for bound in &record.ports {
-            let port = &bound.port;
-            let address = port.host_ip.map(|ip| require_ipv4("host ip", ip)).transpose()?;
-            match reserve(host, address, port.protocol, port.published).await {
-                Ok(reservation) => reservations.push(reservation),
-                // The rules forward to the container even if another process has bound the port.
-                Err(error) => tracing::warn!(
-                    sandbox = id, %error,
-                    "failed to restore published port reservation"
-                ),
-            }
-        }
+        let (sandbox_id, ports) = (id.clone(), record.ports.clone());
+        let reservations = if ports.is_empty() {
+            Vec::new()
+        } else {
+            host.run(move || restore_reservations(&sandbox_id, &ports)).await?
+        };
         let ns = Some(NetNs::open(&records.sandbox_pin(&id))?);
         let routed_subnets = BTreeMap::new();
         sandboxes

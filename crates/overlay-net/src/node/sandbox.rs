@@ -1,5 +1,6 @@
 //! Container network namespaces (sandboxes). Deletion runs in the background because the kernel takes about 40 ms per link.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,69 +15,53 @@ use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
 use crate::kernel::netns::NetNs;
 use crate::kernel::{netns, user_namespace};
+use crate::link_options::InterfaceName;
 use crate::naming;
 use crate::netfilter::conntrack::ConntrackTable;
 use crate::netlink::link::{Link, Links};
 use crate::network::LocalEndpointLink;
 use crate::network::veth::VethLink;
+use crate::port_range::PortRange;
 use crate::record::{NetworkRecord, SandboxRecord};
 use crate::table::{Attachment, HostPort, Sandbox, require_ipv4, validate_id};
 
-/// Owner of a container's network namespace. Root in the owning user namespace can reconfigure the network.
-#[derive(Clone, Copy, Debug)]
-enum NamespaceOwner {
-    Host,
-    Container,
-}
-
-/// Parameters for a new sandbox.
-struct SandboxSpec<'a> {
-    attachments: Vec<Attachment>,
-    ports: &'a [HostPort],
-    owner: NamespaceOwner,
+/// Configuration of one sandbox.
+#[derive(Debug, Clone, Default)]
+pub struct SandboxConfig {
+    /// Networks and addresses, in interface order.
+    pub attachments: Vec<Attachment>,
+    /// Host ports to publish. The ports of an existing sandbox are not changed.
+    pub ports: Vec<PortRange>,
+    /// Whether a dedicated user namespace owns the sandbox. Root in that namespace can reconfigure the network.
+    pub private_userns: bool,
 }
 
 impl NodeNet {
-    /// Creates a container's network namespace with `lo` and one link per attachment (`eth0`, `eth1`, …). The default
-    /// route and host ports use the ingress network if attached, and otherwise the first non-internal network. The
-    /// networks must already be applied.
-    ///
-    /// If the sandbox exists, it is verified, repaired and updated to match `attachments`. Its host ports are not changed.
+    /// Like [`NodeNet::ensure_sandbox`], for fixed host ports in the host's user namespace.
     pub async fn create_sandbox(
         &self,
         id: &str,
         attachments: Vec<Attachment>,
         ports: Vec<HostPort>,
     ) -> Result<Sandbox> {
-        self.ensure_sandbox(id, attachments, ports, NamespaceOwner::Host).await
+        let ports = ports.into_iter().map(PortRange::from).collect();
+        self.ensure_sandbox(id, SandboxConfig { attachments, ports, private_userns: false }).await
     }
 
-    /// Like [`NodeNet::create_sandbox`], but the network namespace is owned by a dedicated user namespace for the container.
-    pub async fn create_userns_sandbox(
-        &self,
-        id: &str,
-        attachments: Vec<Attachment>,
-        ports: Vec<HostPort>,
-    ) -> Result<Sandbox> {
-        self.ensure_sandbox(id, attachments, ports, NamespaceOwner::Container).await
-    }
-
-    async fn ensure_sandbox(
-        &self,
-        id: &str,
-        attachments: Vec<Attachment>,
-        ports: Vec<HostPort>,
-        owner: NamespaceOwner,
-    ) -> Result<Sandbox> {
+    /// Creates a container's network namespace with `lo` and one link per attachment (`eth0`, `eth1`, …). The default
+    /// route and host ports use the ingress network if attached, and otherwise the first non-internal network with the
+    /// highest gateway priority. The networks must already be applied.
+    ///
+    /// If the sandbox exists, it is verified, repaired and updated to match the attachments.
+    pub async fn ensure_sandbox(&self, id: &str, config: SandboxConfig) -> Result<Sandbox> {
         validate_id("sandbox", id)?;
         self.wait_for_deletion(id).await;
         let mut state = self.inner.state.lock().await;
         let is_new = !state.sandboxes.contains_key(id);
         if is_new {
-            let spec = SandboxSpec { attachments, ports: &ports, owner };
-            self.register_sandbox(&mut state, id, spec).await?;
+            self.register_sandbox(&mut state, id, config).await?;
         } else {
-            self.update_attachments(&mut state, id, attachments).await?;
+            self.update_attachments(&mut state, id, config.attachments).await?;
         }
         if !state.sandbox_mut(id)?.ready {
             if let Err(error) = self.build_sandbox(&mut state, id).await {
@@ -119,27 +104,25 @@ impl NodeNet {
         }
     }
 
-    /// Validates the spec, reserves its ports and saves the record that is used for crash recovery.
+    /// Validates the configuration, reserves its ports and saves the record that is used for crash recovery.
     async fn register_sandbox(
         &self,
         state: &mut State,
         id: &str,
-        spec: SandboxSpec<'_>,
+        config: SandboxConfig,
     ) -> Result<()> {
-        let base_uid = match spec.owner {
-            NamespaceOwner::Host => None,
-            NamespaceOwner::Container => Some(state.allocate_uid_range(id)?),
-        };
-        let id = id.to_owned();
-        let record =
-            SandboxRecord { id, links: vec![], ports: vec![], macvlans: vec![], ids: base_uid };
+        let ids = config.private_userns.then(|| state.allocate_uid_range(id)).transpose()?;
+        let record = SandboxRecord { id: id.to_owned(), ids, ..SandboxRecord::default() };
         let mut sandbox = SandboxState::new(record);
-        for attachment in spec.attachments {
-            state.attach(&mut sandbox, attachment)?;
+        let exact_name = |attachment: &Attachment| match &attachment.interface.name {
+            InterfaceName::Exact(name) => Some(name.clone()),
+            InterfaceName::Default | InterfaceName::Prefix(_) => None,
+        };
+        let reserved: Vec<String> = config.attachments.iter().filter_map(exact_name).collect();
+        for attachment in config.attachments {
+            state.attach(&mut sandbox, attachment, &reserved)?;
         }
-        for port in spec.ports {
-            self.publish(state, &mut sandbox, port).await?;
-        }
+        self.publish(state, &mut sandbox, config.ports).await?;
         self.inner.records.save_sandbox(&sandbox.record).await?;
         state.sandboxes.insert(sandbox.record.id.clone(), sandbox);
         Ok(())
@@ -251,8 +234,9 @@ impl NodeNet {
         if !record.ports.is_empty() {
             let mut changes = Changes::default();
             let mut result = self.set_host_rules(state, &mut changes).await;
-            for bound in &record.ports {
-                result = result.and(state.set_network_rules(&bound.network_id, &mut changes).await);
+            let networks: BTreeSet<_> = record.ports.iter().map(|p| &p.network_id).collect();
+            for network in networks {
+                result = result.and(state.set_network_rules(network, &mut changes).await);
             }
             if let Err(error) = result {
                 // The next apply recomputes all rules.
@@ -333,8 +317,13 @@ impl State {
         user_namespace::find_free_range(&used, id).ok_or_else(exhausted)
     }
 
-    /// Validates an attachment and adds it to the sandbox record.
-    pub(super) fn attach(&self, sandbox: &mut SandboxState, attachment: Attachment) -> Result<()> {
+    /// Validates an attachment and adds it to the sandbox record. `reserved` are the interface names of later attachments.
+    pub(super) fn attach(
+        &self,
+        sandbox: &mut SandboxState,
+        attachment: Attachment,
+        reserved: &[String],
+    ) -> Result<()> {
         let (id, network) = (&sandbox.record.id, attachment.network_id.clone());
         self.check_attachment(id, &attachment)?;
         if sandbox.record.is_attached_to(&network) {
@@ -343,8 +332,8 @@ impl State {
             )));
         }
         let subnets = self.network(&network)?.record.subnets().collect();
+        sandbox.record.attach(attachment, reserved)?;
         sandbox.routed_subnets.insert(network, subnets);
-        sandbox.record.attach(attachment);
         Ok(())
     }
 
@@ -386,8 +375,9 @@ impl State {
         let macvlans = sandbox.macvlans.iter().filter(|macvlan| macvlan.network.gateway.is_some());
         let first_macvlan_position =
             macvlans.map(|macvlan| macvlan.position).min().unwrap_or(usize::MAX);
-        let mut earlier = sandbox.links.iter().take(first_macvlan_position).flatten();
-        ingress.or_else(|| earlier.find(|a| network_record(a).is_some_and(|n| !n.internal)))
+        let earlier = sandbox.links.iter().take(first_macvlan_position).flatten();
+        let external = earlier.filter(|a| network_record(a).is_some_and(|n| !n.internal));
+        ingress.or_else(|| external.min_by_key(|a| Reverse(a.interface.gateway_priority)))
     }
 
     /// Returns the ingress addresses of the containers whose other networks are all internal. These containers may not
@@ -423,7 +413,7 @@ impl State {
             veths.push(VethLink {
                 network: &self.network(&attachment.network_id)?.record,
                 sandbox_id: &record.id,
-                position,
+                interface: record.interface_name(position),
                 attachment,
                 address: require_ipv4("address", attachment.address)?,
                 has_default_route: default == Some(attachment),

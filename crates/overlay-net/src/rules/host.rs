@@ -20,6 +20,8 @@ use crate::uplink;
 const PORTS_MAP: &str = "ports";
 /// Map of ports published on a specific host address.
 const ADDRESS_PORTS_MAP: &str = "address-ports";
+/// Set of the gateway addresses of node-local networks.
+const GATEWAYS_SET: &str = "gateways";
 /// Timeout policy with the maximum idle timeout, so that the host never expires a connection earlier than the network
 /// namespace does.
 const MAX_IDLE_POLICY: &str = "max-idle";
@@ -46,6 +48,10 @@ pub(crate) struct HostRules {
     pub has_networks: bool,
     /// Maps each published port to an address and port on the network-side end of an uplink.
     pub ports: BTreeMap<PortKey, (Ipv4Addr, u16)>,
+    /// Maps the gateway of each node-local network to the host address that receives its traffic.
+    pub gateways: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// Maps the network-side end of an uplink to the source address of its egress, if that is not masqueraded.
+    pub source_addresses: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// Underlay configuration, or `None` until the node list is received.
     pub data_path: Option<DataPath>,
 }
@@ -69,6 +75,9 @@ impl HostRules {
             ADDRESS_PORTS_MAP,
             &specific.into_iter().map(port_element).collect::<Vec<_>>(),
         );
+        batch.add_set(GATEWAYS_SET, IPV4_ADDR, None);
+        let gateways = self.gateways.keys().map(|ip| (ip.octets().to_vec(), ElementData::None));
+        batch.add_elements(GATEWAYS_SET, &gateways.collect::<Vec<_>>());
         for (chain, hook) in [("prerouting", PREROUTING), ("output", OUTPUT)] {
             batch.add_chain(chain, Some(hook));
             let to_host = || Rule::new().daddr_is_local();
@@ -81,14 +90,27 @@ impl HostRules {
             let to_loopback = Rule::new().daddr_in_subnet(uplink::LOOPBACK);
             batch.add_rule(chain, &to_loopback.daddr_is_not(Ipv4Addr::LOCALHOST).accept());
             batch.add_rule(chain, &dnat_published(to_host().load_protocol_dport(), PORTS_MAP));
+            // As in Docker, a gateway address stands for the host, although no host interface has it.
+            let local_source = || match chain {
+                "prerouting" => Rule::new().iifname_prefix(UPLINK_PREFIX),
+                _ => Rule::new(),
+            };
+            let to_gateway = || local_source().load_daddr().in_set(GATEWAYS_SET);
+            let key = to_gateway().load_daddr_protocol_dport();
+            batch.add_rule(chain, &dnat_published(key, ADDRESS_PORTS_MAP));
+            batch.add_rule(chain, &dnat_published(to_gateway().load_protocol_dport(), PORTS_MAP));
+            for (gateway, host) in &self.gateways {
+                let rule = local_source().daddr_in_subnet((*gateway).into());
+                batch.add_rule(chain, &rule.dnat_to(*host, None));
+            }
         }
         guard::add_filter_chains(&mut batch, self.data_path.as_ref());
-        add_masquerade_rules(&mut batch);
+        add_masquerade_rules(&mut batch, &self.source_addresses);
         batch
     }
 }
 
-fn add_masquerade_rules(batch: &mut Batch) {
+fn add_masquerade_rules(batch: &mut Batch, source_addresses: &BTreeMap<Ipv4Addr, Ipv4Addr>) {
     batch.add_chain("postrouting", Some(POSTROUTING));
     // Host connections to a loopback address that were redirected to a container.
     let loopback = Rule::new().saddr_in_subnet(uplink::LOOPBACK).oifname_prefix(UPLINK_PREFIX);
@@ -96,6 +118,11 @@ fn add_masquerade_rules(batch: &mut Batch) {
     // Container connections to a published port. The reply must return through the host.
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
     batch.add_rule("postrouting", &between_uplinks.masquerade());
+    for (uplink, source) in source_addresses {
+        let egress = Rule::new().saddr_in_subnet((*uplink).into());
+        batch
+            .add_rule("postrouting", &egress.oifname_prefix_is_not(UPLINK_PREFIX).snat_to(*source));
+    }
     let egress =
         Rule::new().saddr_in_subnet(uplink::ADDRESS_RANGE).oifname_prefix_is_not(UPLINK_PREFIX);
     batch.add_rule("postrouting", &egress.masquerade());

@@ -66,6 +66,8 @@ pub(crate) struct BaseConfig {
     pub node_address: Ipv4Addr,
     /// Address of the network-side end of the uplink, if any.
     pub uplink: Option<Ipv4Addr>,
+    /// Whether traffic to the host keeps the container's source address.
+    pub is_routed: bool,
     /// Name of the link to the other nodes. Ingress network only.
     pub ingress_link: Option<String>,
     /// Gateway address and the host address that it is translated to. Node-local networks only.
@@ -138,6 +140,7 @@ impl Default for BaseConfig {
             ipv6: None,
             node_address: unspecified,
             uplink: None,
+            is_routed: false,
             ingress_link: None,
             gateway_dnat: None,
             isolated_range: None,
@@ -167,7 +170,7 @@ impl BaseConfig {
             );
         }
         batch.add_rule("prerouting", &Rule::new().load_daddr().vmap(VIPS_MAP));
-        if let Some(uplink) = self.uplink {
+        if let Some(uplink) = self.uplink.filter(|_| !self.is_routed) {
             batch.add_rule("postrouting", &Rule::new().oifname(UPLINK_PEER).snat_to(uplink));
         }
         match &self.ingress_link {

@@ -1,56 +1,85 @@
-//! Persistent store of node-local networks, with one record per network.
+//! Persistent store of node-local networks and network configurations.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use ipnet::Ipv4Net;
-use parking_lot::Mutex;
-use tokio::task::{JoinError, spawn_blocking};
 
-use super::{DEFAULT_NETWORK_NAME, Network, NetworkOptions, default_network_id, subnet};
+use super::records::{Record, Records};
+use super::{
+    BridgeOptions, DEFAULT_NETWORK_NAME, Network, NetworkConfig, NetworkDefaults, NetworkOptions,
+    default_network_id, subnet,
+};
 use crate::error::{Result, SandboxError};
+
+/// Subdirectory of the config-only networks.
+const CONFIGS_DIR: &str = "configs";
 
 /// The networks of this node. Callers must serialize modifications.
 pub(crate) struct NetworkStore {
-    dir: PathBuf,
-    by_id: Mutex<BTreeMap<String, Network>>,
+    pub networks: Records<Network>,
+    pub configs: Records<NetworkConfig>,
+    pub defaults: NetworkDefaults,
+}
+
+impl Record for Network {
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn created_at(&self) -> u64 {
+        self.created_at
+    }
+}
+
+impl Record for NetworkConfig {
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn name(&self) -> &str {
+        &self.options.name
+    }
+
+    fn created_at(&self) -> u64 {
+        self.created_at
+    }
 }
 
 impl NetworkStore {
     /// Loads the records in `dir`.
-    pub async fn open(dir: PathBuf) -> Result<Self> {
-        let open = move || Ok(Self { by_id: Mutex::new(read_records(&dir)?), dir });
-        spawn_blocking(open).await.map_err(task_error)?.map_err(SandboxError::NetworkStore)
-    }
-
-    pub fn list(&self) -> Vec<Network> {
-        let mut networks: Vec<Network> = self.by_id.lock().values().cloned().collect();
-        networks.sort_by_key(|network| network.created_at);
-        networks
-    }
-
-    /// Finds a network by name, ID or unique ID prefix.
-    pub fn find(&self, reference: &str) -> Result<Network> {
-        let by_id = self.by_id.lock();
-        let exact = by_id.get(reference).or_else(|| by_id.values().find(|n| n.name == reference));
-        if let Some(network) = exact {
-            return Ok(network.clone());
-        }
-        let mut candidates = by_id.values().filter(|network| network.id.starts_with(reference));
-        match (candidates.next(), candidates.next()) {
-            (Some(network), None) if !reference.is_empty() => Ok(network.clone()),
-            _ => Err(SandboxError::NetworkNotFound(reference.to_owned())),
-        }
+    pub async fn open(dir: PathBuf, defaults: NetworkDefaults) -> Result<Self> {
+        let configs = Records::open(dir.join(CONFIGS_DIR)).await?;
+        Ok(Self { networks: Records::open(dir).await?, configs, defaults })
     }
 
     /// Creates a network. `routes` are the host's routes, which the subnet should not overlap.
-    pub async fn create(&self, options: NetworkOptions, routes: &[Ipv4Net]) -> Result<Network> {
-        if self.list().iter().any(|network| network.name == options.name) {
-            return Err(SandboxError::NetworkExists(options.name));
+    pub async fn create(&self, mut options: NetworkOptions, routes: &[Ipv4Net]) -> Result<Network> {
+        self.check_name(&options.name)?;
+        for (key, value) in &self.defaults.driver_options {
+            options.request.options.entry(key.clone()).or_insert_with(|| value.clone());
         }
         self.create_or_replace(options, routes).await
+    }
+
+    /// Creates a config-only network. Its options are validated when a network uses them, because they depend on the driver.
+    pub async fn create_config(&self, options: NetworkOptions) -> Result<NetworkConfig> {
+        self.check_name(&options.name)?;
+        let id = generate_id(&options.name);
+        self.configs.save(NetworkConfig { id, created_at: now_nanos(), options }).await
+    }
+
+    fn check_name(&self, name: &str) -> Result<()> {
+        if name.trim().is_empty() {
+            return Err(SandboxError::Invalid("network name is required".to_owned()));
+        }
+        if self.networks.contains_name(name) || self.configs.contains_name(name) {
+            return Err(SandboxError::NetworkExists(name.to_owned()));
+        }
+        Ok(())
     }
 
     /// Like [`NetworkStore::create`], but replaces the default network, which has a fixed ID.
@@ -59,19 +88,26 @@ impl NetworkStore {
         options: NetworkOptions,
         routes: &[Ipv4Net],
     ) -> Result<Network> {
-        let mut others = self.list();
+        let mut others = self.networks.list();
         others.retain(|network| network.name != options.name);
         let taken: Vec<_> = others.iter().map(|network| network.subnet).collect();
         let taken6: Vec<_> = others.iter().filter_map(|network| network.subnet6).collect();
-        let subnet = match subnet::choose_subnet(options.subnet, &taken, routes) {
+        let subnet = match subnet::choose_subnet(options.subnet, &taken, routes, &self.defaults) {
             // Tasks depend on the default network, so it must exist even if host routes cover all pools.
-            Err(_) if options.name == DEFAULT_NETWORK_NAME => {
-                subnet::choose_subnet(Some(subnet::FALLBACK_SUBNET), &taken, routes)?
+            Err(_) if options.name == DEFAULT_NETWORK_NAME && options.subnet.is_none() => {
+                subnet::choose_subnet(
+                    Some(subnet::FALLBACK_SUBNET),
+                    &taken,
+                    routes,
+                    &self.defaults,
+                )?
             }
             result => result?,
         };
         let gateway = subnet::choose_gateway(subnet, options.gateway)?;
         subnet::validate_ranges(subnet, options.range, &options.reserved)?;
+        let subnet6 = subnet::choose_subnet6(options.subnet6, options.has_ipv6, &taken6)?;
+        let gateway6 = subnet6.map(|subnet6| subnet::choose_gateway6(subnet6, options.gateway6));
         let network = Network {
             id: generate_id(&options.name),
             name: options.name,
@@ -80,53 +116,15 @@ impl NetworkStore {
             gateway,
             range: options.range,
             reserved: options.reserved,
-            subnet6: subnet::choose_subnet6(options.subnet6, options.has_ipv6, &taken6)?,
+            subnet6,
+            gateway6: gateway6.transpose()?,
+            bridge: BridgeOptions::parse(&options.request.options)?,
             is_internal: options.is_internal,
             is_reachable: !options.is_internal && !subnet::overlaps_route(&subnet, routes),
             request: options.request,
         };
-        let (path, record) = (self.record_path(&network.id), network.clone());
-        let write = move || {
-            let text = serde_json::to_vec(&record)?;
-            swarm_disk::write_atomic(&path, 0o600, &text).map(drop)
-        };
-        spawn_blocking(write).await.map_err(task_error)?.map_err(SandboxError::NetworkStore)?;
-        self.by_id.lock().insert(network.id.clone(), network.clone());
-        Ok(network)
+        self.networks.save(network).await
     }
-
-    pub async fn remove(&self, id: &str) -> Result<()> {
-        let path = self.record_path(id);
-        let result = spawn_blocking(move || match fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        });
-        result.await.map_err(task_error)?.map_err(SandboxError::NetworkStore)?;
-        self.by_id.lock().remove(id);
-        Ok(())
-    }
-
-    fn record_path(&self, id: &str) -> PathBuf {
-        self.dir.join(format!("{id}.json"))
-    }
-}
-
-fn read_records(dir: &Path) -> io::Result<BTreeMap<String, Network>> {
-    fs::create_dir_all(dir)?;
-    let mut by_id = BTreeMap::new();
-    for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        let result = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
-        match result {
-            Ok(Network { id, .. }) if !path.ends_with(format!("{id}.json")) => {}
-            Ok(network) => drop(by_id.insert(network.id.clone(), network)),
-            Err(error) => {
-                let path = path.display();
-                tracing::warn!(%path, %error, "failed to read network record");
-            }
-        }
-    }
-    Ok(by_id)
 }
 
 /// Generates a random network ID. The default network has a fixed ID because it is referenced before the network is created.
@@ -144,10 +142,6 @@ fn now_nanos() -> u64 {
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }
 
-fn task_error(error: JoinError) -> SandboxError {
-    SandboxError::NetworkStore(error.into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -155,7 +149,7 @@ mod tests {
     #[tokio::test]
     async fn networks_persist_and_use_distinct_subnets() {
         let dir = tempfile::tempdir().unwrap();
-        let networks = NetworkStore::open(dir.path().to_owned()).await.unwrap();
+        let networks = NetworkStore::open(dir.path().to_owned(), Default::default()).await.unwrap();
         let options =
             |name: &str| NetworkOptions { name: name.into(), ..NetworkOptions::default() };
         let first = networks.create(options(DEFAULT_NETWORK_NAME), &[]).await.unwrap();
@@ -165,18 +159,33 @@ mod tests {
             networks.create(options("app"), &[]).await,
             Err(SandboxError::NetworkExists(_))
         ));
-        let reopened = NetworkStore::open(dir.path().to_owned()).await.unwrap();
-        assert_eq!(reopened.find("app").unwrap(), second);
-        assert_eq!(reopened.find(&second.id[..12]).unwrap(), second);
-        assert!(reopened.find("").is_err());
-        reopened.remove(&second.id).await.unwrap();
-        assert_eq!(NetworkStore::open(dir.path().to_owned()).await.unwrap().list(), [first]);
+        let reopened = NetworkStore::open(dir.path().to_owned(), Default::default()).await.unwrap();
+        assert_eq!(reopened.networks.find("app").unwrap(), second);
+        assert_eq!(reopened.networks.find(&second.id[..12]).unwrap(), second);
+        assert!(reopened.networks.find("").is_err());
+        reopened.networks.remove(&second.id).await.unwrap();
+        assert_eq!(
+            NetworkStore::open(dir.path().to_owned(), Default::default())
+                .await
+                .unwrap()
+                .networks
+                .list(),
+            [first]
+        );
+    }
+
+    #[test]
+    fn loads_record_of_earlier_version() {
+        let text = r#"{"id":"a","name":"bridge","created_at":1,"subnet":"172.17.0.0/16",
+            "gateway":"172.17.0.1","reserved":[],"is_internal":false,"is_reachable":true,
+            "request":null}"#;
+        assert!(serde_json::from_str::<Network>(text).unwrap().is_default());
     }
 
     #[tokio::test]
     async fn rejects_overlapping_ipv6_subnets() {
         let dir = tempfile::tempdir().unwrap();
-        let networks = NetworkStore::open(dir.path().to_owned()).await.unwrap();
+        let networks = NetworkStore::open(dir.path().to_owned(), Default::default()).await.unwrap();
         for (subnet, is_valid) in [
             ("fd00:1::/64", true),
             ("fd00:1::/80", false),
@@ -192,7 +201,7 @@ mod tests {
     #[tokio::test]
     async fn default_network_avoids_host_routes() {
         let dir = tempfile::tempdir().unwrap();
-        let networks = NetworkStore::open(dir.path().to_owned()).await.unwrap();
+        let networks = NetworkStore::open(dir.path().to_owned(), Default::default()).await.unwrap();
         let options =
             NetworkOptions { name: DEFAULT_NETWORK_NAME.into(), ..NetworkOptions::default() };
         for (routes, expected) in [
@@ -203,7 +212,7 @@ mod tests {
             let routes: Vec<Ipv4Net> = routes.iter().map(|text| text.parse().unwrap()).collect();
             let network = networks.create_or_replace(options.clone(), &routes).await.unwrap();
             assert_eq!(network.subnet.to_string(), expected);
-            assert_eq!(networks.list(), [network]);
+            assert_eq!(networks.networks.list(), [network]);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 
+use super::defaults::{MAX_PREFIX_LEN, NetworkDefaults};
 use crate::error::{Result, SandboxError};
 
 /// Minimum prefix length of a route that is checked for overlap. VPNs split the default route into two /1 routes.
@@ -13,36 +14,29 @@ const MIN_ROUTE_PREFIX_LEN: u8 = 2;
 /// Subnet of the default network if no default pool is available. Reserved for benchmarks (RFC 2544) and rarely in use.
 pub const FALLBACK_SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 16);
 
-/// Returns Docker's default address pools: 172.17.0.0/16 to 172.31.0.0/16, followed by the /20 subnets of 192.168.0.0/16.
-fn default_pools() -> impl Iterator<Item = Ipv4Net> {
-    let large = (17..=31).map(|second| Ipv4Net::new_assert(Ipv4Addr::new(172, second, 0, 0), 16));
-    let small = (0..=240)
-        .step_by(16)
-        .map(|third| Ipv4Net::new_assert(Ipv4Addr::new(192, 168, third, 0), 20));
-    large.chain(small)
-}
-
 /// Validates and returns the requested subnet, or returns the first free subnet from the default pools.
 pub fn choose_subnet(
     requested: Option<Ipv4Net>,
     taken: &[Ipv4Net],
     routes: &[Ipv4Net],
+    defaults: &NetworkDefaults,
 ) -> Result<Ipv4Net> {
     let Some(subnet) = requested.map(|subnet| subnet.trunc()) else {
         let is_free = |pool: &Ipv4Net| {
             !taken.iter().any(|other| overlaps(pool, other)) && !overlaps_route(pool, routes)
         };
         let message = "all predefined address pools have been fully subnetted: specify a subnet";
-        return default_pools()
+        return defaults
+            .subnets()
             .find(is_free)
             .ok_or_else(|| SandboxError::Invalid(message.to_owned()));
     };
     if let Some(other) = taken.iter().find(|other| overlaps(&subnet, other)) {
         return Err(overlap_error(subnet, other));
     }
-    if subnet.prefix_len() > 30 {
+    if subnet.prefix_len() > MAX_PREFIX_LEN {
         let message =
-            format!("subnet {subnet} is too small: expected a prefix length of at most 30");
+            format!("subnet {subnet} is too small: the maximum prefix length is {MAX_PREFIX_LEN}");
         return Err(SandboxError::Invalid(message));
     }
     Ok(subnet)
@@ -64,9 +58,9 @@ pub fn choose_subnet6(
 }
 
 fn overlap_error(subnet: impl Display, other: impl Display) -> SandboxError {
-    SandboxError::Invalid(format!(
-        "Pool overlaps with other one on this address space: {subnet} overlaps {other} of \
-         another network"
+    SandboxError::Forbidden(format!(
+        "invalid pool request: Pool overlaps with other one on this address space: {subnet} \
+         overlaps {other} of another network"
     ))
 }
 
@@ -99,6 +93,13 @@ pub fn choose_gateway(subnet: Ipv4Net, requested: Option<Ipv4Addr>) -> Result<Ip
     Ok(gateway)
 }
 
+/// Validates and returns the requested IPv6 gateway, which defaults to the address after the subnet's own.
+pub fn choose_gateway6(subnet: Ipv6Net, requested: Option<Ipv6Addr>) -> Result<Ipv6Addr> {
+    let gateway = requested.unwrap_or(Ipv6Addr::from_bits(subnet.network().to_bits() | 1));
+    let mismatch = || SandboxError::Invalid(format!("no matching subnet for gateway {gateway}"));
+    subnet.contains(&gateway).then_some(gateway).ok_or_else(mismatch)
+}
+
 /// Validates that the allocation range and the reserved addresses are within `subnet`.
 pub fn validate_ranges(
     subnet: Ipv4Net,
@@ -119,6 +120,14 @@ pub fn validate_ranges(
 mod tests {
     use super::*;
 
+    fn choose_subnet(
+        requested: Option<Ipv4Net>,
+        taken: &[Ipv4Net],
+        routes: &[Ipv4Net],
+    ) -> Result<Ipv4Net> {
+        super::choose_subnet(requested, taken, routes, &NetworkDefaults::default())
+    }
+
     #[test]
     fn chooses_non_overlapping_subnet() {
         let nets = |texts: &[&str]| texts.iter().map(|t| t.parse().unwrap()).collect::<Vec<_>>();
@@ -132,7 +141,7 @@ mod tests {
         assert_eq!(choose_subnet(requested, &[], &[]).unwrap().to_string(), "172.17.3.0/24");
         let overlap =
             choose_subnet(requested, &nets(&["172.17.0.0/16"]), &[]).unwrap_err().to_string();
-        assert!(overlap.starts_with("Pool overlaps"), "{overlap}");
+        assert!(overlap.contains("Pool overlaps"), "{overlap}");
         let routes = nets(&["172.17.3.0/28"]);
         let subnet = choose_subnet(requested, &[], &routes).unwrap();
         assert!(overlaps_route(&subnet, &routes), "requested subnet may overlap a host route");

@@ -1,47 +1,119 @@
 //! Creation and removal of node-local networks, and address allocation in them.
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr};
 
-use swarm_overlay_net::NodeNet;
+use ipnet::Ipv4Net;
+use swarm_overlay_net::{NodeNet, PortRange, read_host_routes};
 
 use super::Sandboxes;
 use crate::allocator::AddressRequest;
 use crate::error::{Result, SandboxError};
 use crate::network::subnet::overlaps_route;
-use crate::network::{DEFAULT_NETWORK_NAME, Network, NetworkOptions};
+use crate::network::{
+    DEFAULT_NETWORK_NAME, Network, NetworkConfig, NetworkDefaults, NetworkOptions,
+};
 
 impl Sandboxes {
     /// Returns the local networks, oldest first.
     pub fn networks(&self) -> Vec<Network> {
-        self.inner.networks.list()
+        self.inner.store.networks.list()
     }
 
     /// Returns the local network with the specified name, ID or ID prefix.
     pub fn network(&self, reference: &str) -> Result<Network> {
-        self.inner.networks.find(reference)
+        self.inner.store.networks.find(reference)
     }
 
-    /// Creates a local network. Fails if the name is empty or already in use, or if the address configuration is invalid.
+    /// Returns the daemon's settings for local networks.
+    pub fn network_defaults(&self) -> &NetworkDefaults {
+        &self.inner.store.defaults
+    }
+
+    /// Creates a local network and sets it up in the kernel. Fails if the name is empty or already in use, or if the
+    /// configuration is invalid.
     pub async fn create_network(&self, options: NetworkOptions) -> Result<Network> {
-        if options.name.trim().is_empty() {
-            return Err(SandboxError::Invalid("network name is required".to_owned()));
-        }
-        let routes = self.net().await?.host_routes().await?;
+        let net = self.net().await?;
+        let routes = net.host_routes().await?;
         let _guard = self.inner.network_lock.lock().await;
-        self.inner.networks.create(options, &routes).await
+        let network = self.inner.store.create(options, &routes).await?;
+        if let Err(error) = self.activate(net, &network).await {
+            self.inner.store.networks.remove(&network.id).await?;
+            net.remove_network(&network.data_plane_id()).await?;
+            return Err(error);
+        }
+        Ok(network)
     }
 
-    /// Returns the default network, creating it on first use.
+    /// Returns the config-only networks, oldest first.
+    pub fn network_configs(&self) -> Vec<NetworkConfig> {
+        self.inner.store.configs.list()
+    }
+
+    /// Returns the config-only network with the specified name, ID or ID prefix.
+    pub fn network_config(&self, reference: &str) -> Result<NetworkConfig> {
+        self.inner.store.configs.find(reference)
+    }
+
+    /// Creates a config-only network.
+    pub async fn create_network_config(&self, options: NetworkOptions) -> Result<NetworkConfig> {
+        let _guard = self.inner.network_lock.lock().await;
+        self.inner.store.create_config(options).await
+    }
+
+    /// Removes a config-only network. Fails if a local network was created from it.
+    pub async fn remove_network_config(&self, reference: &str) -> Result<()> {
+        let _guard = self.inner.network_lock.lock().await;
+        let NetworkConfig { id, options: NetworkOptions { name, .. }, .. } =
+            self.network_config(reference)?;
+        if self.networks().iter().any(|network| network.request.config_from == name) {
+            let message = format!("configuration network \"{name}\" is in use");
+            return Err(SandboxError::Forbidden(message));
+        }
+        self.inner.store.configs.remove(&id).await
+    }
+
+    /// Returns the default network, creating it if that failed at startup.
     pub async fn default_network(&self) -> Result<Network> {
         if let Ok(network) = self.network(DEFAULT_NETWORK_NAME) {
             return Ok(network);
         }
-        match self.create_network(default_options()).await {
-            // The network was created concurrently.
-            Err(SandboxError::NetworkExists(_)) => self.network(DEFAULT_NETWORK_NAME),
-            result => result,
+        let routes = self.net().await?.host_routes().await?;
+        let _guard = self.inner.network_lock.lock().await;
+        match self.network(DEFAULT_NETWORK_NAME) {
+            Ok(network) => Ok(network),
+            Err(_) => self.replace_default_network(&routes).await,
         }
+    }
+
+    /// Sets up a network in the kernel. The default network accompanies it, because applications use that network's
+    /// gateway as the address of the host. The caller must hold the network lock.
+    async fn activate(&self, net: &NodeNet, network: &Network) -> Result<()> {
+        net.apply(network.table()).await?;
+        if let Ok(default) = self.network(DEFAULT_NETWORK_NAME)
+            && !network.is_default()
+            && !network.is_internal
+            && !net.network_ids().await.contains(&default.data_plane_id())
+        {
+            net.apply(default.table()).await?;
+        }
+        Ok(())
+    }
+
+    /// Sets up the networks on whose gateway addresses `ports` are published.
+    pub(super) async fn activate_gateways(&self, ports: &[PortRange]) -> Result<()> {
+        let addresses: HashSet<IpAddr> = ports.iter().filter_map(|port| port.host_ip).collect();
+        if addresses.is_empty() {
+            return Ok(());
+        }
+        let net = self.net().await?;
+        let _guard = self.inner.network_lock.lock().await;
+        for network in self.networks() {
+            if addresses.contains(&IpAddr::V4(network.gateway)) {
+                net.apply(network.table()).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes a network. Fails if it is the default network or has allocated addresses.
@@ -57,7 +129,7 @@ impl Sandboxes {
             let (network, containers) = (network.name, sandboxes.join(", "));
             return Err(SandboxError::NetworkInUse { network, containers });
         }
-        self.inner.networks.remove(&network.id).await?;
+        self.inner.store.networks.remove(&network.id).await?;
         let id = network.data_plane_id();
         net.remove_network(&id).await?;
         self.dns().remove_zone(&id).await.map_err(SandboxError::Dns)?;
@@ -75,7 +147,7 @@ impl Sandboxes {
         let net = self.net().await?;
         let _guard = self.inner.network_lock.lock().await;
         let network = self.network(network_id)?;
-        net.apply(network.table()).await?;
+        self.activate(net, &network).await?;
         self.inner.allocator.lock().allocate(&network, sandbox_id, request)
     }
 
@@ -104,24 +176,52 @@ impl Sandboxes {
         }
     }
 
-    /// Selects a new subnet for the default network if it is unused and the host has gained an overlapping route. Users
-    /// cannot recreate this network.
-    pub(super) async fn resolve_default_subnet_conflict(&self, net: &NodeNet) -> Result<()> {
-        let Some(network) = self.unused_default_network() else { return Ok(()) };
-        let routes = net.host_routes().await?;
-        if overlaps_route(&network.subnet, &routes) {
-            net.remove_network(&network.data_plane_id()).await?;
-            self.inner.networks.create_or_replace(default_options(), &routes).await?;
+    /// Writes the record of the default network at startup, so that clients can read its subnet before any container runs.
+    /// If containers may be using the network, changes are left for [`Sandboxes::update_default_network`].
+    pub(super) async fn prepare_default_network(&self) -> Result<()> {
+        let existing = self.network(DEFAULT_NETWORK_NAME).ok();
+        if existing.is_some() && self.has_previous_state() {
+            return Ok(());
+        }
+        let routes = read_host_routes().await?;
+        if existing.is_none_or(|network| self.is_outdated(&network, &routes)) {
+            self.replace_default_network(&routes).await?;
         }
         Ok(())
+    }
+
+    /// Recreates the default network if it is outdated and unused. Users cannot recreate this network.
+    pub(super) async fn update_default_network(&self, net: &NodeNet) -> Result<()> {
+        let Ok(network) = self.network(DEFAULT_NETWORK_NAME) else { return Ok(()) };
+        let routes = net.host_routes().await?;
+        if !self.is_outdated(&network, &routes) {
+            return Ok(());
+        }
+        if self.unused_default_network().is_none() {
+            tracing::warn!("keeping the settings of the default network because containers use it");
+            return Ok(());
+        }
+        net.remove_network(&network.data_plane_id()).await?;
+        self.replace_default_network(&routes).await.map(drop)
+    }
+
+    /// Returns whether the default network differs from the daemon's settings, or the host has gained a route that overlaps
+    /// its automatically selected subnet.
+    fn is_outdated(&self, network: &Network, routes: &[Ipv4Net]) -> bool {
+        let defaults = self.network_defaults();
+        let has_wrong_subnet = match defaults.bridge_address {
+            Some(address) => (address.trunc(), address.addr()) != (network.subnet, network.gateway),
+            None => overlaps_route(&network.subnet, routes),
+        };
+        has_wrong_subnet || network.bridge.mtu != defaults.bridge_mtu
+    }
+
+    async fn replace_default_network(&self, routes: &[Ipv4Net]) -> Result<Network> {
+        self.inner.store.create_or_replace(self.network_defaults().default_network(), routes).await
     }
 
     fn unused_default_network(&self) -> Option<Network> {
         let network = self.network(DEFAULT_NETWORK_NAME).ok()?;
         self.addresses(&network.id).is_empty().then_some(network)
     }
-}
-
-fn default_options() -> NetworkOptions {
-    NetworkOptions { name: DEFAULT_NETWORK_NAME.to_owned(), ..NetworkOptions::default() }
 }

@@ -67,7 +67,9 @@ impl ContainerController {
         device_volumes::check_and_label(&self.node.engine, &self.task, &mut spec)
             .await
             .map_err(fatal)?;
-        let node_address = &self.node.node_info.data_path_addr;
+        let host_gateway = self.node.networks.sandboxes().network_defaults().host_gateway;
+        let host_gateway = host_gateway.map(|address| address.to_string());
+        let node_address = host_gateway.as_ref().unwrap_or(&self.node.node_info.data_path_addr);
         spec.hosts = spec::parse_hosts(self.container_spec()?, node_address).map_err(fatal)?;
         spec.address = self.hostname_address(&network);
         (spec.network, spec.users) = (network, base_uid);

@@ -3,7 +3,8 @@
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use ipnet::IpNet;
-use swarm_docker_types::network::{Ipam, IpamConfig, NetworkCreate};
+use swarm_docker_types::network::{ConfigReference, Ipam, IpamConfig, NetworkCreate};
+use swarm_docker_types::non_empty;
 
 use super::NodeFlag;
 use crate::client::Client;
@@ -13,10 +14,6 @@ use crate::output;
 
 const OVERLAY: &str = "overlay";
 const MACVLAN: &str = "macvlan";
-/// Error text for Docker's per-node network configuration flags.
-const CONFIG_UNSUPPORTED: &str = "not required: each node creates bridge and macvlan networks from \
-                                  the 'network create' options, and addresses are unique across \
-                                  nodes";
 
 /// Options for `network create`.
 #[derive(Args, Debug, Default)]
@@ -64,13 +61,16 @@ pub struct CreateFlags {
     #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "true")]
     #[arg(require_equals = true)]
     ipv4: Option<bool>,
-    #[arg(long, hide = true)]
+    /// Create a configuration on one node for use with --config-from
+    #[arg(long)]
     config_only: bool,
-    #[arg(long, hide = true)]
+    /// Copy the addresses, options and labels of a config-only network
+    #[arg(long, value_name = "NETWORK")]
     config_from: Option<String>,
     #[arg(long, hide = true)]
     ipam_driver: Option<String>,
-    #[arg(long, hide = true)]
+    /// Set an IPAM driver option, which is stored but has no effect (repeatable)
+    #[arg(long, value_name = "KEY=VALUE")]
     ipam_opt: Vec<String>,
     /// Network name
     #[arg(value_name = "NETWORK")]
@@ -80,31 +80,29 @@ pub struct CreateFlags {
 impl CreateFlags {
     fn validate(&self) -> Result<()> {
         reject_unsupported("--ipv4=false", self.ipv4 == Some(false))?;
-        for (flag, is_set) in
-            [("--config-only", self.config_only), ("--config-from", self.config_from.is_some())]
-        {
-            if is_set {
-                bail!("{flag}: {CONFIG_UNSUPPORTED}");
-            }
-        }
         reject_unsupported(
             "--ipam-driver",
             self.ipam_driver.as_deref().is_some_and(|d| d != "default"),
-        )?;
-        reject_unsupported("--ipam-opt", !self.ipam_opt.is_empty())
+        )
     }
 
     /// Builds the request from the flags.
     fn to_request(&self) -> Result<NetworkCreate> {
         self.validate()?;
         // Docker's default for macvlan is local scope, which the daemon does not support.
-        let default_scope = if self.driver == MACVLAN { "swarm" } else { "" };
+        let default_scope = if self.driver == MACVLAN && !self.config_only { "swarm" } else { "" };
         Ok(NetworkCreate {
             name: self.name.clone(),
             driver: self.driver.clone(),
             scope: self.scope.as_deref().unwrap_or(default_scope).to_owned(),
             enable_ipv6: self.ipv6.unwrap_or(false),
-            ipam: Ipam { config: Some(self.ipam_configs()?), ..Ipam::default() },
+            ipam: Ipam {
+                config: Some(self.ipam_configs()?),
+                options: non_empty(labels::parse(&self.ipam_opt)?),
+                ..Ipam::default()
+            },
+            config_only: self.config_only,
+            config_from: ConfigReference { network: self.config_from.clone().unwrap_or_default() },
             internal: self.internal,
             attachable: self.attachable,
             ingress: self.ingress,
@@ -234,7 +232,7 @@ mod tests {
     #[test]
     fn rejects_unsupported_options() {
         let cases = [
-            (flags(|f| f.config_only = true), "--config-only"),
+            (flags(|f| f.ipv4 = Some(false)), "--ipv4=false"),
             (flags(|f| f.gateway = vec!["1.1.1.1".into()]), "every ip-range or gateway"),
         ];
         for (flags, expected) in cases {

@@ -26,6 +26,9 @@ use crate::query::Query;
 use crate::routes::images;
 use crate::version::Version;
 
+/// First API version that accepts several entries in `EndpointsConfig`.
+const MULTIPLE_ENDPOINTS: Version = Version::new(1, 44);
+
 /// Creates a container and returns its ID.
 pub async fn create(
     State(api): State<Api>,
@@ -34,6 +37,7 @@ pub async fn create(
     query: Query,
     body: Fields,
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
+    check_endpoint_count(version, &body)?;
     let mut request = container_spec::parse(query.get("name"), body)?;
     if request.keeps_image_command
         && request.spec.cmd.is_empty()
@@ -120,6 +124,20 @@ async fn create_bind_source(source: PathBuf) -> Result<()> {
         let source = source.display();
         Error::invalid(format!("error while creating mount source path '{source}': {error}"))
     })
+}
+
+/// Rejects several endpoints in API versions that allow only one.
+fn check_endpoint_count(version: Version, body: &Fields) -> Result<()> {
+    let endpoints =
+        body.peek("NetworkingConfig").and_then(|config| config["EndpointsConfig"].as_object());
+    let Some(endpoints) = endpoints.filter(|all| version < MULTIPLE_ENDPOINTS && all.len() > 1)
+    else {
+        return Ok(());
+    };
+    let names = endpoints.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+    Err(Error::invalid(format!(
+        "Container cannot be created with multiple network endpoints: {names}"
+    )))
 }
 
 /// Resolves `reference` to the ID of a local network or the name of a swarm-scoped network. An unknown reference is

@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use swarm_docker_types::container::{EndpointIpamConfig, EndpointSettings};
 use swarm_docker_types::non_empty;
-use swarm_sandbox::network::Ipv6Subnet;
+use swarm_engine::{ContainerState, Phase};
+use swarm_sandbox::network::{Ipv6Subnet, predefined_network_id};
 use swarm_standalone::host_config::Endpoint as EndpointConfig;
 
 /// Endpoints keyed by network name.
@@ -48,6 +49,12 @@ impl Endpoint {
         self
     }
 
+    /// Creates the endpoint of a container on the `host` or `none` network.
+    pub fn predefined(network: &str, container: &ContainerState) -> Self {
+        let endpoint_id = if container.phase == Phase::Running { &container.id } else { "" };
+        Self::new(&predefined_network_id(network), endpoint_id)
+    }
+
     /// Sets the static IPv4 address.
     pub fn with_static_ip(mut self, address: Option<Ipv4Addr>) -> Self {
         self.0.ipam_config = address.map(|address| EndpointIpamConfig {
@@ -65,6 +72,7 @@ impl Endpoint {
             link_local_ips: config.link_local.iter().map(ToString::to_string).collect(),
         };
         self.0.ipam_config = Some(ipam).filter(|ipam| *ipam != EndpointIpamConfig::default());
+        self.0.gw_priority = config.interface.gateway_priority;
         self.0.driver_opts = non_empty(config.options.clone());
         if let Some(mac) = config.mac {
             self.0.mac_address = mac.map(|byte| format!("{byte:02x}")).join(":");

@@ -31,7 +31,7 @@ pub fn summary(
     let (state, networks) = (net_state.container_state(container), net_state.networks(container));
     ContainerSummary {
         id: container.id.clone(),
-        names: vec![format!("/{}", container.name)],
+        names: net_state.names(api, container),
         image: container.spec().image.clone(),
         image_id: container.image_id.clone(),
         command: format_command(args),

@@ -196,7 +196,7 @@ pub async fn remove_link(
     Path(name): Path<String>,
     query: Query,
 ) -> Result<StatusCode> {
-    let (id, alias) = name.split_once('/').unwrap_or_default();
+    let (id, alias) = name.trim_start_matches('/').split_once('/').unwrap_or_default();
     if !query.flag("link") {
         return Err(Error::not_found(format!("No such container: {id}/{alias}")));
     }

@@ -3,18 +3,22 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::Ipv4Addr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use swarm_api::{Network, PortConfig, TASK_LABEL, Task, port};
 use swarm_docker_types::container::{self as docker, Port};
 use swarm_engine::{ContainerState, NetworkMode, Owner, Phase};
 use swarm_sandbox::network::{DEFAULT_NETWORK_NAME, Network as LocalNetwork, default_network_id};
 use swarm_standalone::cluster::ClusterNetwork;
-use swarm_standalone::host_config::{ContainerSettings, Endpoint as EndpointConfig, HostPort};
+use swarm_standalone::host_config::{
+    ContainerSettings, Endpoint as EndpointConfig, HostPort, NetworkMembership,
+};
 
 use super::endpoint::{Endpoint, Networks};
+use super::links::LinkNames;
 use super::port_filter::PortFilter;
 use crate::api::{Api, NodeAssignments};
+use crate::task_endpoint::mode_network;
 
 /// Returns whether the container belongs to a swarm task.
 pub fn is_task(container: &ContainerState) -> bool {
@@ -34,6 +38,8 @@ pub struct NetworkState {
     image_exposed_ports: HashMap<String, Vec<String>>,
     /// IDs of containers with a pending restart.
     restarting: BTreeSet<String>,
+    /// Collected on first use, because only lists need them.
+    link_names: OnceLock<LinkNames>,
 }
 
 /// A host port that is mapped to a container port.
@@ -70,7 +76,14 @@ impl NetworkState {
             local_networks: local_networks.map(|n| (n.id.clone(), n)).collect(),
             image_exposed_ports,
             restarting,
+            link_names: OnceLock::new(),
         }
+    }
+
+    /// Returns the container's name, followed by the names of the links to it.
+    pub fn names(&self, api: &Api, container: &ContainerState) -> Vec<String> {
+        let links = self.link_names.get_or_init(|| LinkNames::collect(api)).get(container);
+        std::iter::once(format!("/{}", container.name)).chain(links.iter().cloned()).collect()
     }
 
     /// Returns the Docker name of the container's state.
@@ -89,13 +102,8 @@ impl NetworkState {
 
     /// Returns the value of `NetworkSettings.Networks`.
     pub fn networks(&self, container: &ContainerState) -> Networks {
-        let mode_name = match container.spec().network {
-            NetworkMode::Host => Some("host"),
-            NetworkMode::None if container.owner() == Owner::Task => Some("none"),
-            _ => None,
-        };
-        if let Some(name) = mode_name {
-            return Networks(vec![(name.to_owned(), Endpoint::default())]);
+        if let Some(name) = mode_network(container) {
+            return Networks(vec![(name.to_owned(), Endpoint::predefined(name, container))]);
         }
         let Some(task) = self.task(container) else { return self.standalone_networks(container) };
         let endpoints = task.networks.iter().filter_map(|attachment| {
@@ -120,12 +128,15 @@ impl NetworkState {
 
     /// Returns the networks of a standalone container.
     fn standalone_networks(&self, container: &ContainerState) -> Networks {
-        let short_id = container.id.get(..12).unwrap_or_default();
-        let settings = ContainerSettings::from_container(container);
-        let endpoints = settings.endpoints.iter().map(|config| {
-            let base_names = [container.name.clone(), short_id.to_owned()];
-            let names: Vec<String> =
-                base_names.into_iter().chain(config.aliases.iter().cloned()).collect();
+        let endpoints = NetworkMembership::from_container(container).endpoints;
+        // A running container loses its cluster networks when the node leaves the cluster.
+        let is_listed = |config: &&EndpointConfig| {
+            config.cluster.is_none()
+                || config.address.is_some()
+                || container.phase != Phase::Running
+        };
+        let endpoints = endpoints.iter().filter(is_listed).map(|config| {
+            let names = config.dns_names(container);
             if let Some(network) = &config.cluster {
                 return (
                     network.name.clone(),

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
 use swarm_api::{
     ConnectTaskRequest, DisconnectTaskRequest, GetTaskRequest, Network, TASK_LABEL, Task,
@@ -42,7 +43,7 @@ pub async fn connect(
     if let Some(container_id) = standalone_container_id(api, &container)? {
         api.deny_operator("managing a standalone container")?;
         let id_and_name = network_id_and_name(reference, &network);
-        let network = resolve_network(api, reference, network)?;
+        let network = resolve_network(reference, network)?;
         let endpoint = Endpoint { network, ..parse_endpoint(config)? };
         api.containers().connect(&container_id, endpoint).await?;
         emit_event(api, "connect", &id_and_name, &container_id);
@@ -80,7 +81,7 @@ pub async fn disconnect(
     if let Some(container_id) = standalone_container_id(api, &container)? {
         api.deny_operator("managing a standalone container")?;
         let id_and_name = network_id_and_name(reference, &network);
-        let network = resolve_network(api, reference, network)?;
+        let network = resolve_network(reference, network)?;
         api.containers().disconnect(&container_id, &network).await?;
         emit_event(api, "disconnect", &id_and_name, &container_id);
         return Ok(());
@@ -129,11 +130,13 @@ fn standalone_container_id(api: &Api, container: &str) -> Result<Option<String>>
     Ok(state.filter(|state| state.owner() == Owner::User).map(|state| state.id))
 }
 
-/// Resolves a network for a standalone container to a local network ID or a swarm-scoped network name. The managers
-/// later validate that the network exists and is attachable.
-fn resolve_network(api: &Api, reference: &str, network: Result<Network>) -> Result<String> {
+/// Resolves a network for a standalone container to a local network ID, or the name of a predefined or swarm-scoped
+/// network. The managers later validate that the network exists and is attachable.
+fn resolve_network(reference: &str, network: Result<Network>) -> Result<String> {
     match network {
-        Ok(network) if network.scope() == "local" => Ok(api.containers().network(&network.id)?.id),
+        Ok(network) if network.scope() == "local" && !is_predefined_network(network.name()) => {
+            Ok(network.id)
+        }
         Ok(network) => Ok(network.name().to_owned()),
         Err(error) if error.status == StatusCode::NOT_FOUND => Ok(reference.to_owned()),
         Err(error) => Err(error),

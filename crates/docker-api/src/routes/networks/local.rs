@@ -6,57 +6,115 @@ use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::{Annotations, IpamConfig, Meta, Network, NetworkSpec};
 use swarm_docker_types::network::NetworkEndpoint;
-use swarm_sandbox::network::Network as LocalNetwork;
+use swarm_engine::Phase;
+use swarm_sandbox::network::{Network as LocalNetwork, NetworkConfig, NetworkOptions};
 
 use super::predefined;
 use crate::api::Api;
 use crate::routes::containers::mac_from_ip;
+use crate::task_endpoint::mode_network;
+
+/// Driver that Docker reports for config-only networks.
+const CONFIG_DRIVER: &str = "null";
 
 /// Returns all local networks.
 pub fn all(api: &Api) -> Vec<Network> {
     let existing = api.containers().networks();
     let mut networks: Vec<Network> = predefined::all();
-    // The default bridge is created on first use, and then replaces its placeholder.
+    // The record of the default bridge replaces its placeholder.
     networks.retain(|builtin| !existing.iter().any(|local| local.name == builtin.name()));
     networks.extend(existing.iter().map(to_api_network));
+    networks
+        .extend(api.containers().sandboxes().network_configs().iter().map(config_to_api_network));
     networks
 }
 
 /// Looks up a local network by name, ID or ID prefix.
 pub fn find(api: &Api, reference: &str) -> Option<Network> {
     let existing = api.containers().network(reference).ok();
-    existing.as_ref().map(to_api_network).or_else(|| predefined::find(reference))
+    let config = api.containers().sandboxes().network_config(reference).ok();
+    let candidates = [
+        existing.as_ref().map(to_api_network),
+        config.as_ref().map(config_to_api_network),
+        predefined::find(reference),
+    ];
+    // A name takes precedence over an ID prefix.
+    candidates.into_iter().flatten().min_by_key(|network| network.name() != reference)
+}
+
+/// Removes a user-defined local network of either kind.
+pub async fn remove(api: &Api, network: &Network) -> crate::error::Result<()> {
+    if network.spec.as_ref().is_some_and(|spec| spec.driver == CONFIG_DRIVER) {
+        return Ok(api.containers().sandboxes().remove_network_config(&network.id).await?);
+    }
+    api.containers().remove_network(&network.id).await?;
+    Ok(())
 }
 
 fn to_api_network(local: &LocalNetwork) -> Network {
-    let string_map =
-        |key: &str| serde_json::from_value(local.request[key].clone()).unwrap_or_default();
-    let ipam = IpamConfig {
-        subnet: local.subnet.to_string(),
-        ip_range: local.range.map(|range| range.to_string()).unwrap_or_default(),
-        gateway: String::new(),
-        reserved: string_map("Reserved"),
+    let options = NetworkOptions {
+        name: local.name.clone(),
+        subnet: Some(local.subnet),
+        gateway: Some(local.gateway),
+        range: local.range,
+        reserved: Vec::new(),
+        has_ipv6: local.subnet6.is_some(),
+        subnet6: local.subnet6,
+        gateway6: local.gateway6,
+        is_internal: local.is_internal,
+        request: local.request.clone(),
     };
-    let spec = NetworkSpec {
-        annotations: Some(Annotations { name: local.name.clone(), labels: string_map("Labels") }),
-        driver: "bridge".to_owned(),
-        driver_opts: string_map("Options"),
-        internal: local.is_internal,
-        attachable: local.request["Attachable"] == true,
-        ipv6: local.subnet6.is_some(),
-        ipam: vec![ipam],
-        ..NetworkSpec::default()
-    };
-    let created_at = from_nanos(i64::try_from(local.created_at).unwrap_or(i64::MAX));
+    describe(&local.id, local.created_at, to_spec(&options, "bridge"), &options)
+}
+
+fn config_to_api_network(NetworkConfig { id, created_at, options }: &NetworkConfig) -> Network {
+    describe(id, *created_at, to_spec(options, CONFIG_DRIVER), options)
+}
+
+fn describe(id: &str, created_at: u64, spec: NetworkSpec, options: &NetworkOptions) -> Network {
+    let created_at = from_nanos(i64::try_from(created_at).unwrap_or(i64::MAX));
     Network {
-        id: local.id.clone(),
+        id: id.to_owned(),
         meta: Some(Meta { created_at: Some(created_at), ..Meta::default() }),
         spec: Some(spec),
-        subnet: local.subnet.to_string(),
-        gateway: local.gateway.to_string(),
-        subnet6: local.subnet6.map(|subnet| subnet.to_string()).unwrap_or_default(),
+        subnet: text(options.subnet),
+        gateway: text(options.gateway),
+        subnet6: text(options.subnet6),
+        gateway6: text(options.gateway6),
         ..Network::default()
     }
+}
+
+/// Converts the options of a local network to a spec.
+pub fn to_spec(options: &NetworkOptions, driver: &str) -> NetworkSpec {
+    let request = options.request.clone();
+    let ipv4 = options.subnet.map(|subnet| IpamConfig {
+        subnet: subnet.to_string(),
+        ip_range: text(options.range),
+        gateway: text(options.gateway),
+        reserved: request.reserved,
+    });
+    let ipv6 = options.subnet6.map(|subnet| IpamConfig {
+        subnet: subnet.to_string(),
+        gateway: text(options.gateway6),
+        ..IpamConfig::default()
+    });
+    NetworkSpec {
+        annotations: Some(Annotations { name: options.name.clone(), labels: request.labels }),
+        driver: driver.to_owned(),
+        driver_opts: request.options,
+        internal: options.is_internal,
+        attachable: request.attachable,
+        ingress: false,
+        ipv6: options.has_ipv6,
+        ipam: ipv4.into_iter().chain(ipv6).collect(),
+        ipam_options: request.ipam_options,
+        config_from: request.config_from,
+    }
+}
+
+fn text(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
 }
 
 /// Returns the network's `Containers` entries for standalone containers and for tasks on a local network, keyed by ID.
@@ -64,11 +122,19 @@ pub fn standalone_containers(api: &Api, network: &Network) -> BTreeMap<String, N
     let mut members = BTreeMap::new();
     for (container, endpoint) in api.network_members(&network.id) {
         let Some(address) = endpoint.address.filter(|_| api.can_see(&container)) else { continue };
+        let mac = endpoint.mac.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":"));
         let member = NetworkEndpoint {
-            mac_address: mac_from_ip(address),
+            mac_address: mac.unwrap_or_else(|| mac_from_ip(address)),
             ..NetworkEndpoint::new(network, container.name, &container.id, &address.to_string())
         };
         members.insert(container.id, member);
+    }
+    for container in api.visible_containers() {
+        if container.phase == Phase::Running && mode_network(&container) == Some(network.name()) {
+            let (name, endpoint_id) = (container.name, container.id.clone());
+            members
+                .insert(container.id, NetworkEndpoint { name, endpoint_id, ..Default::default() });
+        }
     }
     members
 }

@@ -4,6 +4,7 @@
 use swarm_api::name::{PREDEFINED_NETWORKS, is_predefined_network};
 use swarm_api::{Annotations, Network, NetworkSpec};
 use swarm_docker_types::network::{Ipam, NetworkInspect};
+use swarm_sandbox::network::predefined_network_id;
 
 /// Returns all predefined networks in local scope.
 pub fn all() -> Vec<Network> {
@@ -39,13 +40,7 @@ fn new_network(name: &str) -> Network {
         driver: driver.to_owned(),
         ..NetworkSpec::default()
     };
-    Network { id: network_id(name), spec: Some(spec), ..Network::default() }
-}
-
-/// Returns a 64-digit hex ID, as Docker uses for local networks: the name's bytes padded with zeros.
-fn network_id(name: &str) -> String {
-    let digits: String = name.bytes().map(|byte| format!("{byte:02x}")).collect();
-    format!("{digits:0<64}")
+    Network { id: predefined_network_id(name), spec: Some(spec), ..Network::default() }
 }
 
 #[cfg(test)]

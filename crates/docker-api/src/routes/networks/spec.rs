@@ -1,16 +1,13 @@
 //! Parses network create requests. A network is node-local unless its driver or scope selects swarm scope.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 use axum::http::StatusCode;
 use ipnet::Ipv6Net;
-use serde_json::json;
-use swarm_api::name::is_predefined_network;
 use swarm_api::{Annotations, IpamConfig, NetworkSpec};
 use swarm_docker_types::network::{self, Ipam, NetworkCreate};
-use swarm_sandbox::network::NetworkOptions as LocalConfig;
+use swarm_sandbox::network::{NetworkOptions as LocalConfig, NetworkRequest};
 
 use crate::error::{Error, Result};
 
@@ -20,67 +17,120 @@ pub enum ScopedSpec {
     Swarm(NetworkSpec),
     /// A node-local network for standalone containers.
     Local(LocalConfig),
+    /// A node-local configuration from which other networks are created.
+    ConfigOnly(LocalConfig),
 }
 
-/// Validates a request and determines its scope.
-pub fn parse(request: NetworkCreate) -> Result<ScopedSpec> {
-    let annotations = Annotations { name: request.name, labels: request.labels };
-    let forbidden = |message: String| Err(Error::new(StatusCode::FORBIDDEN, message));
-    if is_predefined_network(&annotations.name) {
-        let message = format!("network with name {} already exists", annotations.name);
-        return Err(Error::new(StatusCode::CONFLICT, message));
-    }
+/// Validates a request and determines its scope. `config` is the config-only network that the request refers to.
+pub fn parse(request: NetworkCreate, config: Option<NetworkSpec>) -> Result<ScopedSpec> {
     let driver = if request.driver.is_empty() { "bridge".to_owned() } else { request.driver };
-    let scope = request.scope;
-    match (driver.as_str(), scope.as_str()) {
-        ("overlay", "" | "swarm") | ("bridge" | "macvlan", "swarm") => {}
-        ("overlay", _) => {
-            return forbidden("cannot downgrade network scope for overlay networks".into());
-        }
-        ("bridge", "" | "local") => {}
-        ("bridge" | "macvlan" | "ipvlan", _) => {
-            return Err(Error::unsupported(&format!("a node-local {driver} network")));
-        }
-        ("host" | "null", _) => {
-            return forbidden(format!("only one instance of \"{driver}\" network is allowed"));
-        }
-        _ => return Err(Error::not_found(format!("plugin \"{driver}\" not found"))),
+    let is_local = request.config_only || is_local_scope(&driver, &request.scope)?;
+    if request.enable_ipv4 == Some(false) {
+        return Err(match (is_local, request.enable_ipv6) {
+            (false, _) => Error::invalid("IPv4 cannot be disabled in a Swarm scoped network"),
+            (true, false) => Error::invalid("IPv4 or IPv6 must be enabled"),
+            (true, true) => Error::unsupported("EnableIPv4: false"),
+        });
     }
-    reject_unsupported("EnableIPv4: false", request.enable_ipv4 == Some(false))?;
-    reject_unsupported("ConfigOnly", request.config_only)?;
-    reject_unsupported("ConfigFrom.Network", !request.config_from.network.is_empty())?;
-    let is_local = scope != "swarm" && driver == "bridge";
-    let spec = NetworkSpec {
-        annotations: Some(annotations),
+    let mut spec = NetworkSpec {
+        annotations: Some(Annotations { name: request.name, labels: request.labels }),
         driver,
         driver_opts: request.options,
         internal: request.internal,
         attachable: request.attachable,
         ingress: request.ingress,
         ipv6: request.enable_ipv6,
+        ipam_options: request.ipam.options.clone().unwrap_or_default(),
         ipam: parse_ipam(request.ipam)?,
+        config_from: String::new(),
     };
+    if request.config_only {
+        if config.is_some() {
+            return Err(forbidden(
+                "a configuration network cannot depend on another configuration network",
+            ));
+        }
+        if spec.ingress || spec.internal || spec.attachable || !request.scope.is_empty() {
+            return Err(forbidden(
+                "configuration network can only contain network specific fields: ingress, \
+                 internal, attachable and scope are not supported",
+            ));
+        }
+        return local_config(spec).map(ScopedSpec::ConfigOnly);
+    }
+    if let Some(config) = config {
+        spec = apply_config(spec, config)?;
+    }
     if is_local { local_config(spec).map(ScopedSpec::Local) } else { Ok(ScopedSpec::Swarm(spec)) }
+}
+
+fn forbidden(message: impl Into<String>) -> Error {
+    Error::new(StatusCode::FORBIDDEN, message)
+}
+
+/// Returns whether the network is node-local. Fails if the driver does not support the scope.
+fn is_local_scope(driver: &str, scope: &str) -> Result<bool> {
+    match (driver, scope) {
+        ("overlay", "" | "swarm") | ("bridge" | "macvlan", "swarm") => Ok(false),
+        ("overlay", _) => Err(forbidden("cannot downgrade network scope for overlay networks")),
+        ("bridge", "" | "local") => Ok(true),
+        ("bridge" | "macvlan" | "ipvlan", _) => {
+            Err(Error::unsupported(&format!("a node-local {driver} network")))
+        }
+        ("host" | "null", _) => {
+            Err(forbidden(format!("only one instance of \"{driver}\" network is allowed")))
+        }
+        _ => Err(Error::not_found(format!("plugin \"{driver}\" not found"))),
+    }
+}
+
+/// Copies the addresses, options and labels of a config-only network into `spec`.
+fn apply_config(spec: NetworkSpec, config: NetworkSpec) -> Result<NetworkSpec> {
+    let suffix = "not supported if the network depends on a configuration network";
+    if spec.ipv6 || !spec.ipam.is_empty() || !spec.ipam_options.is_empty() {
+        return Err(forbidden(format!("user specified configurations are {suffix}")));
+    }
+    if !spec.driver_opts.is_empty() {
+        return Err(forbidden(format!("network driver options are {suffix}")));
+    }
+    let Annotations { name: config_from, mut labels } = config.annotations.unwrap_or_default();
+    let own = spec.annotations.unwrap_or_default();
+    labels.extend(own.labels);
+    Ok(NetworkSpec {
+        annotations: Some(Annotations { name: own.name, labels }),
+        driver_opts: config.driver_opts,
+        ipv6: config.ipv6,
+        ipam: config.ipam,
+        ipam_options: config.ipam_options,
+        config_from,
+        ..spec
+    })
 }
 
 /// Converts a spec to the options of a node-local network.
 fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     if spec.ingress {
-        let message = "Ingress network can only be global in scope";
-        return Err(Error::new(StatusCode::FORBIDDEN, message));
+        return Err(forbidden("Ingress network can only be global in scope"));
     }
-    validate_options(&spec.driver_opts)?;
     let annotations = spec.annotations.unwrap_or_default();
     let mut local = LocalConfig {
         name: annotations.name,
         is_internal: spec.internal,
         has_ipv6: spec.ipv6,
+        request: NetworkRequest {
+            labels: annotations.labels,
+            options: spec.driver_opts,
+            attachable: spec.attachable,
+            ipam_options: spec.ipam_options,
+            config_from: spec.config_from,
+            ..NetworkRequest::default()
+        },
         ..LocalConfig::default()
     };
-    let mut reserved = BTreeMap::new();
-    for config in &spec.ipam {
+    for config in spec.ipam {
         if let Ok(subnet) = config.subnet.parse::<Ipv6Net>() {
             local.subnet6 = Some(subnet);
+            local.gateway6 = parse_address(&config.gateway, "gateway")?;
             continue;
         }
         if local.subnet.is_some() {
@@ -92,35 +142,9 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
         for text in config.reserved.values() {
             local.reserved.extend(parse_address::<Ipv4Addr>(text, "auxiliary address")?);
         }
-        reserved.clone_from(&config.reserved);
+        local.request.reserved = config.reserved;
     }
-    local.request = json!({
-        "Labels": annotations.labels,
-        "Options": spec.driver_opts,
-        "Attachable": spec.attachable,
-        "Reserved": reserved,
-    });
     Ok(local)
-}
-
-/// Accepts bridge driver options only if their value matches the daemon's fixed behavior, because any other value would
-/// be silently ignored.
-fn validate_options(options: &BTreeMap<String, String>) -> Result<()> {
-    for (key, value) in options {
-        let Some(name) = key.strip_prefix("com.docker.network.") else { continue };
-        let is_supported = match name {
-            "bridge.enable_icc" | "bridge.enable_ip_masquerade" => value != "false",
-            "bridge.host_binding_ipv4" => value == "0.0.0.0",
-            "bridge.default_bridge" | "bridge.gateway_mode_ipv4" => {
-                value == "false" || value == "nat"
-            }
-            _ => false,
-        };
-        if !is_supported {
-            return Err(Error::unsupported(&format!("network option {key}={value}")));
-        }
-    }
-    Ok(())
 }
 
 /// Parses an address or subnet. An empty string means unset.
@@ -133,9 +157,9 @@ fn parse_address<T: FromStr>(text: &str, field: &str) -> Result<Option<T>> {
 }
 
 fn parse_ipam(ipam: Ipam) -> Result<Vec<IpamConfig>> {
-    let is_default_driver = matches!(ipam.driver.as_str(), "" | "default");
-    reject_unsupported(&format!("IPAM.Driver {}", ipam.driver), !is_default_driver)?;
-    reject_unsupported("IPAM.Options", ipam.options.is_some_and(|options| !options.is_empty()))?;
+    if !matches!(ipam.driver.as_str(), "" | "default") {
+        return Err(Error::unsupported(&format!("IPAM.Driver {}", ipam.driver)));
+    }
     let convert = |config: network::IpamConfig| IpamConfig {
         subnet: config.subnet,
         ip_range: config.ip_range,
@@ -145,18 +169,14 @@ fn parse_ipam(ipam: Ipam) -> Result<Vec<IpamConfig>> {
     Ok(ipam.config.into_iter().flatten().map(convert).collect())
 }
 
-fn reject_unsupported(feature: &str, is_used: bool) -> Result<()> {
-    if is_used { Err(Error::unsupported(feature)) } else { Ok(()) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn parse(json: &str) -> Result<NetworkSpec> {
-        match super::parse(serde_json::from_str(json).unwrap())? {
+        match super::parse(serde_json::from_str(json).unwrap(), None)? {
             ScopedSpec::Swarm(spec) => Ok(spec),
-            ScopedSpec::Local(local) => panic!("{local:?}"),
+            other => panic!("{other:?}"),
         }
     }
 
@@ -177,13 +197,13 @@ mod tests {
     fn bridge_network_is_node_local() {
         let body = r#"{"Name":"net","Labels":{"a":"b"},"IPAM":{"Config":[{"Subnet":"192.0.2.0/24",
                        "Gateway":"192.0.2.9"},{"Subnet":"fd00::/64"}]}}"#;
-        let local = match super::parse(serde_json::from_str(body).unwrap()).unwrap() {
+        let local = match super::parse(serde_json::from_str(body).unwrap(), None).unwrap() {
             ScopedSpec::Local(local) => local,
-            ScopedSpec::Swarm(spec) => panic!("{spec:?}"),
+            other => panic!("{other:?}"),
         };
         assert_eq!(local.subnet.unwrap().to_string(), "192.0.2.0/24");
         assert_eq!(local.gateway.unwrap().to_string(), "192.0.2.9");
-        assert_eq!(local.request["Labels"]["a"], "b");
+        assert_eq!(local.request.labels["a"], "b");
         assert!(local.subnet6.is_some());
     }
 
@@ -193,10 +213,9 @@ mod tests {
             (r#"{"Name":"net","Driver":"macvlan","Scope":"local"}"#, 501),
             (r#"{"Name":"net","Driver":"overlay","Scope":"local"}"#, 403),
             (r#"{"Name":"net","Driver":"host"}"#, 403),
-            (r#"{"Name":"host","Driver":"overlay"}"#, 409),
             (r#"{"Name":"net","Driver":"weave"}"#, 404),
-            (r#"{"Name":"net","Driver":"overlay","ConfigOnly":true}"#, 501),
-            (r#"{"Name":"net","Driver":"overlay","ConfigFrom":{"Network":"x"}}"#, 501),
+            (r#"{"Name":"net","Internal":true,"ConfigOnly":true}"#, 403),
+            (r#"{"Name":"net","Driver":"overlay","EnableIPv4":false}"#, 400),
         ] {
             assert_eq!(parse(body).unwrap_err().status, status, "{body}");
         }

@@ -30,7 +30,7 @@ impl VethLink<'_> {
     /// Compares the container-side end with its expected configuration. Returns `None` if it is complete.
     pub fn find_missing(&self, state: &NamespaceState) -> Option<MissingConfig> {
         // If this end is missing, so is its peer, and the network recreates the pair.
-        let (link, up) = state.links.get(&naming::eth(self.position)).copied()?;
+        let (link, up) = state.links.get(&self.interface).copied()?;
         let is_assigned = |address: IpAddr| state.addresses.contains(&(link, address));
         let has_neighbor = |address: IpAddr| state.neighbors.contains(&(link, address));
         let source = Selector::Source(self.address);
@@ -67,7 +67,7 @@ impl VethLink<'_> {
         missing: MissingConfig,
         changes: &mut Changes,
     ) -> Result<()> {
-        let (link, eth) = (missing.link, naming::eth(self.position));
+        let (link, eth) = (missing.link, self.interface.clone());
         if missing.link_down {
             container.set_up(&eth).await?;
             changes.record(ObjectKind::Link, &eth);

@@ -104,6 +104,7 @@ impl TestCluster {
             internal: false,
             host_reachable: false,
             isolated_range: None,
+            uplink: Default::default(),
             ingress: false,
             encrypted: false,
             peers: peers

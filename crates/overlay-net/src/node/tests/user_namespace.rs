@@ -26,8 +26,10 @@ fn owner_inode(path: &Path) -> u64 {
 
 async fn create_sandbox(net: &NodeNet, last: u8) -> Sandbox {
     let attachment = Attachment::new("net1", address(1, last));
-    let ports = vec![host_port(8000 + u16::from(last), 80, Protocol::Tcp)];
-    net.create_userns_sandbox(&format!("c{last}"), vec![attachment], ports).await.unwrap()
+    let ports = vec![host_port(8000 + u16::from(last), 80, Protocol::Tcp).into()];
+    let config =
+        crate::SandboxConfig { attachments: vec![attachment], ports, private_userns: true };
+    net.ensure_sandbox(&format!("c{last}"), config).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

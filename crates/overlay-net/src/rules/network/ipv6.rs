@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use super::delta::{ServiceDelta, SetDelta};
 use super::{
-    Backends, Frontend, HAIRPIN_SET, NetworkRules, POSTROUTING, PREROUTING, VIPS_MAP,
+    Backends, FORWARD, Frontend, HAIRPIN_SET, NetworkRules, POSTROUTING, PREROUTING, VIPS_MAP,
     add_mss_clamp_chain, timeout_name,
 };
 use crate::naming::VETH_PREFIX;
@@ -28,6 +28,11 @@ pub(super) fn add_base_table(batch: &mut Batch, new: &NetworkRules) {
         batch.add_set(VIPS_MAP, IPV6_ADDR, Some(VERDICT));
         batch.add_set(HAIRPIN_SET, ADDRESS_PAIR, None);
         add_mss_clamp_chain(batch);
+        if new.base.isolated_range.is_some() {
+            // IPv6 does not use the uplink, so all forwarded packets are between containers.
+            batch.add_chain("isolate", Some(FORWARD));
+            batch.add_rule("isolate", &Rule::new().reject6());
+        }
         batch.add_chain("guard", Some(GUARD_HOOK));
         let container = Rule::new().iifname_prefix(VETH_PREFIX);
         batch.add_rule("guard", &container.saddr_has_no_reverse_path().drop());

@@ -13,7 +13,7 @@ const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
 #[derive(Args, Debug)]
 pub struct NetworkFlags {
     /// Connect the container to a local or attachable cluster network, "bridge", "host", "none" or "container:NAME"
-    /// (long format: name=...,alias=...,ip=...,ip6=...,mac-address=...; repeatable)
+    /// (long format: name=...,alias=...,ip=...,ip6=...,mac-address=...,driver-opt=KEY=VALUE,gw-priority=...; repeatable)
     #[arg(long, visible_alias = "net", value_name = "NETWORK")]
     network: Vec<String>,
     /// Add an alias for the container on the first network (repeatable)
@@ -134,9 +134,20 @@ fn parse_network(text: &str) -> Result<(String, EndpointSettings)> {
             "ip" => endpoint.ipam_config.get_or_insert_default().ipv4_address = value,
             "ip6" => endpoint.ipam_config.get_or_insert_default().ipv6_address = value,
             "mac-address" => endpoint.mac_address = value,
+            "link-local-ip" => {
+                endpoint.ipam_config.get_or_insert_default().link_local_ips.push(value)
+            }
+            "gw-priority" => {
+                endpoint.gw_priority =
+                    value.parse().with_context(|| format!("invalid gw-priority \"{value}\""))?;
+            }
+            "driver-opt" => {
+                let (key, value) = value.split_once('=').unwrap_or((&value, ""));
+                endpoint.driver_opts.get_or_insert_default().insert(key.into(), value.into());
+            }
             _ => bail!(
-                "invalid field \"{key}\" in --network {text}: expected name, alias, ip, ip6 or \
-                 mac-address"
+                "invalid field \"{key}\" in --network {text}: expected name, alias, ip, ip6, \
+                 mac-address, link-local-ip, driver-opt or gw-priority"
             ),
         }
     }

@@ -1,0 +1,54 @@
+//! Flags for node-local networks, with the names and syntax of dockerd.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use ipnet::Ipv4Net;
+use swarm_overlay_net::MTU_RANGE;
+use swarm_sandbox::network::{AddressPool, BridgeOptions, NetworkDefaults};
+
+/// Settings of the node-local networks.
+#[derive(Debug, clap::Args)]
+pub struct NetworkArgs {
+    /// Gateway address and prefix length of the default bridge network, such as 10.200.0.1/16
+    #[arg(long, value_name = "CIDR")]
+    bip: Option<Ipv4Net>,
+    /// MTU of the default bridge network (default: the MTU of the data path interface)
+    #[arg(long, value_name = "BYTES", value_parser = parse_mtu)]
+    mtu: Option<u32>,
+    /// Address pool for node-local networks (format: base=CIDR,size=LENGTH; repeatable)
+    #[arg(long, value_name = "POOL")]
+    default_address_pool: Vec<AddressPool>,
+    /// Default driver option for new bridge networks (repeatable)
+    #[arg(long, value_name = "bridge=KEY=VALUE", value_parser = parse_driver_option)]
+    default_network_opt: Vec<(String, String)>,
+    /// Address that "host-gateway" resolves to in extra hosts entries
+    #[arg(long, value_name = "IP")]
+    host_gateway_ip: Option<IpAddr>,
+}
+
+impl NetworkArgs {
+    /// Converts the flags.
+    pub fn defaults(&self) -> NetworkDefaults {
+        NetworkDefaults {
+            bridge_address: self.bip,
+            bridge_mtu: self.mtu,
+            address_pools: self.default_address_pool.clone(),
+            driver_options: self.default_network_opt.iter().cloned().collect(),
+            host_gateway: self.host_gateway_ip,
+        }
+    }
+}
+
+fn parse_mtu(text: &str) -> Result<u32, String> {
+    let mtu = text.parse().ok().filter(|mtu| MTU_RANGE.contains(mtu));
+    mtu.ok_or_else(|| format!("expected {} to {}", MTU_RANGE.start(), MTU_RANGE.end()))
+}
+
+fn parse_driver_option(text: &str) -> Result<(String, String), String> {
+    let option = text.strip_prefix("bridge=").and_then(|option| option.split_once('='));
+    let (key, value) = option.ok_or("expected bridge=KEY=VALUE")?;
+    let option = (key.to_owned(), value.to_owned());
+    BridgeOptions::parse(&BTreeMap::from([option.clone()])).map_err(|error| error.to_string())?;
+    Ok(option)
+}

@@ -1,0 +1,126 @@
+//! Derives the host namespace rules from the node's networks and published ports, and commits them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+
+use super::{NodeNet, State};
+use crate::change::Changes;
+use crate::error::Result;
+use crate::link_options::Egress;
+use crate::netfilter::conntrack::Flow;
+use crate::netfilter::nftables::TableState;
+use crate::network::{Host, assign_uplink_ports};
+use crate::rules::host::{DataPath, HostRules};
+use crate::table::{HostPort, NODE_LOCAL_PREFIX, Protocol};
+use crate::tunnel::encrypted_port;
+use crate::uplink;
+
+/// Published UDP ports, each paired with an address and port on an uplink.
+type UdpPorts = BTreeSet<(u16, (Ipv4Addr, u16))>;
+
+impl NodeNet {
+    /// Commits the host rules unless they are up to date.
+    pub(super) async fn set_host_rules(
+        &self,
+        state: &mut State,
+        changes: &mut Changes,
+    ) -> Result<()> {
+        let data_path = state.data_path(&self.inner.host);
+        let desired = HostRules { data_path, ..state.host_rules() };
+        let table_state = state.nftables.check_table().await?;
+        if state.committed_rules.as_ref() == Some(&desired) && table_state == TableState::Unchanged
+        {
+            return Ok(());
+        }
+        let old = state.committed_rules.take().unwrap_or_default();
+        let operation = || "set host rules".to_owned();
+        state.nftables.commit(desired.replacement_batch(), operation).await?;
+        changes.record_rules(table_state);
+        let udp_ports = |rules: &HostRules| -> UdpPorts {
+            let ports = rules.ports.iter().filter(|(key, _)| key.1 == Protocol::Udp);
+            ports.map(|(key, to)| (key.2, *to)).collect()
+        };
+        let (before, after) = (udp_ports(&old), udp_ports(&desired));
+        let changed = &before ^ &after;
+        state.committed_rules = Some(desired);
+        if !changed.is_empty() {
+            // An active UDP flow keeps the destination of its first packet, so delete stale flows.
+            let is_stale = move |flow: &Flow| is_stale(flow, &changed);
+            state.conntrack.delete_ipv4(is_stale).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a flow predates the publication of a UDP port or is forwarded to the port's previous target.
+fn is_stale(flow: &Flow, changed: &UdpPorts) -> bool {
+    let published = flow.original.destination_port;
+    let targets =
+        (published, (Ipv4Addr::UNSPECIFIED, 0))..=(published, (Ipv4Addr::BROADCAST, u16::MAX));
+    let is_untranslated = flow.reply.source == flow.original.destination;
+    flow.original.protocol == Protocol::Udp.number()
+        && changed.range(targets).any(|(_, (address, port))| {
+            is_untranslated || (flow.reply.source == *address && flow.reply.source_port == *port)
+        })
+}
+
+impl State {
+    /// Maps the gateways of node-local networks to the host address that they stand for. With `reachable_only`, omits the
+    /// networks that overlap a host route, whose gateway addresses may belong to other machines.
+    pub(super) fn gateway_aliases(&self, reachable_only: bool) -> BTreeMap<Ipv4Addr, Ipv4Addr> {
+        let records = self.networks.values().map(|network| &network.record);
+        let local = records.filter(|n| n.id.starts_with(NODE_LOCAL_PREFIX) && !n.internal);
+        let selected = local.filter(|n| n.reachable || !reachable_only);
+        selected.map(|n| (n.gateway, uplink::host_end(n.slot))).collect()
+    }
+
+    /// Returns the data-path configuration, or `None` until the other nodes have been received.
+    fn data_path(&self, host: &Host) -> Option<DataPath> {
+        let unencrypted = self.networks.values().map(|network| &network.record);
+        let unencrypted = unencrypted.filter(|record| record.vni != 0 && !record.encrypted);
+        let endpoint = host.endpoint();
+        Some(DataPath {
+            address: endpoint.address,
+            nodes: self.peer_addresses.clone()?,
+            unencrypted_port: endpoint.vxlan_port,
+            encrypted_port: encrypted_port(endpoint.vxlan_port),
+            unencrypted_vnis: unencrypted.map(|record| record.vni).collect(),
+        })
+    }
+
+    fn host_rules(&self) -> HostRules {
+        let has_networks = !self.networks.is_empty();
+        let mut rules = HostRules {
+            has_networks,
+            gateways: self.gateway_aliases(true),
+            ..HostRules::default()
+        };
+        for record in self.networks.values().map(|network| &network.record) {
+            if let Egress::Snat(address) = record.uplink.egress {
+                rules.source_addresses.insert(uplink::network_end(record.slot), address);
+            }
+        }
+        let ingress = self.networks.values().find(|n| n.record.ingress);
+        if let Some(network) = ingress {
+            let to = uplink::network_end(network.record.slot);
+            for (port, uplink_port) in assign_uplink_ports(&self.ingress_ports) {
+                let key = (port.host_ip, port.protocol, port.published);
+                rules.ports.insert(key, (to, uplink_port));
+            }
+        }
+        for bound in self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports) {
+            let Some(network) = self.networks.get(&bound.network_id) else { continue };
+            let address = match bound.port.host_ip {
+                Some(IpAddr::V4(address)) if !address.is_unspecified() => Some(address),
+                _ => None,
+            };
+            let HostPort { protocol, published, .. } = bound.port;
+            let to = (uplink::network_end(network.record.slot), bound.inner);
+            rules.ports.insert((address, protocol, published), to);
+            if bound.gateway_alias.is_some() {
+                rules.ports.insert((bound.gateway_alias, protocol, published), to);
+            }
+        }
+        rules
+    }
+}

@@ -1,0 +1,152 @@
+//! Validates a container's endpoints, allocates their addresses and derives the configuration of its sandbox.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::net::IpAddr;
+
+use swarm_engine::ContainerState;
+use swarm_overlay_net::{Attachment, NODE_LOCAL_PREFIX};
+use swarm_sandbox::network::Network;
+use swarm_sandbox::{AddressRequest, SandboxConfig};
+
+use crate::containers::Containers;
+use crate::error::{ContainersError, Result};
+use crate::host_config::{ContainerSettings, Endpoint, InterfaceName, PortRange};
+
+impl Containers {
+    /// Allocates an address in each of the container's local networks. The addresses remain allocated until released.
+    pub(crate) async fn assign_addresses(
+        &self,
+        id: &str,
+        settings: &mut ContainerSettings,
+    ) -> Result<()> {
+        let (networks, sandbox_id) = (self.local_networks(settings), Self::sandbox_id(id));
+        for endpoint in &mut settings.endpoints {
+            let Some(network) = networks.get(&endpoint.network) else { continue };
+            self.validate_static_ipv6(id, network, endpoint)?;
+            let address = endpoint.address.or(endpoint.static_ipv4);
+            let request = address.map_or(AddressRequest::Dynamic, AddressRequest::Static);
+            endpoint.address =
+                Some(self.sandboxes().allocate_address(&network.id, &sandbox_id, request).await?);
+        }
+        Ok(())
+    }
+
+    /// Validates the container's static addresses and aliases. Networks that do not exist yet are skipped.
+    pub(crate) fn validate_endpoints(&self, settings: &ContainerSettings) -> Result<()> {
+        let invalid =
+            |reason: &str| ContainersError::Invalid(format!("invalid endpoint settings: {reason}"));
+        for endpoint in &settings.endpoints {
+            let Ok(network) = self.network(&endpoint.network) else {
+                if let Ok(config) = self.sandboxes().network_config(&endpoint.network)
+                    && [&config.id, &config.options.name].contains(&&endpoint.network)
+                {
+                    return Err(invalid("cannot create endpoint on configuration-only network"));
+                }
+                continue;
+            };
+            if let Some(address) = endpoint.static_ipv4 {
+                network.validate_static_address(address)?;
+            }
+            if network.is_default() && !endpoint.aliases.is_empty() {
+                return Err(invalid(
+                    "network-scoped alias is supported only for containers in user defined \
+                     networks",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Validates that the static IPv6 address is in the network's subnet and is not in use.
+    fn validate_static_ipv6(&self, id: &str, network: &Network, endpoint: &Endpoint) -> Result<()> {
+        let Some(address) = endpoint.static_ipv6 else { return Ok(()) };
+        let invalid = |message: String| Err(ContainersError::Invalid(message));
+        if !network.subnet6.is_some_and(|subnet| subnet.contains(&address)) {
+            let name = &network.name;
+            return invalid(format!(
+                "address {address} is not in an IPv6 subnet of network {name}"
+            ));
+        }
+        let mut peers =
+            self.attached_containers(&network.id).into_iter().filter(|(other, _)| other.id != id);
+        match peers.find(|(_, peer)| peer.ipv6_address(network) == Some(address)) {
+            Some((other, _)) => invalid(format!("address {address} is in use by {}", other.name)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the port mappings to publish for the container.
+    pub(crate) async fn ports_to_publish(
+        &self,
+        container: &ContainerState,
+        settings: &ContainerSettings,
+    ) -> Vec<PortRange> {
+        let Some(gateway) = self.gateway_endpoint(settings) else { return Vec::new() };
+        let mut ports = settings.ports.clone();
+        if settings.publish_all {
+            let mut mapped: HashSet<_> =
+                ports.iter().map(|p| (p.target, p.protocol.name())).collect();
+            for (target, protocol) in self.exposed_ports(container).await {
+                if mapped.insert((target, protocol.name())) {
+                    ports.push(PortRange { host_ip: None, published: (0, 0), target, protocol });
+                }
+            }
+        }
+        let default_ip =
+            self.endpoint_network(gateway).and_then(|network| network.bridge.host_binding);
+        ports.iter_mut().for_each(|port| port.host_ip = port.host_ip.or(default_ip));
+        ports
+    }
+
+    /// Returns the endpoint that carries the default route and the published ports.
+    pub(crate) fn gateway_endpoint<'a>(
+        &self,
+        settings: &'a ContainerSettings,
+    ) -> Option<&'a Endpoint> {
+        let is_external = |endpoint: &&Endpoint| match &endpoint.cluster {
+            Some(network) => endpoint.address.is_some() && !network.is_internal,
+            None => self.network(&endpoint.network).is_ok_and(|network| !network.is_internal),
+        };
+        let external = settings.endpoints.iter().filter(is_external);
+        external.min_by_key(|endpoint| Reverse(endpoint.interface.gateway_priority))
+    }
+
+    /// Returns the local network of an endpoint, or `None` for a cluster network.
+    pub(crate) fn endpoint_network(&self, endpoint: &Endpoint) -> Option<Network> {
+        self.network(&endpoint.network).ok().filter(|_| endpoint.cluster.is_none())
+    }
+
+    /// Returns the configuration of a container's sandbox.
+    pub(crate) fn sandbox_config(
+        &self,
+        settings: &ContainerSettings,
+        ports: Vec<PortRange>,
+    ) -> SandboxConfig {
+        SandboxConfig {
+            attachments: self.data_plane_attachments(settings),
+            ports,
+            private_userns: false,
+        }
+    }
+
+    /// Converts the container's endpoints to data plane attachments.
+    pub(crate) fn data_plane_attachments(&self, settings: &ContainerSettings) -> Vec<Attachment> {
+        let attachment = |endpoint: &Endpoint| {
+            let network_id = match &endpoint.cluster {
+                Some(network) => network.id.clone(),
+                None => format!("{NODE_LOCAL_PREFIX}{}", endpoint.network),
+            };
+            let mut interface = endpoint.interface.clone();
+            let prefix = self.endpoint_network(endpoint).and_then(|n| n.bridge.interface_prefix);
+            if let Some(prefix) = prefix.filter(|_| interface.name == InterfaceName::Default) {
+                interface.name = InterfaceName::Prefix(prefix);
+            }
+            let static_ipv6 = endpoint.static_ipv6.map(IpAddr::V6);
+            let extra = endpoint.link_local.iter().copied().chain(static_ipv6).collect();
+            let (address, mac) = (IpAddr::V4(endpoint.address?), endpoint.mac);
+            Some(Attachment { network_id, address, mac, extra, interface })
+        };
+        settings.endpoints.iter().filter_map(attachment).collect()
+    }
+}
