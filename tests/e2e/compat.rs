@@ -2,8 +2,8 @@
 
 mod create;
 mod images;
-mod swarm;
 mod network;
+mod swarm;
 
 use support::docker::DockerCli;
 use support::{Cluster, Outcome};

@@ -15,11 +15,16 @@ fn services_and_swarm_settings_behave_as_in_docker() {
     let state = "info -f '{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}'";
     assert_eq!(docker(state).ok(), "active true");
 
-    let config = r#"{{range $k, $v := .Service.Labels}}{{$k}}={{$v}};{{end}}{{env "A"}} {{secret "../key"}}"#;
+    let config = concat!(
+        "{{range $k, $v := .Service.Labels}}{{$k}}={{$v}};{{end}}",
+        r#"{{env "A"}} {{secret "../key"}}"#
+    );
     let cli = DockerCli::for_node(&cluster, "m1");
-    cli.shell(&format!("echo '{config}' | docker config create --template-driver golang conf -")).ok();
+    cli.shell(&format!("echo '{config}' | docker config create --template-driver golang conf -"))
+        .ok();
     cli.shell("printf value | docker secret create key -").ok();
-    let create = "service create -d --no-resolve-image --restart-condition none --stop-grace-period 0s";
+    let create =
+        "service create -d --no-resolve-image --restart-condition none --stop-grace-period 0s";
     docker(&format!(
         r#"{create} --name app -l a=1 -l b=2 -e 'A={{{{printf "%03s" .Task.Slot}}}}' --config conf \
            --secret source=key,target=../key --constraint node.role!=master --dns 192.0.2.53 \
@@ -43,8 +48,10 @@ fn services_and_swarm_settings_behave_as_in_docker() {
         cluster.wait_task_error("m1", name, reason);
     }
 
-    docker("swarm update --max-snapshots 2 --snapshot-interval 54321 --dispatcher-heartbeat 20m").ok();
-    let settings = "{{.Raft.KeepOldSnapshots}} {{.Raft.SnapshotInterval}} {{.Dispatcher.HeartbeatPeriod}}";
+    docker("swarm update --max-snapshots 2 --snapshot-interval 54321 --dispatcher-heartbeat 20m")
+        .ok();
+    let settings =
+        "{{.Raft.KeepOldSnapshots}} {{.Raft.SnapshotInterval}} {{.Dispatcher.HeartbeatPeriod}}";
     let format = ["{{with .Swarm.Cluster.Spec}}", settings, "{{end}}"].concat();
     assert_eq!(docker(&format!("info -f '{format}'")).ok(), "2 54321 20m0s");
 }

@@ -293,14 +293,11 @@ impl ContainerController {
         (container.owner() == Owner::Task).then_some(container)
     }
 
-    /// Returns the task error for an unhealthy container, including the last health check failure.
+    /// Returns the task error for an unhealthy container, with Docker's phrase and the last health check failure.
     fn unhealthy_message(&self) -> String {
-        // Tools match on Docker's phrase.
-        const PHRASE: &str = "dockerexec: unhealthy container";
-        match self.find_container().map(|container| container.health_failure) {
-            Some(failure) if !failure.is_empty() => format!("{PHRASE}: {failure}"),
-            _ => PHRASE.to_owned(),
-        }
+        let failure = self.find_container().map(|c| c.health_failure).unwrap_or_default();
+        let separator = if failure.is_empty() { "" } else { ": " };
+        format!("dockerexec: unhealthy container{separator}{failure}")
     }
 
     fn connections(&self) -> ConnectionMonitor<'_> {

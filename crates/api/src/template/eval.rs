@@ -60,7 +60,7 @@ impl Template {
     }
 }
 
-/// How the execution of a list ended.
+/// The reason that the execution of a list ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Completed,

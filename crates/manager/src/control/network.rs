@@ -201,6 +201,9 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
     )))
 }
 
+/// Label by which Docker clients recognize the networks that exist on every node.
+const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
+
 /// Applies defaults to a spec and validates it.
 pub fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name).to_owned();
@@ -208,6 +211,10 @@ pub fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
     if name::is_predefined_network(&name) {
         let message = format!("operation is not permitted on predefined {name} network");
         return Err(ApiError::Invalid(message));
+    }
+    if spec.annotations.as_ref().is_some_and(|a| a.labels.contains_key(PREDEFINED_LABEL)) {
+        let message = format!("label {PREDEFINED_LABEL} is reserved for predefined networks");
+        return Err(ApiError::Denied(message));
     }
     if spec.driver.is_empty() {
         Driver::Overlay.name().clone_into(&mut spec.driver);

@@ -78,7 +78,6 @@ pub async fn update(
             if !was_manager && spec.desired_role() == NodeRole::Manager {
                 check_promotable(&node)?;
             }
-            check_label_prefixes(&node, &spec)?;
             node.spec = Some(spec.clone());
             context.set_expected_version(tx.view(), &mut node, request.version);
             tx.update(node)?;
@@ -100,21 +99,6 @@ fn check_promotable(node: &Node) -> Result<(), ApiError> {
             node.describe_version()
         )))
     }
-}
-
-/// Rejects new label keys with a prefix such as `node.labels.`, because constraints strip that prefix before matching.
-fn check_label_prefixes(node: &Node, spec: &NodeSpec) -> Result<(), ApiError> {
-    let exists = |key: &String| node.labels().is_some_and(|labels| labels.contains_key(key));
-    let keys = spec.annotations.iter().flat_map(|a| a.labels.keys()).filter(|key| !exists(key));
-    for key in keys {
-        let bare = constraint::LABEL_PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix));
-        if let Some(bare) = bare {
-            return Err(ApiError::Invalid(format!(
-                "invalid label {key}: use {bare}, which constraints reference as node.labels.{bare}"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Rejects demotion of the last manager. Uses desired roles so that concurrent demotions cannot remove the last two managers.

@@ -53,8 +53,8 @@ impl Membership {
     /// Leaves without the keys, and therefore without notifying the other managers.
     async fn leave_locked(&self, locked: &LockedState, force: bool) -> Result<String, Status> {
         if !force {
-            let message = "Swarm is encrypted and locked. Unlock it first with \"swarmctl unlock\". \
-                           To leave without the key, use `--force`.";
+            let message = "Swarm is encrypted and locked. Unlock it first with \"swarmctl \
+                           unlock\". To leave without the key, use `--force`.";
             return Err(Status::failed_precondition(message));
         }
         let failed = |e: anyhow::Error| Status::internal(format!("{e:#}"));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use swarm_api::constraint::LABEL_PREFIXES;
 use swarm_api::{NodeAvailability, NodeRole, NodeSpec};
 
 use super::{drain, update_spec};
@@ -73,9 +74,20 @@ impl UpdateFlags {
                 bail!("key {key} doesn't exist in node's labels");
             }
         }
-        node_labels.extend(labels::parse(&self.label_add)?);
+        let added = labels::parse(&self.label_add)?;
+        let mut new_keys = added.keys().filter(|key| !node_labels.contains_key(*key));
+        new_keys.try_for_each(|key| check_label_prefix(key))?;
+        node_labels.extend(added);
         Ok(())
     }
+}
+
+/// Rejects a key with a prefix such as `node.labels.`, because constraints strip that prefix before matching.
+fn check_label_prefix(key: &str) -> Result<()> {
+    if let Some(bare) = LABEL_PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix)) {
+        bail!("invalid label {key}: use {bare}, which constraints reference as node.labels.{bare}");
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -88,6 +100,9 @@ mod tests {
         let add = UpdateFlags { label_add: vec!["disk=ssd".into()], ..UpdateFlags::default() };
         add.apply_to(&mut spec).unwrap();
         assert_eq!(spec.annotations.as_ref().unwrap().labels["disk"], "ssd");
+        let prefixed =
+            UpdateFlags { label_add: vec!["node.labels.a".into()], ..Default::default() };
+        assert!(prefixed.apply_to(&mut spec).unwrap_err().to_string().contains("use a, which"));
         let remove = UpdateFlags { label_rm: vec!["disk".into()], ..UpdateFlags::default() };
         remove.apply_to(&mut spec).unwrap();
         let error = remove.apply_to(&mut spec).unwrap_err().to_string();

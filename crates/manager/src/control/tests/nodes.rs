@@ -84,7 +84,7 @@ async fn removal_by_hostname_prefers_down_node() {
 }
 
 #[tokio::test]
-async fn rejects_label_with_constraint_prefix() {
+async fn accepts_label_with_constraint_prefix() {
     let context = test_context().await;
     let node =
         add_node(&context, node_with_role("w1", NodeRole::Worker, NodeState::NodeReady)).await;
@@ -97,9 +97,5 @@ async fn rejects_label_with_constraint_prefix() {
             spec: Some(NodeSpec { annotations, ..NodeSpec::default() }),
         }
     };
-    let error = node::update(&context, labeled("node.labels.db")).await.unwrap_err();
-    let expected =
-        "invalid label node.labels.db: use db, which constraints reference as node.labels.db";
-    assert_eq!(error.to_string(), expected);
-    node::update(&context, labeled("db")).await.unwrap();
+    node::update(&context, labeled("node.labels.db")).await.unwrap();
 }
