@@ -1,5 +1,6 @@
 //! Build results, which can be stored as images or exported.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub struct BuiltImage {
     pub id: String,
     /// Image names in familiar form.
     pub names: Vec<String>,
+    pub labels: BTreeMap<String, String>,
 }
 
 /// Layers and configuration of a built image. The layers are retained on the node until all clones are dropped.
@@ -92,17 +94,18 @@ impl BuildResult {
         }
         let Some((name, aliases)) = names.split_first() else {
             let id = native_id.or_else(|| manifests.into_iter().next().map(|first| first.image));
-            return Ok(BuiltImage { id: id.unwrap_or_default(), names: Vec::new() });
+            return first.tag(id.unwrap_or_default(), &[]).await;
         };
         let digest = first.images.create_index(name, manifests, false).await?;
         let built = first.tag(name.clone(), aliases).await?;
         let names = [vec![ImageRef::parse(name)?.tagged_name()], built.names].concat();
-        Ok(BuiltImage { id: digest, names })
+        Ok(BuiltImage { id: digest, names, labels: built.labels })
     }
 
     /// Adds tags to a stored image.
     async fn tag(&self, image: String, names: &[String]) -> Result<BuiltImage> {
-        let mut built = BuiltImage { id: image, names: Vec::new() };
+        let labels = self.state.config.labels.clone();
+        let mut built = BuiltImage { id: image, names: Vec::new(), labels };
         for name in names {
             self.images.tag(&built.id, name).await?;
             built.names.push(ImageRef::parse(name)?.tagged_name());

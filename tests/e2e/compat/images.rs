@@ -128,5 +128,5 @@ fn check_events(docker: Cli<'_>) {
         events if events.ends_with("top\nkill\ndie\ndestroy") => Ok(()),
         events => Err(events),
     });
-    assert_eq!(actions("label=tier=web"), "save\nload\nuntag\ndelete");
+    assert_eq!(actions("label=tier=web"), "create\ntag\nsave\nload\nuntag\ndelete");
 }

@@ -64,11 +64,26 @@ impl Event {
         event.with("image", &container.spec().image).with("name", &container.name)
     }
 
+    /// Creates an image event. The image's labels are included because clients filter on them.
+    pub fn for_image(
+        action: &str,
+        id: &str,
+        name: &str,
+        labels: &BTreeMap<String, String>,
+    ) -> Self {
+        Self { attributes: labels.clone(), ..Self::local("image", action, id) }.with("name", name)
+    }
+
     /// Creates the events for an image that a build has stored: `create`, and `tag` for each name.
     pub fn for_built_image(image: &swarm_builder::BuiltImage) -> impl Iterator<Item = Self> {
-        let event = |action, name| Self::local("image", action, &image.id).with("name", name);
+        let event = |action, name: &String| Self::for_image(action, &image.id, name, &image.labels);
         let tags = image.names.iter().map(move |name| event("tag", name));
         std::iter::once(event("create", &image.id)).chain(tags)
+    }
+
+    /// Creates the event for a prune that has freed `reclaimed` bytes.
+    pub fn for_prune(kind: &'static str, reclaimed: u64) -> Self {
+        Self::local(kind, "prune", "").with("reclaimed", reclaimed)
     }
 
     /// Adds an attribute.

@@ -86,7 +86,7 @@ pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<BuildPru
         keep_bytes: keep_storage.map(parse).transpose()?,
     };
     let (removed, freed) = builder.prune_cache(&policy).await.map_err(to_api_error)?;
-    api.events().emit(Event::local("builder", "prune", "").with("reclaimed", freed));
+    api.events().emit(Event::for_prune("builder", freed));
     Ok(Json(BuildPruneReport { caches_deleted: removed, space_reclaimed: freed }))
 }
 

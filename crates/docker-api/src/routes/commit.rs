@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::routes::containers;
-use crate::routes::images::{join_reference, now_rfc3339};
+use crate::routes::images::{emit_event, join_reference, now_rfc3339};
 
 /// Commits a container and returns the image ID.
 pub async fn commit(
@@ -44,6 +44,9 @@ pub async fn commit(
     // Pause by default to get a consistent filesystem snapshot.
     let pause = query.get("pause").is_empty() || query.flag("pause");
     let image = api.engine().commit(&container.id, new_image, pause).await?;
+    let labels = &image.config.labels;
+    emit_event(&api, "create", &image.id, &image.id, labels);
+    image.repo_tags.iter().for_each(|tag| emit_event(&api, "tag", &image.id, tag, labels));
     api.emit_container_event(
         &container,
         "commit",

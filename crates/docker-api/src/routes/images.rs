@@ -106,7 +106,7 @@ pub async fn tag(
     Ok(StatusCode::CREATED)
 }
 
-/// Emits an image event. The image's labels are included because clients filter on them.
+/// Emits an image event.
 pub fn emit_event(
     api: &Api,
     action: &str,
@@ -114,8 +114,7 @@ pub fn emit_event(
     name: &str,
     labels: &BTreeMap<String, String>,
 ) {
-    let event = Event { attributes: labels.clone(), ..Event::local("image", action, id) };
-    api.events().emit(event.with("name", name));
+    api.events().emit(Event::for_image(action, id, name, labels));
 }
 
 /// Returns the local tags of the repository of `reference`.

@@ -214,6 +214,7 @@ pub async fn prune(
     }
     // Audit only the local networks. The managers record the removal of each swarm-scoped network.
     audit.set_objects("network", &removed);
+    api.events().emit(Event::for_prune("network", 0));
     for network in cluster_networks(&api).await?.into_iter().flatten().filter(is_selected) {
         let request = RemoveNetworkRequest { network: network.id.clone() };
         match call!(api.client(), remove_network, request) {

@@ -19,6 +19,7 @@ use swarm_engine::volume::{VolumeDetails, anonymous_name};
 use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::error::{Error, Result};
+use crate::events::Event;
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::route::Path;
@@ -173,6 +174,7 @@ pub async fn prune(
         // Update the event after each volume, because the next removal may fail.
         audit.set_objects("volume", &pruned.volumes_deleted);
     }
+    api.events().emit(Event::for_prune("volume", pruned.space_reclaimed));
     Ok(Json(pruned))
 }
 

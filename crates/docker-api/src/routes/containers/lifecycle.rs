@@ -19,6 +19,7 @@ use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::container_spec::{ContainerUpdate, parse_update, validate_name};
 use crate::error::{Error, Result};
+use crate::events::Event;
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::route::Path;
@@ -238,6 +239,7 @@ pub async fn prune(
     let ids: std::collections::HashSet<&String> = removed.iter().collect();
     let names = containers.iter().filter(|c| ids.contains(&c.id)).map(|c| c.name.clone());
     audit.set_objects("container", &names.collect::<Vec<_>>());
+    api.events().emit(Event::for_prune("container", reclaimed));
     Ok(Json(PruneReport { containers_deleted: non_empty(removed), space_reclaimed: reclaimed }))
 }
 

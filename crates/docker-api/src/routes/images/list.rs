@@ -26,7 +26,7 @@ pub async fn list(
     Extension(version): Extension<Version>,
     query: Query,
 ) -> Result<Json<Vec<image::ImageSummary>>> {
-    let filters = query.filters(FILTERS)?;
+    let mut filters = query.filters(FILTERS)?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
     let mut images = api.engine().images().list().await?;
     let (since, before) = time_range(&api, &filters).await?;
@@ -36,13 +36,10 @@ pub async fn list(
             && created < before
             && matches_filters(image, &filters)
     });
-    let mut patterns = filters.checked_patterns("reference")?.to_vec();
     if version < Version::new(1, 41) && !query.get("filter").is_empty() {
-        let filters = serde_json::json!({ "reference": [query.get("filter")] }).to_string();
-        let filters = FilterSet::from_json(&filters, FILTERS)?;
-        patterns.extend_from_slice(filters.checked_patterns("reference")?);
+        filters = filters.with("reference", query.get("filter"));
     }
-    let references = compile_globs(&patterns);
+    let references = compile_globs(filters.checked_patterns("reference")?);
     if !references.is_empty() {
         // Show only the names that match the filter.
         for image in &mut images {
@@ -65,7 +62,11 @@ pub async fn list(
 
 /// Returns the exclusive bounds on the creation time in nanoseconds. An image without a creation time sets no bound.
 async fn time_range(api: &Api, filters: &FilterSet) -> Result<(i64, i64)> {
-    let (mut since, mut before) = (i64::MIN, filters.until()?.unwrap_or(i64::MAX));
+    let (mut since, mut before) = (i64::MIN, i64::MAX);
+    // Unlike a prune, a list accepts several values.
+    for value in filters.values("until") {
+        before = before.min(FilterSet::default().with("until", value).until()?.unwrap_or(before));
+    }
     for key in ["since", "before"] {
         for name in filters.checked_patterns(key)? {
             let Some(created) = find(api, name).await?.created else { continue };

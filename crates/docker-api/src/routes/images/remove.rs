@@ -101,7 +101,7 @@ pub async fn prune(
     }
     audit.set_objects("image", &names);
     let reclaimed = size_before.saturating_sub(api.engine().images().count_and_size().await?.1);
-    api.events().emit(Event::local("image", "prune", "").with("reclaimed", reclaimed));
+    api.events().emit(Event::for_prune("image", reclaimed));
     Ok(Json(PruneReport { images_deleted: non_empty(removed), space_reclaimed: reclaimed }))
 }
 
