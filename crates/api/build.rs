@@ -61,6 +61,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "UnlockRequest",
                 "TunnelSecret",
                 "BackupCredentials",
+                "LogExport",
                 "VolumeChunk",
             ]
             .map(|m| format!(".swarm.v1.{m}")),

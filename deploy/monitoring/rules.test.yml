@@ -260,3 +260,20 @@ tests:
               target: s3
             exp_annotations:
               summary: Cluster snapshots cannot be uploaded to backup target s3
+  - name: dropped log lines
+    interval: 1m
+    input_series:
+      - series: swarm_log_dropped_lines_total{node="w1",driver="syslog",reason="rotation"}
+        values: 0x4 100x5
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SwarmLogsDropped
+      - eval_time: 7m
+        alertname: SwarmLogsDropped
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              node: w1
+              driver: syslog
+            exp_annotations:
+              summary: Node w1 dropped log lines before delivering them with syslog

@@ -133,3 +133,9 @@ groups:
           severity: warning
         annotations:
           summary: Cluster snapshots cannot be uploaded to backup target {{ $labels.target }}
+      - alert: SwarmLogsDropped
+        expr: sum by (node, driver) (increase(swarm_log_dropped_lines_total[15m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.node }} dropped log lines before delivering them with {{ $labels.driver }}

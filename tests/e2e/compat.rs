@@ -3,6 +3,7 @@
 mod create;
 mod images;
 mod network;
+mod logs;
 mod swarm;
 
 use support::docker::DockerCli;

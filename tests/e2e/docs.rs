@@ -204,5 +204,7 @@ fn command_line_guide_commands_succeed() {
 
 #[test]
 fn containers_guide_commands_succeed() {
-    run_page("docs/guide/containers.md", &Cluster::with_busybox(1, 1));
+    let cluster = Cluster::with_busybox(1, 1);
+    run_page("docs/guide/containers.md", &cluster);
+    run_page("docs/guide/logs.md", &cluster);
 }

@@ -48,6 +48,7 @@ usage: cargo xtask COMMAND
   bench containers|images [--peer SCRIPT]
                      Benchmark Docker CLI commands against swarmd and Docker
   bench dns          Measure DNS propagation latency
+  bench logs         Measure log forwarding to a syslog receiver
   bench web-ui       Measure web UI paint time and CPU usage (slow)
   bench api          Measure Docker API memory and list latency
   bench flood [SECONDS]

@@ -159,7 +159,8 @@ impl NodeInfo {
 fn plugins(volume_drivers: &[String]) -> Vec<Plugin> {
     let networks = Driver::ALL.map(Driver::name).into_iter().chain(["host", "none"]);
     let all = networks.map(|name| ("Network", name));
-    let all = all.chain([("Volume", "local"), ("Log", "json-file"), ("Log", "local")]);
+    let all = all.chain([("Volume", "local")]);
+    let all = all.chain(swarm_api::log_driver::Driver::LISTED.map(|log| ("Log", log.name())));
     let all = all.chain(volume_drivers.iter().map(|name| ("Volume", name.as_str())));
     all.map(|(kind, name)| Plugin { kind: kind.into(), name: name.into() }).collect()
 }

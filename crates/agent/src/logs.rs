@@ -27,8 +27,8 @@ use crate::session_state::{SessionState, next_connection};
 
 /// Container label that holds the service ID.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
-/// Maximum number of lines per message. A line or partial line is at most 16 KiB, so a message is smaller than 1 MiB,
-/// well within the 4 MiB gRPC limit.
+/// Maximum number of lines per message. A line or partial line has at most 16 KiB of data and 32 KiB of attributes, so a
+/// message is within the 4 MiB gRPC limit.
 const MAX_BATCH_LINES: usize = 60;
 /// Number of messages buffered for a slow manager. A full queue blocks the log readers but not the containers.
 const QUEUE_SIZE: usize = 16;
@@ -197,6 +197,10 @@ async fn send_task_logs(
         done: false,
     };
     let Some(container) = container else {
+        // A task whose container was removed has no logs, which is not an error in Docker.
+        if !options.follow {
+            return;
+        }
         let read_error = format!("task {task_id} has no container on node {node_id}");
         let _ = sender.send(message(Vec::new(), vec![read_error])).await;
         return;
@@ -214,6 +218,7 @@ async fn send_task_logs(
             return;
         }
     };
+    let attributes = options.details.then(|| container.spec().log_config.attributes.clone());
     let mut batches = pin!(lines.ready_chunks(MAX_BATCH_LINES));
     while let Some(batch) = batches.next().await {
         let mut messages = Vec::with_capacity(batch.len());
@@ -225,7 +230,8 @@ async fn send_task_logs(
                     timestamp: Some(from_nanos(i64::try_from(line.time).unwrap_or(i64::MAX))),
                     stream: to_log_stream(line.stream).into(),
                     data: line.data.to_vec(),
-                    partial: line.partial,
+                    partial: line.is_fragment(),
+                    attributes: attributes.clone().unwrap_or_default(),
                 }),
                 Err(error) => {
                     read_errors.push(format!("task {task_id} on node {node_id}: {error}"))

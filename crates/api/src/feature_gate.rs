@@ -46,6 +46,9 @@ pub const PENDING_DELETE: Feature = Feature { name: "deferred network removal", 
 /// IPAM options and the source configuration of a network.
 pub const NETWORK_ORIGIN: Feature = Feature { name: "ipam-opt and config-from", min_level: 3 };
 
+/// The cluster's default log driver and log export.
+pub const LOG_SETTINGS: Feature = Feature { name: "the cluster's log settings", min_level: 3 };
+
 /// Standalone containers attached to cluster networks.
 pub const CONTAINER_ATTACHMENTS: Feature =
     Feature { name: "attaching a standalone container to this network", min_level: 1 };

@@ -42,6 +42,8 @@ pub enum Grant {
     ConcurrentRuns,
     /// Full access to the Docker API regardless of the cluster's default.
     FullDockerSocket,
+    /// A log driver or option that makes the daemon open a socket or a file on the host.
+    LogDriver(LogDriver),
 }
 
 impl Grant {
@@ -66,6 +68,8 @@ impl fmt::Display for Grant {
             Self::Ulimit(limit) => write!(f, "ulimit {} above {MAX_LOCKED_BYTES}", limit.name),
             Self::ConcurrentRuns => f.write_str("concurrent runs of a scheduled job"),
             Self::FullDockerSocket => f.write_str("full access to the Docker API"),
+            Self::LogDriver(driver) if driver.name.is_empty() => f.write_str("a log receiver"),
+            Self::LogDriver(driver) => write!(f, "log driver {}", driver.name),
         }
     }
 }
@@ -173,10 +177,9 @@ fn task_grants(task: &TaskSpec) -> Vec<Grant> {
         .iter()
         .for_each(|RestartPolicy { condition: _, delay: _, max_attempts: _, window: _ }| {});
     placement.iter().for_each(allow_placement);
-    // All drivers write to the container's own log file.
-    log_driver.iter().for_each(|LogDriver { name: _, options: _ }| {});
 
-    let mut grants = Vec::new();
+    let remote_driver = log_driver.as_ref().filter(|driver| !log_driver::is_local(driver));
+    let mut grants = Vec::from_iter(remote_driver.cloned().map(Grant::LogDriver));
     // The managers check the network's owner, and scope the aliases to the stack.
     for NetworkAttachmentConfig { target, aliases: _, driver_opts: _ } in networks {
         // The `bridge` network contains the node's standalone containers, which belong to admins.

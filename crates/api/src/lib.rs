@@ -31,6 +31,7 @@ pub mod impersonation;
 pub mod kernel;
 pub mod limits;
 pub mod log_driver;
+pub mod log_export;
 pub mod mount;
 pub mod name;
 pub mod natural_sort;

@@ -5,10 +5,12 @@ use std::fmt::{Debug, Formatter, Result};
 use crate::generated::{
     BackupCredentials, ClusterKeys, ConfigAssignment, ConfigSpec, EngineChunk,
     GetRecoveryKeyResponse, GetUnlockKeyResponse, IssueCertificateRequest, JoinRequest, JoinTokens,
-    RegistryAuth, RootCa, RootRotation, RotateRootCaRequest, SecretAssignment, SecretSpec,
-    TunnelSecret, UnlockRequest, VolumeChunk,
+    LogExport, RegistryAuth, RootCa, RootRotation, RotateRootCaRequest, SecretAssignment,
+    SecretSpec, TunnelSecret, UnlockRequest, VolumeChunk,
 };
 
+/// Replaces a value that may contain credentials in a response.
+pub const REDACTED: &str = "<redacted>";
 const HIDDEN: &str = "<hidden>";
 
 impl Debug for SecretSpec {
@@ -16,6 +18,15 @@ impl Debug for SecretSpec {
         f.debug_struct("SecretSpec")
             .field("annotations", &self.annotations)
             .field("data", &HIDDEN)
+            .finish()
+    }
+}
+
+impl Debug for LogExport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+        f.debug_struct("LogExport")
+            .field("endpoint", &self.endpoint)
+            .field("headers", &self.headers.keys())
             .finish()
     }
 }

@@ -9,6 +9,7 @@ pub mod blocks;
 mod budget;
 mod builtins;
 mod context;
+pub mod docker_functions;
 mod error;
 mod eval;
 mod float;

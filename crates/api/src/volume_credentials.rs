@@ -6,11 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::generated::{Mount, Service, ServiceSpec, Task};
+use crate::generated::{Mount, Service, ServiceSpec, Task, TaskSpec};
+use crate::log_driver::credentials as log_credentials;
 use crate::mount::is_local_driver;
-
-/// Replaces an option value that may contain credentials.
-pub const REDACTED: &str = "<redacted>";
+pub use crate::redact::REDACTED;
 
 /// Mount options that never carry a credential.
 const PUBLIC_OPTIONS: &str = "\
@@ -55,17 +54,28 @@ pub fn redact_options(driver: &str, options: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Redacts the current, previous and historical specs of a service.
+/// Redacts the current, previous and historical specs of a service, including their log drivers.
 pub fn redact_service(service: &mut Service) {
     let history = service.history.iter_mut().map(|revision| &mut revision.spec);
     let specs = [&mut service.spec, &mut service.previous_spec].into_iter().chain(history);
-    for mount in specs.flatten().flat_map(mounts_mut) {
-        redact_options(&mount.volume_driver, &mut mount.volume_driver_opts);
+    for spec in specs.flatten() {
+        for mount in mounts_mut(spec) {
+            redact_options(&mount.volume_driver, &mut mount.volume_driver_opts);
+        }
+        spec.task
+            .iter_mut()
+            .flat_map(|task| &mut task.log_driver)
+            .for_each(log_credentials::redact);
     }
 }
 
 /// Redacts the spec of a task.
 pub fn redact_task(task: &mut Task) {
+    let has_credentials =
+        |spec: &TaskSpec| spec.log_driver.iter().any(log_credentials::has_credentials);
+    if let Some(spec) = task.spec.as_mut().filter(|spec| has_credentials(spec)) {
+        spec.log_driver.iter_mut().for_each(log_credentials::redact);
+    }
     let mut mounts = task.container().into_iter().flat_map(|container| &container.mounts);
     // Return early if no mount has options, because mutable access would copy the spec that the tasks share.
     if mounts.all(|mount| mount.volume_driver_opts.is_empty()) {

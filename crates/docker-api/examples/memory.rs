@@ -90,6 +90,7 @@ async fn open_engine(dir: &Path) -> Engine {
 
 fn system_info(dir: &Path) -> SystemInfo {
     SystemInfo {
+        log_driver: "json-file".into(),
         id: "measure".into(),
         version: "0".into(),
         kernel: "0".into(),

@@ -40,6 +40,8 @@ pub struct SystemInfo {
     pub state_dir: PathBuf,
     /// Filesystem type of the state directory.
     pub filesystem: String,
+    /// Name of the default log driver.
+    pub log_driver: String,
     /// Registry subnets and hostnames for which TLS is optional.
     pub insecure_registries: Vec<String>,
     /// Registry mirrors, in order of preference.

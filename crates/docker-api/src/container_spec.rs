@@ -16,7 +16,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use swarm_engine::{ContainerSpec, Healthcheck, LogLimits};
+use swarm_api::log_driver::Driver;
+use swarm_engine::{ContainerSpec, Healthcheck, LogConfig};
 use swarm_standalone::host_config::{ContainerSettings, Endpoint};
 use swarm_standalone::restart::RestartPolicy;
 
@@ -90,7 +91,7 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     let unset_modes = namespaces::parse(&mut host_config, &mut spec, &mut settings)?;
     let devices = host_config.objects("DeviceRequests")?.into_iter().map(devices::parse);
     let devices = devices.collect::<Result<_>>()?;
-    spec.log = parse_log_config(host_config.object("LogConfig")?)?;
+    spec.log_config = parse_log_config(host_config.object("LogConfig")?)?;
     let endpoints = network::parse(&mut body, &mut host_config, &mut spec, &mut settings)?;
     Ok(ContainerCreate {
         spec,
@@ -240,32 +241,13 @@ fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
     }
 }
 
-/// Parses a `LogConfig` object. All local log drivers share one implementation.
-fn parse_log_config(mut config: Fields) -> Result<LogLimits> {
+/// Parses a `LogConfig` object. The options are validated once the engine has applied the daemon's defaults.
+fn parse_log_config(mut config: Fields) -> Result<LogConfig> {
     let (driver, options) = (config.string("Type")?, config.string_map("Config")?);
-    match driver.as_str() {
-        "none" => return Ok(LogLimits { max_size: 0, max_files: 1 }),
-        "" | "json-file" | "local" => {}
-        other => {
-            let message = format!("logger: no log driver named '{other}' is registered");
-            return Err(Error::invalid(message));
-        }
+    if !driver.is_empty() {
+        Driver::parse(&driver).map_err(|error| Error::invalid(error.to_string()))?;
     }
-    let mut limits = LogLimits::default();
-    for (key, value) in &options {
-        let invalid = || Error::invalid(format!("invalid log option {key} \"{value}\""));
-        match key.as_str() {
-            "max-size" => {
-                let size = swarm_api::size::parse_ram(value).map_err(|_| invalid())?;
-                limits.max_size = u64::try_from(size).map_err(|_| invalid())?;
-            }
-            "max-file" => limits.max_files = value.parse().map_err(|_| invalid())?,
-            // These options affect only how the log is stored, not its content.
-            "compress" | "mode" | "max-buffer-size" => {}
-            other => return Err(Error::unsupported(&format!("log option {other}"))),
-        }
-    }
-    Ok(limits)
+    Ok(LogConfig { driver, options, ..LogConfig::default() })
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! Container log streaming. Each line is sent as a frame with an 8-byte header containing the stream ID and length.
 //! Output from containers with a TTY is not framed.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
-use std::fmt::Write;
 use std::future::pending;
 use std::time::{Duration, SystemTime};
 
@@ -12,6 +11,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use swarm_api::time::{from_nanos, to_nanos, unix_nanos};
 use swarm_api::{LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsRequest};
 use swarm_docker_types::time::rfc3339;
@@ -25,6 +25,9 @@ use crate::version::Version;
 
 /// Maximum total size of buffered partial lines in bytes. Beyond this limit, partial lines are sent as is.
 const MAX_PENDING_BYTES: usize = 4 << 20;
+
+/// Characters that Go escapes in a URL query.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Stream ID for daemon errors. Clients stop reading after a frame on this stream.
 const SYSTEM_ERROR_STREAM: u8 = 3;
@@ -43,8 +46,8 @@ pub struct LogQuery {
     /// End time in Unix nanoseconds.
     pub until: Option<i64>,
     pub timestamps: bool,
-    /// Whether to prefix each line with its node, service and task IDs.
-    details: bool,
+    /// Whether to prefix each line with its attributes.
+    pub details: bool,
 }
 
 impl LogQuery {
@@ -56,7 +59,8 @@ impl LogQuery {
             follow: query.flag("follow") && !is_past,
             stdout: query.flag("stdout"),
             stderr: query.flag("stderr"),
-            tail: parse_tail(query.get("tail"))?,
+            // Docker treats any value that is not a number as `all`.
+            tail: query.get("tail").parse().unwrap_or(-1),
             since: query.time("since")?.filter(|since| *since != 0),
             until,
             timestamps: query.flag("timestamps"),
@@ -92,19 +96,16 @@ impl LogQuery {
             since: self.since.map(from_nanos),
             streams: streams.map(|(_, stream)| stream.into()).collect(),
             include_replaced: true,
+            details: self.details,
         }
     }
 }
 
-fn parse_tail(text: &str) -> Result<i64> {
-    match text {
-        "" | "all" => Ok(-1),
-        number => number.parse::<u32>().map(i64::from).map_err(|_| {
-            Error::invalid(format!(
-                "invalid tail '{number}': expected a non-negative integer or all"
-            ))
-        }),
-    }
+/// Formats attributes as the prefix of a line: `KEY=VALUE,KEY=VALUE `, with the escaping of a URL query.
+pub fn details_prefix(attributes: &BTreeMap<String, String>) -> String {
+    let escape = |text| utf8_percent_encode(text, ESCAPED).to_string().replace("%20", "+");
+    let pairs = attributes.iter().map(|(key, value)| format!("{}={}", escape(key), escape(value)));
+    pairs.collect::<Vec<_>>().join(",") + " "
 }
 
 /// Encoding of a log response.
@@ -271,13 +272,13 @@ impl LineAssembler {
         }
         if self.params.details {
             let context = line.context.clone().unwrap_or_default();
-            // Writing to a `String` cannot fail.
-            let _ = write!(
-                prefix,
-                "com.docker.swarm.node.id={},com.docker.swarm.service.id={},\
-                 com.docker.swarm.task.id={} ",
-                context.node_id, context.service_id, context.task_id
-            );
+            let mut attributes = line.attributes.clone();
+            attributes.extend([
+                ("com.docker.swarm.node.id".to_owned(), context.node_id),
+                ("com.docker.swarm.service.id".to_owned(), context.service_id),
+                ("com.docker.swarm.task.id".to_owned(), context.task_id),
+            ]);
+            prefix.push_str(&details_prefix(&attributes));
         }
         self.format.write_frame(out, stream, &[prefix.as_bytes(), &line.data, b"\n"]);
     }
@@ -311,7 +312,11 @@ mod tests {
         let options = params().to_log_options();
         assert_eq!((options.tail, options.streams), (3, vec![LogStream::Stderr.into()]));
         assert_eq!(options.since, Some(from_nanos(12_500_000_000)));
-        for invalid in [("tail", "-1"), ("since", "x"), ("until", "1.x")] {
+        for all in ["-1", "all", "random", ""] {
+            let query = Query::from_pairs(&[("stdout", "1"), ("tail", all)]);
+            assert_eq!(LogQuery::parse(&query).unwrap().tail, -1);
+        }
+        for invalid in [("since", "x"), ("until", "1.x")] {
             assert!(
                 LogQuery::parse(&Query::from_pairs(&[("stdout", "1"), invalid])).is_err(),
                 "{invalid:?}"

@@ -16,6 +16,7 @@ mod hosts_file;
 mod image_labels;
 mod ipc;
 mod lifecycle;
+mod logs;
 mod masked_paths;
 mod pending_volumes;
 mod plugin_volumes;
@@ -36,6 +37,7 @@ pub use create::Rootfs;
 pub use events::{ContainerAction, ContainerEvent};
 pub use exec::{Session, SessionEvent, SessionInput, SessionTerminal};
 pub use lifecycle::DEFAULT_STOP_GRACE_PERIOD;
+pub use logs::LogDrivers;
 pub use resolve::{DEFAULT_PATH, parse_signal};
 pub use usage::{Sample, Traffic, TrafficCounters, read_traffic};
 pub use volume_users::VolumePause;
@@ -43,7 +45,7 @@ pub use wait::WaitCondition;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use client::ShimCall;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -53,8 +55,6 @@ use tokio::sync::{Notify, broadcast, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
-use crate::log::{LogOptions, reader};
-use crate::plan::file;
 use crate::plugin::Registry;
 use crate::state::Record;
 use crate::volume::VolumeStore;
@@ -93,6 +93,7 @@ struct Inner {
     events: broadcast::Sender<ContainerEvent>,
     /// Copy of the shim binary, created when the first container needs it.
     shim_binary: Mutex<Option<Arc<ShimBinary>>>,
+    log_drivers: OnceLock<Arc<dyn LogDrivers>>,
     /// Stops the container monitoring tasks. Containers keep running.
     shutdown: CancellationToken,
 }
@@ -245,6 +246,7 @@ impl Engine {
             containers: Mutex::default(),
             events: broadcast::Sender::new(events::EVENT_BUFFER_SIZE),
             shim_binary: Mutex::default(),
+            log_drivers: OnceLock::new(),
             shutdown: CancellationToken::new(),
         };
         let engine = Self { inner: Arc::new(inner) };
@@ -299,14 +301,6 @@ impl Engine {
     /// Subscribes to a container's health state.
     pub fn subscribe_health(&self, id: &str) -> Result<watch::Receiver<HealthState>, EngineError> {
         Ok(self.find_entry(id)?.health.subscribe())
-    }
-
-    /// Reads a container's logs. In follow mode, the stream closes when the container exits. Must be called from a Tokio
-    /// runtime.
-    pub fn logs(&self, id: &str, options: LogOptions) -> Result<reader::Lines, EngineError> {
-        let entry = self.find_entry(id)?;
-        let dir = self.container_dir(&entry.id).join(file::LOG);
-        Ok(reader::read(dir, options, entry.exited.subscribe()))
     }
 
     /// Looks up a container by name, ID or unique ID prefix.

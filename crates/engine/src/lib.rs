@@ -27,6 +27,7 @@ pub mod wire;
 
 pub use diff::{Change, ChangeKind};
 pub use disk_usage::dir_size;
+pub use engine::LogDrivers;
 pub use engine::{
     Attachment, ContainerAction, ContainerEvent, DEFAULT_PATH, DEFAULT_STOP_GRACE_PERIOD, Engine,
     EngineConfig, Output, Rootfs, Sample, Session, SessionEvent, SessionInput, SessionTerminal,

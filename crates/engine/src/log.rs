@@ -1,25 +1,42 @@
-//! Container log storage: a directory of numbered segment files containing records.
+//! Container log storage: a directory of segment files that contain JSON lines in Docker's format (ADR 57).
 //!
-//! Each record consists of a timestamp (8 bytes, nanoseconds since the Unix epoch), stream and flags (1 byte), a length
-//! (4 bytes), the data, and a repeated length that allows reading backward. All integers are little-endian. Only the
-//! shim writes to the log ([`writer`]). Readers ([`reader`]) track segment numbers, so they handle rotation without
-//! gaps.
+//! Only the shim writes to the log ([`writer`]). A segment is named after the number of its first record, so readers
+//! ([`reader`], [`Cursor`]) handle rotation without gaps and know how many records it has deleted.
 
+mod binary;
+mod cursor;
+mod json;
+mod json_file;
 pub mod reader;
+mod segment;
+mod splitter;
 pub mod writer;
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
-/// Size of a record header in bytes.
-pub const HEADER_SIZE: usize = 13;
-/// Size of a record trailer in bytes.
-pub const TRAILER_SIZE: usize = 4;
+pub use cursor::{Batch, Cursor, Position};
+pub use json_file::WriterSettings;
+pub use segment::Segment;
+pub use splitter::LineSplitter;
+
 /// Maximum payload size of a record in bytes. Longer lines are split into partial records.
 pub const MAX_PAYLOAD_SIZE: usize = 16 << 10;
-/// Flag indicating that the line continues in the stream's next record.
-const PARTIAL_FLAG: u8 = 0x80;
+/// Maximum total size of a container's log attributes in bytes.
+pub const MAX_ATTRIBUTES_SIZE: usize = 32 << 10;
+
+/// Log driver of a container.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LogConfig {
+    /// Name of the driver. If empty, the default is applied at creation.
+    pub driver: String,
+    pub options: BTreeMap<String, String>,
+    /// The labels and environment variables that the options select, and the tag. Set by the engine.
+    pub attributes: BTreeMap<String, String>,
+}
 
 /// Source stream of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,8 +55,23 @@ pub struct LogLine {
     pub stream: LogStream,
     /// Line content without the trailing newline.
     pub data: Bytes,
-    /// Whether the line continues in the next record of its stream.
+    /// Whether the data is not followed by a newline: the line is split, or the output has ended.
     pub partial: bool,
+}
+
+impl LogLine {
+    /// Returns whether the line continues in the next record of its stream.
+    pub fn is_fragment(&self) -> bool {
+        self.partial && self.data.len() == MAX_PAYLOAD_SIZE
+    }
+}
+
+/// A stored record.
+struct Record {
+    /// Stored size in bytes.
+    size: u64,
+    /// The content, or `None` if the record is corrupt.
+    line: Option<LogLine>,
 }
 
 /// Options for reading a log.
@@ -70,47 +102,6 @@ impl LogOptions {
         };
         is_selected_stream && self.since.is_none_or(|since| line.time >= since)
     }
-}
-
-/// Appends a record to `out`. `data` must not exceed [`MAX_PAYLOAD_SIZE`] bytes.
-pub fn encode(out: &mut Vec<u8>, time: u64, stream: LogStream, partial: bool, data: &[u8]) {
-    let length = (data.len() as u32).to_le_bytes();
-    out.extend_from_slice(&time.to_le_bytes());
-    out.push(stream as u8 | if partial { PARTIAL_FLAG } else { 0 });
-    out.extend_from_slice(&length);
-    out.extend_from_slice(data);
-    out.extend_from_slice(&length);
-}
-
-/// Decodes a header into its timestamp, stream, partial flag and payload length. Returns `None` if the header is invalid.
-pub fn decode_header(bytes: &[u8; HEADER_SIZE]) -> Option<(u64, LogStream, bool, usize)> {
-    let mut time = [0; 8];
-    time.copy_from_slice(&bytes[..8]);
-    let mut length = [0; 4];
-    length.copy_from_slice(&bytes[9..]);
-    let stream = match bytes[8] & !PARTIAL_FLAG {
-        0 => LogStream::Engine,
-        1 => LogStream::Stdout,
-        2 => LogStream::Stderr,
-        _ => return None,
-    };
-    let length = u32::from_le_bytes(length) as usize;
-    let partial = bytes[8] & PARTIAL_FLAG != 0;
-    (length <= MAX_PAYLOAD_SIZE).then(|| (u64::from_le_bytes(time), stream, partial, length))
-}
-
-/// Returns the path of a segment file.
-pub fn segment_path(dir: &Path, number: u64) -> PathBuf {
-    dir.join(format!("{number:08}"))
-}
-
-/// Returns the existing segment numbers in ascending order.
-pub fn segment_numbers(dir: &Path) -> Vec<u64> {
-    let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
-    let mut numbers: Vec<u64> =
-        entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-    numbers.sort_unstable();
-    numbers
 }
 
 #[cfg(test)]

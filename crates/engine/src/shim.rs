@@ -42,6 +42,7 @@ use nix::unistd::{ForkResult, Pid};
 
 use self::pipe::{pipe, read_available};
 use self::streams::Streams;
+use crate::log::WriterSettings;
 use crate::log::writer::Writer;
 use crate::open_tree::{HostRoot, SharedMounts};
 use crate::plan::{SetupReport, StandardStreams, file};
@@ -161,9 +162,8 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     let _ = swarm_disk::with_reserved_space(pid_file, || std::fs::write(pid_file, pid.to_string()));
     send_report(&report);
     close_stdio()?;
+    let log = open_log(arguments);
     release_code_pages();
-    let log =
-        Writer::new(arguments.dir.join(file::LOG), arguments.max_log_size, arguments.max_log_files);
     let container = serve::Container {
         dir: arguments.dir.clone(),
         cgroup: std::fs::read_to_string(setup::CGROUP_FILE).unwrap_or_default(),
@@ -172,6 +172,12 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         started_at: None,
     };
     serve::run(container, listener, streams, log, notifier)
+}
+
+fn open_log(arguments: &Arguments) -> Writer {
+    let dir = arguments.dir.join(file::LOG);
+    let settings = WriterSettings::load(&dir);
+    Writer::new(dir, arguments.max_log_size, arguments.max_log_files, settings)
 }
 
 /// Detaches from the daemon's session, descriptors and signals, and becomes the subreaper for the container's orphaned

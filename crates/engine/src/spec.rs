@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::cgroup::block_io::DeviceLimit;
+pub use crate::log::LogConfig;
 use crate::restricted_paths::RestrictedPaths;
 use crate::wire::TerminalSize;
 
@@ -100,6 +101,7 @@ pub struct ContainerSpec {
     pub healthcheck: Option<Healthcheck>,
     pub oom_score_adj: Option<i32>,
     pub log: LogLimits,
+    pub log_config: LogConfig,
     pub no_new_privileges: bool,
     pub seccomp: Seccomp,
     /// Name of an AppArmor profile loaded on the host. If `None`, no profile is applied.

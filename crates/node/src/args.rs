@@ -124,6 +124,12 @@ pub struct Args {
     /// can be pulled again are removed
     #[arg(long, value_name = "HIGH:LOW", default_value = "85:75")]
     pub image_gc: Watermarks,
+    /// Default log driver for containers (json-file, local, none, syslog, journald, fluentd, gelf, loki)
+    #[arg(long, default_value = "json-file", value_name = "DRIVER")]
+    pub log_driver: String,
+    /// Set a default option for containers that use the default log driver (repeatable)
+    #[arg(long, value_parser = parse_label, value_name = "KEY=VALUE")]
+    pub log_opt: Vec<(String, String)>,
     /// Format of the log written to standard error
     #[arg(long, default_value = "text", value_name = "FORMAT")]
     pub log_format: LogFormat,

@@ -42,6 +42,7 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
         .await
         .with_context(|| format!("failed to bind {}", socket_file.display()))?;
     let repairs = spawn_network_repairs(&host);
+    let log_forwarding = crate::logs::spawn(host.clone());
     // Register the plugins before any container is resumed.
     let Args { state_dir, run_dir, .. } = &host.args;
     let plugins = Plugins::open(host.engine.clone(), state_dir, run_dir, cancel.clone()).await;
@@ -95,6 +96,7 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     docker.shut_down(has_containers).await?;
     containers.wait_for_tasks().await;
     repairs.await.context("network repair failed")?;
+    log_forwarding.await.context("log forwarding failed")?;
     let _ = std::fs::remove_file(&socket_file);
     match reason {
         Some(reason) => Err(anyhow::anyhow!(reason)),

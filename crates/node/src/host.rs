@@ -4,6 +4,7 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use swarm_agent::LocalState;
@@ -14,6 +15,7 @@ use swarm_budget::{Budgets, Pool};
 use swarm_ca::ApiTls;
 use swarm_docker_api::ClusterReferences;
 use swarm_engine::{Engine, EngineConfig};
+use swarm_log_forwarder::{DefaultDriver, ForwarderConfig, LogForwarder};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -32,6 +34,8 @@ use crate::traces::Traces;
 
 /// Name of the shim binary, located next to the daemon binary.
 const SHIM_BINARY: &str = "swarmd-shim";
+/// The log forwarder's subdirectory of the state directory.
+const LOG_FORWARDER_DIR: &str = "log-forwarder";
 /// Private runtime subdirectories for containers, task Docker API sockets, DNS and networks.
 const PRIVATE_DIRS: [&str; 4] = ["containers", "docker", "dns", "net"];
 /// Error for manager requests while the node is not in a cluster.
@@ -46,6 +50,8 @@ pub struct Host {
     /// Generic resources advertised by the node.
     pub generic_resources: Vec<GenericResource>,
     pub engine: Engine,
+    /// Log drivers and the export of container logs.
+    pub logs: Arc<LogForwarder>,
     /// Path to the `swarmd-volume` binary.
     pub volume_program: PathBuf,
     pub state_dir: StateDir,
@@ -116,6 +122,7 @@ impl Host {
         let disks = vec![args.state_dir.clone(), state_dir.raft_dir()];
         Ok(Self {
             disk_pressure: disk::monitor(disks, cancel.clone()),
+            logs: open_log_forwarder(&args, &engine, cancel.clone()).await?,
             state_dir,
             generic_resources,
             engine,
@@ -163,6 +170,20 @@ impl Host {
             }
         });
     }
+}
+
+/// Opens the log forwarder. It must be installed in the engine before any container is created or removed.
+async fn open_log_forwarder(
+    args: &Args,
+    engine: &Engine,
+    cancel: CancellationToken,
+) -> Result<Arc<LogForwarder>> {
+    let options = args.log_opt.iter().cloned().collect();
+    let default_driver = DefaultDriver::new(&args.log_driver, options)
+        .context("invalid --log-driver or --log-opt")?;
+    let dir = args.state_dir.join(LOG_FORWARDER_DIR);
+    let config = ForwarderConfig { dir, hostname: args.node_name(), default_driver };
+    LogForwarder::open(config, engine, cancel).await.context("failed to open the log forwarder")
 }
 
 /// Creates a directory that only root can access, because it contains other users' executables and task environments.

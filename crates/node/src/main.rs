@@ -20,6 +20,7 @@ mod docker;
 mod engine_service;
 mod host;
 mod image_gc;
+mod logs;
 mod membership;
 mod metrics;
 mod network;

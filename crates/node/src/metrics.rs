@@ -87,6 +87,7 @@ impl Exporter {
             rpc_stats: host.rpc_metrics.snapshot(),
             rejections: host.budgets.rejections().snapshot(),
             networks,
+            logs: host.logs.stats(),
         })
     }
 }

@@ -129,7 +129,10 @@ fn required_drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, St
     let container = spec.container.as_ref();
     let mounts = container.map_or(&[][..], |c| &c.mounts).iter();
     let volumes = mounts.map(|mount| ("Volume", mount.volume_driver.as_str()));
-    let log = spec.log_driver.iter().map(|driver| ("Log", driver.name.as_str()));
+    let log = spec.log_driver.iter().map(|driver| {
+        let known = swarm_api::log_driver::Driver::parse(&driver.name);
+        ("Log", known.map_or(driver.name.as_str(), |known| known.name()))
+    });
     let networks = networks.iter().map(|driver| ("Network", *driver));
     let is_builtin = |(kind, name): &(&'static str, &str)| {
         BUILTIN_DRIVERS

@@ -188,6 +188,7 @@ mod tests {
             stream: LogStream::Stdout.into(),
             data: data.into(),
             partial,
+            ..LogMessage::default()
         }
     }
 

@@ -1,7 +1,7 @@
-# expect: {"ok": false, "message_contains": "log-driver-elsewhere.yaml:6:7: services.app.logging: log driver loki is not supported: remove it"}
+# expect: {"ok": false, "message_contains": "log-driver-elsewhere.yaml:6:7: services.app.logging: failed to initialize logging driver: log driver splunk is not supported"}
 services:
   app:
     image: app
     logging:
-      driver: loki
-      options: {loki-url: "http://logs:3100/loki/api/v1/push"}
+      driver: splunk
+      options: {splunk-url: "http://logs:8088"}

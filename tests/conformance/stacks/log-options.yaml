@@ -1,4 +1,4 @@
-# expect: {"ok": true, "warnings_contain": ["services.app.logging: the option tag is ignored"], "services": {"app": {"log_options": {"max-size": "10m", "tag": "{{.Name}}"}}}}
+# expect: {"ok": true, "warnings": [], "services": {"app": {"log_options": {"max-size": "10m", "tag": "{{.Name}}"}}}}
 services:
   app:
     image: app

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
 use swarm_engine::log::reader::read;
-use swarm_engine::log::segment_path;
-use swarm_engine::log::writer::{LineSplitter, Writer};
+use swarm_engine::log::writer::Writer;
+use swarm_engine::log::{LineSplitter, Segment, WriterSettings};
 use swarm_engine::{LogLine, LogOptions, LogStream};
 use tokio::runtime::Builder;
 use tokio::sync::watch;
@@ -31,16 +31,15 @@ fuzz_target!(|input: &[u8]| {
         let lines = lines(&dir, LogOptions::default()).expect("written log should be readable");
         let contents = contents(&lines);
         let written = [&first[..], second].concat();
-        // The input may not end with a newline.
-        assert!(contents == written || contents.strip_suffix(b"\n") == Some(&written[..]));
+        assert_eq!(contents, written);
         check_tail(
             &lines,
             &self::lines(&dir, tail).expect("log tail should be readable"),
             *tail_len,
         );
     } else {
-        for (number, records) in [(1, first), (2, second)] {
-            fs::write(segment_path(&dir, number), records).expect("failed to write segment");
+        for (segment, records) in [(Segment::Binary(1), first), (Segment::Json(0), second)] {
+            fs::write(segment.path(&dir), records).expect("failed to write segment");
         }
         for options in [LogOptions::default(), tail, LogOptions { stdout: false, ..tail }] {
             let _ = lines(&dir, options);
@@ -50,15 +49,15 @@ fuzz_target!(|input: &[u8]| {
 });
 
 fn write(dir: &Path, chunks: [&[u8]; 2]) {
-    let mut writer = Writer::new(dir.to_owned(), SEGMENT_SIZE, u32::MAX);
+    let settings = WriterSettings::default();
+    let mut writer = Writer::new(dir.to_owned(), SEGMENT_SIZE, u32::MAX, settings);
     let mut splitter = LineSplitter::new(LogStream::Stdout);
-    let mut records = Vec::new();
     for chunk in chunks {
-        splitter.feed(chunk, 0, &mut records);
-        writer.append(&std::mem::take(&mut records), 0);
+        splitter.feed(chunk, 0, &mut writer);
+        writer.flush();
     }
-    splitter.finish(0, &mut records);
-    writer.append(&records, 0);
+    splitter.finish(0, &mut writer);
+    writer.flush();
 }
 
 fn lines(dir: &Path, options: LogOptions) -> std::io::Result<Vec<LogLine>> {
@@ -80,8 +79,11 @@ fn contents(lines: &[LogLine]) -> Vec<u8> {
 
 /// Checks that the tail has the requested number of lines and starts at a line boundary.
 fn check_tail(lines: &[LogLine], tail: &[LogLine], tail_len: u8) {
-    let count_lines = |lines: &[LogLine]| lines.iter().filter(|line| !line.partial).count();
+    let count_lines = |lines: &[LogLine]| {
+        let is_unterminated = lines.last().is_some_and(|line| line.partial);
+        lines.iter().filter(|line| !line.partial).count() + usize::from(is_unterminated)
+    };
     let before = lines.strip_suffix(tail).expect("tail should be a suffix of the log");
     assert_eq!(count_lines(tail), count_lines(lines).min(usize::from(tail_len)));
-    assert!(before.last().is_none_or(|line| !line.partial));
+    assert!(tail.is_empty() || before.last().is_none_or(|line| !line.partial));
 }

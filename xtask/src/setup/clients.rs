@@ -21,6 +21,8 @@ enum Source {
     Conda(&'static str),
     /// The first of these packages that is available in the current Debian release.
     Debian(&'static [&'static str]),
+    /// The extracted files of packages from the current Debian release. The client path refers to a file in that tree.
+    DebianTree(Packages),
     /// Docker CLI plugins from packages of the given newer Debian release. The client path refers to one plugin in the
     /// plugin directory.
     Plugins(&'static str, &'static [&'static str]),
@@ -81,6 +83,7 @@ const CLIENTS: &[(&str, Source)] = &[
     ("promtool", Source::Debian(&["prometheus"])),
     ("rclone", Source::Conda("rclone=1.73.3")),
     ("restic", Source::Conda("restic=0.18.1")),
+    ("rsyslog/usr/sbin/rsyslogd", Source::DebianTree(&["rsyslog", "libestr0", "libfastjson4"])),
     (
         "testcontainers/bin/python",
         Source::Virtualenv(&["testcontainers==4.15.0", "psycopg2-binary==2.9.13"]),
@@ -124,6 +127,12 @@ fn unpack(client: &str, source: Source, dir: &Path) -> Result<()> {
         Source::Debian(names) => {
             apt::download_and_extract(names, &staging_dir)?;
             staging_dir.join("usr/bin")
+        }
+        Source::DebianTree(packages) => {
+            packages
+                .iter()
+                .try_for_each(|name| apt::download_and_extract(&[name], &staging_dir))?;
+            return keep_tree(&staging_dir, client, dir);
         }
         Source::Plugins(release, names) => {
             apt::download_and_extract_from_release(release, names, &staging_dir)?;

@@ -121,13 +121,6 @@ impl<'a> Converter<'a> {
         if let Err(error) = log_driver::check(&driver) {
             self.report.errors.push(view.error(error));
         }
-        for option in log_driver::ignored_options(&driver) {
-            self.report.warn(
-                &view.node.position,
-                &view.path,
-                format!("the option {option} is ignored"),
-            );
-        }
         Some(driver)
     }
 }

@@ -10,6 +10,7 @@ mod init;
 mod join;
 mod join_token;
 mod leave;
+mod log_flags;
 mod rebalance;
 mod recover;
 mod set_managers;

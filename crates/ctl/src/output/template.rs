@@ -2,15 +2,14 @@
 //! module adds data conversion, Docker's functions and Docker's handling of omitted fields.
 //!
 //! - [`field`]: field lookup.
-//! - [`functions`]: Docker's template functions.
 //! - [`value`]: conversion between JSON and template values.
 
 mod field;
-mod functions;
 mod value;
 
 use anyhow::{Error, Result, anyhow};
 use serde_json::Value as Json;
+use swarm_api::template::docker_functions as functions;
 use swarm_api::template::{self, Budget, Cause, Environment, Failure, Value};
 
 /// Template name used in error messages.

@@ -38,7 +38,7 @@ use swarm_engine::{ContainerState, EngineError, LogLine, LogOptions, LogStream, 
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::list;
-use crate::logs::{LogFormat, LogQuery};
+use crate::logs::{LogFormat, LogQuery, details_prefix};
 use crate::query::Query;
 use crate::redact;
 use crate::route::Path;
@@ -285,12 +285,14 @@ pub async fn logs(
     let format = LogFormat::new(container.spec().tty, version);
     let until = params.until.and_then(|until| u64::try_from(until).ok()).unwrap_or(u64::MAX);
     let lines = api.engine().logs(&container.id, options)?.take_until(params.deadline());
+    let details = params.details.then(|| details_prefix(&container.spec().log_config.attributes));
+    let details = details.unwrap_or_default();
     let frames = lines
         .take_while(move |line| future::ready(line.as_ref().map_or(true, |l| l.time <= until)))
         .map(move |line| {
             let mut out = Vec::new();
             match line {
-                Ok(line) => write_log_line(format, &params, &line, &mut out),
+                Ok(line) => write_log_line(format, &params, &details, &line, &mut out),
                 Err(error) => format.write_error(&mut out, &error.to_string()),
             }
             Bytes::from(out)
@@ -298,7 +300,13 @@ pub async fn logs(
     Ok(format.response(frames))
 }
 
-fn write_log_line(format: LogFormat, params: &LogQuery, line: &LogLine, out: &mut Vec<u8>) {
+fn write_log_line(
+    format: LogFormat,
+    params: &LogQuery,
+    details: &str,
+    line: &LogLine,
+    out: &mut Vec<u8>,
+) {
     let stream = if line.stream == LogStream::Stderr { 2 } else { 1 };
     let time = i64::try_from(line.time).unwrap_or(i64::MAX);
     let time = match params.timestamps {
@@ -306,5 +314,5 @@ fn write_log_line(format: LogFormat, params: &LogQuery, line: &LogLine, out: &mu
         false => String::new(),
     };
     let end: &[u8] = if line.partial { b"" } else { b"\n" };
-    format.write_frame(out, stream, &[time.as_bytes(), &line.data, end]);
+    format.write_frame(out, stream, &[time.as_bytes(), details.as_bytes(), &line.data, end]);
 }

@@ -3,6 +3,7 @@
 
 use swarm_api::{self as api, defaults};
 
+use crate::spec::task::LogDriver;
 use crate::wire::decode::Result;
 use crate::wire::value::{Nanos, Sensitive, Unsupported, ZeroIsUnset};
 use crate::wire::{Mirror, StringMap, objects};
@@ -56,7 +57,7 @@ objects! {
 
     /// The defaults for new tasks.
     pub struct TaskDefaults {
-        log_driver: Unsupported [omitempty],
+        log_driver: Option<LogDriver> [omitempty],
     }
 
     /// The settings for encryption at rest.
@@ -89,7 +90,7 @@ impl ClusterSpec {
                 force_rotate: non_zero(spec.force_rotate),
                 ..CaConfig::default()
             },
-            task_defaults: TaskDefaults::default(),
+            task_defaults: TaskDefaults { log_driver: Mirror::from_api(&spec.default_log_driver) },
             encryption_config: EncryptionConfig { auto_lock_managers: Some(spec.autolock) },
         }
     }
@@ -119,6 +120,10 @@ impl ClusterSpec {
         );
         spec.reported_raft = raft.apply_reported(spec.reported_raft.unwrap_or_default());
         set(&mut spec.autolock, self.encryption_config.auto_lock_managers);
+        if let Some(driver) = self.task_defaults.log_driver {
+            let driver: api::LogDriver = driver.into_api()?;
+            spec.default_log_driver = Some(driver).filter(|driver| *driver != Default::default());
+        }
         set(&mut spec.force_rotate, ca_config.force_rotate);
         set(&mut spec.heartbeat_period, self.dispatcher.heartbeat_period.into_api()?.map(Some));
         set(&mut spec.node_cert_expiry, ca_config.node_cert_expiry.into_api()?.map(Some));
@@ -225,11 +230,7 @@ mod tests {
 
     #[test]
     fn unsupported_setting_error_names_field() {
-        for (spec, name) in [
-            (json!({"CAConfig": {"ExternalCAs": [{"URL": "x"}]}}), "CAConfig.ExternalCAs"),
-            (json!({"TaskDefaults": {"LogDriver": {"Name": "x"}}}), "TaskDefaults.LogDriver"),
-        ] {
-            assert_eq!(parse(&spec), Err(DecodeError::Unsupported(name.into())));
-        }
+        let spec = json!({"CAConfig": {"ExternalCAs": [{"URL": "x"}]}});
+        assert_eq!(parse(&spec), Err(DecodeError::Unsupported("CAConfig.ExternalCAs".into())));
     }
 }

@@ -169,6 +169,7 @@ impl Engine {
         if spec.owner == Owner::Task {
             profile::device::check_sources(&spec).map_err(&invalid)?;
         }
+        self.configure_log(&mut spec).map_err(&invalid)?;
         let cdi_edits = self.cdi_edits(&spec)?;
         let image = &rootfs.config;
         let stop_signal_name =
@@ -184,7 +185,7 @@ impl Engine {
         let dir = self.container_dir(id);
         let plan = self.build_plan(id, &spec, &rootfs, mounts)?;
         let secret_files = std::mem::take(&mut spec.files);
-        let record = Record {
+        let mut record = Record {
             id: id.to_owned(),
             name: name.clone(),
             created_at: now_nanos(),
@@ -200,6 +201,7 @@ impl Engine {
             metadata: serde_json::Value::Null,
             was_set_up: false,
         };
+        self.resolve_log_attributes(&mut record)?;
         let run_dir = self.run_dir(id);
         fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
         // Write the record last, because a directory without a record denotes an incomplete container.
@@ -491,6 +493,7 @@ fn volume_mount(
 /// Writes the files that the shim and the container need to the container directory.
 pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir.join(file::LOG))?;
+    super::logs::write_settings(record, dir)?;
     fs::write(dir.join("hostname"), format!("{}\n", record.plan.hostname))?;
     fs::write(dir.join("hosts"), hosts_file(&record.spec, &record.plan))?;
     let resolv = match &record.spec.resolv_conf {

@@ -117,6 +117,7 @@ impl Engine {
                 EngineError::InvalidSpec { container: record.name.clone(), message }
             })?;
             engine.prepare_ipc(&mut record)?;
+            engine.resolve_log_attributes(&mut record)?;
             engine.prepare_run(&record).map(|()| record)
         });
         let record = Arc::new(prepared.await??);
@@ -313,10 +314,12 @@ impl Engine {
             RemoveVolumes::Keep => Ok(()),
         };
         let (cgroup, name) = (record.plan.cgroup.clone(), record.name.clone());
+        let (engine, state) = (self.clone(), entry.state());
         spawn_blocking(move || {
             let context = |resource: &str| EngineError::io(format!("remove {resource} of {name}"));
             cgroup::remove(&cgroup).map_err(context("cgroup"))?;
             cgroup::remove(&cgroup::file_helper_cgroup(&cgroup)).map_err(context("cgroup"))?;
+            engine.release_log(&state);
             // Remove this list before the record, because crash recovery deletes the listed volumes if the record is missing.
             ignore_not_found(fs::remove_file(dir.join(file::VOLUMES)))
                 .map_err(context("pending volume list"))?;

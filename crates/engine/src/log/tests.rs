@@ -1,134 +1,134 @@
 //! Writer and reader tests using real files.
 
+use std::fs;
 use std::path::Path;
 
-use super::reader::Cursor;
-use super::writer::{LineSplitter, Writer};
+use super::writer::Writer;
 use super::*;
 
-fn write_lines(dir: &Path, max_size: u64, max_files: u32, lines: std::ops::Range<u32>) {
-    let mut writer = Writer::new(dir.to_owned(), max_size, max_files);
-    let mut splitter = LineSplitter::new(LogStream::Stdout);
-    for number in lines {
-        let mut records = Vec::new();
-        splitter.feed(format!("line {number}\n").as_bytes(), u64::from(number), &mut records);
-        writer.append(&records, 0);
-    }
+fn writer(dir: &Path, max_size: u64, max_files: u32) -> Writer {
+    let json_file = Some(dir.join("id-json.log"));
+    let settings = WriterSettings { json_file, ..WriterSettings::default() };
+    Writer::new(dir.to_owned(), max_size, max_files, settings)
 }
 
-fn read_all(mut cursor: Cursor, options: &LogOptions) -> Vec<String> {
-    let mut messages = Vec::new();
+/// Writes the output of one run of a container.
+fn write(mut writer: Writer, output: &[u8]) {
+    let mut splitter = LineSplitter::new(LogStream::Stdout);
+    splitter.feed(output, 1_500_000_000, &mut writer);
+    splitter.finish(1_500_000_000, &mut writer);
+    assert!(writer.flush());
+}
+
+fn numbers(range: std::ops::Range<u32>) -> Vec<u8> {
+    range.flat_map(|number| format!("line {number}\n").into_bytes()).collect()
+}
+
+fn read(dir: &Path, cursor: &mut Cursor) -> Vec<u8> {
+    let mut output = Vec::new();
     loop {
-        let (lines, more) = cursor.read_batch(options).unwrap();
-        messages.extend(lines.iter().map(|l| String::from_utf8_lossy(&l.data).into_owned()));
-        if !more {
-            return messages;
+        let batch = cursor.read_batch(dir, 1000).unwrap();
+        for line in batch.lines {
+            output.extend(line.data.iter().chain((!line.partial).then_some(&b'\n')));
+        }
+        if !batch.has_more {
+            return output;
         }
     }
 }
 
-#[test]
-fn reads_lines_in_order_across_segments() {
-    let dir = tempfile::tempdir().unwrap();
-    write_lines(dir.path(), 4096, 1000, 0..2000);
-    let messages = read_all(Cursor::oldest(dir.path().to_owned()), &LogOptions::default());
-    assert_eq!(messages.len(), 2000);
-    assert_eq!(messages[0], "line 0");
-    assert_eq!(messages[1999], "line 1999");
+fn read_all(dir: &Path) -> Vec<u8> {
+    read(dir, &mut Cursor::new(Position::START))
+}
+
+fn tail(dir: &Path, lines: u64) -> Vec<u8> {
+    read(dir, &mut Cursor::before_end(dir, lines, &LogOptions::default()).unwrap())
 }
 
 #[test]
-fn rotation_keeps_newest_segments() {
+fn writes_docker_format() {
     let dir = tempfile::tempdir().unwrap();
-    write_lines(dir.path(), 1000, 3, 0..2000);
-    assert_eq!(segment_numbers(dir.path()).len(), 3);
-    let messages = read_all(Cursor::oldest(dir.path().to_owned()), &LogOptions::default());
-    assert_eq!(messages.last().unwrap(), "line 1999");
+    let path = dir.path().join("id-json.log");
+    let attributes = [("tag".to_owned(), "web".to_owned())].into();
+    let settings = WriterSettings { json_file: Some(path.clone()), attributes };
+    write(Writer::new(dir.path().to_owned(), 1000, 1, settings), b"say \"hi\"\nend");
+    let rest = r#""stream":"stdout","attrs":{"tag":"web"},"time":"1970-01-01T00:00:01.5Z"}"#;
+    let expected = format!("{{\"log\":\"say \\\"hi\\\"\\n\",{rest}\n{{\"log\":\"end\",{rest}\n");
+    assert_eq!(fs::read_to_string(path).unwrap(), expected);
 }
 
 #[test]
-fn tail_spans_segments_and_applies_filters() {
+fn output_is_read_back_exactly() {
     let dir = tempfile::tempdir().unwrap();
-    write_lines(dir.path(), 1000, 1000, 0..200);
-    let options = LogOptions { tail: Some(60), ..LogOptions::default() };
-    let cursor = Cursor::before_end(dir.path().to_owned(), 60, &options).unwrap();
-    let messages = read_all(cursor, &options);
-    assert_eq!((messages.len(), messages[0].as_str()), (60, "line 140"));
-    let none = LogOptions { stdout: false, ..options };
-    let cursor = Cursor::before_end(dir.path().to_owned(), 60, &none).unwrap();
-    assert!(read_all(cursor, &none).is_empty());
+    let binary: Vec<u8> = (0..=255).collect();
+    let output = [&binary, "€".repeat(MAX_PAYLOAD_SIZE).as_bytes(), b"\n\r\n\nend"].concat();
+    write(writer(dir.path(), 4096, 1000), &output);
+    assert_eq!(read_all(dir.path()), output);
 }
 
 #[test]
-fn splits_long_line_into_partial_records() {
-    let mut splitter = LineSplitter::new(LogStream::Stderr);
-    let mut records = Vec::new();
-    splitter.feed(&vec![b'x'; MAX_PAYLOAD_SIZE + 5], 7, &mut records);
-    splitter.feed(b"end\nrest", 8, &mut records);
-    splitter.finish(9, &mut records);
+fn rotation_renames_files_and_numbers_records_across_runs() {
     let dir = tempfile::tempdir().unwrap();
-    Writer::new(dir.path().to_owned(), 1 << 20, 2).append(&records, 0);
-    let (lines, _) =
-        Cursor::oldest(dir.path().to_owned()).read_batch(&LogOptions::default()).unwrap();
-    let shape: Vec<(usize, bool)> = lines.iter().map(|l| (l.data.len(), l.partial)).collect();
-    assert_eq!(shape, [(MAX_PAYLOAD_SIZE, true), (8, false), (4, false)]);
+    write(writer(dir.path(), 1000, 3), &numbers(0..1003));
+    write(writer(dir.path(), 1000, 3), &numbers(1003..2000));
+    let segments = Segment::list(dir.path());
+    assert_eq!((segments.len(), fs::read_dir(dir.path()).unwrap().count()), (3, 6));
+    for (segment, suffix) in segments.iter().zip([".2", ".1", ""]) {
+        let public = fs::read(dir.path().join(format!("id-json.log{suffix}")));
+        assert_eq!(public.unwrap(), fs::read(segment.path(dir.path())).unwrap());
+    }
+    let mut cursor = Cursor::new(Position::START);
+    let first = u32::try_from(segments[0].first_record()).unwrap();
+    assert_eq!(read(dir.path(), &mut cursor), numbers(first..2000));
+    assert_eq!(cursor.position().record, 2000);
 }
 
 #[test]
-fn tail_includes_all_fragments_of_split_line() {
-    let mut records = Vec::new();
-    let mut add = |stream, partial, text: &str| {
-        encode(&mut records, 1, stream, partial, text.as_bytes());
-    };
-    add(LogStream::Stdout, false, "before");
-    add(LogStream::Stdout, true, "one, ");
-    add(LogStream::Stdout, true, "two, ");
-    add(LogStream::Stdout, false, "three");
+fn tail_spans_segments_and_counts_whole_lines() {
     let dir = tempfile::tempdir().unwrap();
-    Writer::new(dir.path().to_owned(), 1 << 20, 2).append(&records, 0);
-    let tail = |lines| {
-        let options = LogOptions { tail: Some(lines), ..LogOptions::default() };
-        read_all(Cursor::before_end(dir.path().to_owned(), lines, &options).unwrap(), &options)
-            .concat()
-    };
-    assert_eq!(tail(1), "one, two, three");
-    assert_eq!(tail(2), "beforeone, two, three");
-    assert_eq!(tail(0), "");
+    let long = [&[b'x'; 2 * MAX_PAYLOAD_SIZE + 5][..], b"\n"].concat();
+    write(writer(dir.path(), 1000, 1000), &[&numbers(0..200), &long, &b"end"[..]].concat());
+    assert_eq!(tail(dir.path(), 0), b"");
+    assert_eq!(tail(dir.path(), 1), b"end");
+    assert_eq!(tail(dir.path(), 62), [&numbers(140..200), &long, &b"end"[..]].concat());
+    let options = LogOptions { stdout: false, ..LogOptions::default() };
+    assert_eq!(read(dir.path(), &mut Cursor::before_end(dir.path(), 9, &options).unwrap()), b"");
 }
 
 #[test]
-fn ignores_incomplete_record() {
+fn continues_log_of_earlier_version() {
     let dir = tempfile::tempdir().unwrap();
-    let mut records = Vec::new();
-    encode(&mut records, 1, LogStream::Stdout, false, b"whole");
-    encode(&mut records, 2, LogStream::Stdout, false, b"half");
-    records.truncate(records.len() - 3);
-    std::fs::write(segment_path(dir.path(), 1), &records).unwrap();
-    let messages = read_all(Cursor::oldest(dir.path().to_owned()), &LogOptions::default());
-    assert_eq!(messages, ["whole"]);
+    let record = [&7_u64.to_le_bytes()[..], &[1, 3, 0, 0, 0], b"old", &[3, 0, 0, 0]].concat();
+    fs::write(dir.path().join("00000004"), record.repeat(2)).unwrap();
+    write(writer(dir.path(), 1000, 3), b"new\n");
+    assert_eq!(read_all(dir.path()), b"old\nold\nnew\n");
+    assert_eq!(tail(dir.path(), 2), b"old\nnew\n");
+}
+
+#[test]
+fn recovers_from_incomplete_record_and_truncation() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(Segment::Json(0).path(dir.path()), "{\"log\":\"cut").unwrap();
+    let mut cursor = Cursor::new(Position::START);
+    assert_eq!(read(dir.path(), &mut cursor), b"");
+    write(writer(dir.path(), 1000, 3), b"one\ntwo\n");
+    assert_eq!(read(dir.path(), &mut cursor), b"one\ntwo\n");
+    fs::write(dir.path().join("id-json.log"), "").unwrap();
+    write(writer(dir.path(), 1000, 3), b"three\n");
+    assert_eq!(read(dir.path(), &mut cursor), b"three\n");
 }
 
 #[test]
 fn reports_output_dropped_on_full_disk() {
     let dir = tempfile::tempdir().unwrap();
-    std::os::unix::fs::symlink("/dev/full", segment_path(dir.path(), 1)).unwrap();
-    let mut writer = Writer::new(dir.path().to_owned(), 1 << 20, 3);
-    // The writer starts a new segment after the newest one, so redirect that segment to /dev/full too.
-    std::os::unix::fs::symlink("/dev/full", segment_path(dir.path(), 2)).unwrap();
-    let mut records = Vec::new();
-    encode(&mut records, 1, LogStream::Stdout, false, b"lost");
-    writer.append(&records, 1);
-    assert_eq!(writer.dropped_bytes(), records.len() as u64);
-    let next_segment = segment_path(dir.path(), 3);
-    records.clear();
-    encode(&mut records, 2, LogStream::Stdout, false, b"kept");
-    writer.append(&records, 2);
-    for number in [1, 2] {
-        std::fs::remove_file(segment_path(dir.path(), number)).unwrap();
-    }
-    assert!(next_segment.exists());
-    let messages = read_all(Cursor::oldest(dir.path().to_owned()), &LogOptions::default());
-    assert_eq!(messages.len(), 2);
-    assert!(messages[0].starts_with("21 bytes of output were dropped"), "{messages:?}");
-    assert_eq!(messages[1], "kept");
+    let segment = Segment::Json(0).path(dir.path());
+    std::os::unix::fs::symlink("/dev/full", &segment).unwrap();
+    let mut writer = Writer::new(dir.path().to_owned(), 1 << 20, 3, WriterSettings::default());
+    writer.push(1, LogStream::Stdout, false, b"lost");
+    assert!(!writer.flush());
+    assert_eq!(writer.dropped_bytes(), 5);
+    fs::remove_file(segment).unwrap();
+    write(writer, b"kept\n");
+    let expected = "5 bytes of output were dropped: the log could not be written\nkept\n";
+    assert_eq!(read_all(dir.path()), expected.as_bytes());
 }

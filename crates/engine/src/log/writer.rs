@@ -2,22 +2,39 @@
 //! is reported in the log later.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::Write;
-use std::path::PathBuf;
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 
-use memchr::memchr;
+use memchr::memchr_iter;
 use swarm_disk::Level;
 
-use super::{LogStream, MAX_PAYLOAD_SIZE, encode, segment_numbers, segment_path};
+use super::json::Encoder;
+use super::json_file::{self, WriterSettings};
+use super::{LogStream, Segment};
+
+/// Interval between disk space checks, in nanoseconds.
+const CHECK_INTERVAL_NANOS: u64 = 1_000_000_000;
+/// Size at which buffered records are written. A record is much larger than a short line, so the records of one read
+/// would not fit in the shim's memory.
+const BUFFER_SIZE: usize = 32 << 10;
 
 /// Appends records and rotates segments according to the size and count limits.
 pub struct Writer {
     dir: PathBuf,
     max_size: u64,
     max_files: u32,
-    segment: u64,
+    json_file: Option<PathBuf>,
+    encoder: Encoder,
+    segment: Segment,
     segment_size: u64,
+    /// Number of records in the segment, or `None` if an earlier run wrote some of them.
+    segment_records: Option<u64>,
     file: Option<File>,
+    buffer: Vec<u8>,
+    buffered_records: u64,
+    /// Bytes of container output in `buffer`.
+    buffered_output: u64,
     dropped_bytes: u64,
     /// Portion of `dropped_bytes` that a notice in the log has already reported.
     reported_bytes: u64,
@@ -27,49 +44,78 @@ pub struct Writer {
     last_disk_check: u64,
 }
 
-/// Interval between disk space checks, in nanoseconds.
-const CHECK_INTERVAL_NANOS: u64 = 1_000_000_000;
-
 impl Writer {
-    /// Creates a writer that starts a new segment in `dir`. `max_size` is the segment size limit in bytes; 0 disables
-    /// logging. At least one segment is retained.
-    pub fn new(dir: PathBuf, max_size: u64, max_files: u32) -> Self {
-        let segment = segment_numbers(&dir).last().map_or(1, |last| last + 1);
-        let max_files = max_files.max(1);
-        Self {
+    /// Creates a writer that continues the log in `dir`. `max_size` is the size in bytes at which a segment is rotated; 0
+    /// disables logging. At least one segment is retained.
+    pub fn new(dir: PathBuf, max_size: u64, max_files: u32, settings: WriterSettings) -> Self {
+        let newest = Segment::list(&dir).pop();
+        let mut writer = Self {
             dir,
             max_size,
-            max_files,
-            segment,
+            max_files: max_files.max(1),
+            json_file: settings.json_file,
+            encoder: Encoder::new(&settings.attributes),
+            segment: Segment::Json(newest.map_or(0, Segment::first_record)),
             segment_size: 0,
+            segment_records: None,
             file: None,
+            buffer: Vec::new(),
+            buffered_records: 0,
+            buffered_output: 0,
             dropped_bytes: 0,
             reported_bytes: 0,
             disk_pressure: false,
             last_disk_check: 0,
+        };
+        if max_size > 0 {
+            writer.file = writer.open_segment().ok();
         }
+        writer
     }
 
-    /// Returns the total number of record bytes that could not be written.
+    /// Returns the total number of bytes of output that could not be written.
     pub fn dropped_bytes(&self) -> u64 {
         self.dropped_bytes
     }
 
-    /// Appends complete, encoded records.
-    pub fn append(&mut self, records: &[u8], now: u64) {
-        if records.is_empty() || self.max_size == 0 {
+    /// Adds a record, which is written by the next [`Writer::flush`] at the latest.
+    pub(super) fn push(&mut self, now: u64, stream: LogStream, partial: bool, data: &[u8]) {
+        if self.max_size == 0 {
             return;
         }
+        let output_size = data.len() as u64 + u64::from(!partial);
         if self.is_under_disk_pressure(now) {
-            self.dropped_bytes += records.len() as u64;
+            self.dropped_bytes += output_size;
             return;
         }
-        if self.dropped_bytes > self.reported_bytes {
+        if self.buffer.is_empty() && self.segment_size >= self.max_size {
+            self.rotate();
+        }
+        if self.buffer.is_empty() && self.dropped_bytes > self.reported_bytes {
             self.report_dropped(now);
         }
-        if !self.write(records) {
-            self.dropped_bytes += records.len() as u64;
+        self.encoder.encode(&mut self.buffer, now, stream, partial, data);
+        self.buffered_records += 1;
+        self.buffered_output += output_size;
+        let is_segment_full = self.segment_size + self.buffer.len() as u64 >= self.max_size;
+        if is_segment_full || self.buffer.len() >= BUFFER_SIZE {
+            self.flush();
         }
+    }
+
+    /// Writes the buffered records. Returns `false` if they were dropped.
+    pub fn flush(&mut self) -> bool {
+        let is_written = self.buffer.is_empty() || self.write_buffer();
+        if is_written {
+            self.segment_size += self.buffer.len() as u64;
+            self.segment_records = self.segment_records.map(|n| n + self.buffered_records);
+        } else {
+            self.dropped_bytes += self.buffered_output;
+        }
+        (self.buffered_records, self.buffered_output) = (0, 0);
+        self.buffer.clear();
+        self.buffer.shrink_to(2 * BUFFER_SIZE);
+        is_written
     }
 
     /// Returns whether the disk is low on space. Output is then dropped to preserve space for more important writes.
@@ -85,111 +131,81 @@ impl Writer {
         let missing = self.dropped_bytes - self.reported_bytes;
         let message =
             format!("{missing} bytes of output were dropped: the log could not be written");
-        let mut record = Vec::new();
-        encode(&mut record, now, LogStream::Engine, false, message.as_bytes());
-        if self.write(&record) {
+        self.encoder.encode(&mut self.buffer, now, LogStream::Engine, false, message.as_bytes());
+        self.buffered_records += 1;
+        if self.flush() {
             self.reported_bytes = self.dropped_bytes;
         }
     }
 
-    /// Writes to the current segment, rotating first if necessary. Returns whether the write succeeded.
-    fn write(&mut self, records: &[u8]) -> bool {
-        if self.segment_size > 0 && self.segment_size + records.len() as u64 > self.max_size {
-            self.rotate();
-        }
-        if self.file.is_none() && !self.open_segment() {
-            return false;
+    fn write_buffer(&mut self) -> bool {
+        if self.file.is_none() {
+            self.file = self.open_segment().ok();
         }
         let Some(file) = self.file.as_mut() else { return false };
-        match file.write_all(records) {
-            Ok(()) => {
-                self.segment_size += records.len() as u64;
-                true
-            }
-            Err(_) => {
-                // Remove the partial record, which would prevent readers from locating the next one.
-                if file.set_len(self.segment_size).is_err() {
-                    self.rotate();
-                }
-                false
-            }
+        if file.write_all(&self.buffer).is_ok() {
+            return true;
         }
+        // Remove the incomplete record. The file is shorter than expected if a user has truncated it.
+        if file.metadata().is_ok_and(|metadata| metadata.len() > self.segment_size) {
+            let _ = file.set_len(self.segment_size);
+        }
+        self.file = None;
+        false
     }
 
-    fn open_segment(&mut self) -> bool {
-        let path = segment_path(&self.dir, self.segment);
-        self.file = OpenOptions::new().create(true).append(true).open(path).ok();
-        self.segment_size = 0;
-        self.file.is_some()
+    fn open_segment(&mut self) -> io::Result<File> {
+        let path = self.segment.path(&self.dir);
+        let mut options = OpenOptions::new();
+        options.read(true).append(true).mode(0o640);
+        let mut file = options.clone().create(true).open(&path)?;
+        if let Some(link) = &self.json_file {
+            // inotify reports a write only to the directory through which the file was opened.
+            options.custom_flags(libc::O_NOFOLLOW);
+            file = json_file::link(&path, link).and_then(|()| options.open(link)).unwrap_or(file);
+        }
+        self.segment_size = file.metadata()?.len();
+        self.segment_records = (self.segment_size == 0).then_some(0);
+        let mut last = [b'\n'];
+        if let Some(offset) = self.segment_size.checked_sub(1) {
+            file.read_exact_at(&mut last, offset)?;
+        }
+        // Terminate a record that a power loss has cut off, so that it does not corrupt the next one.
+        if last != [b'\n'] {
+            self.segment_size += file.write(b"\n")? as u64;
+        }
+        Ok(file)
     }
 
     fn rotate(&mut self) {
-        self.file = None;
+        let count = || count_lines(&self.segment.path(&self.dir)).unwrap_or(0);
+        let records = self.segment_records.unwrap_or_else(count);
+        self.segment = Segment::Json(self.segment.first_record() + records.max(1));
+        let segments = Segment::list(&self.dir);
+        let excess = segments.len().saturating_sub(self.max_files as usize - 1);
+        if let Some(path) = &self.json_file {
+            json_file::rotate(path, segments.len() - excess);
+        }
         self.segment_size = 0;
-        self.segment += 1;
-        let max_files = u64::from(self.max_files);
-        for old in segment_numbers(&self.dir) {
-            if old + max_files <= self.segment {
-                // A failed removal is retried on the next rotation.
-                let _ = fs::remove_file(segment_path(&self.dir, old));
-            }
+        // Create the new segment first: it carries the record count, which must survive a crash.
+        self.file = self.open_segment().ok();
+        for segment in &segments[..excess] {
+            // A failed removal is retried on the next rotation.
+            let _ = fs::remove_file(segment.path(&self.dir));
         }
     }
 }
 
-/// Splits a byte stream into lines and encodes them as records.
-pub struct LineSplitter {
-    stream: LogStream,
-    pending: Vec<u8>,
-}
-
-impl LineSplitter {
-    /// Creates a splitter for `stream`.
-    pub fn new(stream: LogStream) -> Self {
-        Self { stream, pending: Vec::new() }
-    }
-
-    /// Consumes `bytes` and appends a record to `out` for each complete line.
-    pub fn feed(&mut self, mut bytes: &[u8], now: u64, out: &mut Vec<u8>) {
-        while let Some(end) = memchr(b'\n', bytes) {
-            let last = self.emit_full_records(&bytes[..end], now, out);
-            self.emit_record(last, false, now, out);
-            bytes = &bytes[end + 1..];
+fn count_lines(path: &Path) -> io::Result<u64> {
+    let mut reader = BufReader::with_capacity(BUFFER_SIZE, File::open(path)?);
+    let mut lines = 0;
+    loop {
+        let chunk = reader.fill_buf()?;
+        let length = chunk.len();
+        if length == 0 {
+            return Ok(lines);
         }
-        let remainder = self.emit_full_records(bytes, now, out);
-        self.pending.extend_from_slice(remainder);
-    }
-
-    /// Flushes an unterminated final line.
-    pub fn finish(&mut self, now: u64, out: &mut Vec<u8>) {
-        if !self.pending.is_empty() {
-            encode(out, now, self.stream, false, &self.pending);
-            self.pending = Vec::new();
-        }
-    }
-
-    /// Emits partial records while the line exceeds [`MAX_PAYLOAD_SIZE`]. Returns the remaining bytes.
-    fn emit_full_records<'a>(
-        &mut self,
-        mut bytes: &'a [u8],
-        now: u64,
-        out: &mut Vec<u8>,
-    ) -> &'a [u8] {
-        while self.pending.len() + bytes.len() > MAX_PAYLOAD_SIZE {
-            let (head, tail) = bytes.split_at(MAX_PAYLOAD_SIZE - self.pending.len());
-            self.emit_record(head, true, now, out);
-            bytes = tail;
-        }
-        bytes
-    }
-
-    /// Emits the pending bytes followed by `last`. Most lines arrive in a single read and are copied only once.
-    fn emit_record(&mut self, last: &[u8], partial: bool, now: u64, out: &mut Vec<u8>) {
-        if self.pending.is_empty() {
-            return encode(out, now, self.stream, partial, last);
-        }
-        self.pending.extend_from_slice(last);
-        encode(out, now, self.stream, partial, &self.pending);
-        self.pending.clear();
+        lines += memchr_iter(b'\n', chunk).count() as u64;
+        reader.consume(length);
     }
 }

@@ -20,8 +20,8 @@ use super::pipe::set_nonblocking;
 use super::setup;
 use super::streams::Streams;
 use super::terminal::resize;
-use crate::log::LogStream;
-use crate::log::writer::{LineSplitter, Writer};
+use crate::log::writer::Writer;
+use crate::log::{LineSplitter, LogStream};
 use crate::plan::file;
 use crate::state::{ExitStatus, now_nanos};
 use crate::wire::{self, Failure, FrameKind, Request, ShimState};
@@ -78,7 +78,6 @@ struct Server {
     lease_deadline: Option<Instant>,
     lease_expired: bool,
     buffer: Box<[u8; CHUNK_SIZE]>,
-    log_records: Vec<u8>,
 }
 
 /// Runs the event loop until the container exits.
@@ -114,7 +113,6 @@ pub fn run(
         lease_deadline: None,
         lease_expired: false,
         buffer: Box::new([0; CHUNK_SIZE]),
-        log_records: Vec::new(),
     };
     // The container may have exited before the signalfd was created.
     server.reap();
@@ -247,11 +245,11 @@ impl Server {
         let time = now_nanos();
         match nix::unistd::read(pipe, &mut self.buffer[..]) {
             Ok(0) => {
-                output.line_splitter.finish(time, &mut self.log_records);
+                output.line_splitter.finish(time, &mut self.log);
                 output.pipe = None;
             }
             Ok(count) => {
-                output.line_splitter.feed(&self.buffer[..count], time, &mut self.log_records);
+                output.line_splitter.feed(&self.buffer[..count], time, &mut self.log);
                 let kind = if index == 0 { FrameKind::Output } else { FrameKind::Stderr };
                 for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Attached) {
                     client.send_output(kind, &self.buffer[..count]);
@@ -260,14 +258,11 @@ impl Server {
             Err(nix::errno::Errno::EAGAIN | nix::errno::Errno::EINTR) => return,
             // Reading a terminal fails once all processes have closed it.
             Err(_) => {
-                output.line_splitter.finish(time, &mut self.log_records);
+                output.line_splitter.finish(time, &mut self.log);
                 output.pipe = None;
             }
         }
-        self.log.append(&self.log_records, time);
-        self.log_records.clear();
-        // Shrink the buffer after a burst of output.
-        self.log_records.shrink_to(2 * CHUNK_SIZE);
+        self.log.flush();
     }
 
     fn serve_client(&mut self, index: usize, events: PollFlags) {
@@ -394,9 +389,9 @@ impl Server {
             for _ in 0..max_drain_reads(&self.outputs[index].pipe) {
                 self.read_output(index);
             }
-            self.outputs[index].line_splitter.finish(now_nanos(), &mut self.log_records);
+            self.outputs[index].line_splitter.finish(now_nanos(), &mut self.log);
         }
-        self.log.append(&self.log_records, now_nanos());
+        self.log.flush();
         let mut status = self.exit_status.take().unwrap_or_default();
         status.error = self.lease_expired.then(|| LEASE_EXPIRED.to_owned());
         status.oom_killed = crate::cgroup::oom_kills(&self.container.cgroup) > 0;

@@ -13,6 +13,7 @@ use crate::feature_gate::require_support;
 use crate::identity::tunnel_secret;
 
 pub mod keys;
+mod log_settings;
 pub mod root_ca;
 
 /// Name of the singleton cluster object.
@@ -63,7 +64,7 @@ pub async fn update(
                 if spec.forbid_host_access {
                     require_support(tx.view(), std::iter::once(&feature_gate::HOST_ACCESS))?;
                 }
-                cluster.spec = Some(spec.clone());
+                cluster.spec = Some(log_settings::resolve(tx.view(), spec, cluster.spec.as_ref())?);
             }
             rotate_join_tokens(&mut cluster, &request)?;
             keys::rotate(&mut cluster, &request)?;

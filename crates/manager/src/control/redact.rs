@@ -59,7 +59,7 @@ pub fn service(service: Service) -> Service {
     Service { registry_auth: None, ..service }
 }
 
-/// Removes root CA keys, manager keys and the registry password. Also removes join tokens for non-admin clients.
+/// Removes root CA keys, manager keys, the registry password and log credentials. Also removes join tokens for non-admins.
 pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
     if let Some(root) = &mut cluster.root_ca {
         root.key_pem.clear();
@@ -73,6 +73,7 @@ pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
     if let Some(auth) = cluster.registry.as_mut().and_then(|registry| registry.auth.as_mut()) {
         auth.password.clear();
     }
+    cluster.spec.iter_mut().for_each(log_driver::credentials::redact_cluster);
     cluster.keys = None;
     cluster
 }

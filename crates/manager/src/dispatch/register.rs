@@ -291,6 +291,7 @@ pub(super) fn session_message(
         // These credentials allow push and delete. Workers pull through the managers instead.
         registry.auth = None;
     }
+    let spec = cluster.and_then(|c| c.spec.as_ref());
     Some(SessionMessage {
         session_id: session.id.clone(),
         node: Some(node.clone()),
@@ -301,6 +302,8 @@ pub(super) fn session_message(
         heartbeat_period: Some(to_proto(heartbeat_period(view))),
         api_clients: cluster.map(|c| c.api_clients.clone()).unwrap_or_default(),
         registry,
+        default_log_driver: spec.and_then(|spec| spec.default_log_driver.clone()),
+        log_export: spec.and_then(|spec| spec.log_export.clone()),
     })
 }
 

@@ -45,6 +45,7 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
     Ok(SystemInfo {
         id,
         version: env!("CARGO_PKG_VERSION").into(),
+        log_driver: args.log_driver.clone(),
         kernel: kernel.release().to_string_lossy().into_owned(),
         distribution,
         state_dir: args.state_dir.clone(),

@@ -158,7 +158,8 @@ impl Member {
         })
         .await?;
         host.exit_on_failure(agent.fatal_error());
-        agent.doctor().set_manager_check(managers.doctor_check());
+        let check = crate::logs::with_doctor_check(host.logs.clone(), managers.doctor_check());
+        agent.doctor().set_manager_check(check);
         host.traces.trace_tasks(&agent.local_state());
         let renewer = CertificateRenewer::new(credentials.clone(), host.state_dir.clone());
         let inner = MemberInner {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use swarm_agent::usage::HostUsage;
 use swarm_api::NodeRole;
 use swarm_docker_types::node::role;
+use swarm_log_forwarder::DriverStats;
 use tonic::Code;
 
 use super::metric::Metric;
@@ -32,6 +33,8 @@ pub struct NodeMetrics {
     pub rejections: Vec<(&'static str, swarm_budget::Resource, u64)>,
     /// `None` if the node is not in a cluster.
     pub networks: Option<NetworkMetrics>,
+    /// Log forwarding statistics by driver.
+    pub logs: BTreeMap<&'static str, DriverStats>,
 }
 
 /// Metrics for the cluster networks on this node.
@@ -88,6 +91,7 @@ impl NodeMetrics {
         let mut metrics = self.host_metrics();
         metrics.extend(self.engine_metrics());
         metrics.extend(self.network_metrics());
+        metrics.extend(self.log_metrics());
         metrics.extend(self.rpc_metrics());
         metrics
     }
@@ -183,6 +187,25 @@ impl NodeMetrics {
                 "Total number of dropped tunnel frames by reason.",
             )
             .with_labels(["reason"], dropped.map(|(reason, count)| ([reason], *count as f64))),
+        ]
+    }
+
+    fn log_metrics(&self) -> Vec<Metric> {
+        let by_driver = |value: fn(&DriverStats) -> u64| {
+            self.logs.iter().map(move |(driver, stats)| ([*driver], value(stats) as f64))
+        };
+        let dropped = self.logs.iter().flat_map(|(driver, stats)| {
+            stats.dropped.iter().map(|(reason, lines)| ([*driver, *reason], *lines as f64))
+        });
+        vec![
+            Metric::counter("swarm_log_sent_lines_total", "Log lines sent to receivers.")
+                .with_labels(["driver"], by_driver(|stats| stats.sent)),
+            Metric::counter("swarm_log_dropped_lines_total", "Log lines that were not delivered.")
+                .with_labels(["driver", "reason"], dropped),
+            Metric::counter("swarm_log_errors_total", "Failed attempts to deliver logs.")
+                .with_labels(["driver"], by_driver(|stats| stats.errors)),
+            Metric::gauge("swarm_log_failing_containers", "Containers whose log delivery fails.")
+                .with_labels(["driver"], by_driver(|stats| stats.failures.len() as u64)),
         ]
     }
 

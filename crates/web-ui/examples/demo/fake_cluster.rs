@@ -357,7 +357,7 @@ impl FakeCluster {
                     timestamp: seconds_ago(0),
                     stream: if number % 9 == 7 { 2 } else { 1 },
                     data: text.into(),
-                    partial: false,
+                    ..LogMessage::default()
                 };
                 let messages = vec![message];
                 Some((SubscribeLogsMessage { messages, read_errors: Vec::new() }, number + 1))

@@ -31,6 +31,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "swarm-standalone",
         &["swarm-api", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-sandbox"],
     ),
+    ("swarm-log-forwarder", &["swarm-api", "swarm-disk", "swarm-engine"]),
     ("swarm-plugin", PLUGIN_DEPS),
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),
@@ -133,6 +134,7 @@ const FUZZ_DEPS: &[&str] = &[
 
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
+    "swarm-log-forwarder",
     "swarm-volume",
     "swarm-api",
     "swarm-image",

@@ -10,7 +10,7 @@ use swarm_api::template::{Context, Expander, TemplateError};
 use swarm_api::time::to_std;
 use swarm_api::{
     ContainerSpec, GenericResource, HealthConfig, LogDriver, Mount, ResourceRequirements,
-    SeccompOptions, TASK_LABEL, Task, host_access, hosts, log_driver, name, seccomp_options, size,
+    SeccompOptions, TASK_LABEL, Task, host_access, hosts, name, seccomp_options,
 };
 use swarm_dns::resolv_conf::{DnsOverrides, ResolvConf};
 use swarm_engine::spec as engine;
@@ -87,7 +87,7 @@ pub fn container_spec(
         no_new_privileges: privileges.no_new_privileges,
         seccomp: to_engine_seccomp(privileges.seccomp.as_ref()),
         apparmor: privileges.apparmor.and_then(|options| non_empty(&options.profile)),
-        log: log_limits(task_spec.log_driver.as_ref())?,
+        log_config: log_config(task_spec.log_driver.clone().unwrap_or_default()),
         ..engine::ContainerSpec::default()
     })
 }
@@ -283,27 +283,8 @@ fn to_engine_healthcheck(config: &HealthConfig) -> engine::Healthcheck {
     }
 }
 
-/// Parses log limits from the options of Docker's `json-file` driver. The engine's built-in log is used regardless of
-/// the driver name.
-fn log_limits(driver: Option<&LogDriver>) -> Result<engine::LogLimits, SpecError> {
-    let mut limits = engine::LogLimits::default();
-    let Some(driver) = driver else { return Ok(limits) };
-    if driver.name == log_driver::NONE {
-        return Ok(engine::LogLimits { max_size: 0, ..limits });
-    }
-    if let Some(value) = driver.options.get("max-size") {
-        let bytes = size::parse_ram(value).ok().and_then(|b| u64::try_from(b).ok());
-        limits.max_size = bytes.filter(|b| *b > 0).ok_or_else(|| SpecError::Invalid {
-            field: "log option max-size",
-            value: value.clone(),
-        })?;
-    }
-    if let Some(value) = driver.options.get("max-file") {
-        limits.max_files = value.parse().ok().filter(|n| *n > 0).ok_or_else(|| {
-            SpecError::Invalid { field: "log option max-file", value: value.clone() }
-        })?;
-    }
-    Ok(limits)
+fn log_config(LogDriver { name, options }: LogDriver) -> engine::LogConfig {
+    engine::LogConfig { driver: name, options, ..engine::LogConfig::default() }
 }
 
 #[cfg(test)]

@@ -149,6 +149,8 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
         if let Some(cluster) = cluster {
             lines.push(format!(" Default User Namespace: {}", default_userns(cluster)));
             lines.push(format!(" Default Docker Socket: {}", default_docker_socket(cluster)));
+            let export = cluster.spec.iter().flat_map(|spec| &spec.log_export);
+            lines.extend(export.map(|export| format!(" Log Export: {}", export.endpoint)));
         }
         lines.push(format!(" Node Address: {}", info.addr));
         lines.push(" Manager Addresses:".into());

@@ -11,6 +11,7 @@ use swarm_api::{
 };
 
 use super::edit::update_cluster;
+use super::log_flags::LogFlags;
 use super::unlock_key;
 use crate::client::Client;
 use crate::error::reject_unsupported;
@@ -108,6 +109,8 @@ pub struct SpecFlags {
     /// Number of automatic snapshots to retain (default: 8)
     #[arg(long, value_name = "N")]
     auto_snapshot_keep: Option<u32>,
+    #[command(flatten)]
+    logs: LogFlags,
     #[arg(long, hide = true)]
     max_snapshots: Option<u64>,
     #[arg(long, hide = true)]
@@ -125,6 +128,7 @@ impl SpecFlags {
         if self.default_docker_socket == Some(DockerSocket::Default) {
             bail!("invalid --default-docker-socket \"default\": expected full, read-only or off");
         }
+        self.logs.validate()?;
         self.cert_expiry.map_or(Ok(()), validate_cert_expiry)
     }
 
@@ -150,9 +154,11 @@ impl SpecFlags {
             || self.default_userns.is_some()
             || self.default_docker_socket.is_some()
             || self.allow_privileged.is_some()
+            || self.logs.has_changes()
     }
 
     fn apply_to_spec(&self, spec: &mut ClusterSpec) {
+        self.logs.apply(spec);
         if let Some(limit) = self.task_history_limit {
             spec.task_history_limit = limit;
         }

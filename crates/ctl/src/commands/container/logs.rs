@@ -57,6 +57,7 @@ impl ContainerLogsFlags {
             ("stderr", "1"),
             ("follow", bool_param(common.read.follow)),
             ("timestamps", bool_param(common.read.timestamps)),
+            ("details", bool_param(common.read.details)),
             ("tail", &common.read.tail),
             ("since", &since),
             ("until", &until),

@@ -198,7 +198,6 @@ impl CreateFlags {
     /// Creates the service, prints its ID and waits for it to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut spec = self.to_spec()?;
-        self.shared.warn_ignored_options()?;
         let image = image::image_mut(&mut spec).clone();
         let pinned = self.shared.no_resolve_image || image::pin(client, &mut spec).await?;
         let name = spec.annotations.clone().unwrap_or_default().name;

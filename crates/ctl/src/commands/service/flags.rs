@@ -15,8 +15,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_api::{
-    ContainerSpec, EndpointMode, LbPolicy, LogDriver, ServiceSpec, TaskSpec, log_driver,
-    service_spec,
+    ContainerSpec, EndpointMode, LbPolicy, LogDriver, ServiceSpec, TaskSpec, service_spec,
 };
 
 use crate::input::labels;
@@ -119,16 +118,6 @@ impl SharedFlags {
     pub fn has_no_spec_changes(&self) -> bool {
         let SharedFlags { detach, quiet, dry_run, timeout, .. } = *self;
         *self == SharedFlags { detach, quiet, dry_run, timeout, ..SharedFlags::default() }
-    }
-
-    /// Prints a warning for each log option that has no effect.
-    pub fn warn_ignored_options(&self) -> Result<()> {
-        let name = self.log_driver.clone().unwrap_or_default();
-        let driver = LogDriver { name, options: labels::parse(&self.log_opt)? };
-        for option in log_driver::ignored_options(&driver) {
-            crate::output::diagnostic(format_args!("--log-opt {option} is ignored"));
-        }
-        Ok(())
     }
 
     /// Applies the specified options to `spec`.

@@ -60,14 +60,14 @@ pub struct ReadFlags {
     /// Do not prefix lines with task and node names
     #[arg(long)]
     pub raw: bool,
-    #[arg(long, hide = true)]
-    details: bool,
+    /// Show the attributes that the log options select
+    #[arg(long)]
+    pub details: bool,
 }
 
 impl ReadFlags {
     /// Converts the options to the `LogOptions` of a request.
     pub fn to_log_options(&self) -> Result<LogOptions> {
-        crate::error::reject_unsupported("--details", self.details)?;
         let tail = match self.tail.as_str() {
             "all" => -1,
             number => match number.parse::<i64>() {
@@ -77,8 +77,8 @@ impl ReadFlags {
         };
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
-        let (follow, include_replaced) = (self.follow, self.all);
-        Ok(LogOptions { follow, tail, since, include_replaced, ..LogOptions::default() })
+        let (follow, include_replaced, details) = (self.follow, self.all, self.details);
+        Ok(LogOptions { follow, tail, since, include_replaced, details, ..LogOptions::default() })
     }
 }
 

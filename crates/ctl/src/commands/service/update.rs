@@ -310,7 +310,6 @@ impl UpdateFlags {
             let detached = self.shared.is_detached();
             return rollback::roll_back(client, &self.service, 0, detached, options).await;
         }
-        self.shared.warn_ignored_options()?;
         let networks = NetworkChanges::resolve(client, &self.lists).await?;
         let pinned = match &self.image {
             Some(image) if !self.shared.no_resolve_image => {

@@ -1,13 +1,10 @@
-//! Conversion between JSON and template values.
+//! Conversion from JSON to template values.
 
 use serde_json::Value as Json;
 use swarm_api::template::Value;
 
 /// Row field that contains the labels as a map. Templates access them with `.Label "k"`.
 pub const LABELS_FIELD: &str = "_Labels";
-
-/// 2^53, above which an `f64` cannot represent every integer.
-const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
 
 /// Converts a JSON value to a template value.
 pub fn from_json(json: &Json) -> Value {
@@ -36,23 +33,4 @@ pub fn from_row(row: &Json) -> Value {
         name if value.is_null() => Some((name.to_owned(), "".into())),
         name => Some((name.to_owned(), from_json(value))),
     }))
-}
-
-/// Converts a template value to JSON.
-pub fn to_json(value: &Value) -> Json {
-    match value {
-        Value::Nil => Json::Null,
-        Value::Bool(flag) => Json::from(*flag),
-        Value::Int(number) => Json::from(*number),
-        Value::Uint(number) => Json::from(*number),
-        // Go prints integral floats without a decimal point. The conversion is exact in this range.
-        Value::Float(number) if number.fract() == 0.0 && number.abs() < MAX_EXACT_INTEGER => {
-            Json::from(*number as i64)
-        }
-        Value::Float(number) => Json::from(*number),
-        Value::String(text) => Json::from(text.as_str()),
-        Value::List(items) => items.iter().map(to_json).collect(),
-        Value::Map(fields) => fields.iter().map(|(name, v)| (name.as_str(), to_json(v))).collect(),
-        Value::Struct(fields) => fields.iter().map(|(name, v)| (*name, to_json(v))).collect(),
-    }
 }

@@ -117,19 +117,15 @@ fn effective_config(container: &ContainerState, settings: &ContainerSettings) ->
     }
 }
 
-/// Returns the log limits of a task, or the requested log configuration of a standalone container.
+/// Returns the log configuration with the defaults that were applied at creation.
 fn log_config(container: &ContainerState, settings: &ContainerSettings) -> LogConfig {
-    let requested = &settings.request["HostConfig"]["LogConfig"];
-    let driver = requested["Type"].as_str().filter(|driver| !driver.is_empty());
-    let config = if container.owner() == Owner::User {
-        let options = requested["Config"].as_object().into_iter().flatten();
-        options.map(|(key, value)| (key.clone(), value.as_str().unwrap_or("").into())).collect()
-    } else {
-        let log = container.spec().log;
-        let (size, files) = (log.max_size.to_string(), log.max_files.to_string());
-        [("max-size".into(), size), ("max-file".into(), files)].into()
-    };
-    LogConfig { driver: driver.unwrap_or("json-file").to_owned(), config }
+    let stored = &container.spec().log_config;
+    // Earlier versions stored only the request.
+    let requested = settings.request["HostConfig"]["LogConfig"]["Config"].as_object();
+    let requested = requested.filter(|_| stored.driver.is_empty()).into_iter().flatten();
+    let mut config = stored.options.clone();
+    config.extend(requested.map(|(key, value)| (key.clone(), value.as_str().unwrap_or("").into())));
+    LogConfig { driver: container.log_driver().to_owned(), config }
 }
 
 /// Returns the value of `HostConfig.NetworkMode`.

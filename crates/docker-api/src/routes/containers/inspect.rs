@@ -8,7 +8,7 @@ use swarm_docker_types::container::{
     NetworkSettings, State, SummaryHostConfig, SummaryNetworkSettings,
 };
 use swarm_docker_types::time::{human_duration, rfc3339_or_zero};
-use swarm_engine::plan::{PlanMount, file};
+use swarm_engine::plan::PlanMount;
 use swarm_engine::{CheckResult, ContainerState, HealthState, Phase};
 use swarm_image::Image;
 use swarm_standalone::host_config::ContainerSettings;
@@ -125,7 +125,7 @@ pub fn inspect_response(
         resolv_conf_path: file_path("resolv.conf"),
         hostname_path: file_path("hostname"),
         hosts_path: file_path("hosts"),
-        log_path: file_path(file::LOG),
+        log_path: container.json_log_path().unwrap_or_default().to_string_lossy().into_owned(),
         name: format!("/{}", container.name),
         restart_count: ContainerSettings::from_container(container).restart_count,
         driver: "overlay2".into(),

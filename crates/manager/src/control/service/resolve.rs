@@ -39,10 +39,15 @@ pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiErr
     Ok(spec)
 }
 
-/// Restores volume credentials that were redacted when the caller read the spec. The stored service is looked up by
+/// Restores volume and log credentials that were redacted when the caller read the spec. The stored service is looked up by
 /// name, which is safe because services cannot be renamed.
 fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError> {
     let stored = view.by_name::<Service>(spec.name()).and_then(|service| service.spec.as_ref());
+    if let Some(task) = &mut spec.task {
+        let stored = stored.and_then(|spec| spec.task.as_ref()?.log_driver.as_ref());
+        swarm_api::log_driver::credentials::restore(&mut task.log_driver, stored)
+            .map_err(|error| ApiError::Invalid(error.to_string()))?;
+    }
     volume_credentials::restore_redacted(spec, stored)
         .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))
 }

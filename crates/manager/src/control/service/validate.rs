@@ -228,7 +228,7 @@ fn check_placement(placement: Option<&Placement>) -> Result<(), ApiError> {
 fn check_log_driver(driver: Option<&LogDriver>) -> Result<(), ApiError> {
     use log_driver::LogDriverError;
     match driver.map(log_driver::check) {
-        Some(Err(error @ LogDriverError::Driver(_))) => {
+        Some(Err(error @ (LogDriverError::Driver(_) | LogDriverError::Unsupported(_)))) => {
             Err(ApiError::Unsupported(error.to_string()))
         }
         Some(Err(error)) => Err(invalid(error)),

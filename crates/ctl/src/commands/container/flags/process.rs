@@ -54,7 +54,7 @@ pub struct ProcessFlags {
     /// Seconds between the stop signal and SIGKILL
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     stop_timeout: Option<i64>,
-    /// Log driver ("json-file", "local", "none")
+    /// Log driver ("json-file", "local", "none", "syslog", "journald", "fluentd", "gelf", "loki")
     #[arg(long, value_name = "DRIVER")]
     log_driver: Option<String>,
     /// Set a log driver option (e.g., max-size=10m; repeatable)

@@ -174,6 +174,11 @@ impl LogReader<'_> {
                 line.extend(prefix.bytes());
             }
         }
+        if self.flags.details && !message.attributes.is_empty() {
+            let pairs = message.attributes.iter().map(|(key, value)| format!("{key}={value}"));
+            let details = pairs.collect::<Vec<_>>().join(",");
+            line.extend(format!("{} ", escape_single_line(&details)).bytes());
+        }
         line.extend(&message.data);
         line.push(b'\n');
         if is_stderr {

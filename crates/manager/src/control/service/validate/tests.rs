@@ -231,15 +231,14 @@ fn validates_log_options() {
         spec.task.as_mut().unwrap().log_driver = Some(driver);
         service(spec).map(drop).map_err(|r| r.to_string())
     };
-    // The driver accepts `tag`, which has no effect.
     for (key, value) in [("max-size", "10m"), ("max-file", "3"), ("tag", "{{.Name}}")] {
         driver(key, value).unwrap();
     }
     for (key, value) in [("max-size", "much"), ("max-size", "0"), ("max-file", "0")] {
-        assert!(driver(key, value).unwrap_err().contains("invalid log option"), "{key}={value}");
+        assert!(driver(key, value).unwrap_err().contains("invalid value"), "{key}={value}");
     }
     let unknown = driver("colour", "blue").unwrap_err();
-    let expected = "unknown log option colour: expected max-size or max-file";
+    let expected = "unknown log opt 'colour' for json-file log driver";
     assert!(unknown.ends_with(expected), "{unknown}");
 }
 

@@ -1,8 +1,8 @@
-//! Docker's template functions.
+//! Docker's template functions for `--format` and log tags.
 
-use swarm_api::template::{Budget, Cause, Value, to_text};
+use serde_json::Value as Json;
 
-use super::value;
+use super::{Budget, Cause, Value, to_text};
 
 type Result<T> = std::result::Result<T, Cause>;
 
@@ -13,6 +13,9 @@ pub const NAMES: [&str; 8] =
 pub const CELL_FUNCTIONS: [&str; 5] = ["json", "lower", "title", "truncate", "upper"];
 /// Maximum number of spaces that `pad` adds on each side.
 const MAX_PADDING: usize = 10_000;
+
+/// 2^53, above which an `f64` cannot represent every integer.
+const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
 
 /// Calls a function of Docker. Returns `None` for built-in functions.
 pub fn call(name: &str, args: &[Value], budget: &Budget) -> Option<Result<Value>> {
@@ -81,7 +84,7 @@ fn split(args: &[Value]) -> Result<Value> {
 
 fn json(args: &[Value]) -> Result<Value> {
     match args {
-        [object] => Ok(Value::from(value::to_json(object).to_string())),
+        [object] => Ok(Value::from(to_json(object).to_string())),
         _ => Err(Cause::Failed(format!("json: expected one argument, got {}", args.len()))),
     }
 }
@@ -134,4 +137,23 @@ fn title(input: &str) -> String {
         in_word = !is_separator && !ch.is_whitespace();
     }
     out
+}
+
+/// Converts a template value to JSON.
+fn to_json(value: &Value) -> Json {
+    match value {
+        Value::Nil => Json::Null,
+        Value::Bool(flag) => Json::from(*flag),
+        Value::Int(number) => Json::from(*number),
+        Value::Uint(number) => Json::from(*number),
+        // Go prints integral floats without a decimal point. The conversion is exact in this range.
+        Value::Float(number) if number.fract() == 0.0 && number.abs() < MAX_EXACT_INTEGER => {
+            Json::from(*number as i64)
+        }
+        Value::Float(number) => Json::from(*number),
+        Value::String(text) => Json::from(text.as_str()),
+        Value::List(items) => items.iter().map(to_json).collect(),
+        Value::Map(fields) => fields.iter().map(|(name, v)| (name.as_str(), to_json(v))).collect(),
+        Value::Struct(fields) => fields.iter().map(|(name, v)| (*name, to_json(v))).collect(),
+    }
 }

@@ -1,0 +1,57 @@
+//! Validation of the cluster setting that exports all container logs with OTLP.
+
+use tonic::codegen::http::{HeaderName, HeaderValue};
+
+use crate::generated::LogExport;
+use crate::log_driver::destination::http_url;
+use crate::redact::REDACTED;
+
+/// Maximum total size of the setting in bytes. Every session message contains it.
+const MAX_SIZE: usize = 32 << 10;
+/// Path of the OTLP/HTTP logs service.
+const LOGS_PATH: &str = "/v1/logs";
+
+/// Error returned for an invalid log export setting. The messages do not contain credentials.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LogExportError {
+    #[error("invalid log export endpoint: {0}")]
+    Endpoint(&'static str),
+    #[error("invalid log export header {0:?}")]
+    Header(String),
+    #[error("the value of the log export header {0} must be specified again")]
+    Redacted(String),
+    #[error("the log export CA must be a PEM certificate without a private key")]
+    Certificate,
+    #[error("the log export settings exceed {MAX_SIZE} bytes")]
+    TooLarge,
+}
+
+impl LogExport {
+    /// Validates the setting.
+    pub fn validate(&self) -> Result<(), LogExportError> {
+        if prost::Message::encoded_len(self) > MAX_SIZE {
+            return Err(LogExportError::TooLarge);
+        }
+        http_url(&self.endpoint).map_err(LogExportError::Endpoint)?;
+        if self.endpoint.contains(['@', '?', '#']) {
+            return Err(LogExportError::Endpoint("pass credentials and parameters as headers"));
+        }
+        for (name, value) in &self.headers {
+            if HeaderName::try_from(name).is_err() || HeaderValue::try_from(value).is_err() {
+                return Err(LogExportError::Header(name.clone()));
+            }
+            if value == REDACTED {
+                return Err(LogExportError::Redacted(name.clone()));
+            }
+        }
+        let pem = &self.ca_pem;
+        let is_certificate = pem.contains("BEGIN CERTIFICATE") && !pem.contains("PRIVATE KEY");
+        (pem.is_empty() || is_certificate).then_some(()).ok_or(LogExportError::Certificate)
+    }
+
+    /// Returns the URL that receives the logs.
+    pub fn url(&self) -> String {
+        let base = self.endpoint.trim_end_matches('/');
+        format!("{}{LOGS_PATH}", base.strip_suffix(LOGS_PATH).unwrap_or(base))
+    }
+}

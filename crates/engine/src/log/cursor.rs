@@ -1,0 +1,176 @@
+//! Read positions in a log. All functions perform blocking I/O.
+
+use std::fs::File;
+use std::io::{self, BufReader, Seek, SeekFrom};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::json::Decoder;
+use super::{LogLine, LogOptions, Segment, binary};
+
+/// Size of the read buffer in bytes.
+const BUFFER_SIZE: usize = 64 << 10;
+/// Number of streams in a log, including the engine stream.
+const STREAM_COUNT: usize = 3;
+/// Maximum number of unrelated records to skip when searching backward for the start of a split line. Fragments of a
+/// line are written close together.
+const MAX_SKIPPED_RECORDS: u32 = 64;
+
+/// A position in a log. It stays valid across rotations and restarts, so it can be stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    segment: Segment,
+    offset: u64,
+    /// Number of JSON records before this position, including those that rotation has deleted. Not valid for a cursor
+    /// created by [`Cursor::before_end`].
+    pub record: u64,
+}
+
+impl Position {
+    /// The position before the first record that was ever written.
+    pub const START: Self = Self { segment: Segment::Binary(0), offset: 0, record: 0 };
+
+    /// Returns the position before the oldest record in `dir`.
+    pub fn oldest(dir: &Path) -> Self {
+        Segment::list(dir).first().map_or(Self::START, |segment| Self::new(*segment, 0))
+    }
+
+    fn new(segment: Segment, offset: u64) -> Self {
+        Self { segment, offset, record: segment.first_record() }
+    }
+}
+
+/// Consecutive lines of one segment.
+#[derive(Debug, Default)]
+pub struct Batch {
+    pub lines: Vec<LogLine>,
+    /// Whether more lines may be available immediately.
+    pub has_more: bool,
+}
+
+/// Reads a log forward.
+#[derive(Debug)]
+pub struct Cursor {
+    position: Position,
+    /// The current segment. It is kept open so that it can be read to the end after rotation has deleted it.
+    file: Option<File>,
+}
+
+impl Cursor {
+    /// Creates a cursor at `position`. If that was deleted, the cursor continues with the oldest record.
+    pub fn new(position: Position) -> Self {
+        Self { position, file: None }
+    }
+
+    /// Creates a cursor positioned before the last `lines` lines that match `options`.
+    pub fn before_end(dir: &Path, lines: u64, options: &LogOptions) -> io::Result<Self> {
+        let mut position = None;
+        let mut tail = TailScan { remaining: lines, ..TailScan::default() };
+        let mut decoder = Decoder::default();
+        for segment in Segment::list(dir).into_iter().rev() {
+            let Ok(file) = File::open(segment.path(dir)) else { break };
+            let mut end = file.metadata()?.len();
+            position.get_or_insert(Position::new(segment, end));
+            while end > 0 && !tail.is_complete() {
+                let record = match segment {
+                    Segment::Binary(_) => binary::record_before(&file, end)?,
+                    Segment::Json(_) => decoder.record_before(&file, end)?,
+                };
+                end -= record.size;
+                if record.line.is_some_and(|line| tail.visit(&line, options.matches(&line))) {
+                    position = Some(Position::new(segment, end));
+                }
+            }
+            if tail.is_complete() {
+                break;
+            }
+        }
+        Ok(Self::new(position.unwrap_or(Position::START)))
+    }
+
+    /// Returns the position of the next record.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// Reads records from the log in `dir` until they exceed `max_bytes` in their stored form.
+    pub fn read_batch(&mut self, dir: &Path, max_bytes: u64) -> io::Result<Batch> {
+        // Check before reading: once a newer segment exists, this segment is immutable.
+        let next = Segment::list(dir).into_iter().find(|other| *other > self.position.segment);
+        let mut batch = self.read_segment(dir, max_bytes)?;
+        if let Some(next) = next.filter(|_| !batch.has_more) {
+            if batch.lines.is_empty() {
+                *self = Self::new(Position::new(next, 0));
+            }
+            batch.has_more = true;
+        }
+        Ok(batch)
+    }
+
+    fn read_segment(&mut self, dir: &Path, max_bytes: u64) -> io::Result<Batch> {
+        let (position, mut batch) = (&mut self.position, Batch::default());
+        let file = match &mut self.file {
+            Some(file) => file,
+            unopened @ None => match File::open(position.segment.path(dir)) {
+                Ok(file) => unopened.insert(file),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(batch),
+                Err(error) => return Err(error),
+            },
+        };
+        // Users truncate `LogPath` to clear a log.
+        if file.metadata()?.len() < position.offset {
+            position.offset = 0;
+        }
+        let end = file.seek(SeekFrom::Start(position.offset))?.saturating_add(max_bytes);
+        let mut reader = BufReader::with_capacity(BUFFER_SIZE, file);
+        let mut decoder = Decoder::default();
+        while !batch.has_more {
+            let record = match position.segment {
+                Segment::Binary(_) => binary::next_record(&mut reader)?,
+                Segment::Json(_) => decoder.next_record(&mut reader)?,
+            };
+            let Some(record) = record else { break };
+            position.offset += record.size;
+            position.record += u64::from(matches!(position.segment, Segment::Json(_)));
+            batch.lines.extend(record.line);
+            batch.has_more = position.offset >= end;
+        }
+        Ok(batch)
+    }
+}
+
+/// State for scanning backward to find the last lines of a log.
+#[derive(Default)]
+struct TailScan {
+    /// Number of lines still to find.
+    remaining: u64,
+    /// Per stream, whether a record has been visited.
+    has_records: [bool; STREAM_COUNT],
+    /// Per stream, whether the earliest line found so far may start in an earlier record.
+    may_start_earlier: [bool; STREAM_COUNT],
+    /// Number of consecutive records that are not part of the tail.
+    skipped: u32,
+}
+
+impl TailScan {
+    fn is_complete(&self) -> bool {
+        self.remaining == 0
+            && (self.skipped > MAX_SKIPPED_RECORDS || !self.may_start_earlier.contains(&true))
+    }
+
+    /// Processes the preceding record and returns whether it is part of the tail.
+    fn visit(&mut self, record: &LogLine, is_match: bool) -> bool {
+        let stream = record.stream as usize;
+        let is_last = !std::mem::replace(&mut self.has_records[stream], true);
+        let ends_line = is_last || !record.is_fragment();
+        let included =
+            is_match && if ends_line { self.remaining > 0 } else { self.may_start_earlier[stream] };
+        if is_match {
+            self.may_start_earlier[stream] = included;
+            self.remaining -= u64::from(included && ends_line);
+        }
+        self.skipped = if included { 0 } else { self.skipped + 1 };
+        included
+    }
+}

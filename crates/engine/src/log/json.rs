@@ -1,0 +1,138 @@
+//! The record format of Docker's `json-file` driver: `{"log":"text\n","stream":"stdout","attrs":{…},"time":"…"}`.
+//!
+//! Two fields are extensions, which other readers ignore. `raw` holds the data in hexadecimal if it is not valid UTF-8,
+//! and `notice` marks a message from the engine.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, Read};
+use std::os::unix::fs::FileExt;
+
+use jiff::Timestamp;
+use memchr::memrchr;
+use serde::Deserialize;
+
+use super::{LogLine, LogStream, MAX_ATTRIBUTES_SIZE, MAX_PAYLOAD_SIZE, Record};
+
+/// Upper bound for the size of a record. Escaping expands a byte to at most six, and `raw` adds two.
+const MAX_RECORD_SIZE: u64 = 8 * (MAX_PAYLOAD_SIZE + MAX_ATTRIBUTES_SIZE) as u64 + 256;
+/// Number of bytes that are first searched for the start of a record.
+const INITIAL_WINDOW: u64 = 512;
+
+/// Encodes the records of one container.
+pub(super) struct Encoder {
+    /// The encoded `attrs` field, or empty.
+    attributes: String,
+    /// The last timestamp and its encoding. All lines of one read have the same timestamp.
+    time: Option<(u64, String)>,
+}
+
+impl Encoder {
+    pub fn new(attributes: &BTreeMap<String, String>) -> Self {
+        let object = serde_json::to_string(attributes).ok().filter(|_| !attributes.is_empty());
+        let attributes = object.map(|object| format!(",\"attrs\":{object}")).unwrap_or_default();
+        Self { attributes, time: None }
+    }
+
+    /// Appends a record to `out`. `data` must not exceed [`MAX_PAYLOAD_SIZE`] bytes.
+    pub fn encode(
+        &mut self,
+        out: &mut Vec<u8>,
+        time: u64,
+        stream: LogStream,
+        partial: bool,
+        data: &[u8],
+    ) {
+        let text = String::from_utf8_lossy(data);
+        out.extend_from_slice(b"{\"log\":");
+        // Writing a string to a vector cannot fail.
+        let _ = serde_json::to_writer(&mut *out, &*text);
+        if !partial {
+            out.pop();
+            out.extend_from_slice(b"\\n\"");
+        }
+        out.extend_from_slice(match stream {
+            LogStream::Stdout => b",\"stream\":\"stdout\"",
+            LogStream::Stderr => b",\"stream\":\"stderr\"",
+            LogStream::Engine => b",\"stream\":\"stderr\",\"notice\":true",
+        });
+        if matches!(text, Cow::Owned(_)) {
+            out.extend_from_slice(format!(",\"raw\":\"{}\"", hex::encode(data)).as_bytes());
+        }
+        out.extend_from_slice(self.attributes.as_bytes());
+        self.time.take_if(|(cached, _)| *cached != time);
+        let (_, suffix) = self.time.get_or_insert_with(|| {
+            let timestamp = Timestamp::from_nanosecond(time.into()).unwrap_or_default();
+            (time, format!(",\"time\":\"{timestamp}\"}}\n"))
+        });
+        out.extend_from_slice(suffix.as_bytes());
+    }
+}
+
+#[derive(Deserialize)]
+struct Fields<'a> {
+    log: String,
+    stream: &'a str,
+    time: &'a str,
+    raw: Option<&'a str>,
+    #[serde(default)]
+    notice: bool,
+}
+
+/// Decodes records.
+#[derive(Default)]
+pub(super) struct Decoder {
+    buffer: Vec<u8>,
+    /// The last timestamp and its value.
+    time: Option<(String, u64)>,
+}
+
+impl Decoder {
+    /// Reads the next record. Returns `None` at EOF or if the record is incomplete.
+    pub fn next_record(&mut self, reader: &mut impl BufRead) -> io::Result<Option<Record>> {
+        self.buffer.clear();
+        let size = reader.take(MAX_RECORD_SIZE).read_until(b'\n', &mut self.buffer)? as u64;
+        let is_complete = self.buffer.ends_with(b"\n") || size == MAX_RECORD_SIZE;
+        Ok(is_complete.then(|| Record { size, line: self.decode(0) }))
+    }
+
+    /// Reads the record that precedes offset `end`, which must not be 0.
+    pub fn record_before(&mut self, file: &File, end: u64) -> io::Result<Record> {
+        let limit = end.min(MAX_RECORD_SIZE);
+        let mut window = INITIAL_WINDOW.min(limit);
+        loop {
+            self.buffer.resize(window as usize, 0);
+            file.read_exact_at(&mut self.buffer, end - window)?;
+            let newline = memrchr(b'\n', &self.buffer[..self.buffer.len() - 1]);
+            if newline.is_some() || window == limit {
+                let start = newline.map_or(0, |index| index + 1);
+                return Ok(Record { size: window - start as u64, line: self.decode(start) });
+            }
+            window = (window * 8).min(limit);
+        }
+    }
+
+    /// Decodes the buffer from `start`. Returns `None` if it is corrupt, which a power loss can cause.
+    fn decode(&mut self, start: usize) -> Option<LogLine> {
+        let fields: Fields<'_> = serde_json::from_slice(&self.buffer[start..]).ok()?;
+        let time = match &self.time {
+            Some((text, time)) if text == fields.time => *time,
+            _ => {
+                let time = fields.time.parse::<Timestamp>().ok()?.as_nanosecond();
+                self.time.insert((fields.time.to_owned(), time.try_into().ok()?)).1
+            }
+        };
+        let stream = match fields.stream {
+            _ if fields.notice => LogStream::Engine,
+            "stderr" => LogStream::Stderr,
+            _ => LogStream::Stdout,
+        };
+        let mut data = fields.log.into_bytes();
+        let partial = data.pop_if(|last| *last == b'\n').is_none();
+        if let Some(raw) = fields.raw {
+            data = hex::decode(raw).ok()?;
+        }
+        Some(LogLine { time, stream, data: data.into(), partial })
+    }
+}

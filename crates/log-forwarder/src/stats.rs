@@ -1,0 +1,102 @@
+//! Delivery statistics for metrics and diagnostics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use swarm_api::Finding;
+
+/// Time for which dropped lines are reported as a problem.
+const DROP_REPORT_PERIOD: Duration = Duration::from_secs(3600);
+
+/// Statistics of one driver since the daemon started.
+#[derive(Debug, Clone, Default)]
+pub struct DriverStats {
+    /// Number of lines sent, including those that were sent again.
+    pub sent: u64,
+    /// Number of lines that were not delivered, by reason.
+    pub dropped: BTreeMap<&'static str, u64>,
+    /// Number of failed delivery attempts.
+    pub errors: u64,
+    /// The last error of each container whose delivery is failing, by container ID.
+    pub failures: BTreeMap<String, String>,
+    last_drop: Option<Instant>,
+}
+
+/// Why lines were not delivered.
+#[derive(Debug, Clone, Copy)]
+pub enum DropReason {
+    /// Rotation deleted them first.
+    Rotation,
+    /// The receiver rejected them.
+    Rejected,
+    /// The logs of removed containers exceeded their limit.
+    Retention,
+}
+
+impl DropReason {
+    const ALL: [Self; 3] = [Self::Rotation, Self::Rejected, Self::Retention];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Rotation => "rotation",
+            Self::Rejected => "rejected",
+            Self::Retention => "retention",
+        }
+    }
+}
+
+/// Statistics by driver name. Clones share state.
+#[derive(Clone, Default)]
+pub struct Stats(Arc<Mutex<BTreeMap<&'static str, DriverStats>>>);
+
+impl Stats {
+    pub fn update<T>(&self, driver: &'static str, update: impl FnOnce(&mut DriverStats) -> T) -> T {
+        let new = || DriverStats {
+            dropped: DropReason::ALL.map(|reason| (reason.name(), 0)).into(),
+            ..DriverStats::default()
+        };
+        update(self.0.lock().entry(driver).or_insert_with(new))
+    }
+
+    pub fn count_dropped(&self, driver: &'static str, reason: DropReason, lines: u64) {
+        if lines > 0 {
+            self.update(driver, |stats| {
+                *stats.dropped.entry(reason.name()).or_default() += lines;
+                stats.last_drop = Some(Instant::now());
+            });
+        }
+    }
+
+    pub fn snapshot(&self) -> BTreeMap<&'static str, DriverStats> {
+        self.0.lock().clone()
+    }
+
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for (driver, stats) in self.0.lock().iter() {
+            let mut add = |problem, remedy: &str| {
+                let subject = format!("{driver} log forwarding");
+                findings.push(Finding { subject, problem, remedy: remedy.to_owned() });
+            };
+            if let Some((id, error)) = stats.failures.first_key_value() {
+                let (count, id) = (stats.failures.len(), crate::options::short_id(id));
+                add(
+                    format!("delivery fails for {count} container(s), such as {id}: {error}"),
+                    "check that the receiver is running and reachable from this node",
+                );
+            }
+            if stats.last_drop.is_some_and(|time| time.elapsed() < DROP_REPORT_PERIOD) {
+                let reasons = stats.dropped.iter().filter(|(_, lines)| **lines > 0);
+                let reasons: Vec<_> = reasons.map(|(name, n)| format!("{name}: {n}")).collect();
+                add(
+                    format!("lines were dropped before delivery ({})", reasons.join(", ")),
+                    "check the receiver, or enlarge the local log with the cache-max-size or \
+                     max-size log option",
+                );
+            }
+        }
+        findings
+    }
+}
