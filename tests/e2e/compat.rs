@@ -2,8 +2,8 @@
 
 mod create;
 mod images;
-mod network;
 mod logs;
+mod network;
 mod swarm;
 
 use support::docker::DockerCli;

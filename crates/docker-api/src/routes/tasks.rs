@@ -6,7 +6,9 @@ use axum::response::{IntoResponse, Json, Response};
 use futures::future::try_join;
 use swarm_api::filter::FilterSet;
 use swarm_api::volume_credentials::redact_task;
-use swarm_api::{GetTaskRequest, ListTasksRequest, LogSelector, Task};
+use swarm_api::{
+    GetNodeRequest, GetServiceRequest, GetTaskRequest, ListTasksRequest, LogSelector, Task,
+};
 use swarm_client::call;
 use swarm_docker_types::task::{self as json, parse_state, task as to_json};
 
@@ -32,12 +34,25 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let request = list_request(&filters)?;
     let tasks = async { call!(api, list_tasks, request) };
     let (mut response, networks) = try_join(tasks, fetch_networks(&api)).await?;
+    require_filtered_objects(&api, &filters).await?;
     if api.is_restricted() {
         response.tasks.iter_mut().for_each(redact_task);
     }
     Ok(list::response(response.tasks, move |task, buffer| {
         list::write_json(buffer, &to_json(&task, &networks))
     }))
+}
+
+/// Fails if a filter has the ID of a removed service or node. The managers still list their tasks, but Docker clients rely on
+/// the error to detect the removal.
+async fn require_filtered_objects(api: &Api, filters: &FilterSet) -> Result<()> {
+    for service in filters.values("service") {
+        call!(api, get_service, GetServiceRequest { service: service.clone() })?;
+    }
+    for node in filters.values("node") {
+        call!(api, get_node, GetNodeRequest { node: node.clone() })?;
+    }
+    Ok(())
 }
 
 fn list_request(filters: &FilterSet) -> Result<ListTasksRequest> {
