@@ -17,15 +17,20 @@ impl DpkgRoot {
         for dir in ["info", "updates", "triggers"] {
             std::fs::create_dir_all(database.join(dir)).expect("failed to create dpkg directory");
         }
-        std::fs::write(database.join("status"), "").expect("failed to create dpkg status file");
+        // dpkg defers the triggers of a package whose dependencies are missing.
+        let libraries = "Package: libraries\nStatus: install ok installed\nVersion: 1\n\
+             Architecture: all\nMaintainer: a\nDescription: b\n\
+             Provides: libc6 (= 99), libgcc-s1, libseccomp2\n";
+        std::fs::write(database.join("status"), libraries)
+            .expect("failed to create dpkg status file");
         Self(root)
     }
 
     fn dpkg(&self, args: &[&str]) -> String {
         let mut dpkg = Command::new("dpkg");
         dpkg.arg("--root").arg(self.0.path());
-        // The root directory has no installed system, so dpkg can neither chroot into it nor check dependencies.
-        dpkg.args(["--force-script-chrootless", "--force-depends"]).args(args);
+        // The root directory has no installed system, so dpkg cannot chroot into it.
+        dpkg.arg("--force-script-chrootless").args(args);
         Outcome::run(&mut dpkg).ok()
     }
 

@@ -49,6 +49,17 @@ impl Error {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
+    /// Prefixes a validation error or name conflict from the managers with its gRPC code. Docker's clients match the
+    /// prefix for secrets and configs.
+    pub fn with_rpc_code(self) -> Self {
+        let code = match self.status {
+            StatusCode::BAD_REQUEST => Code::InvalidArgument,
+            StatusCode::CONFLICT => Code::AlreadyExists,
+            _ => return self,
+        };
+        Self { message: format!("rpc error: code = {code:?} desc = {}", self.message), ..self }
+    }
+
     /// Creates a 501 Not Implemented error for an unsupported Docker `feature`.
     pub fn unsupported(feature: &str) -> Self {
         Self::new(

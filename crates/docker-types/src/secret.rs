@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn errors_name_the_field_without_its_data() {
         let error = |json| parse(json).unwrap_err().to_string();
-        let expected = "invalid JSON: Data must be valid base64, not other text";
+        let expected =
+            "invalid JSON: Data must be valid base64, not illegal base64 data at input byte 2";
         assert_eq!(error(json!({"Data": "hi!"})), expected);
         let templating = json!({"Templating": {"Name": "golang", "Options": {"a": "b"}}});
         assert_eq!(error(templating), "Templating.Options is not supported");

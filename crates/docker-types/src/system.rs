@@ -62,7 +62,7 @@ objects! {
 
     /// Response of `POST /build/prune`.
     pub struct BuildPruneReport {
-        caches_deleted: Vec<String>,
+        caches_deleted: Option<Vec<String>>,
         space_reclaimed: u64,
     }
 }

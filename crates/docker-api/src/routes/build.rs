@@ -12,6 +12,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{Json, Response};
 use swarm_builder::{Builder, CacheRecord, Context, PrunePolicy};
+use swarm_docker_types::non_empty;
 use swarm_docker_types::system::{BuildCacheRecord, BuildPruneReport};
 use swarm_docker_types::time::rfc3339;
 use tokio_util::io::SyncIoBridge;
@@ -87,7 +88,7 @@ pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<BuildPru
     };
     let (removed, freed) = builder.prune_cache(&policy).await.map_err(to_api_error)?;
     api.events().emit(Event::for_prune("builder", freed));
-    Ok(Json(BuildPruneReport { caches_deleted: removed, space_reclaimed: freed }))
+    Ok(Json(BuildPruneReport { caches_deleted: non_empty(removed), space_reclaimed: freed }))
 }
 
 /// Returns the build cache usage for `/system/df`.

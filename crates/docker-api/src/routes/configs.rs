@@ -12,7 +12,7 @@ use swarm_docker_types::config::{Config, ConfigSpec, config as to_json};
 use swarm_docker_types::header::Created;
 
 use crate::api::Api;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::route::Path;
@@ -31,7 +31,10 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<Confi
 /// `POST /configs/create`
 pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Created>)> {
     let request = CreateConfigRequest { spec: Some(body.convert::<ConfigSpec>()?) };
-    let config = call!(api, create_config, request)?.config.unwrap_or_default();
+    let config = call!(api, create_config, request)
+        .map_err(Error::with_rpc_code)?
+        .config
+        .unwrap_or_default();
     Ok((StatusCode::CREATED, Json(Created { id: config.id })))
 }
 
@@ -51,7 +54,7 @@ pub async fn update(
     let version = Some(query.object_version("config")?);
     let request =
         UpdateConfigRequest { config_id, version, spec: Some(body.convert::<ConfigSpec>()?) };
-    call!(api, update_config, request)?;
+    call!(api, update_config, request).map_err(Error::with_rpc_code)?;
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use swarm_api::time::to_nanos;
 use swarm_api::{CreateNetworkRequest, Network, NetworkSpec, RemoveNetworkRequest};
 use swarm_client::{CallError, call};
 use swarm_docker_types::network::{NetworkCreate, NetworkCreated, NetworkInspect, NetworksPruned};
+use swarm_docker_types::non_empty;
 use tonic::Code;
 
 use crate::api::Api;
@@ -224,7 +225,7 @@ pub async fn prune(
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(Json(NetworksPruned { networks_deleted: removed }))
+    Ok(Json(NetworksPruned { networks_deleted: non_empty(removed) }))
 }
 
 /// Returns whether the caller may remove the network. Operators may remove only swarm-scoped networks of their stacks.

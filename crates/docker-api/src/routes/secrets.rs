@@ -12,7 +12,7 @@ use swarm_docker_types::header::Created;
 use swarm_docker_types::secret::{Secret, SecretSpec, secret as to_json};
 
 use crate::api::Api;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::route::Path;
@@ -31,7 +31,10 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<Secre
 /// `POST /secrets/create`
 pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode, Json<Created>)> {
     let request = CreateSecretRequest { spec: Some(body.convert::<SecretSpec>()?) };
-    let secret = call!(api, create_secret, request)?.secret.unwrap_or_default();
+    let secret = call!(api, create_secret, request)
+        .map_err(Error::with_rpc_code)?
+        .secret
+        .unwrap_or_default();
     Ok((StatusCode::CREATED, Json(Created { id: secret.id })))
 }
 
@@ -51,7 +54,7 @@ pub async fn update(
     let version = Some(query.object_version("secret")?);
     let request =
         UpdateSecretRequest { secret_id, version, spec: Some(body.convert::<SecretSpec>()?) };
-    call!(api, update_secret, request)?;
+    call!(api, update_secret, request).map_err(Error::with_rpc_code)?;
     Ok(())
 }
 

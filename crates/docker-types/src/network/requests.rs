@@ -60,5 +60,5 @@ pub struct NetworkDisconnect {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworksPruned {
-    pub networks_deleted: Vec<String>,
+    pub networks_deleted: Option<Vec<String>>,
 }

@@ -111,8 +111,13 @@ impl Serialize for Base64 {
 
 impl<'de> Deserialize<'de> for Base64 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let invalid = |_| D::Error::invalid_value(Unexpected::Other("other text"), &"valid base64");
-        STANDARD.decode(String::deserialize(deserializer)?).map(Self).map_err(invalid)
+        let text = String::deserialize(deserializer)?;
+        STANDARD.decode(&text).map(Self).map_err(|_| {
+            let is_illegal = |byte: u8| !byte.is_ascii_alphanumeric() && !b"+/=".contains(&byte);
+            let offset = text.bytes().position(is_illegal).unwrap_or(text.len());
+            let actual = format!("illegal base64 data at input byte {offset}");
+            D::Error::invalid_value(Unexpected::Other(&actual), &"valid base64")
+        })
     }
 }
 

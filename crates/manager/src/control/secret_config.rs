@@ -142,7 +142,10 @@ pub async fn update<T: SecretOrConfig>(
             let stored = tx.view().resolve::<T>(id)?;
             // Comparing the data would let an unauthorized caller guess its content.
             operator::check_readable(context.client.as_ref(), stored)?;
-            let mut new = relabel(stored, &desired)?;
+            // Docker's clients compare the whole message.
+            let mut new = stored
+                .with_labels_from(&desired)
+                .map_err(|_| ApiError::Invalid("only updates to Labels are allowed".to_owned()))?;
             context.set_expected_version(tx.view(), &mut new, version);
             let id = new.id().to_owned();
             tx.update(new)?;

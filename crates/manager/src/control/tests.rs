@@ -143,12 +143,12 @@ async fn only_secret_labels_are_mutable() {
     assert_eq!(Status::from(error).code(), tonic::Code::Aborted);
     labeled.data = b"other".to_vec();
     let error = secret::update(&context, update(labeled.clone())).await.unwrap_err();
-    let expected = "secret password: only updates to Labels are allowed; cannot change data";
+    let expected = "only updates to Labels are allowed";
     assert_eq!(error.to_string(), expected);
     labeled.data.clear();
     labeled.template_driver = template::DRIVER.into();
     let error = secret::update(&context, update(labeled)).await.unwrap_err();
-    assert!(error.to_string().ends_with("cannot change template driver"), "{error}");
+    assert_eq!(error.to_string(), "only updates to Labels are allowed");
 }
 
 #[tokio::test]
@@ -172,7 +172,7 @@ async fn label_update_preserves_template_driver() {
     assert_eq!(updated.spec, Some(expected.clone()));
     let plain = ConfigSpec { template_driver: String::new(), ..expected };
     let error = config::update(&context, update(plain)).await.unwrap_err();
-    assert!(error.to_string().ends_with("cannot change template driver"), "{error}");
+    assert_eq!(error.to_string(), "only updates to Labels are allowed");
 }
 
 #[tokio::test]

@@ -32,7 +32,8 @@ impl PruneFlags {
             return Ok(());
         }
         let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
-        let mut removed = self.node.engine(client).prune_networks(&filters).await?.networks_deleted;
+        let pruned = self.node.engine(client).prune_networks(&filters).await?;
+        let mut removed = pruned.networks_deleted.unwrap_or_default();
         removed.sort_by(|a, b| natural_cmp(a, b));
         if !removed.is_empty() {
             output::line(format_args!("Deleted Networks:\n{}", removed.join("\n")))?;

@@ -45,7 +45,8 @@ impl PruneFlags {
         let containers = engine.prune_containers(&filter).await?;
         print_deleted("container", &containers.containers_deleted.unwrap_or_default())?;
         let mut reclaimed = containers.space_reclaimed;
-        print_deleted("network", &engine.prune_networks(&filter).await?.networks_deleted)?;
+        let networks = engine.prune_networks(&filter).await?.networks_deleted;
+        print_deleted("network", &networks.unwrap_or_default())?;
         if self.volumes {
             let volumes = engine.prune_volumes(&filter).await?;
             print_deleted("volume", &volumes.volumes_deleted)?;
