@@ -76,8 +76,8 @@ pub const DEFAULT_SHM_SIZE: u64 = 64 << 20;
 /// Applies `add` and `drop` to the default capabilities. The `CAP_` prefix is optional, and `ALL` selects every
 /// capability. Fails if a name is unknown.
 pub fn resolve_capabilities(add: &[String], drop: &[String]) -> Result<Vec<String>, String> {
-    let add = normalize_names(add)?;
-    let drop = normalize_names(drop)?;
+    let add = normalize_names(add).map_err(|error| format!("invalid CapAdd: {error}"))?;
+    let drop = normalize_names(drop).map_err(|error| format!("invalid CapDrop: {error}"))?;
     let all_added = add.iter().any(|name| name == "ALL");
     let all_dropped = drop.iter().any(|name| name == "ALL");
     let granted = ALL_CAPABILITIES.iter().filter(|name| {
@@ -118,7 +118,7 @@ fn normalize_names(names: &[String]) -> Result<Vec<String>, String> {
             if ALL_CAPABILITIES.contains(&full.as_str()) {
                 Ok(full)
             } else {
-                Err(format!("unknown capability {name:?}"))
+                Err(format!("unknown capability: {full:?}"))
             }
         })
         .collect()
@@ -152,6 +152,6 @@ mod tests {
     #[test]
     fn rejects_unknown_capability() {
         let error = resolve_capabilities(&strings(&["FLY"]), &[]).unwrap_err();
-        assert_eq!(error, "unknown capability \"FLY\"");
+        assert_eq!(error, "invalid CapAdd: unknown capability: \"CAP_FLY\"");
     }
 }

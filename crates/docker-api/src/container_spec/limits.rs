@@ -46,9 +46,8 @@ pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<R
     let mut number =
         |key: &str| Ok::<_, Error>(host_config.number::<i64>(key)?.filter(|n| *n != 0));
     let positive = |value: Option<i64>| value.and_then(|n| u64::try_from(n).ok());
-    if swappiness.is_some_and(|n| !(0..=100).contains(&n)) {
-        let message =
-            "Invalid value: memory swappiness must be from 0 to 100, or -1 for the host default";
+    if let Some(value) = swappiness.filter(|n| !(0..=100).contains(n)) {
+        let message = format!("Invalid value: {value}, valid memory swappiness range is 0-100");
         return Err(Error::invalid(message));
     }
     let weight = number("BlkioWeight")?;

@@ -43,7 +43,7 @@ pub(super) fn parse(
     }
     match host_config.string("UTSMode")?.as_str() {
         "" => {}
-        "host" if spec.hostname.is_some() => {
+        "host" if has_custom_hostname(spec) => {
             return Err(Error::invalid("conflicting options: hostname and the UTS mode"));
         }
         "host" => spec.uts = Sharing::Host,
@@ -59,6 +59,19 @@ pub(super) fn parse(
         "" | "host" => Ok(unset),
         mode => Err(invalid("USER", mode)),
     }
+}
+
+/// Returns whether the request has a hostname that conflicts with a shared namespace.
+pub(super) fn has_custom_hostname(spec: &ContainerSpec) -> bool {
+    spec.hostname.as_deref().is_some_and(|name| !is_default_hostname(name))
+}
+
+/// Returns whether `name` is a short container ID or the host's name, which inspect reports if no hostname was requested.
+fn is_default_hostname(name: &str) -> bool {
+    const SHORT_ID_LEN: usize = 12;
+    let host_name = || std::fs::read_to_string("/proc/sys/kernel/hostname");
+    (name.len() == SHORT_ID_LEN && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        || host_name().is_ok_and(|host_name| host_name.trim_end() == name)
 }
 
 impl UnsetModes {

@@ -100,7 +100,7 @@ fn check_mode_conflicts(spec: &ContainerSpec, settings: &ContainerSettings) -> R
     }
     let publishes = settings.publish_all || !settings.ports.is_empty();
     let conflicts = [
-        (spec.hostname.is_some(), "hostname and the network mode"),
+        (super::namespaces::has_custom_hostname(spec), "hostname and the network mode"),
         (
             has_links,
             "container type network can't be used with links. This would result in undefined \

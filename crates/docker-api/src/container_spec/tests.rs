@@ -160,6 +160,14 @@ fn normalizes_workdir_and_entrypoint() {
 }
 
 #[test]
+fn host_uts_namespace_accepts_only_a_generated_hostname() {
+    let parse_hostname = |name: &str| {
+        parse(json!({"Image": "busybox", "Hostname": name, "HostConfig": {"UTSMode": "host"}}))
+    };
+    assert!(parse_hostname("0123456789ab").is_ok() && parse_hostname("custom.invalid").is_err());
+}
+
+#[test]
 fn rejects_invalid_config() {
     let healthcheck = |check: Value| json!({"Image": "busybox", "Healthcheck": check});
     for (config, expected) in [

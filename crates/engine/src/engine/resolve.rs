@@ -62,14 +62,13 @@ pub fn env(spec: &ContainerSpec, image: &ImageConfig, hostname: &str) -> Vec<Str
 /// Returns the effective health check, or `None` if there is none or it is disabled.
 pub fn healthcheck(spec: &ContainerSpec, image: &ImageConfig) -> Option<Healthcheck> {
     let inherited = image.healthcheck.as_ref().map(Healthcheck::from);
-    let mut check = match (&spec.healthcheck, inherited) {
+    let check = match (&spec.healthcheck, inherited) {
         (Some(custom), None) => custom.clone(),
         (Some(custom), Some(base)) => merge_healthcheck(custom, base),
         (None, Some(base)) => base,
         (None, None) => return None,
     };
-    check.test.retain(|arg| !arg.is_empty());
-    let is_disabled = check.test.is_empty() || check.test[0] == "NONE";
+    let is_disabled = check.test.first().is_none_or(|kind| kind.is_empty() || kind == "NONE");
     (!is_disabled).then_some(check)
 }
 

@@ -14,7 +14,7 @@ use swarm_engine::plan::PlanMount;
 use swarm_engine::plugin::PluginError;
 use swarm_engine::{EngineError, Mount, MountKind};
 use swarm_image::{ImageError, Platform};
-use swarm_standalone::host_config::Endpoint;
+use swarm_standalone::host_config::{ContainerSettings, Endpoint, NetworkMode};
 
 use super::{find, limits};
 use crate::api::Api;
@@ -68,12 +68,17 @@ pub async fn create(
         settings.endpoints.push(Endpoint { network, ..endpoint });
     }
     let mut warnings = limits::validate_for_host(&api, &mut spec.resources)?;
+    warnings.extend(discarded_option_warnings(&settings));
     warnings.extend(check_platform(&api, &query, &spec.image).await?);
     let image = spec.image.clone();
     let container = api.containers().create(spec, settings).await.map_err(|error| match error {
         swarm_standalone::ContainersError::Engine(
             EngineError::ImageNotFound(_) | EngineError::Image(ImageError::NotFound(_)),
         ) => Error::not_found(format!("No such image: {image}")),
+        // Docker's message has no details for references in lowercase, and clients compare it exactly.
+        swarm_standalone::ContainersError::Engine(EngineError::Image(
+            ImageError::InvalidReference { .. },
+        )) if !image.contains(char::is_uppercase) => Error::invalid("invalid reference format"),
         // Clients pull the image after a 404.
         swarm_standalone::ContainersError::Engine(EngineError::Plugin(
             error @ PluginError::NotFound(_),
@@ -106,6 +111,17 @@ async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<Opt
         "image with reference {reference} was found but its platform ({actual}) does not match the \
          specified platform ({requested})"
     )))
+}
+
+/// Returns a warning for each requested option that has no effect.
+fn discarded_option_warnings(settings: &ContainerSettings) -> Vec<String> {
+    let has_host_ports = settings.network == NetworkMode::Host && !settings.ports.is_empty();
+    let cpu_percent = settings.request["HostConfig"]["CpuPercent"].as_i64().unwrap_or(0);
+    let warnings = [
+        (has_host_ports, "Published ports are discarded when using host network mode"),
+        (cpu_percent > 0, "linux does not support CPU percent. Percent discarded."),
+    ];
+    warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
 }
 
 fn foreign_platform_warning(platform: &Platform) -> Option<String> {
