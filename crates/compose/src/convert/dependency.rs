@@ -76,8 +76,9 @@ impl<'a> Converter<'a> {
             let (name, key) = (services[to].spec.name().to_owned(), services[to].key.clone());
             services[from].spec.depends_on.retain(|dependency| dependency.service != name);
             let service = self.top_level_object("services", &services[from].key);
-            let view = service.and_then(|service| service.get("depends_on")?.get(&key));
-            let view = view.unwrap_or_else(|| self.root.clone());
+            let entries = service.and_then(|s| parse_depends_on(&s.get("depends_on")?).ok());
+            let entry = entries.into_iter().flatten().find(|entry| entry.key == key);
+            let view = entry.map_or_else(|| self.root.clone(), |entry| entry.view);
             self.report.warn(&view.node.position, &view.path, format!("ignored: {message}"));
         }
         let mut services: Vec<_> = services.into_iter().map(Some).collect();
