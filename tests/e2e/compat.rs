@@ -4,6 +4,7 @@ mod create;
 mod images;
 mod logs;
 mod network;
+mod runtime;
 mod swarm;
 
 use support::docker::DockerCli;

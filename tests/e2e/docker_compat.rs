@@ -31,7 +31,7 @@ fn invalid_operations_fail_with_docker_error_messages() {
     assert_eq!(docker("inspect -f {{.HostConfig.Ulimits}} unlimited").ok(), "[core=-1:-1]");
     docker("rm unlimited").ok();
     docker("unpause runs").ok();
-    for (command, code) in [("nothere", 126), ("/etc/passwd", 126), ("sh -c 'exit 3'", 3)] {
+    for (command, code) in [("nothere", 127), ("/etc/passwd", 126), ("sh -c 'exit 3'", 3)] {
         assert_eq!(docker(&format!("exec runs {command}")).code, Some(code), "{command}");
     }
     assert_eq!(

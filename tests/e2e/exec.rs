@@ -168,7 +168,7 @@ fn docker_cli_execs_and_attaches_to_task_container() {
     let outcome = exec(&[&flags[..], &["echo $A $PWD $(id -u); echo wrong >&2; exit 7"]].concat());
     let expected = (Some(7), "b /etc 1000\n", "wrong\n");
     assert_eq!((outcome.code, &*outcome.stdout, &*outcome.stderr), expected);
-    assert_eq!(exec(&[&container, "nothere"]).code, Some(126));
+    assert_eq!(exec(&[&container, "nothere"]).code, Some(127));
     let echo = run_with_input(&mut command(&["exec", "-i", &container, "cat"]), "to and fro\n");
     assert_eq!((echo.code, &*echo.stdout), (Some(0), "to and fro\n"));
 

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::http::StatusCode;
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use swarm_api::detach_keys::DetachKeys;
 use swarm_api::time::unix_nanos;
 use swarm_docker_types::exec::{ExecInspect, ProcessConfig};
-use swarm_engine::{Command, SessionTerminal, TerminalSize};
+use swarm_engine::{Command, ContainerState, Phase, SessionTerminal, TerminalSize};
 
 use crate::error::{Error, Result};
 use crate::events::{Event, EventBus};
@@ -31,6 +32,8 @@ const MAX_EVENT_COMMAND_LEN: usize = 4096;
 pub struct ExecConfig {
     /// Container ID.
     pub container: String,
+    /// Start time of the container. An instance cannot be started after the container has stopped or restarted.
+    pub container_started_at: Option<u64>,
     pub command: Command,
     pub has_terminal: bool,
     pub terminal_size: TerminalSize,
@@ -55,6 +58,10 @@ pub struct Exec {
     pub id: String,
     pub config: ExecConfig,
     state: Mutex<State>,
+    /// Host PID of the command, or 0 if it is unknown.
+    pid: AtomicI32,
+    /// Size that was requested before the terminal existed. Locked after `state`.
+    pending_size: Mutex<Option<TerminalSize>>,
     /// Event bus and template for this instance's events.
     emitter: Option<(EventBus, Event)>,
 }
@@ -88,7 +95,8 @@ impl Execs {
         let id: String = rand::random::<[u8; 32]>().iter().map(|b| format!("{b:02x}")).collect();
         let state = Mutex::new(State::Created(Instant::now()));
         let emitter = emitter.map(|(events, event)| (events, event.with("execID", &id)));
-        let exec = Exec { id: id.clone(), config, state, emitter };
+        let (pid, pending_size) = Default::default();
+        let exec = Exec { id: id.clone(), config, state, pid, pending_size, emitter };
         exec.emit("exec_create", None);
         execs.insert(id.clone(), Arc::new(exec));
         Ok(id)
@@ -97,8 +105,26 @@ impl Execs {
     /// Looks up an exec instance by ID.
     pub fn get(&self, id: &str) -> Result<Arc<Exec>> {
         let exec = self.0.lock().get(id).cloned();
-        exec.ok_or_else(|| Error::not_found(format!("No such exec instance: {id}")))
+        exec.ok_or_else(|| not_found(id))
     }
+
+    /// Returns the sorted IDs of the instances in `container` that are running or can be started.
+    pub fn active_ids(&self, container: &ContainerState) -> Vec<String> {
+        let is_active = |exec: &&Arc<Exec>| {
+            exec.config.container == container.id
+                && exec.belongs_to_current_run(container)
+                && !matches!(*exec.state.lock(), State::Exited(..))
+        };
+        let mut ids: Vec<_> =
+            self.0.lock().values().filter(is_active).map(|e| e.id.clone()).collect();
+        ids.sort();
+        ids
+    }
+}
+
+/// Returns the error for an unknown exec instance.
+pub fn not_found(id: &str) -> Error {
+    Error::not_found(format!("No such exec instance: {id}"))
 }
 
 impl Exec {
@@ -108,6 +134,16 @@ impl Exec {
             State::Running(_) => true,
             State::Created(since) | State::Exited(_, since) => since.elapsed() < RETENTION,
         }
+    }
+
+    fn belongs_to_current_run(&self, container: &ContainerState) -> bool {
+        container.phase == Phase::Running
+            && container.started_at == self.config.container_started_at
+    }
+
+    /// Returns whether the container stopped before the instance was started.
+    pub fn has_expired(&self, container: &ContainerState) -> bool {
+        matches!(*self.state.lock(), State::Created(_)) && !self.belongs_to_current_run(container)
     }
 
     /// Marks the instance as running. Fails if it has already been started.
@@ -126,9 +162,14 @@ impl Exec {
         Err(Error::new(StatusCode::CONFLICT, message))
     }
 
-    /// Sets the terminal of the running instance.
-    pub fn set_terminal(&self, terminal: Option<SessionTerminal>) {
-        *self.state.lock() = State::Running(terminal);
+    /// Sets the PID and the terminal of the running instance.
+    pub fn set_process(&self, pid: Option<i32>, terminal: Option<SessionTerminal>) {
+        self.pid.store(pid.unwrap_or(0), Ordering::Relaxed);
+        let mut state = self.state.lock();
+        if let (Some(terminal), Some(size)) = (&terminal, self.pending_size.lock().take()) {
+            terminal.resize(size);
+        }
+        *state = State::Running(terminal);
     }
 
     /// Marks the instance as exited with `code`.
@@ -153,22 +194,20 @@ impl Exec {
         });
     }
 
-    /// Resizes the instance's terminal.
+    /// Resizes the instance's terminal, if any. Clients resize right after the start request, so the terminal may not exist yet.
     pub fn resize(&self, size: TerminalSize) -> Result<()> {
         match &*self.state.lock() {
-            State::Running(Some(terminal)) => {
-                terminal.resize(size);
-                Ok(())
-            }
-            _ => {
-                let message = format!("exec instance {} has no active terminal", self.id);
-                Err(Error::new(StatusCode::CONFLICT, message))
+            State::Running(Some(terminal)) => terminal.resize(size),
+            State::Created(_) | State::Running(None) => *self.pending_size.lock() = Some(size),
+            State::Exited(..) => {
+                let message = format!("exec instance {} is not running", self.id);
+                return Err(Error::new(StatusCode::CONFLICT, message));
             }
         }
+        Ok(())
     }
 
-    /// Returns the response for `GET /exec/{id}/json`. The shim does not report the PID, so it is always 0, which Docker
-    /// uses when there is no process.
+    /// Returns the response for `GET /exec/{id}/json`.
     pub fn inspect(&self) -> ExecInspect {
         let ExecConfig { container, command, has_terminal, stdin, stdout, stderr, .. } =
             &self.config;
@@ -196,7 +235,7 @@ impl Exec {
             can_remove: code.is_some(),
             container_id: container.clone(),
             detach_keys: self.config.detach_keys.clone(),
-            pid: 0,
+            pid: self.pid.load(Ordering::Relaxed),
         }
     }
 }
@@ -218,8 +257,9 @@ mod tests {
         exec.mark_running().unwrap();
         assert_eq!(json!(exec.inspect())["Running"], true);
         assert_eq!(exec.mark_running().unwrap_err().status, StatusCode::CONFLICT);
-        assert!(exec.resize(TerminalSize::default()).is_err());
+        assert!(exec.resize(TerminalSize::default()).is_ok());
         exec.mark_exited(3);
+        assert!(exec.resize(TerminalSize::default()).is_err());
         assert!(exec.mark_running().unwrap_err().message.ends_with("has already run"));
         let actual = json!(execs.get(&id).unwrap().inspect());
         assert_eq!((&actual["ExitCode"], &actual["Running"]), (&json!(3), &json!(false)));

@@ -4,6 +4,7 @@
 use std::future::pending;
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -12,8 +13,15 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
+use swarm_engine::unix_socket::has_unread_output;
 use tokio::io::Interest;
 use tokio::net::UnixStream;
+use tokio::time::{Instant, sleep};
+
+/// Maximum time to wait for a client to read the response headers.
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The kernel has no notification for an empty send queue, so it is polled.
+const HEADER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Distinguishes a client that has disconnected from one that has only closed its input. Available as an extension of
 /// upgrade requests. The connection stays open until all clones are dropped.
@@ -24,6 +32,15 @@ impl Hangup {
     /// Watches a duplicate of the client's socket.
     pub fn new(socket: Option<UnixStream>) -> Self {
         Self(socket.map(Arc::new))
+    }
+
+    /// Waits until the client has read the response headers. The Docker SDK for Python reads them through a buffer that it
+    /// then discards, so it loses output that arrives before it has read them.
+    async fn wait_for_headers_read(self) {
+        let deadline = Instant::now() + HEADER_READ_TIMEOUT;
+        while self.0.as_deref().is_some_and(has_unread_output) && Instant::now() < deadline {
+            sleep(HEADER_POLL_INTERVAL).await;
+        }
     }
 
     /// Waits until the client has closed both directions of its connection. Never completes without a socket.
@@ -42,13 +59,14 @@ impl Hangup {
 }
 
 /// A client's request to upgrade the connection.
-pub struct UpgradeRequest(OnUpgrade);
+pub struct UpgradeRequest(OnUpgrade, Hangup);
 
 impl UpgradeRequest {
     /// Takes the upgrade request from `request`, if present.
     pub fn from_request(request: &mut Request) -> Option<Self> {
         let has_upgrade = request.headers().contains_key(UPGRADE);
-        request.extensions_mut().remove::<OnUpgrade>().filter(|_| has_upgrade).map(Self)
+        let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| has_upgrade)?;
+        Some(Self(upgrade, request.extensions().get::<Hangup>().cloned().unwrap_or_default()))
     }
 
     /// Accepts an upgrade to a raw stream. `handler` receives the connection after the response is sent.
@@ -76,7 +94,10 @@ impl UpgradeRequest {
     {
         swarm_budget::spawn(async move {
             match self.0.await {
-                Ok(connection) => handler(TokioIo::new(connection)).await,
+                Ok(connection) => {
+                    self.1.wait_for_headers_read().await;
+                    handler(TokioIo::new(connection)).await;
+                }
                 Err(error) => {
                     tracing::debug!(%error, "client disconnected before the connection upgrade")
                 }

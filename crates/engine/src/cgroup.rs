@@ -5,12 +5,14 @@
 //! - [`block_io`]: per-device block I/O limits.
 //! - [`device`]: device access control.
 //! - [`limits`]: resource limits.
+//! - [`oom`]: out-of-memory notifications.
 //! - [`running`]: updates the limits of a running container and freezes it.
 //! - [`usage`]: resource usage statistics.
 
 pub mod block_io;
 pub mod device;
 pub mod limits;
+pub mod oom;
 pub mod path;
 pub mod running;
 pub mod subtree;

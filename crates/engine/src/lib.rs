@@ -19,9 +19,11 @@ pub mod profile;
 mod restricted_paths;
 mod runtime_config;
 pub mod shim;
+mod signal;
 pub mod spec;
 mod state;
 pub mod ulimit;
+pub mod unix_socket;
 pub mod volume;
 pub mod wire;
 
@@ -31,12 +33,13 @@ pub use engine::LogDrivers;
 pub use engine::{
     Attachment, ContainerAction, ContainerEvent, DEFAULT_PATH, DEFAULT_STOP_GRACE_PERIOD, Engine,
     EngineConfig, Output, Rootfs, Sample, Session, SessionEvent, SessionInput, SessionTerminal,
-    Traffic, TrafficCounters, VolumePause, WaitCondition, parse_signal, read_traffic,
+    Traffic, TrafficCounters, VolumePause, WaitCondition, read_traffic,
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
 pub use restricted_paths::RestrictedPaths;
 pub use runtime_config::RuntimeConfig;
+pub use signal::parse_signal;
 pub use spec::*;
 pub use state::{
     CheckResult, Container, ContainerState, ExitStatus, HealthLog, HealthState, Phase,

@@ -49,6 +49,9 @@ pub struct ExitStatus {
     pub signal: Option<i32>,
     /// Whether the OOM killer killed a process in the container.
     pub oom_killed: bool,
+    /// Number of processes that the OOM killer killed. Older shims report 0.
+    #[serde(default)]
+    pub oom_kills: u64,
     /// Exit time in nanoseconds since the Unix epoch.
     pub finished_at: u64,
     /// Reason that the engine terminated the container or could not observe its exit, such as a reboot.
@@ -72,7 +75,7 @@ pub enum HealthState {
 }
 
 /// Results of a container's recent health checks.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct HealthLog {
     /// Number of consecutive failed checks.
     pub failing_streak: u32,
@@ -81,7 +84,7 @@ pub struct HealthLog {
 }
 
 /// Result of a single health check.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CheckResult {
     /// Start time in nanoseconds since the Unix epoch.
     pub started_at: u64,
@@ -155,6 +158,16 @@ impl ContainerState {
     /// Returns the health check from the specification, falling back to the image's.
     pub fn healthcheck(&self) -> Option<&Healthcheck> {
         self.record.healthcheck.as_ref()
+    }
+
+    /// Returns the health state that Docker reports, which is unhealthy once a container with a health check has exited.
+    pub fn reported_health(&self) -> HealthState {
+        let has_exited = matches!(self.phase, Phase::Exited(_));
+        if has_exited && self.healthcheck().is_some() {
+            HealthState::Unhealthy
+        } else {
+            self.health
+        }
     }
 
     /// Returns the driver of one of the container's volumes.

@@ -25,8 +25,10 @@ pub enum Request {
     State,
     /// Waits for the container to exit. The response is `Exit`.
     Wait,
-    /// Runs a command. The response is a series of `Output` frames followed by `Exit`. The command is killed if the
-    /// connection closes.
+    /// Resolves a user in the container's account files. The response is `Ok` or `Error`.
+    CheckUser(String),
+    /// Runs a command. The response is `Ok` once it has started, a series of `Output` frames, and `Exit`. The command is
+    /// killed if the connection closes.
     Exec(Command),
     /// Runs a command with dedicated streams. The shim sends `Ok` once the command has started, along with the stream
     /// descriptors: either the terminal, or pipes for stdout, stderr and (if requested) stdin. The final frame is
@@ -41,7 +43,7 @@ pub enum Request {
     /// Closes the container's stdin. The container reads EOF once all other copies of the descriptor are closed. The
     /// response is `Ok`.
     CloseInput,
-    /// Resizes the container's terminal. The response is `Ok` or `Error`.
+    /// Resizes the container's terminal, if it has one. The response is `Ok`.
     Resize(TerminalSize),
     /// Runs a file operation as a process in the container. Its input and output pipes are passed as for `Open`.
     Files(FileAction),
@@ -111,7 +113,7 @@ pub struct StreamOptions {
     pub terminal: Option<TerminalSize>,
     /// Whether the caller writes to a stdin pipe. Otherwise the command reads EOF.
     pub stdin: bool,
-    /// Whether output is discarded. If set, the response contains no descriptors.
+    /// Whether output is discarded. If set, the response contains no descriptor other than the terminal.
     pub detached: bool,
 }
 
@@ -125,7 +127,7 @@ pub struct TerminalSize {
 /// The kind of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameKind {
-    /// Success without a payload.
+    /// Success. For a command, the payload is its host PID (4 bytes, little endian), which older shims omit.
     Ok = 0,
     /// A [`Failure`] as JSON.
     Error = 1,
@@ -147,6 +149,9 @@ impl FrameKind {
             .find(|kind| *kind as u8 == byte)
     }
 }
+
+/// [`Failure`] code for a user or group that does not exist in the container.
+pub const UNKNOWN_USER_CODE: i32 = -2;
 
 /// Error response to a request. `code` is 126 or 127 if a command could not be executed.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_engine::{ContainerAction, ContainerState, Owner, Phase};
+use swarm_engine::{ContainerAction, ContainerState, EngineError, Owner, Phase};
 use tokio::time::timeout;
 
 use crate::containers::Containers;
@@ -12,6 +12,8 @@ use crate::restart::RestartPolicy;
 
 /// Maximum time to wait for a killed container to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time that a kill waits for another operation, such as an automatic restart.
+const KILL_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
 
@@ -38,22 +40,25 @@ impl Containers {
     /// restart policy.
     pub async fn kill(&self, reference: &str, signal: i32) -> Result<()> {
         let container = self.inner.engine.inspect(reference)?;
-        if container.phase != Phase::Running {
+        if container.phase != Phase::Running && !self.is_restarting(&container) {
             let message = format!("container {} is not running", container.id);
             return Err(ContainersError::InvalidState(message));
         }
         let is_stop_signal =
             signal == container.stop_signal() || matches!(signal, SIGKILL | SIGTERM);
-        // Do not wait for the lock, because a slow stop must not block a kill. If the lock is held, that operation
-        // determines whether the container restarts.
+        // A slow operation must not block a kill. If it holds the lock, it determines whether the container restarts.
         if is_stop_signal && container.owner() == Owner::User {
             let entry = self.entry(&container.id);
-            if let Ok(_guard) = entry.op_lock.try_lock() {
+            if let Ok(_guard) = timeout(KILL_LOCK_TIMEOUT, entry.op_lock.lock()).await {
                 self.cancel_restart(&container.id);
                 self.mark_stopped(&container).await?;
             }
         }
-        self.inner.engine.kill(&container.id, signal).await?;
+        match self.inner.engine.kill(&container.id, signal).await {
+            // The container has just exited or is waiting for its next restart, so it has no process.
+            Err(EngineError::InvalidState { .. }) => {}
+            result => result?,
+        }
         // Wait for the exit because clients usually remove the container next. The timeout covers hung containers.
         if signal == SIGKILL
             && timeout(KILL_TIMEOUT, self.inner.engine.wait(&container.id)).await.is_ok()

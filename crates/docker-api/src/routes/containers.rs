@@ -228,7 +228,7 @@ fn matches_filters(
             || name_patterns.matches(&format!("/{}", container.name)))
         && match_any("status", &|status| status == net_state.container_state(container))
         && match_any("exited", &|filter| exit_code.as_deref() == Some(filter))
-        && match_any("health", &|health| health == inspect::health_name(container.health))
+        && match_any("health", &|health| health == inspect::health_name(container.reported_health()))
         && match_any("is-task", &|filter| is_true(filter) == network_settings::is_task(container))
         // Linux supports only the default isolation.
         && match_any("isolation", &|filter| filter.eq_ignore_ascii_case("default"))
@@ -250,6 +250,10 @@ pub async fn inspect(
     let sizes = Sizes::measure(&api, if query.flag("size") { containers } else { &[] }).await;
     let mut response = inspect::inspect_response(&container, image.as_ref(), &net_state);
     network_details::add(&api, &container, version, &mut response);
+    // The ID of an instance is sufficient to start it, and it may be an admin's privileged command.
+    if !api.is_restricted() {
+        response.exec_ids = swarm_docker_types::non_empty(api.execs().active_ids(&container));
+    }
     if !api.can_see_details(&container) {
         redact::container_inspect(&mut response);
     } else if api.is_restricted() {

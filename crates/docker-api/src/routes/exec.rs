@@ -2,6 +2,8 @@
 
 mod run;
 
+use std::sync::Arc;
+
 use axum::Extension;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::StatusCode;
@@ -10,12 +12,12 @@ use serde_json::Value;
 use swarm_api::detach_keys::DetachKeys;
 use swarm_docker_types::exec::ExecInspect;
 use swarm_docker_types::response::IdResponse;
-use swarm_engine::{Command, Phase, TerminalSize};
+use swarm_engine::{Command, ContainerState, Phase, TerminalSize};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::events::Event;
-use crate::execs::ExecConfig;
+use crate::execs::{self, Exec, ExecConfig};
 use crate::fields::Fields;
 use crate::hijack::UpgradeRequest;
 use crate::logs::LogFormat;
@@ -31,14 +33,7 @@ pub async fn create(
     mut body: Fields,
 ) -> Result<(StatusCode, Json<IdResponse>)> {
     let container = find(&api, &id)?;
-    if container.phase != Phase::Running {
-        let message = format!("container {} is not running", container.id);
-        return Err(Error::new(StatusCode::CONFLICT, message));
-    }
-    if container.is_paused {
-        let message = format!("Container {id} is paused, unpause the container before exec");
-        return Err(Error::new(StatusCode::CONFLICT, message));
-    }
+    ensure_active(&api, &container, &id)?;
     let privileged = body.flag("Privileged")?;
     if privileged {
         api.deny_operator("a privileged command")?;
@@ -58,8 +53,14 @@ pub async fn create(
         user: non_empty(body.string("User")?),
         privileged,
     };
+    if let Some(user) = command.user.as_deref().filter(|user| contains_name(user))
+        && let Some(message) = api.engine().unknown_user_error(&container.id, user).await
+    {
+        return Err(Error::invalid(message));
+    }
     let emitter = (api.events().clone(), Event::for_container(&container, ""));
     let config = ExecConfig {
+        container_started_at: container.started_at,
         container: container.id,
         command,
         has_terminal: body.flag("Tty")?,
@@ -72,6 +73,35 @@ pub async fn create(
     };
     let id = api.execs().create(config, Some(emitter))?;
     Ok((StatusCode::CREATED, Json(IdResponse { id })))
+}
+
+/// Fails unless commands can run in the container. `reference` is the name or ID in the request.
+fn ensure_active(api: &Api, container: &ContainerState, reference: &str) -> Result<()> {
+    let id = &container.id;
+    let message = match container.phase {
+        Phase::Running if container.is_paused => {
+            format!("Container {reference} is paused, unpause the container before exec")
+        }
+        Phase::Running => return Ok(()),
+        _ if api.containers().is_restarting(container) => {
+            format!("Container {id} is restarting, wait until the container is running")
+        }
+        _ => format!("container {id} is not running"),
+    };
+    Err(Error::new(StatusCode::CONFLICT, message))
+}
+
+/// Returns whether `USER[:GROUP]` must be looked up in the container's account files.
+fn contains_name(user: &str) -> bool {
+    !user.bytes().all(|byte| byte.is_ascii_digit() || byte == b':')
+}
+
+/// Looks up an instance and its container. An instance does not outlive its container.
+fn find_exec(api: &Api, id: &str) -> Result<(Arc<Exec>, ContainerState)> {
+    let exec = api.execs().get(id)?;
+    let container = api.engine().inspect(&exec.config.container).ok();
+    let container = container.filter(|container| !exec.has_expired(container));
+    Ok((exec, container.ok_or_else(|| execs::not_found(id))?))
 }
 
 /// Parses a `[height, width]` array.
@@ -91,7 +121,8 @@ pub async fn start(
 ) -> Result<Response> {
     let upgrade = UpgradeRequest::from_request(&mut request);
     let mut body = Fields::from_request(request, &()).await?;
-    let exec = api.execs().get(&id)?;
+    let (exec, container) = find_exec(&api, &id)?;
+    ensure_active(&api, &container, &container.id)?;
     let size = parse_console_size(&body.take("ConsoleSize")).unwrap_or(exec.config.terminal_size);
     if body.flag("Detach")? {
         run::start_detached(&api, exec, size).await?;
@@ -111,10 +142,12 @@ pub async fn start(
 /// `POST /exec/{id}/resize`
 pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) -> Result<()> {
     let size = terminal_size(&query)?;
-    api.execs().get(&id)?.resize(size)
+    let (exec, container) = find_exec(&api, &id)?;
+    ensure_active(&api, &container, &container.id)?;
+    exec.resize(size)
 }
 
 /// `GET /exec/{id}/json`
 pub async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<ExecInspect>> {
-    Ok(Json(api.execs().get(&id)?.inspect()))
+    Ok(Json(find_exec(&api, &id)?.0.inspect()))
 }

@@ -77,6 +77,9 @@ pub struct CpuStats {
 #[serde(default)]
 pub struct CpuUsage {
     pub total_usage: u64,
+    /// CPU time on each CPU. Only reported on cgroup v1.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub percpu_usage: Vec<u64>,
     pub usage_in_kernelmode: u64,
     pub usage_in_usermode: u64,
 }
@@ -96,6 +99,12 @@ pub struct ThrottlingData {
 pub struct MemoryStats {
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub usage: u64,
+    /// Peak usage. Only reported on cgroup v1.
+    #[serde(skip_serializing_if = "crate::is_zero")]
+    pub max_usage: u64,
+    /// Number of times that the limit was reached.
+    #[serde(skip_serializing_if = "crate::is_zero")]
+    pub failcnt: u64,
     /// Contents of the cgroup's `memory.stat`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub stats: BTreeMap<String, u64>,

@@ -14,6 +14,13 @@ pub struct Usage {
     pub cpu: Duration,
     pub cpu_user: Duration,
     pub cpu_system: Duration,
+    /// CPU time on each CPU in nanoseconds. Empty on cgroup v2.
+    pub cpu_per_core: Vec<u64>,
+    pub throttling: Throttling,
+    /// Peak memory usage in bytes. 0 on cgroup v2, as in Docker.
+    pub memory_peak: u64,
+    /// Number of times that the memory limit was reached (cgroup v1) or an allocation failed (v2).
+    pub memory_failures: u64,
     /// Memory usage in bytes, including the page cache.
     pub memory: u64,
     /// Memory limit in bytes, or `None` if unlimited.
@@ -24,6 +31,15 @@ pub struct Usage {
     pub pids: u64,
     pub pids_limit: Option<u64>,
     pub disks: Vec<DiskUsage>,
+}
+
+/// Effect of the CPU limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Throttling {
+    /// Number of scheduling periods in which the container was runnable.
+    pub periods: u64,
+    pub throttled_periods: u64,
+    pub throttled_nanos: u64,
 }
 
 /// CPU and memory usage, the most frequently sampled values.
@@ -48,10 +64,18 @@ pub struct DiskUsage {
 pub fn usage(cgroup: &str) -> Usage {
     let group = CgroupDirs(directories(cgroup));
     let (cpu, cpu_user, cpu_system) = group.cpu_times();
+    let per_core = group.read("cpuacct.usage_percpu").unwrap_or_default();
+    let failures = group.read_number(&["memory.failcnt"]);
     Usage {
         cpu,
         cpu_user,
         cpu_system,
+        cpu_per_core: per_core.split_whitespace().filter_map(|time| time.parse().ok()).collect(),
+        throttling: group.throttling(),
+        memory_peak: group.read_number(&["memory.max_usage_in_bytes"]).unwrap_or(0),
+        memory_failures: failures
+            .or_else(|| group.read_entry("memory.events", &["oom"]))
+            .unwrap_or(0),
         memory: group.read_number(&["memory.current", "memory.usage_in_bytes"]).unwrap_or(0),
         // cgroup v1 reports an unlimited value as a very large number.
         memory_limit: group
@@ -134,6 +158,17 @@ impl CgroupDirs {
         let stat = self.read_table("cpu.stat");
         let read_time = |name| Duration::from_micros(stat.get(name).copied().unwrap_or(0));
         (read_time("usage_usec"), read_time("user_usec"), read_time("system_usec"))
+    }
+
+    fn throttling(&self) -> Throttling {
+        let stat = self.read_table("cpu.stat");
+        let value = |name| stat.get(name).copied().unwrap_or(0);
+        Throttling {
+            periods: value("nr_periods"),
+            throttled_periods: value("nr_throttled"),
+            throttled_nanos: value("throttled_time")
+                .max(value("throttled_usec").saturating_mul(1000)),
+        }
     }
 
     fn disks(&self) -> Vec<DiskUsage> {

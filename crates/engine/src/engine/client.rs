@@ -55,6 +55,8 @@ pub struct ShimCall {
     stream: UnixStream,
     /// File descriptors received so far.
     pub descriptors: Vec<OwnedFd>,
+    /// Host PID of the request's command, once it has started.
+    pub pid: Option<i32>,
 }
 
 impl ShimCall {
@@ -71,7 +73,7 @@ impl ShimCall {
         let mut line = serde_json::to_vec(request).map_err(io::Error::from)?;
         line.push(b'\n');
         stream.write_all(&line).await?;
-        Ok(Self { stream, descriptors: Vec::new() })
+        Ok(Self { stream, descriptors: Vec::new(), pid: None })
     }
 
     /// Waits until a response is available or the connection is closed.
@@ -99,7 +101,7 @@ impl ShimCall {
 
     /// Reads the first bytes of a frame header along with any file descriptors.
     async fn recv_header(&mut self, header: &mut [u8]) -> io::Result<usize> {
-        let Self { stream, descriptors } = self;
+        let Self { stream, descriptors, .. } = self;
         let receive = || -> io::Result<usize> {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
             let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -134,7 +136,10 @@ impl ShimCall {
         self.stream.read_exact(&mut payload).await?;
         let json_error = |error: serde_json::Error| CallError::Disconnected(error.into());
         Ok(match kind {
-            FrameKind::Ok => Response::Ok,
+            FrameKind::Ok => {
+                self.pid = payload.try_into().ok().map(i32::from_le_bytes);
+                Response::Ok
+            }
             FrameKind::Output => Response::Stdout(payload),
             FrameKind::Stderr => Response::Stderr(payload),
             FrameKind::Exit => {

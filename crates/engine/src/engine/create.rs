@@ -177,7 +177,7 @@ impl Engine {
         let stop_signal = if stop_signal_name.is_empty() {
             Ok(libc::SIGTERM)
         } else {
-            resolve::parse_signal(&stop_signal_name)
+            crate::parse_signal(&stop_signal_name)
         };
         let stop_signal = stop_signal.map_err(&invalid)?;
         self.claim_volumes(id, &spec)?;

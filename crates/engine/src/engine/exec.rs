@@ -15,12 +15,12 @@ use tokio::process::Child;
 use tokio::sync::OwnedMutexGuard;
 
 use super::Engine;
-use super::client::{CallError, Response, ShimCall, with_timeout};
+use super::client::{CallError, Response, ShimCall, send_request, with_timeout};
 use super::exec_sync::reject_nul_bytes;
 use super::lifecycle::call_error;
 use crate::log::LogStream;
 use crate::volume::PluginMounts;
-use crate::wire::{Command, FileAction, Request, StreamOptions, TerminalSize};
+use crate::wire::{Command, FileAction, Request, StreamOptions, TerminalSize, UNKNOWN_USER_CODE};
 use crate::{EngineError, ExitStatus};
 
 /// Exit code reported for a process that was killed by a signal.
@@ -107,6 +107,18 @@ impl Engine {
         self.start_session(id, Request::Open { command, streams }, streams.terminal.is_some()).await
     }
 
+    /// Returns the reason why `user` cannot be resolved in a running container. Other failures are reported when a command
+    /// starts.
+    pub async fn unknown_user_error(&self, id: &str, user: &str) -> Option<String> {
+        let run_dir = self.run_dir(&self.running_entry(id).ok()?.id);
+        match send_request(&run_dir, &Request::CheckUser(user.to_owned())).await {
+            Err(CallError::Rejected(failure)) if failure.code == UNKNOWN_USER_CODE => {
+                Some(failure.message)
+            }
+            _ => None,
+        }
+    }
+
     /// Starts a file operation in a container. Its input and output use the session's streams.
     pub async fn start_file_operation(
         &self,
@@ -167,6 +179,14 @@ impl Session {
             },
             input,
         ))
+    }
+
+    /// Returns the host PID of the command, if the shim reported it.
+    pub fn pid(&self) -> Option<i32> {
+        match &self.process {
+            Process::Shim(call) => call.pid,
+            Process::Helper { .. } => None,
+        }
     }
 
     /// Returns the next event. After the command exits, every call returns the exit event.

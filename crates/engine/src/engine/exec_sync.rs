@@ -1,6 +1,10 @@
 //! Synchronous exec: runs a command without a terminal in a running container and collects its output.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
 
 use super::client::{CallError, Response, ShimCall};
 use super::lifecycle::{call_error, invalid_state};
@@ -11,6 +15,8 @@ use crate::{EngineError, Phase};
 
 /// Default limit for a command's output in bytes.
 const DEFAULT_MAX_OUTPUT: usize = 64 << 10;
+/// Minimum time that the shim has to start a command with a timeout.
+const MIN_START_TIMEOUT: Duration = Duration::from_secs(2);
 /// Exit code of a command that was killed after its timeout, as in `timeout(1)`.
 const TIMED_OUT_EXIT_CODE: i32 = 124;
 /// Shell exit code for a command that cannot be executed.
@@ -43,19 +49,12 @@ impl Engine {
         let request = Request::Exec(command);
         let limit = if spec.max_output == 0 { DEFAULT_MAX_OUTPUT } else { spec.max_output };
         let mut output = Vec::new();
-        let result = {
-            let run_dir = self.run_dir(&entry.id);
-            let exchange = collect_output(&run_dir, &request, limit, &mut output);
-            match spec.timeout {
-                // The shim kills the command when the connection closes.
-                Some(timeout) => tokio::time::timeout(timeout, exchange).await.ok(),
-                None => Some(exchange.await),
-            }
-        };
+        let run_dir = self.run_dir(&entry.id);
+        let result = collect_output(&run_dir, &request, spec.timeout, limit, &mut output).await;
         match result {
-            Some(Ok(code)) => Ok(ExecResult { code, output, timed_out: false }),
-            Some(Err(error)) => Err(call_error(entry, error)),
-            None => Ok(ExecResult { code: TIMED_OUT_EXIT_CODE, output, timed_out: true }),
+            Ok(Some(code)) => Ok(ExecResult { code, output, timed_out: false }),
+            Err(error) => Err(call_error(entry, error)),
+            Ok(None) => Ok(ExecResult { code: TIMED_OUT_EXIT_CODE, output, timed_out: true }),
         }
     }
 }
@@ -73,22 +72,36 @@ pub(super) fn reject_nul_bytes(container: &str, command: &Command) -> Result<(),
     })
 }
 
-/// Sends an exec request, appends up to `limit` bytes to `output`, and returns the exit code.
+/// Sends an exec request, appends up to `limit` bytes to `output`, and returns the exit code, or `None` on a timeout. The
+/// shim kills the command when the connection closes.
 async fn collect_output(
     run_dir: &std::path::Path,
     request: &Request,
+    timeout: Option<Duration>,
     limit: usize,
     output: &mut Vec<u8>,
-) -> Result<i32, CallError> {
-    let mut call = ShimCall::open(run_dir, request).await?;
+) -> Result<Option<i32>, CallError> {
+    let timeout = timeout.unwrap_or(Duration::MAX);
+    let mut expiry = pin!(sleep(timeout.max(MIN_START_TIMEOUT)));
+    let mut call = tokio::select! {
+        call = ShimCall::open(run_dir, request) => call?,
+        () = &mut expiry => return Ok(None),
+    };
     loop {
-        match call.next_response().await? {
+        let response = tokio::select! {
+            biased;
+            () = &mut expiry => return Ok(None),
+            response = call.next_response() => response?,
+        };
+        match response {
+            // As in Docker, the time to create the process does not count toward the timeout.
+            Response::Ok => expiry.set(sleep(timeout)),
             Response::Stdout(bytes) => {
                 let len = limit.saturating_sub(output.len()).min(bytes.len());
                 output.extend_from_slice(&bytes[..len]);
             }
-            Response::Exit(status) => return Ok(status.code),
-            Response::Ok | Response::State(_) | Response::Stderr(_) => {}
+            Response::Exit(status) => return Ok(Some(status.code)),
+            Response::State(_) | Response::Stderr(_) => {}
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Container health checks. Each running container with a health check has a task that runs it, and [`HealthTracker`]
 //! derives the health state from the results.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ const MAX_LOG_ENTRIES: usize = 5;
 const MAX_OUTPUT_LEN: usize = 4096;
 /// Exit code of a check that timed out or could not be executed.
 const NO_EXIT_CODE: i32 = -1;
+/// Health log of the last run, in the persistent directory.
+const LOG_FILE: &str = "health.json";
 
 impl Engine {
     /// Starts the health checks of a running container. They stop when the container exits or the engine is closed.
@@ -91,12 +94,16 @@ impl Engine {
     ) -> (Option<String>, CheckResult) {
         let started_at = now_nanos();
         let timeout = or_default(check.timeout, DEFAULT_TIMEOUT);
-        let (cmd, timeout) = (command_line(&check.test), Some(timeout));
-        let spec = ExecSpec { cmd, timeout, ..ExecSpec::default() };
+        let cmd = command_line(&check.test);
+        let spec = ExecSpec { cmd, timeout: Some(timeout), ..ExecSpec::default() };
         let (failure, code, output) = match self.run_command(entry, spec).await {
+            Ok(result) if result.timed_out => (
+                check_outcome(&result).err(),
+                NO_EXIT_CODE,
+                timeout_output(timeout, &result.output),
+            ),
             Ok(result) => {
-                let code = if result.timed_out { NO_EXIT_CODE } else { result.code };
-                (check_outcome(&result).err(), code, truncate_output(&result.output))
+                (check_outcome(&result).err(), result.code, truncate_output(&result.output))
             }
             Err(error) => {
                 let reason = match error {
@@ -118,6 +125,32 @@ fn truncate_output(output: &[u8]) -> String {
         text += "...";
     }
     text
+}
+
+/// Returns the log output of a check that timed out.
+fn timeout_output(timeout: Duration, output: &[u8]) -> String {
+    let separator = if output.is_empty() { "" } else { ": " };
+    format!("Health check exceeded timeout ({timeout:?}){separator}{}", truncate_output(output))
+}
+
+/// Saves the health log of an exited container, so that it remains available after a daemon restart.
+pub(super) async fn save_log(entry: &ContainerEntry, dir: &Path) {
+    if entry.record().healthcheck.is_none() {
+        return;
+    }
+    let json = serde_json::to_vec(&**entry.health_log.lock()).unwrap_or_default();
+    if let Err(error) = tokio::fs::write(dir.join(LOG_FILE), json).await {
+        tracing::debug!(container = entry.name(), %error, "failed to save health log");
+    }
+}
+
+/// Loads the log that [`save_log`] saved, if any.
+pub(super) async fn load_log(entry: &ContainerEntry, dir: &Path) {
+    if entry.record().healthcheck.is_some()
+        && let Ok(json) = tokio::fs::read(dir.join(LOG_FILE)).await
+    {
+        *entry.health_log.lock() = Arc::new(serde_json::from_slice(&json).unwrap_or_default());
+    }
 }
 
 fn append_log(entry: &ContainerEntry, failing_streak: u32, result: CheckResult) {
@@ -249,6 +282,13 @@ mod tests {
         assert_eq!(describe(1, false, "trying\r\nno \x1b[31mroute\r\n\n"), expected);
         assert_eq!(describe(124, true, "trying"), "timed out: trying");
         assert!(describe(1, false, &"x".repeat(1 << 16)).len() < 200);
+    }
+
+    #[test]
+    fn timeout_is_reported_with_the_output() {
+        let output = |millis, output| timeout_output(Duration::from_millis(millis), output);
+        assert_eq!(output(1000, &b""[..]), "Health check exceeded timeout (1s)");
+        assert_eq!(output(50, &b"slow\n"[..]), "Health check exceeded timeout (50ms): slow\n");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Merges a container spec with its image config according to Docker's rules: command, environment, health check,
-//! signals and limits.
+//! Merges a container spec with its image config according to Docker's rules: command, environment, health check
+//! and limits.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -41,10 +41,7 @@ pub fn workdir(spec: &ContainerSpec, image: &ImageConfig) -> Result<String, Stri
 
 /// Returns the environment. Spec variables override image variables, and a name without a value unsets the variable.
 pub fn env(spec: &ContainerSpec, image: &ImageConfig, hostname: &str) -> Vec<String> {
-    let mut defaults = vec![DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
-    if spec.tty {
-        defaults.push("TERM=xterm".to_owned());
-    }
+    let defaults = [DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
     // Index by name, because a linear search could take minutes for a very large environment.
     let mut indexes = HashMap::new();
     let mut env: Vec<Option<&String>> = Vec::new();
@@ -84,26 +81,6 @@ fn merge_healthcheck(custom: &Healthcheck, base: Healthcheck) -> Healthcheck {
     }
 }
 
-/// Parses a signal number or name. The `SIG` prefix is optional.
-pub fn parse_signal(text: &str) -> Result<i32, String> {
-    let unknown = || format!("unknown signal \"{}\"", excerpt(text));
-    if let Ok(number) = text.parse::<i32>() {
-        return if (1..=64).contains(&number) { Ok(number) } else { Err(unknown()) };
-    }
-    let upper = text.to_ascii_uppercase();
-    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-    if let Some(offset) = name.strip_prefix("RTMIN") {
-        let offset = offset.strip_prefix('+').unwrap_or(offset);
-        let number: Option<i32> = if offset.is_empty() { Some(0) } else { offset.parse().ok() };
-        let max_offset = libc::SIGRTMAX() - libc::SIGRTMIN();
-        let number =
-            number.filter(|number| (0..=max_offset).contains(number)).ok_or_else(unknown)?;
-        return Ok(libc::SIGRTMIN() + number);
-    }
-    let signal: Result<nix::sys::signal::Signal, _> = format!("SIG{name}").parse();
-    signal.map(|signal| signal as i32).map_err(|_| unknown())
-}
-
 /// Validates the spec. Fails if it is invalid or requests an unsupported feature.
 pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
     for device in &spec.devices {
@@ -113,9 +90,6 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
                 "invalid access mode {mode:?} for device {path}: expected a combination of r, w \
                  and m"
             ));
-        }
-        if !device.target.starts_with("/dev") {
-            return Err(format!("device {} must be under /dev", device.target.display()));
         }
     }
     if let Some(profile) = &spec.apparmor {
@@ -199,16 +173,6 @@ mod tests {
     }
 
     #[test]
-    fn rejects_unknown_and_out_of_range_signals() {
-        assert_eq!(parse_signal("SIGRTMIN+3"), Ok(libc::SIGRTMIN() + 3));
-        assert_eq!(parse_signal("rtmin"), Ok(libc::SIGRTMIN()));
-        for text in ["RTMIN+2147483647", "RTMIN+31", "RTMIN-1", "RTMIN+x", "0", "65", "SIGNOT"] {
-            assert_eq!(parse_signal(text).unwrap_err(), format!("unknown signal \"{text}\""));
-        }
-        assert!(parse_signal(&"x".repeat(3 << 20)).unwrap_err().len() < 200);
-    }
-
-    #[test]
     fn spec_entrypoint_discards_image_command() {
         let mut spec = ContainerSpec::default();
         assert_eq!(args(&spec, &image()).unwrap(), ["/entry", "serve"]);
@@ -245,15 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_signal_names_and_numbers() {
-        assert_eq!(parse_signal("SIGTERM"), Ok(15));
-        assert_eq!(parse_signal("kill"), Ok(9));
-        assert_eq!(parse_signal("2"), Ok(2));
-        assert_eq!(parse_signal("SIGFOO").unwrap_err(), "unknown signal \"SIGFOO\"");
-    }
-
-    #[test]
-    fn validates_device_target_and_access() {
+    fn validates_device_access() {
         let device = |source: &str, target: &str, access: &str| {
             let access = access.to_owned();
             let (source, target, file) = (source.into(), target.into(), DeviceFile::default());
@@ -263,7 +219,6 @@ mod tests {
         };
         assert_eq!(device("/dev/null", "/dev/nothing", "rw"), "");
         assert!(device("/dev/null", "/dev/nothing", "x").contains("combination of r, w and m"));
-        assert!(device("/dev/null", "/etc/nothing", "r").contains("must be under /dev"));
     }
 
     #[test]

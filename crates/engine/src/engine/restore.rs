@@ -10,7 +10,8 @@ use tokio::task::spawn_blocking;
 
 use super::client::{Response, ShimCall, retry_transient, send_request};
 use super::events::{ContainerAction, ContainerEvent, emit};
-use super::{ContainerEntry, Engine};
+use super::oom::OomReporter;
+use super::{ContainerEntry, Engine, health};
 use crate::plan::file;
 use crate::shim::write_exit;
 use crate::spec::Owner;
@@ -135,6 +136,7 @@ impl Engine {
             (live.pid, live.started_at) = (Some(state.pid), state.started_at);
             live.is_paused = is_paused;
         } else {
+            health::load_log(&entry, &self.container_dir(&entry.id)).await;
             let started = tokio::fs::read_to_string(run_dir.join(file::STARTED)).await;
             entry.live().started_at = started.ok().and_then(|text| text.parse().ok());
         }
@@ -192,14 +194,17 @@ async fn monitor_exit(
     events: &broadcast::Sender<ContainerEvent>,
     volumes: &VolumeStore,
 ) {
+    let (cgroup, mut oom) = (entry.record().plan.cgroup.clone(), OomReporter::default());
+    let report_oom = || emit(events, entry, ContainerAction::OutOfMemory);
     if let Ok(mut call) = retry_transient(|| ShimCall::open(&run_dir, &Request::Wait)).await {
         tokio::select! {
             // Both a response and a closed connection indicate an exit. The details are in the exit file.
             _ = call.next_response() => {}
             () = entry.shim_hung.notified() => call.kill_shim(),
+            never = oom.watch(&cgroup, report_oom) => match never {},
         }
     }
-    let cgroup = entry.record().plan.cgroup.clone();
+    health::save_log(entry, &dir).await;
     let status = read_exit_status(dir, run_dir, cgroup).await;
     // Unmount before the exit becomes visible, so that a replacement can mount storage that allows only one user.
     volumes.unmount_plugin_volumes(&entry.id, &entry.record().plugin_volumes).await;
@@ -208,8 +213,8 @@ async fn monitor_exit(
         (live.pid, live.is_paused) = (None, false);
     }
     entry.exited.send_replace(true);
-    if status.oom_killed {
-        emit(events, entry, ContainerAction::OutOfMemory);
+    if oom.has_unreported_kill(&status) {
+        report_oom();
     }
     // Update the phase first. Subscribers that see the `die` event or the health reset must already observe the exited phase.
     entry.phase.send_replace(Phase::Exited(status.clone()));

@@ -71,13 +71,18 @@ pub fn from_spec(spec: &ContainerSpec, capabilities: &[String]) -> Devices {
     Devices::Some(devices, rules)
 }
 
-/// Fails if a requested device is missing on the host. As in Docker, a privileged container has all devices at their host
-/// paths, so such requests are not checked. Performs blocking I/O.
+/// Fails if a requested device is missing on the host or has an invalid target. As in Docker, a privileged container has all
+/// devices at their host paths, so such requests are not checked. Performs blocking I/O.
 pub fn check_sources(spec: &ContainerSpec) -> Result<(), String> {
     let requested = spec.devices.iter().filter(|d| !spec.privileged || d.source != d.target);
     for device in requested {
         let reason = match device.source.try_exists() {
-            Ok(true) if expand(device).iter().any(|d| resolve_node(d).is_some()) => continue,
+            Ok(true) if expand(device).iter().any(|d| resolve_node(d).is_some()) => {
+                if device.target.starts_with("/dev") {
+                    continue;
+                }
+                format!("{} must be under /dev", device.target.display())
+            }
             Ok(true) => "not a device node".to_owned(),
             Ok(false) => "no such file or directory".to_owned(),
             Err(error) => error.to_string(),
@@ -244,6 +249,7 @@ mod tests {
         assert_eq!(check(false, "/dev/null", "/dev/x"), "");
         assert_eq!(check(true, "/dev/missing", "/dev/missing"), "");
         assert!(check(true, "/dev/missing", "/dev/x").ends_with("no such file or directory"));
+        assert!(check(false, "/dev/null", "/etc/x").ends_with("must be under /dev"));
         assert!(check(false, "/etc/passwd", "/dev/x").ends_with("not a device node"));
     }
 

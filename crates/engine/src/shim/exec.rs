@@ -29,7 +29,7 @@ use super::{failure, files, seccomp, stdio, terminal};
 use crate::apparmor;
 use crate::plan::{Plan, SeccompFilter, file};
 use crate::profile;
-use crate::wire::{Command, Failure, FileAction, StreamOptions, TerminalSize};
+use crate::wire::{Command, Failure, FileAction, StreamOptions, TerminalSize, UNKNOWN_USER_CODE};
 
 /// Spawned exec process.
 pub struct SpawnedExec {
@@ -138,6 +138,30 @@ fn start(
     Ok((pid, status))
 }
 
+/// Fails with [`UNKNOWN_USER_CODE`] if `name` cannot be resolved in the container. The account files are untrusted, so a child
+/// process reads them from within the container's cgroup and namespaces.
+pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> {
+    let (status, status_write) = pipe().map_err(failure)?;
+    // SAFETY: this process is single-threaded, so the child can safely allocate.
+    let helper = match unsafe { nix::unistd::fork() }.map_err(|e| failure(format!("fork: {e}")))? {
+        ForkResult::Child => {
+            if let Err(err) = join_container(target, false, [&status_write; 6]) {
+                exit_with_failure(status_write.as_raw_fd(), &err);
+            }
+            if let Err(message) = user::resolve(&CurrentRoot, name, &[]) {
+                exit_with_failure(STATUS_FD, &Failure { message, code: UNKNOWN_USER_CODE });
+            }
+            exit(0)
+        }
+        ForkResult::Parent { child } => child,
+    };
+    drop(status_write);
+    // On a timeout, the error is reported when the command starts.
+    let _ = poll(&mut [PollFd::new(status.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS);
+    let _ = kill(helper, Signal::SIGKILL);
+    serde_json::from_str(&read_available(status)).map_or(Ok(()), Err)
+}
+
 /// Returns whether `pid` is a child of the shim. A container process with ptrace permission could obtain the pipe and
 /// write a host PID, which the shim would later kill.
 fn is_child(pid: Pid) -> bool {
@@ -222,9 +246,9 @@ fn exec_command(
     if let Some(Err(err)) = terminal_size.map(|size| terminal::allocate(size, 0)) {
         exit_with_failure(STATUS_FD, &err);
     }
-    let command = &with_terminal_type(plan, command, terminal_size.is_some());
     let confine = || {
-        confine(plan, command, confinement).unwrap_or_else(|err| exit_with_failure(STATUS_FD, &err))
+        confine(plan, command, terminal_size.is_some(), confinement)
+            .unwrap_or_else(|err| exit_with_failure(STATUS_FD, &err))
     };
     // A custom profile may deny fork, so it is loaded after forking. However, if container processes can use ptrace, the
     // new process must be confined from the start.
@@ -297,7 +321,12 @@ fn join_namespaces(plan: &Plan, init: Pid) -> Result<(), Failure> {
 }
 
 /// Applies the command's user, environment, working directory and confinement, and returns the path of the executable.
-fn confine(plan: &Plan, command: &Command, confinement: &Confinement) -> Result<PathBuf, Failure> {
+fn confine(
+    plan: &Plan,
+    command: &Command,
+    has_terminal: bool,
+    confinement: &Confinement,
+) -> Result<PathBuf, Failure> {
     let user_spec = command.user.as_deref().unwrap_or(&plan.user);
     let user = user::resolve(&CurrentRoot, user_spec, &plan.groups).map_err(failure)?;
     if plan.userns_root_id.is_some() {
@@ -309,7 +338,7 @@ fn confine(plan: &Plan, command: &Command, confinement: &Confinement) -> Result<
         let stream = unsafe { BorrowedFd::borrow_raw(stream) };
         let _ = fchown(stream, Some(Uid::from_raw(user.uid)), None);
     }
-    let env = environment(plan, &command.env, &user);
+    let env = environment(plan, &command.env, &user, has_terminal);
     set_environment(&env);
     let workdir = command.workdir.as_deref().unwrap_or(&plan.workdir);
     change_directory(workdir)?;
@@ -322,14 +351,4 @@ fn confine(plan: &Plan, command: &Command, confinement: &Confinement) -> Result<
     }
     confinement.apply(|| user.apply())?;
     find_executable(name, search_path(&env))
-}
-
-/// Adds `TERM=xterm` to commands with a terminal unless `TERM` is already set. Matches Docker.
-fn with_terminal_type(plan: &Plan, command: &Command, has_terminal: bool) -> Command {
-    let mut command = command.clone();
-    let is_term = |entry: &String| entry.starts_with("TERM=");
-    if has_terminal && !plan.env.iter().chain(&command.env).any(is_term) {
-        command.env.push("TERM=xterm".to_owned());
-    }
-    command
 }

@@ -19,12 +19,15 @@ use crate::plan::Plan;
 use crate::spec::Ulimit;
 use crate::wire::Failure;
 
-/// Returns the container's environment with the `extra` variables and a default for `HOME`.
-pub fn environment(plan: &Plan, extra: &[String], user: &User) -> Vec<String> {
+/// Returns the container's environment with the `extra` variables and defaults for `HOME` and `TERM`.
+pub fn environment(plan: &Plan, extra: &[String], user: &User, has_terminal: bool) -> Vec<String> {
     let mut env = plan.environment();
     env.extend(extra.iter().cloned());
     if !env.iter().any(|entry| entry.starts_with("HOME=")) {
         env.push(format!("HOME={}", user.home));
+    }
+    if has_terminal && !env.iter().any(|entry| entry.starts_with("TERM=")) {
+        env.push("TERM=xterm".to_owned());
     }
     env
 }

@@ -12,8 +12,8 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use rustix::process::{WaitOptions, wait};
 
 use super::exec::ExecKind;
 use super::pipe::set_nonblocking;
@@ -287,11 +287,10 @@ impl Server {
                 self.clients[index].send_result(result);
             }
             Request::Kill { signal } => {
-                let result = match Signal::try_from(signal) {
-                    Ok(signal) => kill(self.container.init_pid, signal).map_err(|e| e.to_string()),
-                    Err(_) => Err(format!("no such signal: {signal}")),
-                };
-                self.clients[index].send_result(result.map_err(super::failure));
+                // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time signals.
+                let result = unsafe { libc::kill(self.container.init_pid.as_raw(), signal) };
+                let result = nix::errno::Errno::result(result).map(drop);
+                self.clients[index].send_result(result.map_err(|e| super::failure(e.to_string())));
             }
             Request::Lease { within } => {
                 self.lease_deadline = Some(Instant::now() + Duration::from_millis(within));
@@ -309,7 +308,7 @@ impl Server {
             Request::Attach => {
                 let input: Vec<_> = self.input.iter().map(AsRawFd::as_raw_fd).collect();
                 self.clients[index].state = ClientState::Attached;
-                self.clients[index].send_ok_with_fds(&input);
+                self.clients[index].send_ok(&[], &input);
             }
             Request::CloseInput => {
                 // A terminal's input cannot be closed without affecting other clients.
@@ -317,12 +316,12 @@ impl Server {
                 self.clients[index].send_result(Ok(()));
             }
             Request::Resize(size) => {
-                let terminal = self.input.as_ref().filter(|_| self.is_terminal);
-                let resized = terminal.map(|terminal| resize(terminal, size));
-                let resized =
-                    resized.ok_or_else(|| super::failure("container does not have a terminal"));
-                self.clients[index].send_result(resized);
+                if let Some(terminal) = self.input.as_ref().filter(|_| self.is_terminal) {
+                    resize(terminal, size);
+                }
+                self.clients[index].send_result(Ok(()));
             }
+            Request::CheckUser(user) => self.check_user(index, &user),
             Request::Exec(command) => self.exec(index, ExecKind::Command(&command), None),
             Request::Open { command, streams } => {
                 self.exec(index, ExecKind::Command(&command), Some(streams));
@@ -357,14 +356,12 @@ impl Server {
 
     /// Reaps exited child processes.
     fn reap(&mut self) {
-        loop {
-            let (pid, status) = match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
-                Ok(WaitStatus::Exited(pid, code)) => (pid, exit_status(code, None)),
-                Ok(WaitStatus::Signaled(pid, signal, _)) => {
-                    (pid, exit_status(128 + signal as i32, Some(signal as i32)))
-                }
-                Ok(WaitStatus::StillAlive) | Err(_) => return,
-                Ok(_) => continue,
+        // The nix wrapper loses the status of a process that a real-time signal killed.
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            let pid = Pid::from_raw(pid.as_raw_nonzero().get());
+            let status = match status.terminating_signal() {
+                Some(signal) => exit_status(128 + signal, Some(signal)),
+                None => exit_status(status.exit_status().unwrap_or(0), None),
             };
             if pid == self.container.init_pid {
                 self.exit_status = Some(status);
@@ -394,7 +391,8 @@ impl Server {
         self.log.flush();
         let mut status = self.exit_status.take().unwrap_or_default();
         status.error = self.lease_expired.then(|| LEASE_EXPIRED.to_owned());
-        status.oom_killed = crate::cgroup::oom_kills(&self.container.cgroup) > 0;
+        status.oom_kills = crate::cgroup::oom_kills(&self.container.cgroup);
+        status.oom_killed = status.oom_kills > 0;
         // If the cgroup is still busy, it is removed later with the container.
         let _ = crate::cgroup::remove(&self.container.cgroup);
         let _ = write_exit(&self.container.dir, &status);

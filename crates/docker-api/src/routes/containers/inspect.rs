@@ -178,8 +178,8 @@ fn state(container: &ContainerState, state_name: &str) -> State {
         error: error.unwrap_or_default().to_owned(),
         started_at: format_time(container.started_at),
         finished_at: format_time(exit.map(|status| status.finished_at)),
-        health: (container.health != HealthState::None).then(|| Health {
-            status: health_name(container.health).to_owned(),
+        health: (container.reported_health() != HealthState::None).then(|| Health {
+            status: health_name(container.reported_health()).to_owned(),
             failing_streak: container.health_log.failing_streak,
             log: container.health_log.checks.iter().map(check).collect(),
         }),

@@ -92,13 +92,13 @@ pub async fn kill(
         "" => parse_signal("KILL"),
         name => parse_signal(name),
     };
-    let container = find(&api, &id)?;
-    if container.phase != Phase::Running {
+    let (signal, container) = (signal.map_err(Error::invalid)?, find(&api, &id)?);
+    if container.phase != Phase::Running && !api.containers().is_restarting(&container) {
         let message =
             format!("cannot kill container: {id}: container {} is not running", container.id);
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
-    api.containers().kill(&container.id, signal.map_err(Error::invalid)?).await?;
+    api.containers().kill(&container.id, signal).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -175,6 +175,7 @@ pub async fn update(
 /// `POST /containers/{id}/resize`
 pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) -> Result<()> {
     let (size, container) = (terminal_size(&query)?, find(&api, &id)?);
+    ensure_running(&container)?;
     api.engine().resize(&container.id, size).await?;
     let attributes = [("height", query.get("h")), ("width", query.get("w"))];
     api.emit_container_event(&container, "resize", &attributes);
@@ -183,12 +184,16 @@ pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query
 
 /// Parses the terminal height and width.
 pub fn terminal_size(query: &Query) -> Result<TerminalSize> {
-    let dimension = |name| {
-        let text = query.get(name);
-        let message = || format!("invalid {name} '{text}': expected a number of characters");
-        text.parse::<u16>().map_err(|_| Error::invalid(message()))
+    let dimension = |key, name| {
+        let text = query.get(key);
+        let reason = match text.parse::<i128>().map(u32::try_from) {
+            Ok(Ok(size)) => return Ok(u16::try_from(size).unwrap_or(u16::MAX)),
+            Ok(Err(_)) => "value out of range",
+            Err(_) => "invalid syntax",
+        };
+        Err(Error::invalid(format!("invalid resize {name} \"{text}\": {reason}")))
     };
-    Ok(TerminalSize { rows: dimension("h")?, columns: dimension("w")? })
+    Ok(TerminalSize { rows: dimension("h", "height")?, columns: dimension("w", "width")? })
 }
 
 /// `DELETE /containers/{id}/{alias}`: removes a link. Link names are prefixed with the name of the owning container.

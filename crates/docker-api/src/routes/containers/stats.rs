@@ -13,6 +13,7 @@ use swarm_api::time::timestamp;
 use swarm_docker_types::container::ProcessList;
 use swarm_docker_types::container::stats::{
     BlkioEntry, BlkioStats, CpuStats, CpuUsage, MemoryStats, NetworkStats, PidsStats, Stats,
+    ThrottlingData,
 };
 use swarm_docker_types::non_empty;
 use swarm_docker_types::time::{nanos_or_zero, rfc3339_or_zero};
@@ -119,6 +120,8 @@ impl Sample {
             precpu_stats: previous.cpu_stats(),
             memory_stats: MemoryStats {
                 usage: usage.memory,
+                max_usage: usage.memory_peak,
+                failcnt: usage.memory_failures,
                 stats: usage.memory_stats.clone(),
                 limit: limit.unwrap_or(0),
             },
@@ -132,12 +135,17 @@ impl Sample {
         CpuStats {
             cpu_usage: CpuUsage {
                 total_usage: nanos_or_zero(Some(self.usage.cpu)),
+                percpu_usage: self.usage.cpu_per_core.clone(),
                 usage_in_kernelmode: nanos_or_zero(Some(self.usage.cpu_system)),
                 usage_in_usermode: nanos_or_zero(Some(self.usage.cpu_user)),
             },
             system_cpu_usage: self.host_cpu_nanos,
             online_cpus: if self.taken_at.is_some() { cpus } else { 0 },
-            ..CpuStats::default()
+            throttling_data: ThrottlingData {
+                periods: self.usage.throttling.periods,
+                throttled_periods: self.usage.throttling.throttled_periods,
+                throttled_time: self.usage.throttling.throttled_nanos,
+            },
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Starts exec processes and forwards their streams.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::body::Bytes;
+use axum::body::{Body, Bytes};
 use axum::response::Response;
 use futures::stream;
 use hyper::upgrade::Upgraded;
@@ -12,6 +13,7 @@ use swarm_engine::{
     EngineError, LogStream, Session, SessionEvent, SessionInput, StreamOptions, TerminalSize,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, split};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -23,7 +25,9 @@ use crate::logs::LogFormat;
 
 /// Size of the stdin buffer in bytes.
 const STDIN_BUFFER_SIZE: usize = 16 << 10;
-/// Exit code that Docker clients expect when a command fails to start for any reason.
+/// Maximum time to wait for the client to close the connection after the output has ended.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Exit code of a command that fails to start for a reason other than a missing file.
 const EXIT_START_FAILED: i32 = 126;
 /// Exit code when the client disconnects, as if the process was terminated by SIGHUP.
 const EXIT_SIGHUP: i32 = 129;
@@ -44,8 +48,8 @@ async fn open_session(
     let result =
         api.engine().open_session(&config.container, config.command.clone(), streams).await;
     match &result {
-        Ok((_, input)) => exec.set_terminal(input.terminal.clone()),
-        Err(_) => exec.mark_exited(EXIT_START_FAILED),
+        Ok((session, input)) => exec.set_process(session.pid(), input.terminal.clone()),
+        Err(error) => exec.mark_exited(error.exit_code().unwrap_or(EXIT_START_FAILED)),
     }
     result
 }
@@ -80,7 +84,12 @@ pub async fn start_attached(
 ) -> Result<Response> {
     exec.mark_running()?;
     let Some(upgrade) = upgrade else {
-        let session = open_session(api, &exec, size, !has_attached_streams(&exec)).await?.0;
+        let session = match open_session(api, &exec, size, !has_attached_streams(&exec)).await {
+            Ok((session, _)) => session,
+            Err(error) => {
+                return Ok(format.response_with_body(Body::from(error_frame(format, &error))));
+            }
+        };
         let frames =
             stream::unfold(ExecOutput { session, exec, format }, |mut output| async move {
                 let frame = output.next_frame().await?;
@@ -134,12 +143,19 @@ impl Drop for UpgradeGuard {
     }
 }
 
-/// Writes a start error to the stream. Clients print the stream, whereas for an HTTP error they would show only the status code.
-async fn send_error(mut client: TokioIo<Upgraded>, format: LogFormat, error: &EngineError) {
+/// Formats a start error as output, with the prefix that tools match on. Clients print the stream and then read the exit
+/// code, whereas an HTTP error would abort them.
+fn error_frame(format: LogFormat, error: &EngineError) -> Vec<u8> {
+    let message = format!("OCI runtime exec failed: {}\r\n", error.short_message());
     let mut frame = Vec::new();
-    format.write_frame(&mut frame, 1, &[error.to_string().as_bytes(), b"\r\n"]);
-    let _ = client.write_all(&frame).await;
+    format.write_frame(&mut frame, 1, &[message.as_bytes()]);
+    frame
+}
+
+async fn send_error(mut client: TokioIo<Upgraded>, format: LogFormat, error: &EngineError) {
+    let _ = client.write_all(&error_frame(format, error)).await;
     let _ = client.shutdown().await;
+    let _ = timeout(LINGER_TIMEOUT, tokio::io::copy(&mut client, &mut tokio::io::sink())).await;
 }
 
 /// Framed output of an exec process.
@@ -186,7 +202,7 @@ async fn forward_streams(client: TokioIo<Upgraded>, mut output: ExecOutput, inpu
     let keys = (config.has_terminal && config.stdin).then(|| config.parsed_detach_keys.clone());
     let input_task =
         tokio::spawn(forward_input(reader, input, keys, detached.clone(), disconnected.clone()));
-    let _input_task = AbortOnDropHandle::new(input_task);
+    let input_task = AbortOnDropHandle::new(input_task);
     loop {
         let frame = tokio::select! {
             frame = output.next_frame() => frame,
@@ -207,6 +223,9 @@ async fn forward_streams(client: TokioIo<Upgraded>, mut output: ExecOutput, inpu
         }
     }
     let _ = writer.shutdown().await;
+    drop(output);
+    // Closing a socket with unread input resets the connection, which fails the client and can discard the end of the output.
+    let _ = timeout(LINGER_TIMEOUT, input_task).await;
 }
 
 /// Forwards the client's input. EOF closes only stdin, because clients without input send EOF immediately. A read error,

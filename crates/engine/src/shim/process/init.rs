@@ -5,9 +5,9 @@ use std::os::fd::RawFd;
 use std::ptr::with_exposed_provenance_mut;
 use std::slice;
 
-use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, sigprocmask};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{ForkResult, Pid};
+use rustix::process::{WaitOptions, wait};
 
 use crate::shim::capabilities;
 use crate::shim::status::{EXIT_NOT_EXECUTABLE, exit, report_failure};
@@ -79,26 +79,23 @@ fn replace_arguments() {
 
 fn forward_signals(child: Pid, signals: &SigSet) -> ! {
     loop {
-        match signals.wait() {
-            Ok(Signal::SIGCHLD) => reap(child),
-            Ok(signal) => {
-                let _ = kill(child, signal);
-            }
-            Err(_) => {}
+        // The nix wrappers do not support real-time signals.
+        // SAFETY: the signal set is valid, and the signal information is optional.
+        match unsafe { libc::sigwaitinfo(signals.as_ref(), std::ptr::null_mut()) } {
+            libc::SIGCHLD => reap(child),
+            // SAFETY: `kill` takes no pointers.
+            signal @ 1.. => _ = unsafe { libc::kill(child.as_raw(), signal) },
+            _ => {}
         }
     }
 }
 
 /// Reaps all exited processes. If `child` is among them, exits with its exit code.
 fn reap(child: Pid) {
-    loop {
-        match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::Exited(pid, code)) if pid == child => exit(code),
-            Ok(WaitStatus::Signaled(pid, signal, _)) if pid == child => {
-                exit(SIGNAL_EXIT_OFFSET + signal as i32)
-            }
-            Ok(WaitStatus::StillAlive) | Err(_) => return,
-            Ok(_) => {}
+    while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+        if pid.as_raw_nonzero().get() == child.as_raw() {
+            let killed = status.terminating_signal().map(|signal| SIGNAL_EXIT_OFFSET + signal);
+            exit(killed.or(status.exit_status()).unwrap_or(0));
         }
     }
 }

@@ -157,9 +157,9 @@ impl Client {
         }
     }
 
-    /// Sends a success response with `descriptors` attached. The connection stays open for further frames.
-    pub fn send_ok_with_fds(&mut self, descriptors: &[RawFd]) {
-        let response = encode_frame(FrameKind::Ok, &[]);
+    /// Sends a success response with `payload` and `descriptors`. The connection stays open for further frames.
+    pub fn send_ok(&mut self, payload: &[u8], descriptors: &[RawFd]) {
+        let response = encode_frame(FrameKind::Ok, payload);
         // This is the first frame, so the send can only fail if the client has disconnected.
         if send_descriptors(self.stream.as_raw_fd(), &response, descriptors).is_err() {
             self.disconnected = true;

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 
 use super::client::ClientState;
 use super::{Server, max_drain_reads};
-use crate::shim::exec::{ExecKind, ExecTarget, SpawnedExec, spawn};
+use crate::shim::exec::{ExecKind, ExecTarget, SpawnedExec, resolve_user, spawn};
 use crate::shim::failure;
 use crate::shim::pipe::{read_some, set_nonblocking};
 use crate::shim::release_code_pages;
@@ -38,17 +38,18 @@ pub struct RunningExec {
     pub status_pipe: Option<OwnedFd>,
     pub streams: ParentStdio,
     pub reader: OutputReader,
+    has_terminal: bool,
 }
 
 impl RunningExec {
-    fn new(running: SpawnedExec, reader: OutputReader) -> Option<Self> {
+    fn new(running: SpawnedExec, reader: OutputReader, has_terminal: bool) -> Option<Self> {
         let SpawnedExec { pid, status_pipe, streams } = running;
         for output in streams.outputs.iter().flatten() {
             set_nonblocking(output).ok()?;
         }
         // A container process may have obtained the write end and could keep it open indefinitely.
         set_nonblocking(&status_pipe).ok()?;
-        Some(Self { pid, status_pipe: Some(status_pipe), streams, reader })
+        Some(Self { pid, status_pipe: Some(status_pipe), streams, reader, has_terminal })
     }
 
     /// Consumes the status pipe and returns whether the command started. Subsequent calls return `None`.
@@ -113,10 +114,21 @@ impl Server {
         match spawn(&target, kind, streams) {
             Ok(running) => {
                 client.state = ClientState::Exec(running.pid);
-                self.execs.extend(RunningExec::new(running, reader));
+                let has_terminal = streams.is_some_and(|streams| streams.terminal.is_some());
+                self.execs.extend(RunningExec::new(running, reader, has_terminal));
             }
             Err(failure) => client.send_error(&failure),
         }
+    }
+
+    /// Resolves a user in the container and sends the result to a client.
+    pub(super) fn check_user(&mut self, client_index: usize, user: &str) {
+        let target = ExecTarget {
+            dir: &self.container.dir,
+            init_pid: self.container.init_pid,
+            notifier_socket: &self.notifier.registration_sender,
+        };
+        self.clients[client_index].send_result(resolve_user(&target, user));
     }
 
     /// Reports the command's start result to its client, including the streams if requested.
@@ -125,13 +137,12 @@ impl Server {
         let Some(result) = command.take_start_result() else { return };
         for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Exec(command.pid))
         {
-            match (&result, command.reader) {
-                (Err(failure), _) => client.send_error(failure),
-                (Ok(()), OutputReader::Shim) => {}
-                (Ok(()), OutputReader::Discard) => client.send_ok_with_fds(&[]),
-                (Ok(()), OutputReader::Client) => {
-                    client.send_ok_with_fds(&command.streams.descriptors())
-                }
+            // The client of a detached command needs only the terminal, to resize it.
+            let passes_streams = command.reader == OutputReader::Client || command.has_terminal;
+            let fds = if passes_streams { command.streams.descriptors() } else { Vec::new() };
+            match &result {
+                Err(failure) => client.send_error(failure),
+                Ok(()) => client.send_ok(&command.pid.as_raw().to_le_bytes(), &fds),
             }
         }
         // Close the shim's copy of stdin so that the command can receive EOF.

@@ -51,7 +51,8 @@ impl FirstProcess<'_> {
         if parent.notify().and_then(|()| parent.wait()).is_err() {
             return 1;
         }
-        let env = process::environment(self.plan, self.secret_env, self.user);
+        let has_terminal = self.plan.terminal.is_some();
+        let env = process::environment(self.plan, self.secret_env, self.user, has_terminal);
         self.or_exit(self.enter(filesystem, parent));
         self.or_exit(self.resolve_command(&env));
         if parent.notify().is_err() || self.start_listener.accept().is_err() {
