@@ -166,7 +166,7 @@ fn failed_container_start_reports_reason_and_releases_name() {
     let cluster = Cluster::with_busybox(1, 0);
     let cases: [(&[&str], &[&str]); 5] = [
         (&["--network", "nosuch", "busybox"], &["network nosuch not found"]),
-        (&["--pid", "container:nosuch", "busybox"], &["no such container: nosuch"]),
+        (&["--pid", "container:nosuch", "busybox"], &["No such container: nosuch"]),
         (&["--memory", "1k", "busybox"], &["Minimum memory limit allowed is 6MB"]),
         (&["busybox", "nosuch"], &["executable file not found", "nosuch"]),
         (&["--nosuch", "busybox"], &["unknown flag: --nosuch"]),

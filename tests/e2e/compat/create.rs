@@ -56,8 +56,8 @@ fn container_merges_image_config_and_is_recreated_from_inspect() {
         ("rename copy copy", "Renaming a container with the same name"),
         ("update -m 1g copy", "Memory limit should be smaller than already set memoryswap limit"),
     ] {
-        let error = docker(line).failure();
-        assert!(error.contains(expected), "{line}: {error}");
+        let outcome = docker(line);
+        assert!(outcome.code != Some(0) && outcome.stderr.contains(expected), "{outcome:#?}");
     }
 }
 
