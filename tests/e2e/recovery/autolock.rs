@@ -72,10 +72,11 @@ fn locked_manager_rejects_requests_until_unlocked() {
     let before = container_pids_on(&cluster, "s", &["m2"]);
     restart(&cluster, "m2");
     assert!(cluster.ctl("m2", &["info"]).ok().contains("Swarm: locked"));
-    for args in [&["node", "ls"][..], &["service", "ls"], &["unlock-key"], &["leave"], &["init"]] {
+    for args in [&["node", "ls"][..], &["service", "ls"], &["unlock-key"], &["init"]] {
         let error = cluster.ctl("m2", args).failure();
         assert!(error.contains(LOCKED_MESSAGE), "{args:?}: {error}");
     }
+    assert!(cluster.ctl("m2", &["leave"]).failure().contains("Swarm is encrypted and locked."));
     assert_eq!(
         container_pids_on(&cluster, "s", &["m2"]),
         before,
