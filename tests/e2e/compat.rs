@@ -3,6 +3,8 @@
 mod create;
 mod images;
 mod logs;
+mod mounts;
+mod mounts_host_paths;
 mod network;
 mod runtime;
 mod swarm;

@@ -97,7 +97,7 @@ fn volume_mount_failure_is_reported_on_task() {
     let create = "swarmctl volume create -o type=tmpfs -o device=tmpfs -o o=size=1m fast";
     assert_eq!(cluster.shell("m1", create).ok(), "fast");
     let error = cluster.shell("m1", "swarmctl volume create -o size=1g small").failure();
-    assert!(error.contains("unknown option size"), "{error}");
+    assert!(error.contains("invalid option: \"size\""), "{error}");
 }
 
 #[test]

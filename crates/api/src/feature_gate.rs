@@ -25,6 +25,9 @@ pub const USERNS: Feature = Feature { name: "userns", min_level: 1 };
 pub const HOST_ACCESS: Feature = Feature { name: "privileged, devices, pid and ipc", min_level: 1 };
 /// Docker API access control for containers that mount the socket. Older nodes mount the host path without restrictions.
 pub const DOCKER_SOCKET: Feature = Feature { name: "docker-socket", min_level: 1 };
+/// Mount options that an older node would ignore. For a subpath, it would mount the whole volume.
+pub const MOUNT_OPTIONS: Feature =
+    Feature { name: "volume-subpath, bind-recursive and bind-create-src", min_level: 3 };
 /// Registry credentials stored with a service.
 pub const REGISTRY_AUTH: Feature = Feature { name: "with-registry-auth", min_level: 1 };
 /// Templated secrets and configs, expanded per task.
@@ -59,6 +62,7 @@ pub const VOLUMES: Feature = Feature { name: "volume management", min_level: 2 }
 pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature> {
     let sets_userns = spec.container.as_ref().is_some_and(|c| c.userns() != Userns::Default);
     let features = [
+        has_mount_options(spec).then_some(&MOUNT_OPTIONS),
         has_security_opts(spec).then_some(&SECURITY_OPT),
         sets_userns.then_some(&USERNS),
         has_host_access(spec).then_some(&HOST_ACCESS),
@@ -72,6 +76,7 @@ pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Featu
 pub fn required_to_run(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature> {
     let private = spec.container.as_ref().is_some_and(|c| c.userns() == Userns::Private);
     let features = [
+        has_mount_options(spec).then_some(&MOUNT_OPTIONS),
         has_security_opts(spec).then_some(&SECURITY_OPT),
         private.then_some(&USERNS),
         has_host_access(spec).then_some(&HOST_ACCESS),
@@ -83,6 +88,15 @@ pub fn required_to_run(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature
 fn restricts_docker_socket(spec: &TaskSpec) -> bool {
     let access = spec.container.as_ref().map(ContainerSpec::docker_socket);
     matches!(access, Some(DockerSocket::ReadOnly | DockerSocket::Off))
+}
+
+fn has_mount_options(spec: &TaskSpec) -> bool {
+    spec.container.iter().flat_map(|container| &container.mounts).any(|mount| {
+        !mount.volume_subpath.is_empty()
+            || mount.bind_create_source
+            || mount.bind_read_only_nonrecursive
+            || mount.bind_read_only_force_recursive
+    })
 }
 
 fn has_host_access(spec: &TaskSpec) -> bool {

@@ -33,14 +33,36 @@ pub fn check_volume_options(
         return Ok(());
     }
     if let Some(key) = options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str())) {
-        return Err(MountError::VolumeOption(format!("unknown option {key}")));
+        return Err(MountError::VolumeOption(format!("invalid option: {key:?}")));
     }
     let has = |key: &str| options.get(key).is_some_and(|value: &String| !value.is_empty());
     if options.is_empty() || (has("type") && has("device")) {
         return Ok(());
     }
     let missing = if has("type") { "device" } else { "type" };
-    Err(MountError::VolumeOption(format!("{missing} is missing")))
+    Err(MountError::VolumeOption(format!("missing required option: {missing:?}")))
+}
+
+/// Rejects a subpath that is absolute or leaves its volume or image. Symlinks are checked when it is mounted.
+pub fn check_subpath(subpath: &str) -> Result<(), MountError> {
+    let depth = subpath.split('/').try_fold(0_usize, |depth, name| match name {
+        "" | "." => Some(depth),
+        ".." => depth.checked_sub(1),
+        _ => Some(depth + 1),
+    });
+    let is_local = depth.is_some() && !subpath.starts_with('/') && !subpath.contains('\0');
+    if is_local { Ok(()) } else { Err(MountError::Subpath) }
+}
+
+/// Validates the subpath and the read-only options of a mount.
+pub fn check_options(mount: &Mount) -> Result<(), MountError> {
+    if !mount.volume_subpath.is_empty() && mount.source.is_empty() {
+        return Err(MountError::AnonymousSubpath);
+    }
+    if mount.bind_read_only_nonrecursive && mount.bind_read_only_force_recursive {
+        return Err(MountError::RecursionConflict);
+    }
+    check_subpath(&mount.volume_subpath)
 }
 
 /// Validates a tmpfs option other than the size and mode.
@@ -48,7 +70,7 @@ pub fn check_tmpfs_option(option: &str) -> Result<(), MountError> {
     let is_number = |text: &str| text.parse::<u32>().is_ok();
     let is_valid = match option.split_once('=') {
         Some(("uid" | "gid" | "nr_inodes", value)) => is_number(value),
-        _ => option == "exec",
+        _ => matches!(option, "exec" | "noexec"),
     };
     if is_valid {
         Ok(())
@@ -95,6 +117,15 @@ pub enum MountError {
     /// A bind mount has no source.
     #[error("source is required for a bind mount")]
     NoSource,
+    /// A subpath is absolute or leaves the volume.
+    #[error("subpath must be a relative path within the volume")]
+    Subpath,
+    /// An anonymous volume has a subpath, which cannot exist yet.
+    #[error("must not set Subpath when using anonymous volumes")]
+    AnonymousSubpath,
+    /// Submounts are requested to be both writable and read-only.
+    #[error("mount options conflict: ReadOnlyNonRecursive && ReadOnlyForceRecursive")]
+    RecursionConflict,
     /// A mount type or option is not supported. The second field is a hint for the user.
     #[error("{0} is not supported: {1}")]
     Unsupported(String, &'static str),
@@ -155,7 +186,8 @@ impl MountBuilder {
             Some((key, value)) => (key.to_ascii_lowercase(), Some(value)),
             None => (field.to_ascii_lowercase(), None),
         };
-        let is_flag = matches!(key.as_str(), "readonly" | "ro" | "volume-nocopy");
+        let is_flag =
+            matches!(key.as_str(), "readonly" | "ro" | "volume-nocopy" | "bind-create-src");
         let value = match value {
             Some(value) => value,
             None if is_flag => "true",
@@ -208,27 +240,22 @@ impl MountBuilder {
     ) -> Result<(), MountError> {
         self.seen_prefixes.push("bind");
         match (option, value) {
-            ("propagation", "private" | "rprivate" | "slave" | "rslave") => {
+            ("propagation", "private" | "rprivate" | "slave" | "rslave" | "shared" | "rshared") => {
                 self.mount.bind_propagation = value.to_owned();
             }
-            ("propagation", "shared" | "rshared") => {
-                let hint = "expected [r]private or [r]slave";
-                return Err(MountError::Unsupported(format!("bind-propagation={value}"), hint));
-            }
             ("propagation", _) => {
-                return Err(invalid_value(key, value, "must be [r]private or [r]slave"));
+                return Err(invalid_value(key, value, "must be [r]private, [r]slave or [r]shared"));
             }
             ("nonrecursive", _) => self.mount.bind_nonrecursive = parse_bool(key, value)?,
             ("recursive", "enabled") => self.mount.bind_nonrecursive = false,
             ("recursive", "disabled") => self.mount.bind_nonrecursive = true,
-            ("recursive", "writable" | "readonly") => {
-                let hint = "expected enabled or disabled";
-                return Err(MountError::Unsupported(format!("bind-recursive={value}"), hint));
+            ("recursive", "writable") => self.mount.bind_read_only_nonrecursive = true,
+            ("recursive", "readonly") => self.mount.bind_read_only_force_recursive = true,
+            ("recursive", _) => {
+                let allowed = "must be enabled, disabled, writable or readonly";
+                return Err(invalid_value(key, value, allowed));
             }
-            ("create-src", _) => {
-                let hint = "the bind source must already exist on the node";
-                return Err(MountError::Unsupported("bind-create-src".into(), hint));
-            }
+            ("create-src", _) => self.mount.bind_create_source = parse_bool(key, value)?,
             _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
         }
         Ok(())
@@ -253,10 +280,7 @@ impl MountBuilder {
             }
             "driver" => value.clone_into(&mut self.mount.volume_driver),
             "opt" => self.mount.volume_driver_opts.extend([pair()]),
-            "subpath" => {
-                let hint = "mount the whole volume";
-                return Err(MountError::Unsupported("volume-subpath".into(), hint));
-            }
+            "subpath" => value.clone_into(&mut self.mount.volume_subpath),
             _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
         }
         Ok(())
@@ -301,6 +325,7 @@ impl MountBuilder {
             return Err(MountError::NoSource);
         }
         check_volume_options(&self.mount.volume_driver, &self.mount.volume_driver_opts)?;
+        check_options(&self.mount)?;
         Ok(self.mount)
     }
 }
@@ -370,7 +395,10 @@ mod tests {
             "target=/b,volume-opt=size=1g",
             "target=/b,\"volume-opt=o=a,b",
             "target=/b,\"volume-label=a\"b",
-            "type=bind,source=/a,target=/b,bind-propagation=rshared",
+            "type=bind,source=/a,target=/b,bind-propagation=sideways",
+            "target=/b,volume-subpath=a",
+            "source=v,target=/b,volume-subpath=/a",
+            "source=v,target=/b,volume-subpath=a/../..",
             "target",
         ] {
             assert!(parse_csv(text).is_err(), "{text}");

@@ -130,7 +130,7 @@ impl Stage {
                 (MountType::Tmpfs, _) => {
                     let kind =
                         MountKind::Tmpfs { size: spec.size, mode: None, options: Vec::new() };
-                    mounts.mounts.push(Mount { target, kind });
+                    mounts.mounts.push(Mount::new(target, kind));
                 }
                 (MountType::Secret, _) => self.add_secret(&spec, target, &mut mounts).await?,
                 (MountType::Ssh, _) if needs_mount_point => {
@@ -265,5 +265,5 @@ fn entries_for(node: &Node) -> Result<LayerEntries> {
 
 fn bind_mount(source: PathBuf, target: PathBuf, read_only: bool) -> Mount {
     let propagation = Propagation::Rprivate;
-    Mount { target, kind: MountKind::Bind { source, read_only, propagation, recursive: false } }
+    Mount::new(target, MountKind::Bind { source, read_only, propagation, recursive: false })
 }

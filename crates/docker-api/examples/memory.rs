@@ -96,6 +96,8 @@ fn system_info(dir: &Path) -> SystemInfo {
         kernel: "0".into(),
         distribution: ["", ""].map(String::from),
         state_dir: dir.into(),
+        docker_socket: dir.join("docker.sock"),
+        read_only_sockets: Vec::new(),
         filesystem: "extfs".into(),
         insecure_registries: Vec::new(),
         registry_mirrors: Vec::new(),

@@ -38,6 +38,10 @@ pub struct SystemInfo {
     pub distribution: [String; 2],
     /// State directory of the daemon.
     pub state_dir: PathBuf,
+    /// Docker API socket for standalone containers that mount Docker's socket path.
+    pub docker_socket: PathBuf,
+    /// Docker API sockets that only provide read-only access.
+    pub read_only_sockets: Vec<PathBuf>,
     /// Filesystem type of the state directory.
     pub filesystem: String,
     /// Name of the default log driver.

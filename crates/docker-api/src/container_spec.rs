@@ -12,7 +12,6 @@ mod update;
 mod workdir;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -24,6 +23,7 @@ use swarm_standalone::restart::RestartPolicy;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
+pub use mounts::VolumesFrom;
 pub use network::parse_endpoint;
 pub use update::{ContainerUpdate, parse_update};
 
@@ -52,10 +52,8 @@ pub struct ContainerCreate {
     pub settings: ContainerSettings,
     /// Networks to connect to, by name or ID.
     pub endpoints: Vec<(String, Endpoint)>,
-    /// Bind mount source directories that do not exist on the host.
-    pub missing_bind_sources: Vec<PathBuf>,
-    /// Containers to inherit volumes from, each with a read-only flag.
-    pub volumes_from: Vec<(String, bool)>,
+    /// The mounts to inherit from other containers.
+    pub volumes_from: VolumesFrom,
     /// CDI and GPU device requests.
     pub devices: Vec<devices::DeviceRequest>,
     /// Whether the image's command applies although its entrypoint is cleared.
@@ -83,7 +81,6 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     let keeps_image_command = body.peek("Entrypoint") == Some(&json!([]));
     let mut spec = parse_config(name, &mut body)?;
     spec.annotations = parse_annotations(&mut host_config)?;
-    let missing_bind_sources = mounts::missing_bind_sources(&host_config);
     let volumes_from = mounts::parse(&mut body, &mut host_config, &mut spec)?;
     limits::parse(&mut host_config, &mut spec)?;
     security::validate_runtime(&body.string("Runtime")?)?;
@@ -97,7 +94,6 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
         spec,
         settings,
         endpoints,
-        missing_bind_sources,
         volumes_from,
         devices,
         unset_modes,

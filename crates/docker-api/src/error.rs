@@ -118,6 +118,7 @@ impl From<EngineError> for Error {
             EngineError::Image(error) => return error.into(),
             EngineError::NotFound(_)
             | EngineError::ImageNotFound(_)
+            | EngineError::MountedImageNotFound(_)
             | EngineError::Plugin(PluginError::NotFound(_))
             | EngineError::VolumeNotFound(_) => StatusCode::NOT_FOUND,
             EngineError::AlreadyExists { .. }
@@ -127,6 +128,7 @@ impl From<EngineError> for Error {
             | EngineError::VolumeInUse { .. } => StatusCode::CONFLICT,
             EngineError::InvalidSpec { .. }
             | EngineError::InvalidVolume { .. }
+            | EngineError::BindSourceMissing(_)
             | EngineError::NotExecutable { .. } => StatusCode::BAD_REQUEST,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };

@@ -24,7 +24,8 @@ const MAX_ERROR_SIZE: usize = 4096;
 
 /// Returns the version that is reported as the Docker Engine version, given the `swarmd` version.
 pub fn server_version(version: &str) -> String {
-    format!("{ENGINE_VERSION}+swarmd.{version}")
+    // cAdvisor disables its Docker support unless the string contains exactly one `X.Y.Z`.
+    format!("{ENGINE_VERSION}+swarmd-{}", version.replace('.', "-"))
 }
 
 /// A Docker Engine API version.

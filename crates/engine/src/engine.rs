@@ -7,6 +7,7 @@ mod attach;
 mod client;
 mod commit;
 mod create;
+mod docker_config;
 mod events;
 mod exec;
 mod exec_sync;
@@ -18,6 +19,8 @@ mod ipc;
 mod lifecycle;
 mod logs;
 mod masked_paths;
+mod mount_list;
+mod mounts;
 mod oom;
 mod pending_volumes;
 mod plugin_volumes;
@@ -26,6 +29,7 @@ mod resolv_conf;
 mod resolve;
 mod restore;
 mod secrets;
+mod setting_up;
 mod shim_binary;
 mod spool;
 mod update;
@@ -39,6 +43,7 @@ pub use events::{ContainerAction, ContainerEvent};
 pub use exec::{Session, SessionEvent, SessionInput, SessionTerminal};
 pub use lifecycle::DEFAULT_STOP_GRACE_PERIOD;
 pub use logs::LogDrivers;
+pub use mount_list::ListedMount;
 pub use resolve::DEFAULT_PATH;
 pub use usage::{Sample, Traffic, TrafficCounters, read_traffic};
 pub use volume_users::VolumePause;
@@ -91,6 +96,7 @@ struct Inner {
     images: ImageStore,
     volumes: VolumeStore,
     containers: Mutex<ContainerTable>,
+    setting_up: setting_up::SettingUp,
     events: broadcast::Sender<ContainerEvent>,
     /// Copy of the shim binary, created when the first container needs it.
     shim_binary: Mutex<Option<Arc<ShimBinary>>>,
@@ -237,6 +243,11 @@ impl Engine {
         }
         let images = ImageStore::open(config.root.join("images"), config.registries.clone());
         let images = images.await.map_err(EngineError::Image)?;
+        let root = config.root.clone();
+        if let Err(error) = spawn_blocking(move || crate::docker_root::create_layout(&root)).await?
+        {
+            tracing::warn!(%error, "failed to create the view of Docker's data directory");
+        }
         let dir = config.root.join("volumes");
         let volumes = spawn_blocking(move || VolumeStore::open(dir)).await??;
         let volumes = volumes.with_plugins(Registry::new(config.plugin_dirs.clone()));
@@ -245,6 +256,7 @@ impl Engine {
             images,
             volumes,
             containers: Mutex::default(),
+            setting_up: setting_up::SettingUp::default(),
             events: broadcast::Sender::new(events::EVENT_BUFFER_SIZE),
             shim_binary: Mutex::default(),
             log_drivers: OnceLock::new(),

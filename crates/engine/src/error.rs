@@ -17,6 +17,9 @@ pub enum EngineError {
     /// A bind mount's source is missing on this node.
     #[error("bind source path does not exist: {}", .0.display())]
     BindSourceMissing(PathBuf),
+    /// The image of an image mount is not in the store.
+    #[error("no such image to mount: {0}")]
+    MountedImageNotFound(String),
     /// The container's command cannot run. `code` is 127 (not found) or 126 (not executable).
     #[error("container {container}: {message}")]
     NotExecutable { container: String, message: String, code: i32 },

@@ -8,11 +8,14 @@ pub mod cdi;
 pub mod cgroup;
 mod diff;
 mod disk_usage;
+pub mod docker_root;
 mod engine;
 mod error;
 mod inode;
 pub mod log;
+pub mod mount_flags;
 mod open_tree;
+mod path;
 pub mod plan;
 pub mod plugin;
 pub mod profile;
@@ -32,11 +35,12 @@ pub use disk_usage::dir_size;
 pub use engine::LogDrivers;
 pub use engine::{
     Attachment, ContainerAction, ContainerEvent, DEFAULT_PATH, DEFAULT_STOP_GRACE_PERIOD, Engine,
-    EngineConfig, Output, Rootfs, Sample, Session, SessionEvent, SessionInput, SessionTerminal,
-    Traffic, TrafficCounters, VolumePause, WaitCondition, read_traffic,
+    EngineConfig, ListedMount, Output, Rootfs, Sample, Session, SessionEvent, SessionInput,
+    SessionTerminal, Traffic, TrafficCounters, VolumePause, WaitCondition, read_traffic,
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
+pub use path::clean_path;
 pub use restricted_paths::RestrictedPaths;
 pub use runtime_config::RuntimeConfig;
 pub use signal::parse_signal;
@@ -44,4 +48,4 @@ pub use spec::*;
 pub use state::{
     CheckResult, Container, ContainerState, ExitStatus, HealthLog, HealthState, Phase,
 };
-pub use wire::{Command, FileAction, FileInfo, StreamOptions, TerminalSize};
+pub use wire::{Command, FileAction, FileInfo, StreamOptions, TerminalSize, UnpackOptions};

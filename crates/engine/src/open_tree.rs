@@ -76,6 +76,8 @@ impl HostRoot {
 pub struct Attributes {
     /// `MOUNT_ATTR_*` flags, which also apply to submounts.
     pub flags: u64,
+    /// Whether the top mount is read-only, without affecting its submounts.
+    pub top_read_only: bool,
     /// Whether to disable mount propagation between the clone and the original.
     pub private: bool,
     /// User namespace for an ID-mapped mount. In this namespace, files have their on-disk IDs.
@@ -112,7 +114,10 @@ impl DetachedMount {
         let flags =
             MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
         move_mount(&self.root, "", target, "", flags)?;
-        if self.needs_remount { self.remount() } else { Ok(()) }
+        if self.needs_remount {
+            self.remount()?;
+        }
+        if self.attributes.top_read_only { set_read_only(&self.root) } else { Ok(()) }
     }
 
     fn remount(&self) -> io::Result<()> {
@@ -157,7 +162,7 @@ pub fn set_flags(mount_root: &impl AsFd, flags: MsFlags) -> io::Result<()> {
 }
 
 fn set_attributes(root: &OwnedFd, attributes: Attributes) -> nix::Result<()> {
-    let Attributes { flags, private, user_namespace } = attributes;
+    let Attributes { flags, private, user_namespace, .. } = attributes;
     if flags == 0 && !private && user_namespace.is_none() {
         return Ok(());
     }

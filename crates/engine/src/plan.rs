@@ -212,6 +212,8 @@ pub enum PlanMount {
         volume: Option<String>,
         /// Additional `MOUNT_ATTR_…` flags, excluding the read-only flag.
         flags: u64,
+        #[serde(default)]
+        options: BindOptions,
     },
     Tmpfs {
         target: PathBuf,
@@ -221,7 +223,39 @@ pub enum PlanMount {
     },
 }
 
+/// Optional settings of a [`PlanMount::Bind`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BindOptions {
+    /// Path to mount, which must resolve beneath the source. If empty, the source itself is mounted.
+    pub subpath: PathBuf,
+    /// Whether a missing source is created as a directory.
+    pub create_source: bool,
+    /// Whether the submounts of a read-only mount remain writable.
+    pub writable_submounts: bool,
+    /// Whether the engine added the mount as a part of another one.
+    pub is_implicit: bool,
+    /// Image that the shim mounts on the source first.
+    pub image: Option<MountedImage>,
+}
+
+/// The image of an image mount.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct MountedImage {
+    pub id: String,
+    /// Layer directories, base layer first.
+    pub layers: Vec<PathBuf>,
+}
+
 impl PlanMount {
+    /// Returns the image, for image mounts.
+    pub fn image(&self) -> Option<&MountedImage> {
+        match self {
+            Self::Bind { options, .. } => options.image.as_ref(),
+            Self::Tmpfs { .. } => None,
+        }
+    }
+
     /// Returns the mount point inside the container.
     pub fn target(&self) -> &PathBuf {
         match self {

@@ -1,5 +1,7 @@
 //! Container specification. `Engine::create` converts it into a plan, which the shim executes.
 
+mod mount;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -8,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+pub use self::mount::{CopyId, Mount, MountKind, MountOptions, Propagation};
 use crate::cgroup::block_io::DeviceLimit;
 pub use crate::log::LogConfig;
 use crate::restricted_paths::RestrictedPaths;
@@ -216,78 +219,6 @@ pub struct StartOptions {
     pub secret_env: SecretEnv,
     /// Replaces the owner's metadata stored with the container.
     pub metadata: Option<serde_json::Value>,
-}
-
-/// A mount and its path in the container.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Mount {
-    pub target: PathBuf,
-    pub kind: MountKind,
-}
-
-/// Identity of a copy of a managed volume.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct CopyId {
-    pub volume_id: String,
-    pub generation: u64,
-}
-
-/// The source of a mount.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum MountKind {
-    /// An existing path on the node.
-    Bind { source: PathBuf, read_only: bool, propagation: Propagation, recursive: bool },
-    /// A volume, created if missing. An empty volume is populated from the image unless `nocopy` is set.
-    Volume {
-        name: String,
-        read_only: bool,
-        nocopy: bool,
-        labels: BTreeMap<String, String>,
-        /// `local` or the name of a plugin. If empty, an existing volume may have any driver, and a new one is local.
-        #[serde(default)]
-        driver: String,
-        /// Driver options. The local driver accepts `type`, `o` and `device`, for a volume with external storage.
-        options: BTreeMap<String, String>,
-    },
-    /// A tmpfs. `size` is in bytes, and `mode` defaults to 1777 (octal).
-    Tmpfs {
-        size: Option<u64>,
-        mode: Option<u32>,
-        /// `exec`, or kernel mount options such as `uid=1000`.
-        options: Vec<String>,
-    },
-}
-
-/// The propagation of a bind mount.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Propagation {
-    #[default]
-    Rprivate,
-    Private,
-    Rslave,
-    Slave,
-    Rshared,
-    Shared,
-}
-
-impl Propagation {
-    /// Returns whether mounts created by the container propagate to the host.
-    pub fn is_shared(self) -> bool {
-        matches!(self, Self::Shared | Self::Rshared)
-    }
-
-    /// Returns the name of the mount option.
-    pub fn as_mount_option(self) -> &'static str {
-        match self {
-            Self::Rprivate => "rprivate",
-            Self::Private => "private",
-            Self::Rslave => "rslave",
-            Self::Slave => "slave",
-            Self::Rshared => "rshared",
-            Self::Shared => "shared",
-        }
-    }
 }
 
 /// Environment variables (`NAME=value`) that only the container's main process receives. They are sent to the shim with the

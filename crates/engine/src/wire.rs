@@ -62,7 +62,22 @@ pub enum FileAction {
     /// contents.
     Export,
     /// Extracts an archive into a directory. Files are owned by the container's root user unless `keep_owners` is set.
-    Unpack { dir: PathBuf, keep_owners: bool },
+    Unpack {
+        dir: PathBuf,
+        keep_owners: bool,
+        #[serde(default)]
+        options: UnpackOptions,
+    },
+}
+
+/// Optional settings of [`FileAction::Unpack`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnpackOptions {
+    /// Whether a file may replace a directory, and a directory a file.
+    pub replace_types: bool,
+    /// Owner of all files, in the format of [`crate::ContainerSpec::user`].
+    pub owner: Option<String>,
 }
 
 /// Exit code of a [`FileAction`] if the path does not exist.
@@ -79,7 +94,7 @@ pub struct FileInfo {
     pub mode: u32,
     /// Modification time in seconds since the Unix epoch.
     pub modified: i64,
-    /// Symlink target.
+    /// Absolute path that a symlink resolves to.
     pub link: String,
     /// Whether the file is a directory or a symlink to a directory.
     pub is_dir: bool,

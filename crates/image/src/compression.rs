@@ -47,7 +47,7 @@ impl Compression {
 }
 
 /// Decompresses an archive in any common format, including formats that layers do not support.
-pub(super) fn decompress_any<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+pub fn decompress_any<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
     Ok(match reader.fill_buf()? {
         [b'B', b'Z', b'h', ..] => Box::new(bzip2::bufread::MultiBzDecoder::new(reader)),

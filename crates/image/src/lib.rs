@@ -68,6 +68,7 @@ use self::names::Names;
 pub use self::archive::{LoadOptions, LoadedImage};
 pub use self::blobs::MAX_BLOB_SIZE;
 pub use self::build_cache::CachedStep;
+pub use self::compression::decompress_any;
 pub use self::config::{Empty, Healthcheck, History, ImageConfig};
 pub use self::distribution::Distribution;
 pub use self::error::{ImageError, Result};

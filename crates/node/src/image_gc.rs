@@ -127,7 +127,7 @@ fn eviction_order(
 
 /// Returns the IDs of the images used by containers, including stopped containers.
 fn images_in_use(engine: &Engine) -> HashSet<String> {
-    engine.list().into_iter().map(|container| container.image_id).collect()
+    engine.list().iter().flat_map(|container| container.image_ids()).collect()
 }
 
 /// Returns the disk usage in percent, or 0 on error so that no images are removed.

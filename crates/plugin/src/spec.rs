@@ -37,7 +37,7 @@ impl BindOptions {
         let (Self { read_only, recursive, propagation }, source) = (self, source.into());
         let recursive = recursive || propagation.is_shared();
         let kind = MountKind::Bind { source, read_only, propagation, recursive };
-        Mount { target: target.into(), kind }
+        Mount::new(target, kind)
     }
 }
 

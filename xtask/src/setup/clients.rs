@@ -71,6 +71,11 @@ const CLIENTS: &[(&str, Source)] = &[
         "browser/bin/python",
         Source::Virtualenv(&["playwright==1.65.2", "axe-playwright-python==0.1.8"]),
     ),
+    (
+        "cadvisor/usr/bin/cadvisor",
+        // Later Debian releases do not have the package.
+        Source::Tree { release: "bullseye", newer: &["cadvisor"], current: &[] },
+    ),
     ("cli-plugins/docker-buildx", Source::Plugins("forky", &["docker-buildx", "docker-compose"])),
     ("docker", Source::Debian(&["docker-cli", "docker.io"])),
     ("docker-compose/bin/python", Source::Virtualenv(COMPOSE_V1_PACKAGES)),

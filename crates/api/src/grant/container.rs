@@ -137,6 +137,11 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
         read_only: _,
         bind_propagation: _,
         bind_nonrecursive: _,
+        bind_create_source: _,
+        bind_read_only_nonrecursive: _,
+        bind_read_only_force_recursive: _,
+        // Nodes resolve the subpath beneath the volume.
+        volume_subpath: _,
         volume_nocopy: _,
         volume_labels: _,
         volume_driver,

@@ -1,6 +1,6 @@
 //! Conversion of service mounts: `volumes` in long syntax, and `tmpfs`.
 
-use swarm_api::mount::{Type, check_tmpfs_option, parse_csv};
+use swarm_api::mount::{Type, check_options, check_tmpfs_option, parse_csv};
 use swarm_api::{Mount, docker_socket, template};
 
 use super::extension::DOCKER_SOCKET_KEY;
@@ -89,6 +89,10 @@ impl<'a> Converter<'a> {
             }
             Type::Tmpfs if source.is_empty() => {}
             Type::Tmpfs => return Err(item.error("source is not supported for tmpfs mounts")),
+        }
+        if let Some(subpath) = item.get("volume").and_then(|volume| volume.get("subpath")) {
+            mount.volume_subpath = subpath.string()?;
+            check_options(&mount).map_err(|error| subpath.error(error))?;
         }
         if let Some(labels) = labels {
             mount.volume_labels.extend(labels.string_map()?);

@@ -81,6 +81,10 @@ fn converts_all_mount_forms() {
     };
     for (lines, expected) in [
         ("volumes: ['data:/d']", data_mount("/d")),
+        (
+            "volumes: [{type: volume, source: data, target: /d, volume: {subpath: 'a,b'}}]",
+            Mount { volume_subpath: "a,b".into(), ..data_mount("/d") },
+        ),
         ("volumes: ['data:/d:ro']", Mount { read_only: true, ..data_mount("/d") }),
         ("volumes: [{type: volume, source: data, target: '/a,b'}]", data_mount("/a,b")),
         (

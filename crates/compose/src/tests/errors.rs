@@ -172,8 +172,8 @@ fn reports_invalid_mounts() {
             "cannot mix 'bind-*' options with mount type 'volume'",
         ),
         (
-            "volumes: ['/s:/d:shared']",
-            "bind-propagation=shared is not supported: expected [r]private or [r]slave",
+            "volumes: [{type: volume, source: data, target: /d, volume: {subpath: ../x}}]",
+            "subpath must be a relative path within the volume",
         ),
         (
             "volumes: [{type: image, source: i, target: /d}]",

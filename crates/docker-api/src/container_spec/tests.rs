@@ -75,11 +75,8 @@ fn parses_all_mount_forms() {
     assert!(matches!(kind_at("/only"), MountKind::Volume { name, .. } if name.is_empty()));
     assert!(matches!(kind_at("/anonymous"), MountKind::Volume { .. }));
     assert!(matches!(kind_at("/v"), MountKind::Volume { read_only: true, .. }));
-    assert!(matches!(
-        kind_at("/run"),
-        MountKind::Tmpfs { size: Some(67_108_864), mode: Some(448), .. }
-    ));
-    assert_eq!(request.volumes_from, [("other".to_owned(), true)]);
+    assert!(matches!(kind_at("/run"), MountKind::Tmpfs { options, .. } if options.len() == 3));
+    assert_eq!(request.volumes_from.containers, [("other".to_owned(), true)]);
     assert!(parse_host_config(json!({"Binds": ["a:/x", "b:/x"]})).is_err());
 }
 

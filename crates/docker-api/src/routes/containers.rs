@@ -1,6 +1,7 @@
 //! `/containers`: standalone and task containers on this node.
 
 pub mod archive;
+mod archive_input;
 pub mod attach;
 mod config;
 mod container_images;
@@ -11,6 +12,7 @@ mod inspect;
 pub mod lifecycle;
 mod limits;
 mod links;
+mod mounts;
 mod network_details;
 mod network_settings;
 mod port_filter;
@@ -211,7 +213,7 @@ fn matches_filters(
         Some((key, value)) => container.labels().get(key).is_some_and(|actual| actual == value),
         None => container.labels().contains_key(filter),
     };
-    let mounts = LazyCell::new(|| inspect::mounts(container));
+    let mounts = LazyCell::new(|| mounts::mount_points(container));
     let is_mount = |mount: &MountPoint, text: &str| {
         let origin = if mount.name.is_empty() { &mount.source } else { &mount.name };
         origin == text || mount.destination == text
@@ -243,6 +245,7 @@ pub async fn inspect(
     Path(id): Path<String>,
     query: Query,
 ) -> Result<Json<ContainerInspect>> {
+    api.engine().wait_for_pending_start(&id).await;
     let container = find(&api, &id)?;
     let image = api.engine().images().get(&container.image_id).await.ok();
     let containers = std::slice::from_ref(&container);

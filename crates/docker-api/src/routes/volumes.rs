@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
@@ -23,6 +24,10 @@ use crate::events::Event;
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::route::Path;
+use crate::version::Version;
+
+/// First API version in which pruning keeps named volumes by default.
+const PRUNE_ANONYMOUS_ONLY: Version = Version::new(1, 42);
 
 /// Lists the volumes of the local driver.
 pub async fn list_local_volumes(api: &Api) -> Result<Vec<Volume>> {
@@ -123,6 +128,11 @@ pub async fn remove(
     query: Query,
 ) -> Result<StatusCode> {
     let (store, force) = (api.engine().volumes(), query.flag("force"));
+    let containers = store.containers_using(&name);
+    if !containers.is_empty() {
+        let message = format!("remove {name}: volume is in use - [{}]", containers.join(", "));
+        return Err(Error::new(StatusCode::CONFLICT, message));
+    }
     let was_released = release_if_managed(&api, &name).await?;
     match store.remove_any(&name, force).await {
         // The agent also removes a released volume.
@@ -152,12 +162,14 @@ async fn release_if_managed(api: &Api, name: &str) -> Result<bool> {
 /// filter. As in Docker, plugin volumes are kept, because other nodes may use them.
 pub async fn prune(
     State(api): State<Api>,
+    Extension(version): Extension<Version>,
     audit: AuditHandle,
     query: Query,
 ) -> Result<Json<VolumesPruned>> {
     let filters = query.filters(&["all", "label", "label!"])?;
+    filters.validate(&[("all", BOOL_VALUES)])?;
     let (store, mut pruned) = (api.engine().volumes(), VolumesPruned::default());
-    for name in prune_candidates(&api, &filters).await? {
+    for name in prune_candidates(&api, &filters, version).await? {
         // Count the size as 0 if it cannot be measured.
         let size = store.size(&name).await.unwrap_or_default();
         let was_released = match release_if_managed(&api, &name).await {
@@ -179,11 +191,11 @@ pub async fn prune(
 }
 
 /// Returns the names of the unused volumes that match `filters`.
-async fn prune_candidates(api: &Api, filters: &FilterSet) -> Result<Vec<String>> {
+async fn prune_candidates(api: &Api, filters: &FilterSet, version: Version) -> Result<Vec<String>> {
     let store = api.engine().volumes();
     let mut volumes = list_local_volumes(api).await?;
     volumes.retain(|volume| {
-        should_prune(volume, filters) && store.containers_using(&volume.name).is_empty()
+        should_prune(volume, filters, version) && store.containers_using(&volume.name).is_empty()
     });
     // A user can also set the anonymous label on a named volume, so the name must look generated too.
     let has_generated_name =
@@ -198,8 +210,9 @@ fn is_anonymous(volume: &Volume) -> bool {
     volume.labels.as_ref().is_some_and(|labels| labels.contains_key(ANONYMOUS_LABEL))
 }
 
-fn should_prune(volume: &Volume, filters: &FilterSet) -> bool {
-    let include_named = filters.values("all").iter().any(|value| is_true(value));
+fn should_prune(volume: &Volume, filters: &FilterSet, version: Version) -> bool {
+    let include_named =
+        version < PRUNE_ANONYMOUS_ONLY || filters.values("all").iter().any(|value| is_true(value));
     (include_named || is_anonymous(volume)) && filters.match_prune_labels(volume.labels.as_ref())
 }
 
@@ -222,6 +235,11 @@ mod tests {
             |request: VolumeCreate| Volume { labels: Some(request.labels), ..Volume::default() };
         let filters = |json: &str| {
             Query::from_pairs(&[("filters", json)]).filters(&["all", "label", "label!"]).unwrap()
+        };
+        let old_version = Version::new(1, 41);
+        assert!(should_prune(&Volume::default(), &filters(""), old_version));
+        let should_prune = |volume: &Volume, filters: &FilterSet| {
+            should_prune(volume, filters, PRUNE_ANONYMOUS_ONLY)
         };
         let (unnamed, named) = (volume(request), volume(parse(r#"{"Name":"data"}"#).unwrap()));
         assert!(should_prune(&unnamed, &filters("")) && !should_prune(&named, &filters("")));

@@ -22,7 +22,7 @@ objects! {
         bind_options: BindOptions [omitempty],
         volume_options: VolumeOptions [omitempty],
         tmpfs_options: TmpfsOptions [omitempty],
-        image_options: Unsupported [omitempty],
+        image_options: ImageOptions [omitempty],
         cluster_options: Unsupported [omitempty],
     }
 
@@ -30,16 +30,16 @@ objects! {
     pub struct BindOptions {
         propagation: String [omitempty],
         non_recursive: bool [omitempty],
-        create_mountpoint: Unsupported [omitempty],
-        read_only_non_recursive: Unsupported [omitempty],
-        read_only_force_recursive: Unsupported [omitempty],
+        create_mountpoint: bool [omitempty],
+        read_only_non_recursive: bool [omitempty],
+        read_only_force_recursive: bool [omitempty],
     }
 
     /// The options of a volume mount.
     pub struct VolumeOptions {
         no_copy: bool [omitempty],
         labels: StringMap [omitempty],
-        subpath: Unsupported [omitempty],
+        subpath: String [omitempty],
         /// Docker clients include this field, even if it is empty, whenever any option is set.
         driver_config: VolumeDriver,
     }
@@ -48,6 +48,11 @@ objects! {
     pub struct VolumeDriver {
         name: String [omitempty],
         options: StringMap [omitempty],
+    }
+
+    /// The options of an image mount, which only standalone containers support.
+    pub struct ImageOptions {
+        subpath: String [omitempty],
     }
 
     /// The options of a tmpfs mount.
@@ -73,12 +78,14 @@ impl Mirror for Mount {
             bind_options: BindOptions {
                 propagation: mount.bind_propagation,
                 non_recursive: mount.bind_nonrecursive,
-                ..BindOptions::default()
+                create_mountpoint: mount.bind_create_source,
+                read_only_non_recursive: mount.bind_read_only_nonrecursive,
+                read_only_force_recursive: mount.bind_read_only_force_recursive,
             },
             volume_options: VolumeOptions {
                 no_copy: mount.volume_nocopy,
                 labels: mount.volume_labels,
-                subpath: Unsupported,
+                subpath: mount.volume_subpath,
                 driver_config: VolumeDriver {
                     name: mount.volume_driver,
                     options: mount.volume_driver_opts,
@@ -113,6 +120,10 @@ impl Mirror for Mount {
             read_only: self.read_only,
             bind_propagation: self.bind_options.propagation,
             bind_nonrecursive: self.bind_options.non_recursive,
+            bind_create_source: self.bind_options.create_mountpoint,
+            bind_read_only_nonrecursive: self.bind_options.read_only_non_recursive,
+            bind_read_only_force_recursive: self.bind_options.read_only_force_recursive,
+            volume_subpath: self.volume_options.subpath,
             volume_nocopy: self.volume_options.no_copy,
             volume_labels: self.volume_options.labels,
             volume_driver: self.volume_options.driver_config.name,

@@ -78,8 +78,6 @@ fn unsupported_field_error_contains_full_path() {
     for (pointer, value) in [
         ("/TaskTemplate/PluginSpec", json!({"Name": "x"})),
         ("/TaskTemplate/Resources/SwapBytes", json!(5)),
-        ("/TaskTemplate/ContainerSpec/Mounts/0/VolumeOptions/Subpath", json!("x")),
-        ("/TaskTemplate/ContainerSpec/Mounts/1/BindOptions/CreateMountpoint", json!(true)),
         ("/TaskTemplate/ContainerSpec/Privileges/CredentialSpec", json!({"File": "x"})),
         ("/TaskTemplate/ContainerSpec/Privileges/SELinuxContext/Type", json!("x")),
         ("/TaskTemplate/ContainerSpec/Configs/0/Runtime", json!({})),

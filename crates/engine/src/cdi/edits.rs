@@ -240,6 +240,7 @@ impl Mount {
             copy_up,
             volume,
             flags,
+            options: Default::default(),
         })
     }
 }

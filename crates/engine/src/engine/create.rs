@@ -1,7 +1,6 @@
 //! Container creation. The image and the spec are combined into a record and a plan, and a shim sets up the container.
 //! The command does not run until the container is started.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::future::ready;
 use std::os::unix::fs::DirBuilderExt;
@@ -19,15 +18,14 @@ use super::events::{ContainerAction, emit};
 use super::hosts_file::hosts_file;
 use super::plugin_volumes::ContainerVolumes;
 use super::{ContainerEntry, Engine};
-use super::{masked_paths, resolv_conf, resolve};
+use super::{docker_config, masked_paths, resolv_conf, resolve};
 use crate::plan::{
     CANCEL_MARKER, Plan, PlanMount, SeccompFilter, SetupReport, StandardStreams, USERNS_ERROR_CODE,
     file,
 };
 use crate::profile;
-use crate::spec::{ContainerSpec, MountKind, Owner, Propagation, Seccomp, SecretEnv, SecretFile};
+use crate::spec::{ContainerSpec, Owner, Seccomp, SecretEnv, SecretFile};
 use crate::state::{Record, now_nanos};
-use crate::volume::{self, MountSource};
 use crate::{Container, EngineError, Phase, cdi, cgroup};
 
 /// Root filesystem for a container.
@@ -98,10 +96,13 @@ impl Engine {
         mut spec: ContainerSpec,
         rootfs: Rootfs,
     ) -> Result<(), EngineError> {
+        let images = self.find_mounted_images(&spec).await?;
         let volumes = self.create_plugin_volumes(id, &mut spec, &rootfs.config).await?;
+        let volumes = ContainerVolumes { images, ..volumes };
         let (engine, id) = (self.clone(), id.to_owned());
         let prepare = move || engine.prepare_record(&id, spec, rootfs, volumes);
         let pending = spawn_blocking(prepare).await??;
+        let _setting_up = self.inner.setting_up.insert(&pending.record.id);
         let pid = match pending.record.spec.owner {
             Owner::Task => {
                 let env = SecretEnv::default();
@@ -305,101 +306,6 @@ impl Engine {
         Ok(SeccompFilter::Custom(name))
     }
 
-    /// Resolves the sources of all mounts, and creates missing volumes.
-    fn resolve_mounts(
-        &self,
-        id: &str,
-        spec: &ContainerSpec,
-        image: &ImageConfig,
-        volumes: &mut ContainerVolumes,
-    ) -> Result<Vec<PlanMount>, EngineError> {
-        let ContainerVolumes { anonymous: anonymous_volumes, plugin_drivers } = volumes;
-        let mut mounts = Vec::new();
-        for mount in &spec.mounts {
-            let target = mount.target.clone();
-            mounts.push(match &mount.kind {
-                MountKind::Bind { source, read_only, propagation, recursive } => {
-                    if !source.exists() {
-                        return Err(EngineError::BindSourceMissing(source.clone()));
-                    }
-                    PlanMount::Bind {
-                        source: source.clone(),
-                        target,
-                        read_only: *read_only,
-                        propagation: *propagation,
-                        recursive: *recursive,
-                        copy_up: false,
-                        volume: None,
-                        flags: self.bind_flags(source),
-                    }
-                }
-                MountKind::Volume { name, read_only, nocopy, .. }
-                    if plugin_drivers.contains_key(name) =>
-                {
-                    let source = self.inner.volumes.plugin_mount_source(name, id);
-                    volume_mount((name.clone(), source), target, *read_only, !nocopy)
-                }
-                MountKind::Volume { name, read_only, nocopy, labels, options, driver: _ } => {
-                    let (labels, options) = (labels.clone(), options.clone());
-                    let volume =
-                        self.acquire_volume(id, name, labels, options, anonymous_volumes)?;
-                    volume_mount(volume, target, *read_only, !nocopy)
-                }
-                MountKind::Tmpfs { size, mode, options } => PlanMount::Tmpfs {
-                    target,
-                    size: *size,
-                    mode: mode.unwrap_or(0o1777),
-                    options: options.clone(),
-                },
-            });
-        }
-        for target in image.volumes.keys().map(|path| PathBuf::from("/").join(path)) {
-            // Skip image volumes that are already mounted. Also skip those below a shared bind mount, because the mount
-            // would propagate to the host.
-            let covers_target = |mount: &PlanMount| {
-                *mount.target() == target
-                    || (mount.is_shared() && target.starts_with(mount.target()))
-            };
-            if !mounts.iter().any(covers_target) {
-                let empty = BTreeMap::new;
-                let volume = self.acquire_volume(id, "", empty(), empty(), anonymous_volumes)?;
-                mounts.push(volume_mount(volume, target, false, true));
-            }
-        }
-        Ok(mounts)
-    }
-
-    /// Returns the `MOUNT_ATTR_*` flags of a bind mount. Sources under the engine directory (layers, build caches,
-    /// volumes) are mounted `nodev`, because their device nodes come from untrusted images and containers.
-    fn bind_flags(&self, source: &Path) -> u64 {
-        if source.starts_with(&self.inner.config.root) { libc::MOUNT_ATTR_NODEV } else { 0 }
-    }
-
-    /// Marks a volume as used by the container, creating it if necessary. An empty `name` creates an anonymous volume
-    /// and adds it to `anonymous_volumes`.
-    fn acquire_volume(
-        &self,
-        id: &str,
-        name: &str,
-        labels: BTreeMap<String, String>,
-        options: BTreeMap<String, String>,
-        anonymous_volumes: &mut Vec<String>,
-    ) -> Result<(String, MountSource), EngineError> {
-        let is_anonymous = name.is_empty();
-        let name = if is_anonymous { volume::anonymous_name() } else { name.to_owned() };
-        volume::check_name(&name)?;
-        if is_anonymous {
-            self.record_pending_volume(id, &name)?;
-        }
-        // Acquire the volume before creating it so that it cannot be removed concurrently.
-        self.inner.volumes.acquire(&name, id);
-        let volume = self.inner.volumes.ensure_exists(&name, labels, options, is_anonymous)?;
-        if is_anonymous {
-            anonymous_volumes.push(name.clone());
-        }
-        Ok((name, self.inner.volumes.mount_source(&volume)?))
-    }
-
     /// Starts the shim and waits until the container is set up. Returns the PID of the main process.
     ///
     /// The shim starts immediately, but waits for `resources_ready` before it uses external resources such as the
@@ -472,24 +378,6 @@ impl Engine {
     }
 }
 
-fn volume_mount(
-    (name, source): (String, MountSource),
-    target: PathBuf,
-    read_only: bool,
-    copy_up: bool,
-) -> PlanMount {
-    PlanMount::Bind {
-        source: source.path,
-        target,
-        read_only: read_only || source.read_only,
-        propagation: Propagation::Rprivate,
-        recursive: source.recursive,
-        copy_up: copy_up && !source.read_only,
-        volume: Some(name),
-        flags: source.flags,
-    }
-}
-
 /// Writes the files that the shim and the container need to the container directory.
 pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir.join(file::LOG))?;
@@ -507,5 +395,7 @@ pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
 
 /// Writes the container's record.
 pub(super) fn save_record(record: &Record, dir: &Path) -> std::io::Result<()> {
-    swarm_disk::write_atomic(&dir.join(file::RECORD), 0o600, &serde_json::to_vec(record)?).map(drop)
+    swarm_disk::write_atomic(&dir.join(file::RECORD), 0o600, &serde_json::to_vec(record)?)?;
+    docker_config::write(record, dir);
+    Ok(())
 }

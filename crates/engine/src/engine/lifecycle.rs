@@ -122,6 +122,7 @@ impl Engine {
         });
         let record = Arc::new(prepared.await??);
         let mounts = self.mount_plugin_volumes(&record).await?;
+        let _setting_up = self.inner.setting_up.insert(&entry.id);
         // The record only has to be on disk before the command starts, so write it concurrently.
         let (write_result, spawn_result) = tokio::join!(
             self.write_record(record.clone()),
@@ -158,6 +159,7 @@ impl Engine {
             let volume = self.inner.volumes.load(name)?;
             self.inner.volumes.mount_source(&volume)?;
         }
+        self.prepare_bind_sources(&record.name, &record.plan.mounts)?;
         ipc::unmount_shm(&run_dir);
         // A reboot may already have removed the directory.
         let _ = fs::remove_dir_all(&run_dir);

@@ -73,6 +73,7 @@ mod tests {
                 copy_up: false,
                 volume: None,
                 flags: 0,
+                options: Default::default(),
             };
             let mounts: Vec<PlanMount> = binds.iter().map(bind).collect();
             let masked = masked_paths(&mounts, &hidden, &path("state"));

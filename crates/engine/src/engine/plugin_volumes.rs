@@ -2,16 +2,16 @@
 //! thread.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use swarm_image::ImageConfig;
 use tokio::task::spawn_blocking;
 
 use super::Engine;
-use crate::EngineError;
+use crate::plan::MountedImage;
 use crate::spec::{ContainerSpec, Mount, MountKind, Owner};
 use crate::state::Record;
 use crate::volume::{self, PluginMounts, VolumeRequest, is_local_driver};
+use crate::{EngineError, clean_path};
 
 /// The volumes of a new container that its record lists.
 #[derive(Default)]
@@ -19,6 +19,8 @@ pub(super) struct ContainerVolumes {
     pub anonymous: Vec<String>,
     /// Drivers of the plugin volumes, keyed by volume name.
     pub plugin_drivers: BTreeMap<String, String>,
+    /// Images of the image mounts, keyed by reference.
+    pub images: BTreeMap<String, MountedImage>,
 }
 
 impl Engine {
@@ -73,7 +75,7 @@ fn add_image_volumes(spec: &mut ContainerSpec, image: &ImageConfig) {
     if is_local_driver(&spec.volume_driver) {
         return;
     }
-    for target in image.volumes.keys().map(|path| PathBuf::from("/").join(path)) {
+    for target in image.volumes.keys().map(clean_path) {
         // A volume below a shared bind mount would propagate to the host.
         let covers_target = |mount: &Mount| match mount.kind {
             MountKind::Bind { propagation, .. } if propagation.is_shared() => {
@@ -82,15 +84,8 @@ fn add_image_volumes(spec: &mut ContainerSpec, image: &ImageConfig) {
             _ => mount.target == target,
         };
         if !spec.mounts.iter().any(covers_target) {
-            let kind = MountKind::Volume {
-                name: String::new(),
-                read_only: false,
-                nocopy: false,
-                labels: BTreeMap::new(),
-                driver: spec.volume_driver.clone(),
-                options: BTreeMap::new(),
-            };
-            spec.mounts.push(Mount { target, kind });
+            let kind = MountKind::anonymous_volume(&spec.volume_driver);
+            spec.mounts.push(Mount::new(target, kind));
         }
     }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use swarm_image::ImageConfig;
 use swarm_image::excerpt;
 
-use super::propagation;
 use crate::profile;
 use crate::profile::device::normalize_access;
 use crate::spec::{ContainerSpec, Healthcheck, MountKind, Ulimit};
@@ -110,13 +109,12 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
         if !mount.target.is_absolute() {
             return Err(format!("mount target {target} must be an absolute path"));
         }
-        if let MountKind::Bind { source, propagation, recursive, .. } = &mount.kind {
-            propagation::validate(source, *propagation)?;
-            if propagation.is_shared() && !recursive {
-                return Err(format!(
-                    "non-recursive bind mount on {target} does not support shared propagation"
-                ));
-            }
+        if let MountKind::Bind { propagation, recursive: false, .. } = &mount.kind
+            && propagation.is_shared()
+        {
+            return Err(format!(
+                "non-recursive bind mount on {target} does not support shared propagation"
+            ));
         }
     }
     for file in &spec.files {

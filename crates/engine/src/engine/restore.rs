@@ -68,7 +68,10 @@ impl Engine {
             other => other.map_err(EngineError::io(format!("read {}", file.display())))?,
         };
         match serde_json::from_slice(&text) {
-            Ok(record) => Ok(Some(record)),
+            Ok(record) => {
+                super::docker_config::write(&record, path);
+                Ok(Some(record))
+            }
             Err(error) => {
                 tracing::warn!(
                     %error,

@@ -28,6 +28,9 @@ use crate::wire::{EXIT_NOT_FOUND, EXIT_READ_ONLY, Failure, FileAction, FileInfo}
 /// Capabilities for reading and writing all files.
 const FILE_CAPABILITIES: [&str; 4] = ["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID"];
 
+/// Maximum number of symlinks in a path, as in the kernel.
+const MAX_SYMLINKS: usize = 40;
+
 /// File action that is ready to run in a confined process.
 pub struct ConfinedAction<'a> {
     action: &'a FileAction,
@@ -55,8 +58,8 @@ impl ConfinedAction<'_> {
                 (path.as_path(), output().and_then(|to| pack::pack(&from_root(path), name, to)))
             }
             FileAction::Export => (Path::new("/"), export()),
-            FileAction::Unpack { dir, keep_owners } => {
-                let unpack = |from| unpack::unpack(from, &from_root(dir), *keep_owners);
+            FileAction::Unpack { dir, keep_owners, options } => {
+                let unpack = |from| unpack::unpack(from, &from_root(dir), *keep_owners, options);
                 (dir.as_path(), input().and_then(unpack))
             }
         };
@@ -69,7 +72,10 @@ fn report_error(path: &Path, error: &io::Error) -> i32 {
     // Errors of the tar crate name the file and have the cause as their source.
     let cause = error.get_ref().and_then(std::error::Error::source);
     let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
-    let _ = writeln!(io::stderr(), "{}: {error}{cause}", path.display());
+    // Docker clients match on Go's lowercase descriptions.
+    let describe = |code| nix::errno::Errno::from_raw(code).desc().to_lowercase();
+    let reason = error.raw_os_error().map_or_else(|| error.to_string(), describe);
+    let _ = writeln!(io::stderr(), "{}: {reason}{cause}", path.display());
     match error.kind() {
         ErrorKind::NotFound => EXIT_NOT_FOUND,
         ErrorKind::ReadOnlyFilesystem => EXIT_READ_ONLY,
@@ -100,12 +106,29 @@ fn write_file_info(path: &Path) -> io::Result<()> {
         size: metadata.len(),
         mode: metadata.mode(),
         modified: metadata.mtime(),
-        link: if metadata.is_symlink() { text(&inode.link_target()?) } else { String::new() },
+        link: if metadata.is_symlink() { text(&resolve_link(path)) } else { String::new() },
         is_dir: path.is_dir(),
     };
     let mut output = output()?;
     serde_json::to_writer(&mut output, &info)?;
     output.flush()
+}
+
+/// Resolves all symlinks in `path`. The result may not exist.
+fn resolve_link(path: &Path) -> PathBuf {
+    let mut path = path.to_owned();
+    for _ in 0..MAX_SYMLINKS {
+        let ancestors: Vec<&Path> = path.ancestors().collect();
+        let follow = |link: &Path| {
+            let target = link.parent()?.join(std::fs::read_link(link).ok()?);
+            Some(target.components().chain(path.strip_prefix(link).ok()?.components()).collect())
+        };
+        match ancestors.into_iter().rev().find_map(follow) {
+            Some(followed) => path = followed,
+            None => break,
+        }
+    }
+    crate::clean_path(path)
 }
 
 /// Changes the working directory to a copy of the root mount without its submounts. Requires `CAP_SYS_ADMIN`.

@@ -187,11 +187,13 @@ pub(super) fn populate_volumes(
     userns: Option<&UserNamespace>,
 ) -> Result<(), Failure> {
     for mount in &plan.mounts {
-        let PlanMount::Bind { source, target, copy_up: true, .. } = mount else { continue };
+        let PlanMount::Bind { source, target, copy_up: true, options, .. } = mount else {
+            continue;
+        };
+        let populate = |volume: &Path| populate_subpath(root, target, volume, &options.subpath);
         let result = match userns {
-            Some(namespace) => namespace
-                .with_idmapped_volume(source, |mapped| copy_up::populate(root, target, mapped)),
-            None => copy_up::populate(root, target, source),
+            Some(namespace) => namespace.with_idmapped_volume(source, populate),
+            None => populate(source),
         };
         result.map_err(|CopyError { reason, file }| {
             let mount_point = mounts::resolve_path(root, target).unwrap_or_else(|_| target.clone());
@@ -205,6 +207,21 @@ pub(super) fn populate_volumes(
         })?;
     }
     Ok(())
+}
+
+/// Populates the mounted part of a volume. An invalid subpath is reported when it is mounted.
+fn populate_subpath(
+    root: &Root,
+    target: &Path,
+    volume: &Path,
+    subpath: &Path,
+) -> Result<(), CopyError> {
+    if subpath.as_os_str().is_empty() {
+        return copy_up::populate(root, target, volume);
+    }
+    let Ok(file) = mounts::subpath::open(volume, subpath) else { return Ok(()) };
+    let path = crate::inode::descriptor_path(&file);
+    if path.is_dir() { copy_up::populate(root, target, &path) } else { Ok(()) }
 }
 
 /// Rejects unknown sysctls. Per-interface sysctls are not checked because the container's interfaces differ from the host's.

@@ -13,30 +13,10 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
+use crate::mount_flags;
+
 /// Maximum number of stacked mounts to unmount. The engine creates only one.
 const MAX_STACKED_MOUNTS: usize = 16;
-
-/// Option names, their mount(2) flags, and whether the option sets or clears the flag.
-const FLAG_OPTIONS: [(&str, MsFlags, bool); 17] = [
-    ("defaults", MsFlags::empty(), true),
-    ("ro", MsFlags::MS_RDONLY, true),
-    ("rw", MsFlags::MS_RDONLY, false),
-    ("nosuid", MsFlags::MS_NOSUID, true),
-    ("suid", MsFlags::MS_NOSUID, false),
-    ("nodev", MsFlags::MS_NODEV, true),
-    ("noexec", MsFlags::MS_NOEXEC, true),
-    ("exec", MsFlags::MS_NOEXEC, false),
-    ("sync", MsFlags::MS_SYNCHRONOUS, true),
-    ("async", MsFlags::MS_SYNCHRONOUS, false),
-    ("dirsync", MsFlags::MS_DIRSYNC, true),
-    ("noatime", MsFlags::MS_NOATIME, true),
-    ("atime", MsFlags::MS_NOATIME, false),
-    ("nodiratime", MsFlags::MS_NODIRATIME, true),
-    ("relatime", MsFlags::MS_RELATIME, true),
-    ("strictatime", MsFlags::MS_STRICTATIME, true),
-    // Only relevant to tools that mount filesystems at boot.
-    ("_netdev", MsFlags::empty(), true),
-];
 
 /// External storage of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,14 +34,13 @@ impl ExternalStorage {
             return Ok(None);
         }
         let get = |key: &str| options.get(key).filter(|value: &&String| !value.is_empty());
-        let (Some(kind), Some(device)) = (get("type"), get("device")) else {
-            return Err("options type and device are required".into());
-        };
         if let Some(key) =
             options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str()))
         {
-            return Err(format!("unknown option {key}: expected type, o or device"));
+            return Err(format!("invalid option: {key:?}: expected type, o or device"));
         }
+        let require = |key: &str| get(key).ok_or(format!("missing required option: {key:?}"));
+        let (device, kind) = (require("device")?, require("type")?);
         let mount_opts = get("o").map(String::as_str).unwrap_or_default();
         let mount_opts: Vec<&str> =
             mount_opts.split(',').map(str::trim).filter(|w| !w.is_empty()).collect();
@@ -81,9 +60,8 @@ impl ExternalStorage {
         let mut flags = MsFlags::MS_NODEV;
         let mut data = Vec::new();
         for option in mount_opts {
-            match FLAG_OPTIONS.iter().find(|(name, ..)| *name == option) {
-                Some((_, flag, set)) => flags.set(*flag, *set),
-                None => data.push(option.to_owned()),
+            if !mount_flags::apply(option, &mut flags) {
+                data.push(option.to_owned());
             }
         }
         Ok(Some(Self::FileSystem { fs_type: kind.clone(), device: device.clone(), flags, data }))
@@ -237,7 +215,10 @@ mod tests {
         for (options, expected) in [
             (vec![("type", "nfs")], "type and device are required"),
             (vec![("type", "none"), ("device", "x"), ("o", "bind")], "must be an absolute path"),
-            (vec![("type", "tmpfs"), ("device", "tmpfs"), ("size", "1g")], "unknown option size"),
+            (
+                vec![("type", "tmpfs"), ("device", "tmpfs"), ("size", "1g")],
+                "invalid option: \"size\"",
+            ),
             (vec![("type", "nfs"), ("device", ":/x"), ("o", "rw,dev")], "option dev is only"),
         ] {
             let error = parse(&options).unwrap_err();

@@ -88,14 +88,10 @@ async fn enforces_pid_and_cpu_limits() {
 #[tokio::test]
 async fn read_only_root_allows_tmpfs_writes() {
     let node = node().await;
-    let mount = swarm_engine::Mount {
-        target: "/scratch".into(),
-        kind: swarm_engine::MountKind::Tmpfs {
-            size: Some(1 << 20),
-            mode: None,
-            options: Vec::new(),
-        },
-    };
+    let mount = swarm_engine::Mount::new(
+        "/scratch",
+        swarm_engine::MountKind::Tmpfs { size: Some(1 << 20), mode: None, options: Vec::new() },
+    );
     let spec = ContainerSpec {
         read_only: true,
         mounts: vec![mount],

@@ -157,18 +157,19 @@ async fn allows_only_default_devices() {
 async fn mount_errors_describe_conflict() {
     let node = node().await;
     let host = host_dir(&node);
-    let bind = |source: &Path, target: &str| Mount {
-        target: target.into(),
-        kind: MountKind::Bind {
-            source: source.to_owned(),
-            read_only: true,
-            propagation: Default::default(),
-            recursive: true,
-        },
+    let bind = |source: &Path, target: &str| {
+        Mount::new(
+            target,
+            MountKind::Bind {
+                source: source.to_owned(),
+                read_only: true,
+                propagation: Default::default(),
+                recursive: true,
+            },
+        )
     };
-    let tmpfs = |target: &str| Mount {
-        target: target.into(),
-        kind: MountKind::Tmpfs { size: None, mode: None, options: Vec::new() },
+    let tmpfs = |target: &str| {
+        Mount::new(target, MountKind::Tmpfs { size: None, mode: None, options: Vec::new() })
     };
     let (file, host_path) = (host.join("ptmx"), host.display());
     let cases = [
@@ -231,14 +232,16 @@ fn socketcall(family: u32) -> i32 {
 /// Returns a container that runs the test `name` from this binary, prefixed with the shell command `script`.
 #[cfg(target_arch = "x86_64")]
 fn probe_spec(script: &str, name: &str) -> ContainerSpec {
-    let bind = |source: &Path, target: &str| Mount {
-        target: target.into(),
-        kind: MountKind::Bind {
-            source: source.to_owned(),
-            read_only: true,
-            propagation: Default::default(),
-            recursive: true,
-        },
+    let bind = |source: &Path, target: &str| {
+        Mount::new(
+            target,
+            MountKind::Bind {
+                source: source.to_owned(),
+                read_only: true,
+                propagation: Default::default(),
+                recursive: true,
+            },
+        )
     };
     let libraries = ["/lib", "/lib64", "/usr/lib"].map(|path| bind(Path::new(path), path));
     let exe = std::env::current_exe().unwrap();

@@ -46,7 +46,8 @@ async fn copies_directory_without_tools_in_image() {
     let pack = FileAction::Pack { path: "/a".into(), name: "copy".to_owned() };
     let (code, archive, errors) = node.run_file_action(&container, pack, b"").await;
     assert_eq!((code, errors.as_str()), (0, ""));
-    let unpack = FileAction::Unpack { dir: "/data".into(), keep_owners: false };
+    let unpack =
+        FileAction::Unpack { dir: "/data".into(), keep_owners: false, options: Default::default() };
     let (code, _, errors) = node.run_file_action(&container, unpack, &archive).await;
     assert_eq!((code, errors.as_str()), (0, ""));
     let upper = node.config.root.join("containers").join(&container.id).join("upper");
@@ -80,7 +81,8 @@ async fn copy_does_not_follow_symlinks_to_host() {
     archive.append_path_with_name(&link, "escape").unwrap();
     archive.append_path_with_name(host.join("secret"), "escape/written").unwrap();
     let archive = archive.into_inner().unwrap();
-    let unpack = FileAction::Unpack { dir: "/data".into(), keep_owners: false };
+    let unpack =
+        FileAction::Unpack { dir: "/data".into(), keep_owners: false, options: Default::default() };
     assert_ne!(node.run_file_action(&container, unpack, &archive).await.0, 0);
     assert_eq!(fs::read_dir(&host).unwrap().count(), 1);
     node.remove_all_containers().await;
@@ -98,7 +100,7 @@ pub fn archive_with(name: &str, content: &[u8]) -> Vec<u8> {
 }
 
 fn unpack_action(directory: &str) -> FileAction {
-    FileAction::Unpack { dir: directory.into(), keep_owners: false }
+    FileAction::Unpack { dir: directory.into(), keep_owners: false, options: Default::default() }
 }
 
 #[tokio::test]

@@ -163,7 +163,7 @@ impl Fixture {
                 }
                 Source::Tmpfs => {
                     let kind = MountKind::Tmpfs { size: None, mode: None, options: Vec::new() };
-                    mounts.push(Mount { target, kind });
+                    mounts.push(Mount::new(target, kind));
                 }
                 Source::Secret => {
                     let data = b"token".to_vec().into();
@@ -199,7 +199,14 @@ impl Fixture {
                 CopyKind::Export => (FileAction::Export, Vec::new()),
                 CopyKind::Put(name) => {
                     let archive = archive_with(name, b"changed");
-                    (FileAction::Unpack { dir: path, keep_owners: false }, archive)
+                    (
+                        FileAction::Unpack {
+                            dir: path,
+                            keep_owners: false,
+                            options: Default::default(),
+                        },
+                        archive,
+                    )
                 }
             };
             self.canary

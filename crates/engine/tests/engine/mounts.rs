@@ -133,7 +133,7 @@ async fn image_cannot_mount_on_host_through_shared_bind() {
     symlink("/a/etc", layer.join("link")).unwrap();
     let (source, propagation) = (shared.0.clone(), Propagation::Rshared);
     let kind = MountKind::Bind { source, read_only: true, propagation, recursive: true };
-    let spec = ContainerSpec { mounts: vec![Mount { target: "/a".into(), kind }], ..sh("true") };
+    let spec = ContainerSpec { mounts: vec![Mount::new("/a", kind)], ..sh("true") };
     for (declared, is_allowed) in [("/a/etc", true), ("/link", false)] {
         rootfs.config.volumes = [(declared.to_owned(), Default::default())].into();
         let result = node.engine.create_with_rootfs(spec.clone(), rootfs.clone()).await;
@@ -292,7 +292,7 @@ async fn image_cannot_displace_masks_or_read_only_mounts() {
     let (source, propagation) = (host.join("config"), Propagation::Rprivate);
     let kind = MountKind::Bind { source, read_only: true, propagation, recursive: true };
     let spec = ContainerSpec {
-        mounts: vec![bind(&host, "/x"), Mount { target: "/x/config".into(), kind }],
+        mounts: vec![bind(&host, "/x"), Mount::new("/x/config", kind)],
         hidden: vec![host.join("hidden")],
         ..sh("touch /real/config/new 2>/dev/null; find /real -type f")
     };

@@ -164,7 +164,8 @@ async fn copies_files_before_start_and_after_exit() {
     header.set_mtime(0);
     archive.append_data(&mut header, "motd", &b"hello\n"[..]).unwrap();
     let archive = archive.into_inner().unwrap();
-    let unpack = FileAction::Unpack { dir: "/etc".into(), keep_owners: true };
+    let unpack =
+        FileAction::Unpack { dir: "/etc".into(), keep_owners: true, options: Default::default() };
     let (session, mut input) =
         node.engine.start_file_operation(&container.id, unpack).await.unwrap();
     input.write(&archive).await;

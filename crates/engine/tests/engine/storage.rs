@@ -15,7 +15,7 @@ fn volume(name: &str, target: &str) -> Mount {
         labels: BTreeMap::new(),
         options: BTreeMap::new(),
     };
-    Mount { target: target.into(), kind }
+    Mount::new(target, kind)
 }
 
 /// Returns a mount of the volume `name` with driver options such as `type=tmpfs`.
@@ -104,14 +104,16 @@ async fn bind_mount_honors_read_only_and_requires_source() {
     let node = node().await;
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("file"), "bound\n").unwrap();
-    let bind = |source: &std::path::Path| Mount {
-        target: "/bound".into(),
-        kind: MountKind::Bind {
-            source: source.to_owned(),
-            read_only: true,
-            propagation: Propagation::Rprivate,
-            recursive: true,
-        },
+    let bind = |source: &std::path::Path| {
+        Mount::new(
+            "/bound",
+            MountKind::Bind {
+                source: source.to_owned(),
+                read_only: true,
+                propagation: Propagation::Rprivate,
+                recursive: true,
+            },
+        )
     };
     let script = "cat /bound/file; touch /bound/x 2>/dev/null && echo wrote; true";
     let spec = ContainerSpec { mounts: vec![bind(dir.path())], ..sh(script) };
@@ -132,14 +134,16 @@ async fn bind_mount_masks_hidden_paths() {
     std::fs::create_dir(&hidden[0]).unwrap();
     std::fs::write(hidden[0].join("inner"), "visible\n").unwrap();
     std::fs::write(&hidden[1], "hidden\n").unwrap();
-    let bind = |source: &std::path::Path, target: &str| Mount {
-        target: target.into(),
-        kind: MountKind::Bind {
-            source: source.to_owned(),
-            read_only: false,
-            propagation: Propagation::Rprivate,
-            recursive: true,
-        },
+    let bind = |source: &std::path::Path, target: &str| {
+        Mount::new(
+            target,
+            MountKind::Bind {
+                source: source.to_owned(),
+                read_only: false,
+                propagation: Propagation::Rprivate,
+                recursive: true,
+            },
+        )
     };
     let mounts = vec![bind(dir.path(), "/bound"), bind(&hidden[0].join("inner"), "/inner")];
     let script = "ls /bound /bound/own; cat /bound/file /inner; \

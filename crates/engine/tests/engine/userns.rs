@@ -66,13 +66,13 @@ pub fn volume(name: &str, target: &str) -> Mount {
         labels,
         options: BTreeMap::new(),
     };
-    Mount { target: target.into(), kind }
+    Mount::new(target, kind)
 }
 
 pub fn bind(source: &Path, target: &str) -> Mount {
     let (source, propagation) = (source.to_owned(), Propagation::Rprivate);
     let kind = MountKind::Bind { source, read_only: false, propagation, recursive: true };
-    Mount { target: target.into(), kind }
+    Mount::new(target, kind)
 }
 
 #[tokio::test]
@@ -82,10 +82,8 @@ async fn container_root_owns_image_but_is_unprivileged_on_host() {
     let script = "id -u; stat -c %u:%g / /data /etc /etc/hosts /dev /dev/shm /new/deep /tmp; \
                 touch /data/x /dev/x && echo >> /etc/hosts && chmod 700 /data && \
                 echo done > /dev/stdout; sleep 1000";
-    let mounts = vec![Mount {
-        target: "/tmp".into(),
-        kind: MountKind::Tmpfs { size: None, mode: None, options: Vec::new() },
-    }];
+    let mounts =
+        vec![Mount::new("/tmp", MountKind::Tmpfs { size: None, mode: None, options: Vec::new() })];
     let workdir = Some("/new/deep".to_owned());
     let container =
         node.run(network.with_userns(ContainerSpec { mounts, workdir, ..sh(script) })).await;

@@ -22,7 +22,7 @@ fn spec(owner: Owner) -> ContainerSpec {
         driver,
         options,
     };
-    let mounts = vec![Mount { target: "/db".into(), kind }];
+    let mounts = vec![Mount::new("/db", kind)];
     let volume_copies = [("db".to_owned(), copy())].into();
     ContainerSpec { owner, mounts, volume_copies, ..sh("sleep 1000") }
 }
@@ -43,7 +43,8 @@ async fn fence_blocks_start_and_cp_after_restart() {
     node.engine.fence_volume("db", &copy(), "op").await.unwrap();
     node.reopen().await;
     assert!(matches!(node.engine.start(&container.id).await, Err(EngineError::VolumeFenced(_))));
-    let unpack = FileAction::Unpack { dir: "/db".into(), keep_owners: false };
+    let unpack =
+        FileAction::Unpack { dir: "/db".into(), keep_owners: false, options: Default::default() };
     let result = node.engine.start_file_operation(&container.id, unpack).await;
     assert!(matches!(result, Err(EngineError::VolumeFenced(_))));
     node.engine.volumes().lift_fence("db", "op").await.unwrap();

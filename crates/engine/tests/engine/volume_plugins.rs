@@ -24,7 +24,7 @@ fn with_volume(script: &str, name: &str, driver: &str, owner: Owner) -> Containe
         driver: driver.to_owned(),
         options: BTreeMap::new(),
     };
-    ContainerSpec { mounts: vec![Mount { target: "/data".into(), kind }], owner, ..sh(script) }
+    ContainerSpec { mounts: vec![Mount::new("/data", kind)], owner, ..sh(script) }
 }
 
 #[tokio::test]

@@ -42,6 +42,8 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
     let node_info = node_info.with_plugins(host.engine.plugins().clone());
     let audit = host.audit.clone();
     let local_state = host.local_state.subscribe();
+    let sockets = args.docker_api_socket.iter();
+    let read_only_sockets = sockets.filter(|arg| arg.access == swarm_docker_api::Access::ReadOnly);
     Ok(SystemInfo {
         id,
         version: env!("CARGO_PKG_VERSION").into(),
@@ -49,6 +51,8 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         kernel: kernel.release().to_string_lossy().into_owned(),
         distribution,
         state_dir: args.state_dir.clone(),
+        docker_socket: super::sockets::task_sockets(args).host,
+        read_only_sockets: read_only_sockets.map(|socket| socket.path.clone()).collect(),
         filesystem,
         insecure_registries: insecure.iter().map(registry_name).collect(),
         registry_mirrors: args.registry_mirror.clone(),

@@ -44,7 +44,8 @@ impl DockerSockets {
                 DockerSocket::ReadOnly => &self.read_only,
                 DockerSocket::Off => return Err(SpecError::DockerSocketDenied),
             };
-            source.clone_from(socket);
+            mount.options.requested_source = Some(std::mem::replace(source, socket.clone()));
+            mount.options.create_source = false;
         }
         spec.hidden.push(self.dir.clone());
         if is_limited {
@@ -82,7 +83,7 @@ mod tests {
         let bind = |source: &&str| {
             let (source, propagation) = (PathBuf::from(source), Default::default());
             let kind = MountKind::Bind { source, read_only: false, propagation, recursive: true };
-            Mount { target: "/x".into(), kind }
+            Mount::new("/x", kind)
         };
         let mounts = sources.iter().map(bind).collect();
         let mut spec = ContainerSpec { mounts, ..ContainerSpec::default() };

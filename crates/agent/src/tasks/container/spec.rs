@@ -214,10 +214,22 @@ fn to_engine_mount(
         Type::Tmpfs => engine::MountKind::Tmpfs {
             size: u64::try_from(to_engine_mount.tmpfs_size_bytes).ok().filter(|s| *s > 0),
             mode: Some(to_engine_mount.tmpfs_mode).filter(|m| *m > 0),
-            options: to_engine_mount.tmpfs_options.clone(),
+            options: to_engine_mount
+                .tmpfs_options
+                .iter()
+                .cloned()
+                .chain(read_only.then(|| "ro".to_owned()))
+                .collect(),
         },
     };
-    Ok(engine::Mount { target: expander.expand_value(&to_engine_mount.target)?.into(), kind })
+    let options = engine::MountOptions {
+        subpath: to_engine_mount.volume_subpath.clone().into(),
+        create_source: to_engine_mount.bind_create_source,
+        writable_submounts: to_engine_mount.bind_read_only_nonrecursive,
+        ..engine::MountOptions::default()
+    };
+    let target = expander.expand_value(&to_engine_mount.target)?;
+    Ok(engine::Mount { options, ..engine::Mount::new(target, kind) })
 }
 
 fn expand_values(
@@ -228,17 +240,9 @@ fn expand_values(
 }
 
 fn parse_propagation(text: &str) -> Result<engine::Propagation, SpecError> {
-    Ok(match text {
-        "" | "rprivate" => engine::Propagation::Rprivate,
-        "private" => engine::Propagation::Private,
-        "rslave" => engine::Propagation::Rslave,
-        "slave" => engine::Propagation::Slave,
-        "rshared" => engine::Propagation::Rshared,
-        "shared" => engine::Propagation::Shared,
-        _ => {
-            return Err(SpecError::Invalid { field: "bind propagation", value: text.to_owned() });
-        }
-    })
+    let name = if text.is_empty() { "rprivate" } else { text };
+    engine::Propagation::from_mount_option(name)
+        .ok_or_else(|| SpecError::Invalid { field: "bind propagation", value: text.to_owned() })
 }
 
 fn to_engine_resources(requirements: Option<&ResourceRequirements>) -> engine::Resources {

@@ -1,6 +1,8 @@
 //! Copies files to and from running or stopped containers as tar archives, and lists filesystem changes.
 
 use std::io;
+use std::path::PathBuf;
+use std::pin::pin;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
@@ -12,15 +14,18 @@ use futures::{StreamExt, stream};
 use swarm_api::time::from_nanos;
 use swarm_docker_types::container::{FilesystemChange, PathStat};
 use swarm_docker_types::time::rfc3339;
-use swarm_engine::wire::{EXIT_NOT_FOUND, EXIT_READ_ONLY};
-use swarm_engine::{FileAction, FileInfo, LogStream, Session, SessionEvent};
+use swarm_engine::wire::EXIT_NOT_FOUND;
+use swarm_engine::{
+    FileAction, FileInfo, LogStream, Session, SessionEvent, UnpackOptions, clean_path,
+};
 
-use super::find;
+use super::{archive_input, find};
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::list::json_line;
 use crate::query::Query;
 use crate::route::Path;
+use crate::routes::images::upload;
 
 /// Response header with the metadata of the requested path.
 const PATH_STAT_HEADER: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
@@ -33,6 +38,21 @@ const GO_FILE_TYPE_BITS: [(u32, u32); 6] = [
     (0o140_000, 1 << 24),
     (0o020_000, 1 << 26 | 1 << 21),
 ];
+
+/// Maps the setuid, setgid and sticky bits to Go `FileMode` bits.
+const GO_PERMISSION_BITS: [(u32, u32); 3] =
+    [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
+
+/// Returns whether the last component of `path` is `.`, which selects the content of a directory.
+fn selects_content(path: &str) -> bool {
+    path.trim_end_matches('/').rsplit('/').next() == Some(".")
+}
+
+/// Cleans a requested path. A trailing slash is kept, because it follows a symlink and requires a directory.
+fn container_path(path: &str) -> PathBuf {
+    let cleaned = clean_path(path);
+    if path.ends_with('/') || selects_content(path) { cleaned.join("") } else { cleaned }
+}
 
 fn path_param(query: &Query) -> Result<&str> {
     match query.get("path") {
@@ -57,9 +77,6 @@ async fn collect_output(mut session: Session, container: &str, path: &str) -> Re
             let message = format!("Could not find the file {path} in container {container}");
             Err(Error::not_found(message))
         }
-        EXIT_READ_ONLY => {
-            Err(Error::new(StatusCode::FORBIDDEN, String::from_utf8_lossy(&stderr).trim_end()))
-        }
         _ => Err(Error::invalid(String::from_utf8_lossy(&stderr).trim_end())),
     }
 }
@@ -67,7 +84,7 @@ async fn collect_output(mut session: Session, container: &str, path: &str) -> Re
 /// Returns the metadata of `path` in a container.
 async fn stat_path(api: &Api, id: &str, path: &str) -> Result<FileInfo> {
     let container = find(api, id)?;
-    let action = FileAction::Describe { path: path.into() };
+    let action = FileAction::Describe { path: container_path(path) };
     let (session, _) = api.engine().start_file_operation(&container.id, action).await?;
     let output = collect_output(session, id, path).await?;
     serde_json::from_slice(&output).map_err(|error| Error::invalid(error.to_string()))
@@ -76,7 +93,8 @@ async fn stat_path(api: &Api, id: &str, path: &str) -> Result<FileInfo> {
 /// Encodes the value of the path stat header.
 fn encode_stat(info: &FileInfo) -> String {
     let kind = GO_FILE_TYPE_BITS.iter().find(|(bits, _)| info.mode & 0o170_000 == *bits);
-    let mode = info.mode & 0o777 | kind.map_or(0, |(_, bits)| *bits);
+    let special = GO_PERMISSION_BITS.iter().filter(|(bit, _)| info.mode & bit != 0);
+    let mode = special.chain(kind).fold(info.mode & 0o777, |mode, (_, bits)| mode | bits);
     let modified = rfc3339(Some(&from_nanos(info.modified.saturating_mul(1_000_000_000))));
     let stat = PathStat {
         name: info.name.clone(),
@@ -107,10 +125,11 @@ pub async fn get_archive(
     let path = path_param(&query)?;
     let info = stat_path(&api, &id, path).await?;
     // A trailing `/.` selects the directory's contents, which clients rename on extraction.
-    let default_name = if path.ends_with("/.") { "." } else { &info.name };
+    let default_name = if selects_content(path) { "." } else { &info.name };
     // The `name` parameter is an extension that sets the prefix of the archive entries.
     let name = query.get_all("name").first().copied().unwrap_or(default_name).to_owned();
-    let archive = stream_archive(&api, &id, FileAction::Pack { path: path.into(), name }).await?;
+    let archive =
+        stream_archive(&api, &id, FileAction::Pack { path: container_path(path), name }).await?;
     api.emit_container_event(&find(&api, &id)?, "archive-path", &[("path", path)]);
     Ok((
         [(CONTENT_TYPE, "application/x-tar".to_owned()), (PATH_STAT_HEADER, encode_stat(&info))],
@@ -174,18 +193,25 @@ pub async fn put_archive(
         return Err(Error::invalid("extraction point is not a directory"));
     }
     let container = find(&api, &id)?;
-    let action = FileAction::Unpack { dir: path.into(), keep_owners: true };
-    let (session, mut input) = api.engine().start_file_operation(&container.id, action).await?;
-    let mut body = request.into_body().into_data_stream();
-    let send_body = async {
-        while let Some(Ok(bytes)) = body.next().await {
-            let bytes: Bytes = bytes;
-            input.write(&bytes).await;
-        }
-        input.close();
+    let user = Some(container.plan().user.clone()).filter(|user| !user.is_empty());
+    let options = UnpackOptions {
+        replace_types: !query.flag("noOverwriteDirNonDir"),
+        owner: user.filter(|_| query.flag("copyUIDGID")),
     };
-    let (result, ()) = tokio::join!(collect_output(session, &id, path), send_body);
-    result?;
+    let action = FileAction::Unpack { dir: container_path(path), keep_owners: true, options };
+    let (session, input) = api.engine().start_file_operation(&container.id, action).await?;
+    let extract = |archive| async {
+        let mut output = pin!(collect_output(session, &id, path));
+        tokio::select! {
+            result = &mut output => result,
+            sent = archive_input::send(archive, input) => {
+                // The helper cannot tell a truncated archive from a complete one if it ends between two entries.
+                let result = output.await;
+                sent.map_err(|error| Error::invalid(error.to_string())).and(result)
+            }
+        }
+    };
+    upload::receive(request.into_body(), |_| (), extract).await?;
     api.emit_container_event(&container, "extract-to-dir", &[("path", path)]);
     Ok(())
 }

@@ -1,7 +1,5 @@
 //! `POST /containers/create`: creates a container without starting it.
 
-use std::path::PathBuf;
-
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -10,13 +8,11 @@ use swarm_api::GetNetworkRequest;
 use swarm_api::object::Stored;
 use swarm_client::call;
 use swarm_docker_types::container::CreateResponse;
-use swarm_engine::plan::PlanMount;
-use swarm_engine::plugin::PluginError;
-use swarm_engine::{EngineError, Mount, MountKind};
+use swarm_engine::EngineError;
 use swarm_image::{ImageError, Platform};
 use swarm_standalone::host_config::{ContainerSettings, Endpoint, NetworkMode};
 
-use super::{find, limits};
+use super::{limits, mounts};
 use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::container_spec::{self, ContainerCreate};
@@ -46,12 +42,7 @@ pub async fn create(
     {
         request.spec.cmd = image.config.cmd;
     }
-    for dir in std::mem::take(&mut request.missing_bind_sources) {
-        create_bind_source(dir).await?;
-    }
-    for (other, read_only) in &request.volumes_from {
-        add_volumes_from(&api, other, *read_only, &mut request.spec.mounts)?;
-    }
+    mounts::resolve(&api, version, &request.volumes_from, &mut request.spec.mounts)?;
     let runtime = api.engine().runtime_config();
     request.unset_modes.apply_defaults(runtime, version, &mut request.spec);
     let ContainerCreate { mut spec, mut settings, endpoints, devices, .. } = request;
@@ -79,10 +70,6 @@ pub async fn create(
         swarm_standalone::ContainersError::Engine(EngineError::Image(
             ImageError::InvalidReference { .. },
         )) if !image.contains(char::is_uppercase) => Error::invalid("invalid reference format"),
-        // Clients pull the image after a 404.
-        swarm_standalone::ContainersError::Engine(EngineError::Plugin(
-            error @ PluginError::NotFound(_),
-        )) => Error::invalid(error.to_string()),
         error => error.into(),
     })?;
     audit.set_object(format!("container {}", container.name));
@@ -134,14 +121,6 @@ fn foreign_platform_warning(platform: &Platform) -> Option<String> {
     })
 }
 
-/// Creates a missing host directory for a `-v` bind mount, as Docker does.
-async fn create_bind_source(source: PathBuf) -> Result<()> {
-    tokio::fs::create_dir_all(&source).await.map_err(|error| {
-        let source = source.display();
-        Error::invalid(format!("error while creating mount source path '{source}': {error}"))
-    })
-}
-
 /// Rejects several endpoints in API versions that allow only one.
 fn check_endpoint_count(version: Version, body: &Fields) -> Result<()> {
     let endpoints =
@@ -170,50 +149,4 @@ pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
         call!(api.client(), get_network, request).ok().and_then(|response| response.network);
     // If the network is still unknown when the container starts, the start fails.
     Ok(existing.map_or(reference, |network| network.name().to_owned()))
-}
-
-/// Adds the volumes and bind mounts of another container, skipping targets that are already mounted.
-fn add_volumes_from(
-    api: &Api,
-    container: &str,
-    read_only: bool,
-    mounts: &mut Vec<Mount>,
-) -> Result<()> {
-    let container = find(api, container)?;
-    for mount in &container.plan().mounts {
-        let PlanMount::Bind {
-            source,
-            target,
-            read_only: source_read_only,
-            propagation,
-            recursive,
-            volume,
-            ..
-        } = mount
-        else {
-            continue;
-        };
-        if mounts.iter().any(|mount| mount.target == *target) {
-            continue;
-        }
-        let read_only = read_only || *source_read_only;
-        let kind = match volume {
-            Some(name) => MountKind::Volume {
-                name: name.clone(),
-                read_only,
-                nocopy: true,
-                labels: Default::default(),
-                driver: container.volume_driver(name).to_owned(),
-                options: Default::default(),
-            },
-            None => MountKind::Bind {
-                source: PathBuf::clone(source),
-                read_only,
-                propagation: *propagation,
-                recursive: *recursive,
-            },
-        };
-        mounts.push(Mount { target: target.clone(), kind });
-    }
-    Ok(())
 }

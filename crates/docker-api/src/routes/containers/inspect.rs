@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use swarm_api::time::from_nanos;
 use swarm_docker_types::container::{
-    ContainerInspect, ContainerSummary, GraphDriver, Health, HealthcheckResult, MountPoint,
-    NetworkSettings, State, SummaryHostConfig, SummaryNetworkSettings,
+    ContainerInspect, ContainerSummary, GraphDriver, Health, HealthcheckResult, NetworkSettings,
+    State, SummaryHostConfig, SummaryNetworkSettings,
 };
 use swarm_docker_types::time::{human_duration, rfc3339_or_zero};
-use swarm_engine::plan::PlanMount;
 use swarm_engine::{CheckResult, ContainerState, HealthState, Phase};
 use swarm_image::Image;
 use swarm_standalone::host_config::ContainerSettings;
 
 use super::config::config;
 use super::host_config::{host_config, network_mode};
+use super::mounts::mount_points;
 use super::network_settings::NetworkState;
 use super::size::Size;
 use crate::api::Api;
@@ -47,7 +47,7 @@ pub fn summary(
             annotations: container.spec().annotations.clone(),
         },
         network_settings: SummaryNetworkSettings { networks: networks.into_settings() },
-        mounts: mounts(container),
+        mounts: mount_points(container),
     }
 }
 
@@ -133,7 +133,7 @@ pub fn inspect_response(
         app_armor_profile: plan.apparmor.clone().unwrap_or_default(),
         host_config: host_config(container, net_state.task(container)),
         graph_driver: GraphDriver { name: "overlay2".into(), data },
-        mounts: mounts(container),
+        mounts: mount_points(container),
         config: config(container, image, net_state),
         network_settings: network_settings(container, net_state),
         ..ContainerInspect::default()
@@ -153,6 +153,9 @@ fn state(container: &ContainerState, state_name: &str) -> State {
         Phase::Created | Phase::Running => None,
     };
     let is_running = container.phase == Phase::Running;
+    // A task has its process and cgroup while it waits for its start. cAdvisor inspects it once, when the cgroup appears.
+    let has_process = is_running
+        || (container.task_labels().is_some() && exit.is_none() && container.pid.is_some());
     let failure = ContainerSettings::from_container(container).failure.filter(|_| !is_running);
     let (code, error) = match &failure {
         Some(failure) => (failure.code, Some(failure.message.as_str())),
@@ -168,12 +171,12 @@ fn state(container: &ContainerState, state_name: &str) -> State {
     };
     State {
         status: state_name.to_owned(),
-        running: is_running || state_name == "restarting",
+        running: has_process || state_name == "restarting",
         paused: container.is_paused,
         restarting: state_name == "restarting",
         oom_killed: exit.is_some_and(|status| status.oom_killed),
         dead: false,
-        pid: container.pid.filter(|_| is_running).unwrap_or(0),
+        pid: container.pid.filter(|_| has_process).unwrap_or(0),
         exit_code: code,
         error: error.unwrap_or_default().to_owned(),
         started_at: format_time(container.started_at),
@@ -200,35 +203,6 @@ fn network_settings(container: &ContainerState, net_state: &NetworkState) -> Net
         networks,
         ..NetworkSettings::default()
     }
-}
-
-fn mount_point(container: &ContainerState, mount: &PlanMount) -> MountPoint {
-    let destination = mount.target().to_string_lossy().into_owned();
-    let base = MountPoint { destination, ..MountPoint::default() };
-    let PlanMount::Bind { source, read_only, propagation, volume, .. } = mount else {
-        return MountPoint { kind: "tmpfs".into(), writable: true, ..base };
-    };
-    let source = source.to_string_lossy().into_owned();
-    let base = MountPoint { source, writable: !read_only, ..base };
-    match volume {
-        Some(name) => MountPoint {
-            kind: "volume".into(),
-            name: name.clone(),
-            driver: container.volume_driver(name).into(),
-            mode: "z".into(),
-            ..base
-        },
-        None => MountPoint {
-            kind: "bind".into(),
-            propagation: propagation.as_mount_option().into(),
-            ..base
-        },
-    }
-}
-
-/// Returns the container's mount points, including volumes declared by its image.
-pub fn mounts(container: &ContainerState) -> Vec<MountPoint> {
-    container.plan().mounts.iter().map(|mount| mount_point(container, mount)).collect()
 }
 
 #[cfg(test)]

@@ -24,11 +24,12 @@ use crate::route::Path;
 fn used_images(api: &Api) -> HashMap<String, ImageUser> {
     let mut containers = api.engine().list();
     containers.sort_by_key(|container| container.phase == Phase::Running);
-    let to_entry = |container: ContainerState| {
-        let is_running = container.phase == Phase::Running;
-        (container.image_id, ImageUser { container_id: container.id, is_running })
+    let to_entries = |container: ContainerState| {
+        let (is_running, images) = (container.phase == Phase::Running, container.image_ids());
+        let user = move || ImageUser { container_id: container.id.clone(), is_running };
+        images.into_iter().map(move |image| (image, user()))
     };
-    containers.into_iter().map(to_entry).collect()
+    containers.into_iter().flat_map(to_entries).collect()
 }
 
 fn to_removal(removed: &Removed) -> Removal {

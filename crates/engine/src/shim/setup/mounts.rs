@@ -9,12 +9,15 @@
 //! - [`system`]: procfs, sysfs, cgroups, and the masked and read-only paths.
 //! - [`dev`]: `/dev` and its device nodes.
 //! - [`requested`]: bind mounts, volumes, tmpfs mounts, secrets, and the generated files in `/etc`.
+//! - [`subpath`], [`tmpfs`]: the sources of subpath and tmpfs mounts.
 //! - [`paths`]: path resolution, and the rules for mount targets.
 
 pub mod dev;
 mod paths;
 mod requested;
+pub mod subpath;
 mod system;
+mod tmpfs;
 
 use std::os::fd::OwnedFd;
 use std::path::Path;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount as sys_mount};
 
 use crate::open_tree::{Attributes, DetachedMount};
-use crate::plan::Plan;
+use crate::plan::{Plan, PlanMount};
 use crate::shim::user_namespace::UserNamespace;
 
 /// Maximum length of the mount options in bytes, slightly below the kernel's limit of one page.
@@ -28,6 +28,7 @@ pub fn mount(
         fs::create_dir_all(dir)
             .map_err(|e| format!("failed to create directory {}: {e}", dir.display()))?;
     }
+    mount_images(plan, run_dir)?;
     if plan.layers.is_empty() {
         bind_upper_dir(&upper, &target)?;
         return Ok(target);
@@ -48,24 +49,43 @@ pub fn mount(
     if options.len() > MAX_OPTIONS_LEN {
         return Err(format!("image has too many layers to mount: {}", plan.layers.len()));
     }
-    let previous_dir =
-        std::env::current_dir().map_err(|e| format!("failed to get current directory: {e}"))?;
-    if let Some(parent) = parent {
-        std::env::set_current_dir(&parent)
-            .map_err(|e| format!("failed to change directory to {}: {e}", parent.display()))?;
-    }
-    let result = sys_mount(
-        Some("overlay"),
-        &target,
-        Some("overlay"),
-        // Device files in the image must not work. The container's own devices are on a tmpfs.
-        MsFlags::MS_NODEV,
-        Some(options.as_str()),
-    );
-    std::env::set_current_dir(previous_dir)
-        .map_err(|e| format!("failed to restore current directory: {e}"))?;
-    result.map_err(|e| format!("failed to mount root filesystem: {e}"))?;
+    mount_overlay(parent.as_deref(), &target, &options)
+        .map_err(|e| format!("failed to mount root filesystem: {e}"))?;
     Ok(target)
+}
+
+/// Mounts the images of image mounts on their sources. An overlay without an upper directory is read-only.
+fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), String> {
+    for mount in &plan.mounts {
+        let (PlanMount::Bind { source, .. }, Some(image)) = (mount, mount.image()) else {
+            continue;
+        };
+        let error = |error| format!("failed to mount image {}: {error}", image.id);
+        // Such an overlay requires at least two layers.
+        let empty = run_dir.join("empty");
+        [source, &empty].into_iter().try_for_each(fs::create_dir_all).map_err(error)?;
+        if image.layers.is_empty() {
+            continue;
+        }
+        let (parent, layers) = lower_dirs(&image.layers);
+        let options = format!("lowerdir={layers}:{}", escape_path(&empty)?);
+        if options.len() > MAX_OPTIONS_LEN {
+            return Err(format!("image has too many layers to mount: {}", image.layers.len()));
+        }
+        mount_overlay(parent.as_deref(), source, &options).map_err(error)?;
+    }
+    Ok(())
+}
+
+/// Mounts an overlay whose layer paths are relative to `parent`.
+fn mount_overlay(parent: Option<&Path>, target: &Path, options: &str) -> std::io::Result<()> {
+    let previous_dir = std::env::current_dir()?;
+    parent.map(std::env::set_current_dir).transpose()?;
+    // Device files in the image must not work. The container's own devices are on a tmpfs.
+    let flags = MsFlags::MS_NODEV;
+    let result = sys_mount(Some("overlay"), target, Some("overlay"), flags, Some(options));
+    std::env::set_current_dir(previous_dir)?;
+    Ok(result?)
 }
 
 /// Returns the layers' common parent and the `lowerdir` value, topmost layer first. Paths are relative to the parent, if
@@ -129,7 +149,7 @@ fn copy_root_metadata(plan: &Plan, upper: &Path) {
 /// Bind-mounts the writable directory of an image that has no layers. Like the overlay, the mount is `nodev`.
 fn bind_upper_dir(source: &Path, target: &Path) -> Result<(), String> {
     let flags = libc::MOUNT_ATTR_NODEV;
-    DetachedMount::open(source, false, Attributes { flags, private: true, user_namespace: None })
+    DetachedMount::open(source, false, Attributes { flags, private: true, ..Attributes::default() })
         .and_then(|tree| tree.attach(fs::File::open(target)?.as_fd()))
         .map_err(|e| format!("failed to bind-mount {}: {e}", source.display()))
 }

@@ -2,9 +2,10 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use swarm_api::Mount;
+use swarm_api::mount::{MountError, parse_csv};
 use swarm_docker_types::container::HostConfig;
 use swarm_docker_types::non_empty;
+use swarm_docker_types::spec::mount::{ImageOptions, Mount};
 use swarm_docker_types::wire::Mirror;
 
 #[derive(Args, Debug)]
@@ -12,8 +13,8 @@ pub struct StorageFlags {
     /// Mount a volume or host directory (format: [SOURCE:]TARGET[:ro]; repeatable)
     #[arg(short, long, value_name = "VOLUME")]
     volume: Vec<String>,
-    /// Add a mount (format: type=volume|bind|tmpfs,source=...,target=...; repeatable)
-    #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
+    /// Add a mount (format: type=volume|bind|tmpfs|image,source=...,target=...; repeatable)
+    #[arg(long, value_name = "MOUNT", value_parser = parse_mount)]
     mount: Vec<Mount>,
     /// Mount a tmpfs directory (format: TARGET[:OPTIONS]; repeatable)
     #[arg(long, value_name = "TARGET")]
@@ -36,8 +37,9 @@ impl StorageFlags {
             self.volume.iter().map(|volume| absolute_source(volume)).collect::<Result<Vec<_>>>()?;
         host_config.binds = non_empty(binds);
         for mount in &self.mount {
-            let mount = Mount { source: absolute_source(&mount.source)?, ..mount.clone() };
-            host_config.mounts.push(Mirror::from_api(&mount));
+            host_config
+                .mounts
+                .push(Mount { source: absolute_source(&mount.source)?, ..mount.clone() });
         }
         for text in &self.tmpfs {
             let (target, options) = text.split_once(':').unwrap_or((text, ""));
@@ -48,6 +50,27 @@ impl StorageFlags {
         host_config.readonly_rootfs = self.read_only;
         Ok(())
     }
+}
+
+/// Parses a `--mount` value. Only standalone containers have image mounts, whose fields are a subset of a volume's.
+fn parse_mount(text: &str) -> Result<Mount, MountError> {
+    const IMAGE_TYPE: &str = "type=image";
+    if !text.split(',').any(|field| field == IMAGE_TYPE) {
+        return Ok(Mount::from_api(&parse_csv(text)?));
+    }
+    let to_volume_field = |field: &str| match field.strip_prefix("image-subpath=") {
+        Some(subpath) => format!("volume-subpath={subpath}"),
+        None => field.to_owned(),
+    };
+    let fields = text.split(',').filter(|field| *field != IMAGE_TYPE).map(to_volume_field);
+    let volume = parse_csv(&fields.collect::<Vec<_>>().join(","))?;
+    Ok(Mount {
+        r#type: "image".to_owned(),
+        source: volume.source,
+        target: volume.target,
+        image_options: ImageOptions { subpath: volume.volume_subpath },
+        ..Mount::default()
+    })
 }
 
 /// Resolves a relative source (`.` or `..`) against the current directory, because nodes require absolute paths.

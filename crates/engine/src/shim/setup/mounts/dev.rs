@@ -105,7 +105,7 @@ fn create_nodes(plan: &Plan, root: &Root) -> Result<(), String> {
 }
 
 fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> io::Result<()> {
-    let target = paths::normalize(target);
+    let target = crate::clean_path(target);
     let parent = target.parent().filter(|parent| parent.starts_with("/dev"));
     let (Some(parent), Some(name)) = (parent, target.file_name()) else {
         return Err(io::Error::other("path must be under /dev"));

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use pathrs::Root;
 use pathrs::error::{Error, ErrorKind};
@@ -12,6 +12,7 @@ use pathrs::flags::OpenFlags;
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, openat2};
 use rustix::io::Errno;
 
+use crate::clean_path;
 use crate::inode::descriptor_path;
 
 /// Mount points that every container has.
@@ -105,13 +106,13 @@ pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, S
 /// Resolves the symlinks in a path within the container. Dangling symlinks are followed too, because many images have one at
 /// `/etc/resolv.conf`. Missing trailing components are kept. Magic links in `/proc` are not followed.
 pub fn resolve_path(root: &Root, path: &Path) -> Result<PathBuf, String> {
-    let mut path = normalize(path);
+    let mut path = clean_path(path);
     for _ in 0..MAX_SYMLINKS {
         let (existing, missing) = split_existing(root, &path)?;
         let mut names = missing.components();
         let next = names.next().filter(|_| !existing.starts_with("/proc"));
         match next.and_then(|name| root.readlink(existing.join(name)).ok()) {
-            Some(link) => path = normalize(&existing.join(link).join(names.as_path())),
+            Some(link) => path = clean_path(existing.join(link).join(names.as_path())),
             None => return Ok(existing.components().chain(missing.components()).collect()),
         }
     }
@@ -138,19 +139,6 @@ pub fn container_path(root: &Root, fd: &impl AsFd) -> Result<PathBuf, String> {
         .strip_prefix(&root_path)
         .map_err(|_| format!("{} is outside of the image", path.display()))?;
     Ok(Path::new("/").join(relative))
-}
-
-/// Removes `.` and `..` components from a path without accessing the filesystem.
-pub fn normalize(path: &Path) -> PathBuf {
-    let mut normalized = PathBuf::from("/");
-    for component in path.components() {
-        match component {
-            Component::Normal(name) => normalized.push(name),
-            Component::ParentDir => drop(normalized.pop()),
-            _ => {}
-        }
-    }
-    normalized
 }
 
 /// Returns the OS error description without the path.

@@ -10,11 +10,12 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use nix::mount::MsFlags;
 use pathrs::Root;
 
-use super::paths;
-use super::system::{self, ATTR_NOSUID_NODEV_NOEXEC, NOSUID_NODEV_NOEXEC};
+use super::system::{self, ATTR_NOSUID_NODEV_NOEXEC};
+use super::tmpfs::Tmpfs;
+use super::{paths, subpath};
+use crate::inode::descriptor_path;
 use crate::open_tree::{Attributes, DetachedMount, SharedMounts};
 use crate::plan::{MaskedPath, Plan, PlanMount};
 use crate::shim::setup::secrets::SecretFile;
@@ -56,10 +57,13 @@ enum Source {
         is_directory: bool,
         attributes: Attributes,
     },
-    Tmpfs {
-        options: String,
-        executable: bool,
+    /// A bind mount of an open file or directory.
+    Subpath {
+        file: OwnedFd,
+        recursive: bool,
+        attributes: Attributes,
     },
+    Tmpfs(Tmpfs),
     /// Hides the target. A missing target is not created, because it would be created on the host.
     Mask,
 }
@@ -111,7 +115,12 @@ fn list_mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> 
             let path = plan.dir.join(name);
             let userns = userns.and_then(|userns| userns.idmap_fd(&path));
             let flags = if plan.read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
-            let attributes = Attributes { flags, private: true, user_namespace: userns };
+            let attributes = Attributes {
+                flags,
+                private: true,
+                user_namespace: userns,
+                ..Attributes::default()
+            };
             let source = Source::Bind { path, recursive: false, attributes };
             let description = format!("the container's {name}");
             Ok(Mount {
@@ -125,7 +134,7 @@ fn list_mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> 
     let secrets = secrets.into_iter().map(|SecretFile { target, source: path }| {
         let flags = libc::MOUNT_ATTR_RDONLY | ATTR_NOSUID_NODEV_NOEXEC;
         // The files are already chowned to the mapped IDs, so no ID-mapped mount is needed.
-        let attributes = Attributes { flags, private: true, user_namespace: None };
+        let attributes = Attributes { flags, private: true, ..Attributes::default() };
         let source = Source::Bind { path, recursive: false, attributes };
         let description = "a secret or config".to_owned();
         Ok(Mount { target, description, source, optional: false, binds_host_devices: false })
@@ -148,30 +157,37 @@ impl Mount {
     ) -> Result<Self, String> {
         let target = mount.target().clone();
         let (description, source) = match mount {
-            PlanMount::Bind { source, read_only, propagation, recursive, flags, .. } => {
-                let flags = flags | if *read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
-                let private = matches!(propagation, Propagation::Rprivate | Propagation::Private);
-                let path = source.clone();
-                let userns_fd = userns.and_then(|userns_fd| userns_fd.idmap_fd(source));
-                let attributes = Attributes { flags, private, user_namespace: userns_fd };
-                let tree = match shared.get(source) {
+            PlanMount::Bind {
+                source, read_only, propagation, recursive, flags, options, ..
+            } => {
+                let description = describe_source(source)?;
+                let top_read_only = *read_only && options.writable_submounts;
+                let is_tree_read_only = *read_only && !top_read_only;
+                let attributes = Attributes {
+                    flags: flags | if is_tree_read_only { libc::MOUNT_ATTR_RDONLY } else { 0 },
+                    top_read_only,
+                    private: matches!(propagation, Propagation::Rprivate | Propagation::Private),
+                    user_namespace: userns.and_then(|userns| userns.idmap_fd(source)),
+                };
+                let recursive = *recursive;
+                let tree = match shared.get(source).filter(|_| propagation.is_shared()) {
                     Some(root) => Source::SharedBind {
                         root: root.try_clone().map_err(|error| error.to_string())?,
                         is_directory: source.is_dir(),
                         attributes,
                     },
-                    None => Source::Bind { path, recursive: *recursive, attributes },
+                    None if options.subpath.as_os_str().is_empty() => {
+                        Source::Bind { path: source.clone(), recursive, attributes }
+                    }
+                    None => {
+                        let file = subpath::open(source, &options.subpath)?;
+                        Source::Subpath { file, recursive, attributes }
+                    }
                 };
-                (describe_source(source)?, tree)
+                (description, tree)
             }
-            PlanMount::Tmpfs { size, mode, options: requested, .. } => {
-                let mut options = vec![format!("mode={mode:o}")];
-                options.extend(size.map(|size| format!("size={size}")));
-                let mount_options = requested.iter().filter(|option| *option != "exec");
-                options.extend(mount_options.map(|option| tmpfs_option(plan, option)));
-                let executable = requested.iter().any(|option| option == "exec");
-                let source = Source::Tmpfs { options: options.join(","), executable };
-                ("a tmpfs".to_owned(), source)
+            PlanMount::Tmpfs { size, mode, options, .. } => {
+                ("a tmpfs".to_owned(), Source::Tmpfs(Tmpfs::new(plan, *size, *mode, options)))
             }
         };
         let binds_host_devices = binds_host_devices(mount);
@@ -212,13 +228,21 @@ impl Mount {
         let mismatch = match (self.source.is_directory(), paths::is_directory(&mount_point)) {
             (Some(false), true) => "directory",
             (Some(true), false) => "file",
-            _ => return self.source.attach(&mount_point).map_err(|e| self.error(&e.to_string())),
+            _ => return self.attach_to(root, &mount_point).map_err(|e| self.error(&e.to_string())),
         };
         Err(format!(
             "cannot mount {} over the {mismatch} {}",
             self.description,
             self.target.display()
         ))
+    }
+
+    fn attach_to(&self, root: &Root, mount_point: &OwnedFd) -> io::Result<()> {
+        self.source.attach(mount_point)?;
+        match &self.source {
+            Source::Tmpfs(tmpfs) => tmpfs.set_propagation(root, mount_point),
+            _ => Ok(()),
+        }
     }
 
     /// Opens the mount point, creating it if necessary. Returns `None` if the target of a mask does not exist.
@@ -265,15 +289,6 @@ fn binds_host_devices(mount: &PlanMount) -> bool {
         || [source, target].iter().all(|path| path.parent() == Some(dev))
 }
 
-/// Maps the `uid` and `gid` options from container IDs to host IDs.
-fn tmpfs_option(plan: &Plan, option: &str) -> String {
-    let owner = option.split_once('=').filter(|(name, _)| matches!(*name, "uid" | "gid"));
-    match owner.and_then(|(name, id)| Some((name, id.parse::<u32>().ok()?))) {
-        Some((name, id)) => format!("{name}={}", plan.to_host_id(id)),
-        None => option.to_owned(),
-    }
-}
-
 /// Describes the source of a bind mount for error messages. Fails if the source does not exist.
 fn describe_source(source: &Path) -> Result<String, String> {
     let volume = source.parent().and_then(Path::file_name).filter(|_| source.ends_with("_data"));
@@ -291,7 +306,8 @@ impl Source {
         match self {
             Self::Bind { path, .. } => Some(path.is_dir()),
             Self::SharedBind { is_directory, .. } => Some(*is_directory),
-            Self::Tmpfs { .. } => Some(true),
+            Self::Subpath { file, .. } => Some(paths::is_directory(file)),
+            Self::Tmpfs(_) => Some(true),
             Self::Mask => None,
         }
     }
@@ -304,11 +320,11 @@ impl Source {
             Self::SharedBind { root, attributes, .. } => {
                 DetachedMount::from_fd(root.try_clone()?, *attributes)?.attach(target.as_fd())
             }
-            Self::Tmpfs { options, executable } => {
-                let mut flags = NOSUID_NODEV_NOEXEC;
-                flags.set(MsFlags::MS_NOEXEC, !executable);
-                system::mount_on_fd(target, "tmpfs", flags, options)
+            Self::Subpath { file, recursive, attributes } => {
+                DetachedMount::open(&descriptor_path(file), *recursive, *attributes)?
+                    .attach(target.as_fd())
             }
+            Self::Tmpfs(tmpfs) => tmpfs.mount(target),
             Self::Mask => system::mask(target),
         }
     }

@@ -70,7 +70,7 @@ pub fn bind_on_fd(
     recursive: bool,
     flags: u64,
 ) -> io::Result<()> {
-    let attributes = Attributes { flags, private: true, user_namespace: None };
+    let attributes = Attributes { flags, private: true, ..Attributes::default() };
     DetachedMount::open(source, recursive, attributes)?.attach(target.as_fd())
 }
 

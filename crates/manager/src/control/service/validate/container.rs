@@ -41,6 +41,7 @@ fn check_mounts(mounts: &[Mount]) -> Result<(), ApiError> {
 }
 
 fn check_mount_options(mount: &Mount) -> Result<(), ApiError> {
+    mount::check_options(mount).map_err(invalid)?;
     let describe = |error| format!("volume {}: {error}", mount.source);
     mount::check_volume_options(&mount.volume_driver, &mount.volume_driver_opts)
         .map_err(|e| ApiError::Invalid(describe(e)))?;
@@ -65,13 +66,9 @@ fn check_sharing_label(mount: &Mount) -> Result<(), ApiError> {
 
 fn check_propagation(mount: &Mount) -> Result<(), ApiError> {
     match mount.bind_propagation.as_str() {
-        "" | "private" | "rprivate" | "slave" | "rslave" => Ok(()),
-        mode @ ("shared" | "rshared") => Err(ApiError::Unsupported(format!(
-            "bind propagation {mode} for {} is not supported",
-            mount.target
-        ))),
+        "" | "private" | "rprivate" | "slave" | "rslave" | "shared" | "rshared" => Ok(()),
         other => Err(ApiError::Invalid(format!(
-            "invalid bind propagation {other:?} for {}: expected [r]private or [r]slave",
+            "invalid bind propagation {other:?} for {}: expected [r]private, [r]slave or [r]shared",
             mount.target
         ))),
     }

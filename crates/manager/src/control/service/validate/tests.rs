@@ -173,18 +173,20 @@ fn assert_rejected(expected: &str, change: impl FnOnce(&mut ServiceSpec)) {
 #[test]
 fn rejects_unsupported_mount_options() {
     let mount = || Mount { target: "/d".into(), ..Mount::default() };
-    for propagation in ["shared", "rshared", "sideways"] {
-        assert_rejected("bind propagation", |s| {
-            container(s).mounts.push(Mount {
-                r#type: Type::Bind.into(),
-                source: "/d".into(),
-                bind_propagation: propagation.into(),
-                ..mount()
-            });
+    assert_rejected("bind propagation", |s| {
+        container(s).mounts.push(Mount {
+            r#type: Type::Bind.into(),
+            source: "/d".into(),
+            bind_propagation: "sideways".into(),
+            ..mount()
         });
-    }
+    });
+    assert_rejected("subpath must be a relative path within the volume", |s| {
+        let (source, volume_subpath) = ("data".into(), "../other".into());
+        container(s).mounts.push(Mount { source, volume_subpath, ..mount() });
+    });
     for source in ["", "data", "{{.Task.Slot}}"] {
-        assert_rejected("volume options: type is missing", |s| {
+        assert_rejected("missing required option: \"type\"", |s| {
             let volume_driver_opts = [("o".to_owned(), "bind".to_owned())].into();
             let source = source.into();
             container(s).mounts.push(Mount { source, volume_driver_opts, ..mount() });

@@ -1,0 +1,279 @@
+//! Resolves the mounts of a container spec to the mounts of its plan.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use pathrs::Root;
+use swarm_image::{ImageConfig, ImageError};
+
+use super::plugin_volumes::ContainerVolumes;
+use super::{Engine, propagation};
+use crate::docker_root::{self, DOCKER_ROOT, SHARED_DIRS, StatePath, VIEW_DIR};
+use crate::plan::{BindOptions, MountedImage, PlanMount};
+use crate::spec::{ContainerSpec, Mount, MountKind, Owner, Propagation};
+use crate::volume::{self, MountSource};
+use crate::{EngineError, clean_path};
+
+/// A bind mount of a host path.
+#[derive(Clone)]
+struct Bind {
+    source: PathBuf,
+    target: PathBuf,
+    read_only: bool,
+    propagation: Propagation,
+    recursive: bool,
+    options: BindOptions,
+}
+
+impl Engine {
+    /// Looks up the images of the image mounts.
+    pub(super) async fn find_mounted_images(
+        &self,
+        spec: &ContainerSpec,
+    ) -> Result<BTreeMap<String, MountedImage>, EngineError> {
+        let mut images = BTreeMap::new();
+        for mount in &spec.mounts {
+            let MountKind::Image { reference } = &mount.kind else { continue };
+            let image = self.images().get(reference).await.map_err(|error| match error {
+                ImageError::NotFound(_) => EngineError::MountedImageNotFound(reference.clone()),
+                other => EngineError::Image(other),
+            })?;
+            let mut layers = self.images().layer_dirs(&image).await.map_err(EngineError::Image)?;
+            layers.reverse();
+            images.insert(reference.clone(), MountedImage { id: image.id, layers });
+        }
+        Ok(images)
+    }
+
+    /// Resolves the sources of all mounts, and creates missing volumes. Performs blocking I/O.
+    pub(super) fn resolve_mounts(
+        &self,
+        id: &str,
+        spec: &ContainerSpec,
+        image: &ImageConfig,
+        volumes: &mut ContainerVolumes,
+    ) -> Result<Vec<PlanMount>, EngineError> {
+        let mut mounts = Vec::new();
+        for (index, mount) in spec.mounts.iter().enumerate() {
+            match &mount.kind {
+                MountKind::Bind { .. } => mounts.extend(self.resolve_bind(mount, &spec.mounts)),
+                MountKind::Volume { .. } => mounts.extend(self.resolve_volume(id, mount, volumes)?),
+                MountKind::Tmpfs { size, mode, options } => mounts.push(PlanMount::Tmpfs {
+                    target: mount.target.clone(),
+                    size: *size,
+                    mode: mode.unwrap_or(0o1777),
+                    options: options.clone(),
+                }),
+                MountKind::Image { reference } => {
+                    let source = self.run_dir(id).join(format!("image-{index}"));
+                    mounts.push(image_mount(mount, source, volumes.images.get(reference)));
+                }
+            }
+        }
+        // As in Docker, the propagation of a standalone container is validated when it starts.
+        match spec.owner {
+            Owner::Task => self.prepare_bind_sources(&spec.name, &mounts)?,
+            Owner::User | Owner::Plugin => mounts.iter().try_for_each(ensure_source)?,
+        }
+        for target in image.volumes.keys().map(clean_path) {
+            // Skip image volumes that are already mounted. Also skip those below a shared bind mount, because the mount
+            // would propagate to the host.
+            let covers_target = |mount: &PlanMount| {
+                *mount.target() == target
+                    || (mount.is_shared() && target.starts_with(mount.target()))
+            };
+            if !mounts.iter().any(covers_target) {
+                let mount = Mount::new(target, MountKind::anonymous_volume(""));
+                mounts.extend(self.resolve_volume(id, &mount, volumes)?);
+            }
+        }
+        Ok(mounts)
+    }
+
+    /// Checks the host paths of bind mounts before a container is set up. Performs blocking I/O.
+    pub(super) fn prepare_bind_sources(
+        &self,
+        container: &str,
+        mounts: &[PlanMount],
+    ) -> Result<(), EngineError> {
+        for mount in mounts {
+            ensure_source(mount)?;
+            let PlanMount::Bind { source, propagation, .. } = mount else { continue };
+            // Slave propagation is the default for these sources, so it must also work on a host with private mounts.
+            if propagation.is_slave() && docker_root::overlaps(source, &self.inner.config.root) {
+                continue;
+            }
+            propagation::validate(source, *propagation).map_err(|message| {
+                EngineError::InvalidSpec { container: container.to_owned(), message }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Resolves a bind mount. A mount of Docker's data directory is replaced with mounts of the engine's state.
+    fn resolve_bind(&self, mount: &Mount, all_mounts: &[Mount]) -> Vec<PlanMount> {
+        let MountKind::Bind { ref source, read_only, propagation, recursive } = mount.kind else {
+            return Vec::new();
+        };
+        let (root, target) = (&self.inner.config.root, mount.target.clone());
+        let options = BindOptions {
+            create_source: mount.options.create_source,
+            writable_submounts: mount.options.writable_submounts,
+            ..BindOptions::default()
+        };
+        let bind =
+            Bind { source: source.clone(), target, read_only, propagation, recursive, options };
+        let Some(state) = docker_root::translate(source, root) else {
+            return vec![bind.into_plan(root)];
+        };
+        let mut binds = bind.to_state(&state, root);
+        if let Some(target) = bind.host_path_target(root, all_mounts) {
+            let options = BindOptions { is_implicit: true, ..bind.options.clone() };
+            binds.extend(Bind { target, options, ..bind }.to_state(&state, root));
+        }
+        binds.into_iter().map(|bind| bind.into_plan(root)).collect()
+    }
+
+    /// Marks the volume of a mount as used by the container, creating it if necessary. Returns `None` for other mounts.
+    fn resolve_volume(
+        &self,
+        id: &str,
+        mount: &Mount,
+        volumes: &mut ContainerVolumes,
+    ) -> Result<Option<PlanMount>, EngineError> {
+        let MountKind::Volume { name, read_only, nocopy, labels, options, .. } = &mount.kind else {
+            return Ok(None);
+        };
+        let (store, is_new_anonymous) = (&self.inner.volumes, name.is_empty());
+        let name = if is_new_anonymous { volume::anonymous_name() } else { name.clone() };
+        let source = if volumes.plugin_drivers.contains_key(&name) {
+            store.plugin_mount_source(&name, id)
+        } else {
+            volume::check_name(&name)?;
+            if is_new_anonymous {
+                self.record_pending_volume(id, &name)?;
+            }
+            // Acquire the volume before creating it so that it cannot be removed concurrently.
+            store.acquire(&name, id);
+            let (labels, options) = (labels.clone(), options.clone());
+            let is_anonymous = is_new_anonymous || mount.options.is_anonymous;
+            store.mount_source(&store.ensure_exists(&name, labels, options, is_anonymous)?)?
+        };
+        if is_new_anonymous || mount.options.is_anonymous {
+            volumes.anonymous.push(name.clone());
+        }
+        let MountSource { path, read_only: is_source_read_only, recursive, flags } = source;
+        Ok(Some(PlanMount::Bind {
+            source: path,
+            target: mount.target.clone(),
+            read_only: *read_only || is_source_read_only,
+            propagation: Propagation::Rprivate,
+            recursive,
+            copy_up: !nocopy && !is_source_read_only,
+            volume: Some(name),
+            flags,
+            options: BindOptions { subpath: mount.options.subpath.clone(), ..Default::default() },
+        }))
+    }
+}
+
+impl Bind {
+    /// Returns the mounts that provide `state` at the target.
+    fn to_state(&self, state: &StatePath, engine_root: &Path) -> Vec<Self> {
+        if let StatePath::Shared { dir, subpath } = state {
+            // The shim clones a shared mount by its path, before it resolves subpaths.
+            let (source, subpath) = if self.propagation.is_shared() {
+                (dir.join(subpath), PathBuf::new())
+            } else {
+                (dir.clone(), subpath.clone())
+            };
+            let options = BindOptions { subpath, ..self.options.clone() };
+            return vec![Self { source, options, ..self.clone() }];
+        }
+        // All containers use the same view, so it is read-only and its submounts must not propagate.
+        let view = Self {
+            source: engine_root.join(VIEW_DIR),
+            read_only: true,
+            propagation: Propagation::Rprivate,
+            ..self.clone()
+        };
+        let shared_dirs = SHARED_DIRS.map(|name| Self {
+            source: engine_root.join(name),
+            target: self.target.join(name),
+            options: BindOptions { is_implicit: true, ..self.options.clone() },
+            ..self.clone()
+        });
+        [view].into_iter().chain(shared_dirs).collect()
+    }
+
+    /// Returns a second target for a mount of Docker's data directory at its own path. Such a container expects the host paths
+    /// from the API, such as `LogPath` and `Mountpoint`, to be valid.
+    fn host_path_target(&self, engine_root: &Path, all_mounts: &[Mount]) -> Option<PathBuf> {
+        let source = clean_path(&self.source);
+        let target = clean_path(engine_root.join(source.strip_prefix(DOCKER_ROOT).ok()?));
+        let is_covered = all_mounts.iter().any(|mount| target.starts_with(&mount.target));
+        (source == self.target && !is_covered && !self.propagation.is_shared()).then_some(target)
+    }
+
+    /// Sources under the engine's root (layers, build caches, volumes) are mounted `nodev`, because their device nodes come from
+    /// untrusted images and containers.
+    fn into_plan(self, engine_root: &Path) -> PlanMount {
+        let Self { source, target, read_only, propagation, recursive, options } = self;
+        let flags = if source.starts_with(engine_root) { libc::MOUNT_ATTR_NODEV } else { 0 };
+        let (copy_up, volume) = (false, None);
+        PlanMount::Bind {
+            source,
+            target,
+            read_only,
+            propagation,
+            recursive,
+            copy_up,
+            volume,
+            flags,
+            options,
+        }
+    }
+}
+
+fn image_mount(mount: &Mount, source: PathBuf, image: Option<&MountedImage>) -> PlanMount {
+    let (subpath, image) = (mount.options.subpath.clone(), image.cloned());
+    PlanMount::Bind {
+        source,
+        target: mount.target.clone(),
+        read_only: true,
+        propagation: Propagation::Rprivate,
+        recursive: false,
+        copy_up: false,
+        volume: None,
+        flags: libc::MOUNT_ATTR_NODEV,
+        options: BindOptions { subpath, image, ..BindOptions::default() },
+    }
+}
+
+/// Fails if the host path of a bind mount is missing, unless the mount requests its creation.
+fn ensure_source(mount: &PlanMount) -> Result<(), EngineError> {
+    let PlanMount::Bind { source, volume: None, options, .. } = mount else { return Ok(()) };
+    let path: PathBuf = source.components().chain(options.subpath.components()).collect();
+    if options.image.is_some() || path.exists() {
+        return Ok(());
+    }
+    if !options.create_source {
+        return Err(EngineError::BindSourceMissing(path));
+    }
+    let context = format!("create mount source path '{}'", path.display());
+    create_source(source, &options.subpath).map_err(EngineError::io(context))
+}
+
+fn create_source(source: &Path, subpath: &Path) -> io::Result<()> {
+    fs::create_dir_all(source)?;
+    if subpath.as_os_str().is_empty() {
+        return Ok(());
+    }
+    // The subpath may lead through a volume, whose symlinks are untrusted.
+    let mode = fs::Permissions::from_mode(0o755);
+    let created = Root::open(source).and_then(|root| root.mkdir_all(subpath, &mode));
+    created.map(drop).map_err(io::Error::other)
+}

@@ -1,0 +1,59 @@
+//! The tmpfs mounts that a plan requests.
+
+use std::io;
+use std::os::fd::OwnedFd;
+
+use nix::mount::MsFlags;
+use pathrs::Root;
+
+use super::paths;
+use super::system::{self, NOSUID_NODEV_NOEXEC};
+use crate::plan::Plan;
+use crate::{mount_flags, open_tree};
+
+/// The mount(2) arguments of a tmpfs.
+pub struct Tmpfs {
+    flags: MsFlags,
+    data: Vec<String>,
+    propagation: Option<MsFlags>,
+}
+
+impl Tmpfs {
+    /// Parses `options`. Later options override earlier ones.
+    pub fn new(plan: &Plan, size: Option<u64>, mode: u32, options: &[String]) -> Self {
+        let mut data = vec![format!("mode={mode:o}")];
+        data.extend(size.map(|size| format!("size={size}")));
+        let mut tmpfs = Self { flags: NOSUID_NODEV_NOEXEC, data, propagation: None };
+        for option in options {
+            if let Some(propagation) = mount_flags::propagation(option) {
+                tmpfs.propagation = Some(propagation);
+            } else if !mount_flags::apply(option, &mut tmpfs.flags) {
+                tmpfs.data.push(with_host_id(plan, option));
+            }
+        }
+        tmpfs
+    }
+
+    /// Mounts the tmpfs on an open directory.
+    pub fn mount(&self, target: &OwnedFd) -> io::Result<()> {
+        system::mount_on_fd(target, "tmpfs", self.flags, &self.data.join(","))
+    }
+
+    /// Sets the propagation type of the tmpfs that was mounted on `mount_point`.
+    pub fn set_propagation(&self, root: &Root, mount_point: &OwnedFd) -> io::Result<()> {
+        let Some(propagation) = self.propagation else { return Ok(()) };
+        // The descriptor refers to the directory that the tmpfs covers.
+        let path = paths::container_path(root, mount_point).map_err(io::Error::other)?;
+        let mounted = paths::open_no_symlinks(root, &path)?.ok_or(io::ErrorKind::NotFound)?;
+        open_tree::set_flags(&mounted, propagation)
+    }
+}
+
+/// Maps the `uid` and `gid` options from container IDs to host IDs.
+fn with_host_id(plan: &Plan, option: &str) -> String {
+    let owner = option.split_once('=').filter(|(name, _)| matches!(*name, "uid" | "gid"));
+    match owner.and_then(|(name, id)| Some((name, id.parse::<u32>().ok()?))) {
+        Some((name, id)) => format!("{name}={}", plan.to_host_id(id)),
+        None => option.to_owned(),
+    }
+}
