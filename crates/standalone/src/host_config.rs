@@ -137,6 +137,11 @@ impl ContainerSettings {
         Self::from_value(container.metadata())
     }
 
+    /// Returns [`ContainerSettings::request`] without copying the settings.
+    pub fn stored_request(container: &ContainerState) -> &Value {
+        &container.metadata()["request"]
+    }
+
     /// Deserializes stored settings, falling back to the defaults if they are missing or invalid.
     fn from_value(value: &Value) -> Self {
         Self::deserialize(value).unwrap_or_default()

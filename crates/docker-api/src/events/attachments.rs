@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use swarm_engine::plan::PlanMount;
 use swarm_engine::{ContainerState, Engine};
 use swarm_standalone::Containers;
-use swarm_standalone::host_config::ContainerSettings;
+use swarm_standalone::host_config::NetworkMembership;
 
 use super::{Event, EventBus};
 
@@ -73,7 +73,7 @@ impl Attachments {
     }
 
     fn from_container(container: &ContainerState, containers: &Containers) -> Self {
-        let endpoints = ContainerSettings::from_container(container).endpoints.into_iter();
+        let endpoints = NetworkMembership::from_container(container).endpoints.into_iter();
         let networks = endpoints.filter_map(|endpoint| containers.network(&endpoint.network).ok());
         let to_volume = |mount: &PlanMount| match mount {
             PlanMount::Bind { volume: Some(name), target, read_only, .. } => {

@@ -29,11 +29,11 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{Json, Response};
+use axum::response::{IntoResponse, Json, Response};
 use futures::{StreamExt, future};
 use swarm_api::filter::{BOOL_VALUES, FilterSet, Patterns, is_true};
 use swarm_api::time::{to_nanos, unix_nanos};
-use swarm_docker_types::container::{ContainerInspect, ContainerSummary, MountPoint};
+use swarm_docker_types::container::{ContainerSummary, MountPoint};
 use swarm_docker_types::time::{parse, rfc3339};
 use swarm_engine::{ContainerState, EngineError, LogLine, LogOptions, LogStream, Phase};
 
@@ -244,28 +244,34 @@ pub async fn inspect(
     Extension(version): Extension<Version>,
     Path(id): Path<String>,
     query: Query,
-) -> Result<Json<ContainerInspect>> {
+) -> Result<Response> {
     api.engine().wait_for_pending_start(&id).await;
     let container = find(&api, &id)?;
     let image = api.engine().images().get(&container.image_id).await.ok();
     let containers = std::slice::from_ref(&container);
     let net_state = NetworkState::collect(&api, containers).await;
     let sizes = Sizes::measure(&api, if query.flag("size") { containers } else { &[] }).await;
-    let mut response = inspect::inspect_response(&container, image.as_ref(), &net_state);
-    network_details::add(&api, &container, version, &mut response);
-    // The ID of an instance is sufficient to start it, and it may be an admin's privileged command.
-    if !api.is_restricted() {
-        response.exec_ids = swarm_docker_types::non_empty(api.execs().active_ids(&container));
-    }
-    if !api.can_see_details(&container) {
-        redact::container_inspect(&mut response);
-    } else if api.is_restricted() {
-        redact::task_inspect(&mut response);
-    }
-    if let Some(size) = sizes.get(&container) {
-        (response.size_rw, response.size_root_fs) = (Some(size.writable_layer), Some(size.total()));
-    }
-    Ok(Json(response))
+    // The response can list 65,535 ports per protocol, so keep its construction off the async runtime.
+    let respond = move || {
+        let mut response = inspect::inspect_response(&container, image.as_ref(), &net_state);
+        network_details::add(&api, &container, version, &mut response);
+        // The ID of an instance is sufficient to start it, and it may be an admin's privileged command.
+        if !api.is_restricted() {
+            response.exec_ids = swarm_docker_types::non_empty(api.execs().active_ids(&container));
+        }
+        if !api.can_see_details(&container) {
+            redact::container_inspect(&mut response);
+        } else if api.is_restricted() {
+            redact::task_inspect(&mut response);
+        }
+        if let Some(size) = sizes.get(&container) {
+            (response.size_rw, response.size_root_fs) =
+                (Some(size.writable_layer), Some(size.total()));
+        }
+        Json(response).into_response()
+    };
+    let response = tokio::task::spawn_blocking(respond).await;
+    response.map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }
 
 /// `GET /containers/{id}/logs`

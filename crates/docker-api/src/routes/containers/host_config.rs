@@ -130,8 +130,7 @@ fn log_config(container: &ContainerState, settings: &ContainerSettings) -> LogCo
 
 /// Returns the value of `HostConfig.NetworkMode`.
 pub fn network_mode(container: &ContainerState) -> String {
-    let settings = ContainerSettings::from_container(container);
-    match settings.request["HostConfig"]["NetworkMode"].as_str() {
+    match ContainerSettings::stored_request(container)["HostConfig"]["NetworkMode"].as_str() {
         None | Some("" | "default") => default_network_mode(container).to_owned(),
         Some(requested) => requested.to_owned(),
     }
