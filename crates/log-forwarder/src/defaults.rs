@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use swarm_api::log_driver::{Config, Driver, LogDriverError};
 use swarm_engine::{LogConfig, LogLimits};
 
-/// Default limits of the drivers other than `json-file`, as in Docker. The local log is also the delivery buffer.
-const CACHE_LIMITS: LogLimits = LogLimits { max_size: 20 << 20, max_files: 5 };
+/// Default limits, which are those of Docker's `local` driver. The local log is also the delivery buffer.
+const DEFAULT_LIMITS: LogLimits = LogLimits { max_size: 20 << 20, max_files: 5 };
 /// Prefix of the default options that apply to every driver.
 const CACHE_PREFIX: &str = "cache-";
 
@@ -39,8 +39,8 @@ impl DefaultDriver {
         let Config { max_size, max_files, .. } = Config::parse(driver, &config.options)?;
         let defaults = match driver {
             Driver::None => LogLimits { max_size: 0, max_files: 1 },
-            Driver::JsonFile => LogLimits::default(),
-            _ => CACHE_LIMITS,
+            Driver::JsonFile if max_size.is_some() => LogLimits { max_files: 1, ..DEFAULT_LIMITS },
+            _ => DEFAULT_LIMITS,
         };
         Ok(LogLimits {
             max_size: max_size.unwrap_or(defaults.max_size),
@@ -64,6 +64,6 @@ mod tests {
         };
         assert_eq!(apply(""), ("syslog".into(), true, 2));
         assert_eq!(apply("journald"), ("journald".into(), false, 2));
-        assert_eq!(apply("json-file"), ("json-file".into(), false, 3));
+        assert_eq!(apply("json-file"), ("json-file".into(), false, 5));
     }
 }

@@ -1,9 +1,11 @@
 //! Sends one log to one receiver, at least once.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_api::log_driver::destination::Delivery;
+use swarm_engine::LogLine;
 use swarm_engine::log::{Batch, Cursor, Position};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -17,6 +19,8 @@ use crate::unconfirmed::{CLOSE_WINDOW, FAILURE_WINDOW, Unconfirmed};
 
 /// Maximum size of a batch in the local log, in bytes. A follower holds at most one batch.
 const MAX_BATCH_SIZE: u64 = 256 << 10;
+/// Size of the batch of a retry, in bytes, so that an unavailable receiver costs little CPU time.
+const RETRY_BATCH_SIZE: u64 = 4 << 10;
 /// Default timeout for connecting and sending a batch.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Default delays between attempts.
@@ -108,6 +112,7 @@ impl Follower {
             if phase == LogPhase::Expired {
                 return self.count_undelivered().await;
             }
+            let attempt_start = Instant::now();
             let result = match self.forward_batch().await {
                 Ok(Progress::Behind) => Ok(()),
                 Ok(progress) if phase == LogPhase::Running => {
@@ -124,7 +129,7 @@ impl Follower {
             match result {
                 Ok(()) if self.sink.as_ref().is_some_and(Sink::is_healthy) => self.mark_healthy(),
                 Ok(()) => {}
-                Err(error) => self.recover(&error).await,
+                Err(error) => self.recover(&error, attempt_start).await,
             }
             if self.stored.1.elapsed() >= CHECKPOINT_INTERVAL {
                 self.store_checkpoint().await;
@@ -135,7 +140,9 @@ impl Follower {
     /// Reads the batch at the checkpoint, and counts the lines before it that rotation has deleted.
     async fn read_batch(&mut self) -> Result<(Cursor, Batch), DeliveryError> {
         let mut cursor = self.cursor.take().unwrap_or(Cursor::new(self.checkpoint.position));
-        let size = self.delivery.batch_size.unwrap_or(MAX_BATCH_SIZE).min(MAX_BATCH_SIZE);
+        let is_retry = self.sink.is_none() && !self.backoff.is_zero();
+        let limit = if is_retry { RETRY_BATCH_SIZE } else { MAX_BATCH_SIZE };
+        let size = self.delivery.batch_size.unwrap_or(limit).min(limit);
         let source = self.source.clone();
         let read = move || source.read(&mut cursor, size).map(|batch| (cursor, batch));
         let (cursor, mut batch) = spawn_blocking(read).await??;
@@ -161,14 +168,7 @@ impl Follower {
         let (cursor, Batch { lines, has_more }) = self.read_batch().await?;
         let count = lines.len() as u64;
         if count > 0 {
-            let (sink, target, origin) = (self.sink.take(), &self.target, self.source.origin());
-            let send = async move {
-                match sink {
-                    Some(sink) => sink.send(lines).await,
-                    None => Sink::open(target.clone(), origin).await?.send(lines).await,
-                }
-            };
-            match timeout(self.delivery.timeout.unwrap_or(SEND_TIMEOUT), send).await? {
+            match self.send(lines).await {
                 Ok(sink) => self.record_sent(sink, count),
                 Err(DeliveryError::Rejected(_)) => {
                     self.stats.count_dropped(self.name, DropReason::Rejected, count);
@@ -182,6 +182,30 @@ impl Follower {
             (false, 0) => Progress::Idle,
             (false, _) => Progress::CaughtUp,
         })
+    }
+
+    async fn send(&mut self, lines: Vec<LogLine>) -> Result<Sink, DeliveryError> {
+        let (sink, target, origin) = (self.sink.take(), self.target.clone(), self.source.origin());
+        // Reconnecting would send the socket buffers again, so a slow receiver would never get any further.
+        let may_block = self.delivery.timeout.is_none()
+            && sink.as_ref().is_some_and(|sink| !sink.is_confirmed());
+        let mut send = pin!(async move {
+            match sink {
+                Some(sink) => sink.send(lines).await,
+                None => Sink::open(target, origin).await?.send(lines).await,
+            }
+        });
+        loop {
+            let error =
+                match timeout(self.delivery.timeout.unwrap_or(SEND_TIMEOUT), &mut send).await {
+                    Ok(result) => return result,
+                    Err(elapsed) => DeliveryError::Timeout(elapsed),
+                };
+            if !may_block || *self.source.phase.borrow() == LogPhase::Expired {
+                return Err(error);
+            }
+            self.report(&error);
+        }
     }
 
     fn record_sent(&mut self, sink: Sink, lines: u64) {
@@ -235,16 +259,23 @@ impl Follower {
     }
 
     /// Returns to the oldest line that the receiver may have missed, and waits before the next attempt.
-    async fn recover(&mut self, error: &DeliveryError) {
+    async fn recover(&mut self, error: &DeliveryError, attempt_start: Instant) {
         let is_closed = matches!(error, DeliveryError::Closed);
         let window = if is_closed { CLOSE_WINDOW } else { FAILURE_WINDOW };
         let was_connected = self.sink.take().is_some();
-        match self.unconfirmed.take(Instant::now(), window) {
+        match self.unconfirmed.take(attempt_start, window) {
             Some(position) => (self.checkpoint.position, self.cursor) = (position, None),
             // Receivers close idle connections.
             None if is_closed && was_connected => return,
             None => {}
         }
+        self.report(error);
+        self.store_checkpoint().await;
+        sleep(self.backoff).await;
+    }
+
+    /// Records a failure and increases the retry delay.
+    fn report(&mut self, error: &DeliveryError) {
         let (id, message) = (&self.source.id, error.with_causes());
         if self.backoff.is_zero() {
             let (container, driver) = (self.source.origin().name.clone(), self.name);
@@ -257,8 +288,6 @@ impl Follower {
         let min = self.delivery.min_backoff.unwrap_or_default().clamp(MIN_BACKOFF, MAX_DELAY);
         let max = self.delivery.max_backoff.unwrap_or(MAX_BACKOFF).clamp(min, MAX_DELAY);
         self.backoff = (self.backoff * 2).clamp(min, max);
-        self.store_checkpoint().await;
-        sleep(self.backoff).await;
     }
 
     async fn count_undelivered(&mut self) {

@@ -1,6 +1,6 @@
 use super::destination::Address;
 use super::*;
-use crate::generated::{ClusterSpec, LogExport};
+use crate::generated::{ClusterSpec, LogExport, ServiceSpec, TaskSpec};
 
 /// Parses `NAME KEY=VALUE…`.
 fn driver(text: &str) -> LogDriver {
@@ -49,6 +49,17 @@ fn parses_addresses_and_cache_limits() {
 fn remote_options_are_not_local_without_a_driver_name() {
     assert!(is_local(&driver(" tag=x max-size=1m")));
     assert!(!is_local(&driver(" syslog-address=unix:///run/x")) && !is_local(&driver("journald")));
+}
+
+#[test]
+fn remote_driver_is_a_grant_that_covers_only_itself() {
+    let grants = |text| {
+        let task = Some(TaskSpec { log_driver: Some(driver(text)), ..TaskSpec::default() });
+        crate::grant::service_grants(&ServiceSpec { task, ..ServiceSpec::default() })
+    };
+    let (granted, other) = (grants("syslog"), grants("syslog syslog-address=tcp://h"));
+    assert!(granted[0].covers(&granted[0]) && !granted[0].covers(&other[0]));
+    assert!(grants("json-file tag=x").is_empty());
 }
 
 #[test]
