@@ -1,5 +1,6 @@
 //! Regression tests for differences from Docker Engine 28.5.2, with one module per area.
 
+mod build;
 mod create;
 mod images;
 mod logs;

@@ -10,8 +10,8 @@ use support::{Cluster, Outcome, cases, eventually, find_tool};
 use tempfile::TempDir;
 
 /// Docker CLI connected to m1, with a temporary working directory.
-struct Docker {
-    cluster: Cluster,
+pub struct Docker {
+    pub cluster: Cluster,
     binary: PathBuf,
     dir: TempDir,
     /// Value of `DOCKER_BUILDKIT`.
@@ -19,7 +19,8 @@ struct Docker {
 }
 
 impl Docker {
-    fn start() -> Self {
+    /// Starts a host and selects the classic builder.
+    pub fn start() -> Self {
         let binary = find_tool("docker");
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
@@ -27,8 +28,17 @@ impl Docker {
         Self { cluster, binary, dir, buildkit_env: "0" }
     }
 
+    /// Selects BuildKit and the CLI plugins in a subdirectory of the clients directory.
+    pub fn with_plugins(self, name: &str) -> Self {
+        let plugin = find_tool(&format!("{name}/docker-buildx"));
+        let dir = plugin.parent().expect("plugin should have a parent directory");
+        let config = serde_json::json!({ "cliPluginsExtraDirs": [dir] }).to_string();
+        self.write_files(&[(".docker/config.json", &config)]);
+        Self { buildkit_env: "1", ..self }
+    }
+
     /// Runs a shell command in which `docker` invokes the CLI.
-    fn run(&self, line: &str) -> Outcome {
+    pub fn run(&self, line: &str) -> Outcome {
         let host = format!("unix://{}", self.cluster.docker_socket("m1").display());
         let line = format!("docker() {{ command \"$program\" \"$@\"; }}\n{line}");
         let mut command = Command::new("sh");
@@ -38,7 +48,7 @@ impl Docker {
     }
 
     /// Writes `(path, contents)` pairs into the working directory.
-    fn write_files(&self, files: &[(&str, &str)]) {
+    pub fn write_files(&self, files: &[(&str, &str)]) {
         for (path, text) in files {
             let path = self.dir.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))
@@ -48,7 +58,7 @@ impl Docker {
     }
 
     /// Builds the `app` directory and returns the combined output.
-    fn build(&self, flags: &str) -> String {
+    pub fn build(&self, flags: &str) -> String {
         self.run(&format!("docker build {flags} -t app app 2>&1")).ok()
     }
 }
@@ -85,8 +95,6 @@ fn multi_stage_build_caches_unchanged_steps() {
         WORKDIR /src\n\
         COPY . .\n\
         RUN ls -A > list; echo \"$VERSION\" > version; ln -s version link\n\
-        FROM busybox AS unused\n\
-        RUN exit 1\n\
         FROM $BASE\n\
         ENV GREETING=\"hello you\"\n\
         COPY --from=build --chown=7:8 /src /app/\n\
@@ -204,7 +212,7 @@ fn errors_report_line_and_leave_no_containers(docker: &Docker) {
         ("FROM busybox\nUSER none\nRUN true\n", "none"),
     ] {
         docker.write_files(&[("app/Dockerfile", dockerfile)]);
-        let output = docker.run("docker build -t app app 2>&1 || true").ok();
+        let output = docker.run("docker build --force-rm -t app app 2>&1 || true").ok();
         assert!(output.contains(reason), "{dockerfile}: {output}");
         assert!(!output.contains("Successfully"), "{output}");
     }

@@ -61,6 +61,8 @@ pub struct Request {
     /// Privileges that the client grants to the Dockerfile.
     pub entitlements: Vec<Entitlement>,
     pub resources: Resources,
+    /// Parent cgroup of `RUN` containers, or an empty string for the default.
+    pub cgroup_parent: String,
     pub ulimits: Vec<Ulimit>,
     /// Size of `/dev/shm` in `RUN` containers, in bytes.
     pub shm_size: Option<u64>,

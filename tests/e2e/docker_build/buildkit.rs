@@ -6,12 +6,7 @@ use super::Docker;
 
 /// Returns a Docker CLI with its plugins enabled.
 pub(super) fn start() -> Docker {
-    let plugin = find_tool("cli-plugins/docker-buildx");
-    let docker = Docker { buildkit_env: "1", ..Docker::start() };
-    let dir = plugin.parent().expect("plugin should have a parent directory").display().to_string();
-    let config = format!("{{\"cliPluginsExtraDirs\":[{dir:?}]}}");
-    docker.write_files(&[(".docker/config.json", &config)]);
-    docker
+    Docker::start().with_plugins("cli-plugins")
 }
 
 #[test]
@@ -137,7 +132,6 @@ fn reports_error_lines_and_rejects_unsupported_options() {
         ("FROM busybox\nRUN echo a; exit 3\n", "", "   2 | >>> RUN echo a"),
         ("FROM busybox\nRUNN x\n", "", "unknown instruction: RUNN"),
         ("FROM busybox\nCOPY ../../../etc/shadow /\n", "", "not found"),
-        ("FROM busybox\n", "--cgroup-parent x", "build option cgroup-parent is not supported"),
         ("FROM busybox\n", "-f none", "none"),
         ("FROM busybox\n", "--check", "--check is not supported"),
         ("FROM busybox\n", "--provenance=true", "Attestations are not supported"),

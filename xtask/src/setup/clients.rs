@@ -77,6 +77,12 @@ const CLIENTS: &[(&str, Source)] = &[
         Source::Tree { release: "bullseye", newer: &["cadvisor"], current: &[] },
     ),
     ("cli-plugins/docker-buildx", Source::Plugins("forky", &["docker-buildx", "docker-compose"])),
+    ("cli-plugins-new/docker-buildx", Source::Conda("docker-buildx=0.34.1")),
+    ("cli-plugins-new/docker-compose", Source::Conda("docker-compose=5.5.1")),
+    (
+        "cli-plugins-old/docker-buildx",
+        Source::Plugins("trixie", &["docker-buildx", "docker-compose"]),
+    ),
     ("docker", Source::Debian(&["docker-cli", "docker.io"])),
     ("docker-compose/bin/python", Source::Virtualenv(COMPOSE_V1_PACKAGES)),
     (
@@ -142,7 +148,7 @@ fn unpack(client: &str, source: Source, dir: &Path) -> Result<()> {
         Source::Plugins(release, names) => {
             apt::download_and_extract_from_release(release, names, &staging_dir)?;
             let plugins = staging_dir.join("usr/libexec/docker/cli-plugins");
-            fs::rename(plugins, dir.join("cli-plugins")).context("failed to move plugins")?;
+            keep_tree(&plugins, client, dir)?;
             return fs::remove_dir_all(&staging_dir).context("failed to remove extracted packages");
         }
         Source::Virtualenv(packages) => {
@@ -165,7 +171,9 @@ fn unpack(client: &str, source: Source, dir: &Path) -> Result<()> {
             return keep_tree(&staging_dir, client, dir);
         }
     };
-    fs::rename(bin_dir.join(client), dir.join(client))
+    let (subdir, program) = client.rsplit_once('/').unwrap_or(("", client));
+    fs::create_dir_all(dir.join(subdir))
+        .and_then(|()| fs::rename(bin_dir.join(program), dir.join(client)))
         .with_context(|| format!("failed to move {client} out of its package"))?;
     fs::remove_dir_all(&staging_dir)
         .with_context(|| format!("failed to remove {}", staging_dir.display()))

@@ -136,9 +136,7 @@ impl Options {
             "contextkey" => self.context_dir = Some(value),
             "contextsubdir" => self.context_subdir = Some(value),
             "hostname" if !value.is_empty() => request.hostname = Some(value),
-            "cgroup-parent" if !value.is_empty() => {
-                return unsupported("build option cgroup-parent");
-            }
+            "cgroup-parent" => request.cgroup_parent = value,
             "context" => {
                 let piped = value
                     .strip_prefix(SESSION_URL_PREFIX)
@@ -308,7 +306,6 @@ mod tests {
     #[test]
     fn rejects_unsupported_options() {
         for (name, value, expected) in [
-            ("cgroup-parent", "x", "cgroup-parent"),
             ("attest:sbom", "", "attest:sbom"),
             ("context:a", "oci-layout://b", "oci-layout://b"),
             ("platform", "linux/amd64,foobar", "foobar"),

@@ -73,9 +73,6 @@ fn credentials(headers: &HeaderMap) -> Result<StaticCredentials> {
 
 /// Parses the build options in the query string.
 async fn parse(api: &Api, query: &Query) -> Result<Request> {
-    if !query.get("cgroupparent").is_empty() {
-        return Err(Error::unsupported("build option cgroupparent"));
-    }
     if !query.get("securityopt").is_empty() {
         return Err(Error::invalid("security options are not supported on linux"));
     }
@@ -102,6 +99,7 @@ async fn parse(api: &Api, query: &Query) -> Result<Request> {
         network_settings,
         entitlements: parse_entitlements(query)?,
         resources: spec.resources,
+        cgroup_parent: spec.cgroup_parent,
         ulimits: spec.ulimits,
         shm_size: spec.shm_size,
         ..Request::default()
@@ -168,6 +166,7 @@ fn container_config(query: &Query) -> Result<Fields> {
     let mut host_config = json!({
         "NetworkMode": query.get("networkmode"),
         "ExtraHosts": query.get_all("extrahosts"),
+        "CgroupParent": query.get("cgroupparent"),
         "CpusetCpus": query.get("cpusetcpus"),
         "CpusetMems": query.get("cpusetmems"),
     });
