@@ -93,6 +93,7 @@ fn system_info(dir: &Path) -> SystemInfo {
         log_driver: "json-file".into(),
         id: "measure".into(),
         version: "0".into(),
+        is_experimental: false,
         kernel: "0".into(),
         distribution: ["", ""].map(String::from),
         state_dir: dir.into(),

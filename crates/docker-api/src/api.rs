@@ -32,6 +32,8 @@ pub struct SystemInfo {
     pub id: String,
     /// Daemon version.
     pub version: String,
+    /// Whether clients are told to offer experimental features, such as `docker build --squash`.
+    pub is_experimental: bool,
     /// Kernel release.
     pub kernel: String,
     /// Host distribution name and version, such as `Debian GNU/Linux 12 (bookworm)` and `12`.

@@ -84,12 +84,13 @@ impl ApiServer {
     /// Creates a server for `api`. Requests from an authenticated user use the gRPC client that `client_factory` returns
     /// for that user.
     pub fn new(api: Api, client_factory: ClientFactory) -> Self {
+        let is_experimental = api.system_info().is_experimental;
         let server_version = version::server_version(&api.system_info().version);
         let (mutations, shutdown) = (TaskTracker::new(), api.shutdown_token().clone());
         let (proxy, tracker) = (NodeProxy::default(), mutations.clone());
         let router = move |api: Api| {
             let dispatcher = Dispatcher { api, proxy: proxy.clone(), mutations: tracker.clone() };
-            version::router(dispatcher.into_router(), &server_version)
+            version::router(dispatcher.into_router(), &server_version, is_experimental)
         };
         let (full, read_only) = (router(api.clone()), router(api.to_read_only()));
         let per_user = Arc::new(move |user: User| {

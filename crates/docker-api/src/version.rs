@@ -57,10 +57,10 @@ struct VersionedRouter {
 
 /// Serves `routes` with and without a version prefix. Handlers can read the [`Version`] from the request extensions.
 /// `product` is the version in the `Server` header.
-pub fn router(routes: Router, product: &str) -> Router {
+pub fn router(routes: Router, product: &str, is_experimental: bool) -> Router {
     let headers = [
         ("api-version", MAX_VERSION.to_string()),
-        ("docker-experimental", "false".to_owned()),
+        ("docker-experimental", is_experimental.to_string()),
         ("ostype", "linux".to_owned()),
         ("server", format!("Docker/{product} (linux)")),
     ];

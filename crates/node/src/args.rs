@@ -86,6 +86,10 @@ pub struct Args {
     /// address to the certificate (format: ADDRESS:PORT[,read-only][,name=NAME]; repeatable)
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub docker_api_tcp: Vec<PortArg>,
+    /// Report experimental mode to Docker clients, without which the Docker CLI does not offer 'build --squash'
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false")]
+    #[arg(default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
+    pub experimental: bool,
     /// Address of the Prometheus metrics endpoint. A loopback address requires no authentication; any other address uses
     /// TLS and requires --metrics-token-file or a certificate from 'swarmctl client create'
     #[arg(long, value_name = "ADDRESS:PORT")]

@@ -92,7 +92,8 @@ fn squash_merges_the_new_layers(docker: &Docker) {
 }
 
 fn dockerode_builds_with_version_2(docker: &Docker) {
-    let dockerfile = "FROM busybox\nARG CODE\nCOPY word /\nRUN echo output: $(cat word); exit $CODE";
+    let dockerfile =
+        "FROM busybox\nARG CODE\nCOPY word /\nRUN echo output: $(cat word); exit $CODE";
     docker.write_files(&[("app/Dockerfile", dockerfile), ("app/word", "text")]);
     let node = find_tool("testcontainers-node/bin/node");
     let modules = node.with_file_name("../node_modules");

@@ -54,7 +54,7 @@ pub async fn version(State(api): State<Api>) -> Json<Version> {
         ("ApiVersion", version.api_version.as_str()),
         ("Arch", &version.arch),
         ("BuildTime", ""),
-        ("Experimental", "false"),
+        ("Experimental", if system.is_experimental { "true" } else { "false" }),
         ("GitCommit", ""),
         ("GoVersion", ""),
         ("KernelVersion", &version.kernel_version),

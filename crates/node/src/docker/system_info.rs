@@ -48,6 +48,7 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         id,
         version: env!("CARGO_PKG_VERSION").into(),
         log_driver: args.log_driver.clone(),
+        is_experimental: args.experimental,
         kernel: kernel.release().to_string_lossy().into_owned(),
         distribution,
         state_dir: args.state_dir.clone(),
