@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use swarm_dockerfile::Instruction;
 use swarm_image::{CachedStep, History, Image, ImageStore};
 
 use crate::error::Result;
@@ -128,6 +129,19 @@ pub fn push_history(state: &mut ImageState, key: &str, created_by: String, has_l
         empty_layer: !has_layer,
     });
     (state.image_id, state.last_step) = (None, key.to_owned());
+}
+
+/// Returns the history text of an expanded instruction. Equivalent spellings get the same text, and so the same image ID.
+pub fn history_text(instruction: &Instruction, source: &str) -> String {
+    let join = |pairs: &[(String, String)]| {
+        pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+    };
+    match instruction {
+        Instruction::Env(pairs) => format!("ENV {}", join(pairs)),
+        Instruction::Label(pairs) => format!("LABEL {}", join(pairs)),
+        Instruction::Expose(ports) => format!("EXPOSE {}", ports.join(" ")),
+        _ => source.to_owned(),
+    }
 }
 
 /// Truncates a `created_by` text to [`MAX_CREATED_BY_LEN`].

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use swarm_dockerfile::Instruction;
 use tokio::task::spawn_blocking;
 
 use crate::error::{BuildError, Result};
@@ -38,18 +37,5 @@ impl Stage {
                 "cannot mount volume over existing file, file exists {path}"
             ))),
         }
-    }
-}
-
-/// Returns the history text of an expanded instruction. Equivalent spellings get the same text, and so the same image ID.
-pub(crate) fn history_text(instruction: &Instruction, source: &str) -> String {
-    let join = |pairs: &[(String, String)]| {
-        pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
-    };
-    match instruction {
-        Instruction::Env(pairs) => format!("ENV {}", join(pairs)),
-        Instruction::Label(pairs) => format!("LABEL {}", join(pairs)),
-        Instruction::Expose(ports) => format!("EXPOSE {}", ports.join(" ")),
-        _ => source.to_owned(),
     }
 }

@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 
 use crate::cache::{self, Cache, push_history};
 use crate::cache_key::CacheKey;
+use crate::chown;
 use crate::emulation::is_same_platform;
 use crate::entries::LayerEntries;
 use crate::error::{BuildError, Result};
@@ -19,7 +20,6 @@ use crate::events::{EventKind, Position, ProgressWriter};
 use crate::image_state::ImageState;
 use crate::request::{Context, NamedContext};
 use crate::session::BuildSession;
-use crate::{chown, classic};
 
 /// Maximum total size in bytes of the configuration and history of all stages. Large builds use a few megabytes.
 const MAX_METADATA_SIZE: usize = 256 << 20;
@@ -278,7 +278,7 @@ impl Stage {
             Instruction::Volume(paths) => self.check_volumes(paths.clone()).await?,
             _ => {}
         }
-        let created_by = classic::history_text(&instruction, source);
+        let created_by = cache::history_text(&instruction, source);
         let key = self.apply_config(instruction, escape)?;
         let key = self.finish_key(key);
         let is_cached = self.apply_cached(&key, &created_by).await?;

@@ -32,7 +32,7 @@ pub struct SystemInfo {
     pub id: String,
     /// Daemon version.
     pub version: String,
-    /// Whether clients are told to offer experimental features, such as `docker build --squash`.
+    /// Whether experimental mode is reported to clients, which then offer `docker build --squash`.
     pub is_experimental: bool,
     /// Kernel release.
     pub kernel: String,

@@ -123,7 +123,8 @@ impl Dockerfile {
             references.find(|from| self.find_source_stage(from, index) == Some(index))
         {
             let message = format!(
-                "invalid from flag value {from}: refers to current build stage (circular dependency)"
+                "invalid from flag value {from}: refers to current build stage (circular \
+                 dependency)"
             );
             return Err(ParseError::new(*line, message));
         }
