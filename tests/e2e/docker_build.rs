@@ -28,11 +28,12 @@ impl Docker {
         Self { cluster, binary, dir, buildkit_env: "0" }
     }
 
-    /// Selects BuildKit and the CLI plugins in a subdirectory of the clients directory.
-    pub fn with_plugins(self, name: &str) -> Self {
-        let plugin = find_tool(&format!("{name}/docker-buildx"));
-        let dir = plugin.parent().expect("plugin should have a parent directory");
-        let config = serde_json::json!({ "cliPluginsExtraDirs": [dir] }).to_string();
+    /// Selects BuildKit and CLI plugins by their paths in the clients directory, along with their siblings. The first
+    /// match for a plugin applies.
+    pub fn with_plugins(self, names: &[&str]) -> Self {
+        let dir = |name: &&str| find_tool(name).with_file_name("");
+        let dirs: Vec<PathBuf> = names.iter().map(dir).collect();
+        let config = serde_json::json!({ "cliPluginsExtraDirs": dirs }).to_string();
         self.write_files(&[(".docker/config.json", &config)]);
         Self { buildkit_env: "1", ..self }
     }
@@ -272,7 +273,7 @@ fn swarmctl_build_keeps_secrets_out_of_image() {
         "{sum}"
     );
     let list = "docker run --rm app sh -c 'ls -A /files; ls /run/secrets 2>/dev/null; true'";
-    assert_eq!(docker.run(list).ok(), "a");
+    assert_eq!(docker.run(list).ok(), ".dockerignore\na");
     let outcome = docker.cluster.ctl("m1", &["build", "--no-cache", "-f", &file, &path("app")]);
     assert!(outcome.failure().contains("secret key not found"));
 }

@@ -45,14 +45,14 @@ const RUNTIME_PATHS: [&str; 8] = [
 struct Docker {
     binary: PathBuf,
     host: String,
-    /// Value of `DOCKER_BUILDKIT`.
-    buildkit_env: &'static str,
+    /// The cluster under test, or `None` if the engine is Docker.
+    cluster: Option<Cluster>,
 }
 
 impl Docker {
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
-        command.args(args).env("DOCKER_HOST", &self.host).env("DOCKER_BUILDKIT", self.buildkit_env);
+        command.args(args).env("DOCKER_HOST", &self.host).env("DOCKER_BUILDKIT", "1");
         command
     }
 
@@ -76,7 +76,12 @@ impl Docker {
             .to_string_lossy()
             .to_lowercase();
         let file = dockerfile.display().to_string();
-        let build = || self.run(&["build", "-q", "-t", &name, "-f", &file, &context]);
+        let args = ["build", "-q", "-t", &name, "-f", &file, &context];
+        // `swarmctl` follows the rules of BuildKit, and starts faster than buildx.
+        let build = || match &self.cluster {
+            Some(cluster) => cluster.ctl("m1", &args).ok(),
+            None => self.run(&args),
+        };
         let id = build();
         assert_eq!(build(), id, "second build of {name} was not cached");
         let mut listing = self.config_listing(&name);
@@ -198,8 +203,7 @@ fn built_images_match_docker() {
         cluster.load_busybox("m1");
         format!("unix://{}", cluster.docker_socket("m1").display())
     });
-    let docker =
-        Docker { binary, host, buildkit_env: if reference_host.is_some() { "1" } else { "0" } };
+    let docker = Docker { binary, host, cluster };
     let base_files = docker.file_listing("busybox");
     let entries =
         fs::read_dir(&dir).expect("failed to list Dockerfiles").flatten().map(|entry| entry.path());

@@ -115,8 +115,13 @@ pub fn step_keys(history: &[History]) -> impl Iterator<Item = String> {
 /// Removes the steps of classic builds whose images have been removed. A history only keeps a step alive and never provides
 /// its result, because pulled images are not trusted.
 pub async fn expire_steps_without_image(images: &ImageStore) -> Result<()> {
-    let alive: BTreeSet<String> = step_keys(&images.history_entries().await?).collect();
-    images.prune_steps(move |step| step.is_bound_to_images && !alive.contains(&step.key)).await?;
+    // List the steps first: a concurrent build binds its steps only after it has stored their image.
+    let bound = images.cached_steps().into_iter().filter(|step| step.is_bound_to_images);
+    let mut expired: BTreeSet<String> = bound.map(|step| step.key).collect();
+    for key in step_keys(&images.history_entries().await?) {
+        expired.remove(&key);
+    }
+    images.prune_steps(move |step| step.is_bound_to_images && expired.contains(&step.key)).await?;
     Ok(())
 }
 

@@ -223,7 +223,7 @@ fn layer_entries(
                         continue;
                     }
                     match (copy.parents, node.is_dir()) {
-                        (true, true) => entries.add_dir_contents(&node, &target.join(&path))?,
+                        (true, true) => entries.add_dir(&node, &target.join(&path))?,
                         (true, false) => entries.add_file(&node, &target.join(&path))?,
                         (false, true) => entries.add_dir_contents(&node, target)?,
                         (false, false) => entries.add_file(&node, &destination(&name))?,

@@ -26,6 +26,7 @@ const CAPABILITY_XATTR: &str = "security.capability";
 const MAX_CAPABILITY_SIZE: usize = 64;
 /// Mode of implicitly created directories.
 const DEFAULT_DIR_MODE: u32 = 0o755;
+const SETGID: u32 = 0o2000;
 
 /// A layer entry.
 #[derive(Debug)]
@@ -89,12 +90,14 @@ impl LayerEntries {
         for name in &walk.missing {
             current.push(name);
             if !self.entries.contains_key(&current) {
-                let owner = self.owner.unwrap_or_default();
-                let (content, mtime) = (Content::Dir, self.now);
-                self.insert(
-                    current.clone(),
-                    Entry { content, mode: DEFAULT_DIR_MODE, owner, mtime },
-                )?;
+                // As with `mkdir`, a setgid directory passes on that bit and its group.
+                let parent = current.parent().and_then(|parent| self.entries.get(parent));
+                let (mode, gid) = match parent.filter(|parent| parent.mode & SETGID != 0) {
+                    Some(parent) => (DEFAULT_DIR_MODE | SETGID, parent.owner.1),
+                    None => (DEFAULT_DIR_MODE, 0),
+                };
+                let (owner, mtime) = (self.owner.unwrap_or((0, gid)), self.now);
+                self.insert(current.clone(), Entry { content: Content::Dir, mode, owner, mtime })?;
             }
         }
         Ok((current, walk.target().cloned()))
@@ -121,15 +124,22 @@ impl LayerEntries {
         self.add_node(node, path)
     }
 
-    /// Copies the contents of `source` into the directory at `path`. If the directory is created, it gets the attributes
-    /// of `source`.
+    /// Copies the contents of `source` into the directory at `path`. The attributes of `source` itself are not copied.
     pub fn add_dir_contents(&mut self, source: &Node, path: &Path) -> Result<()> {
         let is_new = !self.is_dir(path);
         let (path, existing) = self.ensure_dir(path)?;
-        if is_new && path != Path::new("/") {
-            self.add_node(source, path.clone())?;
+        if let (true, Some(mode), Some(entry)) = (is_new, self.mode, self.entries.get_mut(&path)) {
+            entry.mode = mode;
         }
         self.add_children(source, path, existing, existing_child)
+    }
+
+    /// Like [`Self::add_dir_contents`], but a new directory gets the attributes of `source`.
+    pub fn add_dir(&mut self, source: &Node, path: &Path) -> Result<()> {
+        let is_new = !self.is_dir(path);
+        self.add_dir_contents(source, path)?;
+        let (path, _) = self.ensure_dir(path)?;
+        if is_new && path != Path::new("/") { self.add_node(source, path) } else { Ok(()) }
     }
 
     /// Adds an extracted archive to the directory at `path`, replacing existing entries of the same name.

@@ -10,15 +10,22 @@ fn oldest_and_newest_compose_and_buildx_build() {
     let project = "services: {web: {image: web, build: {context: app, args: [WORD]}}}";
     let dockerfile = "FROM busybox\nARG WORD\nCOPY version /\nRUN echo $WORD >> /version\n";
     docker.write_files(&[("compose.yaml", project), ("app/Dockerfile", dockerfile)]);
-    for plugins in ["cli-plugins-old", "cli-plugins-new"] {
+    let (compose, buildx) = ("compose build", "build --build-arg WORD -t web app");
+    // conda-forge's buildx reports no version, so Compose needs Debian's.
+    let new_compose = ["cli-plugins-new/compose/docker-compose", "cli-plugins/docker-buildx"];
+    let clients = [
+        (&["cli-plugins-old/docker-compose"][..], compose),
+        (&["cli-plugins-old/docker-buildx"], buildx),
+        (&new_compose, compose),
+        (&["cli-plugins-new/buildx/docker-buildx"], buildx),
+    ];
+    for (version, (plugins, command)) in clients.into_iter().enumerate() {
         docker = docker.with_plugins(plugins);
-        for (version, command) in [(1, "compose build"), (2, "build --build-arg WORD -t web app")] {
-            // Every version of the file has the same size and modification time.
-            let write = format!("echo {version} > app/version; touch -d @1700000000 app/version");
-            docker.run(&format!("{write}; export WORD={plugins}; docker {command}")).ok();
-            let built = docker.run("docker run --rm --network none web cat /version").ok();
-            assert_eq!(built, format!("{version}\n{plugins}"), "{command}");
-        }
+        // Every version of the file has the same size and modification time.
+        let write = format!("echo {version} > app/version; touch -d @1700000000 app/version");
+        docker.run(&format!("{write}; export WORD=word; docker {command}")).ok();
+        let built = docker.run("docker run --rm --network none web cat /version").ok();
+        assert_eq!(built, format!("{version}\nword"), "{plugins:?}");
     }
 }
 

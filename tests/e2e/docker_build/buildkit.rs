@@ -6,7 +6,7 @@ use super::Docker;
 
 /// Returns a Docker CLI with its plugins enabled.
 pub(super) fn start() -> Docker {
-    Docker::start().with_plugins("cli-plugins")
+    Docker::start().with_plugins(&["cli-plugins/docker-buildx"])
 }
 
 #[test]

@@ -77,8 +77,8 @@ const CLIENTS: &[(&str, Source)] = &[
         Source::Tree { release: "bullseye", newer: &["cadvisor"], current: &[] },
     ),
     ("cli-plugins/docker-buildx", Source::Plugins("forky", &["docker-buildx", "docker-compose"])),
-    ("cli-plugins-new/docker-buildx", Source::Conda("docker-buildx=0.34.1")),
-    ("cli-plugins-new/docker-compose", Source::Conda("docker-compose=5.5.1")),
+    ("cli-plugins-new/buildx/docker-buildx", Source::Conda("docker-buildx=0.34.1")),
+    ("cli-plugins-new/compose/docker-compose", Source::Conda("docker-compose=5.5.1")),
     (
         "cli-plugins-old/docker-buildx",
         Source::Plugins("trixie", &["docker-buildx", "docker-compose"]),

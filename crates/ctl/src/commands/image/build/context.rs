@@ -19,7 +19,7 @@ const CAPABILITY_XATTR: &str = "security.capability";
 /// Maximum size of the capability attribute in bytes.
 const MAX_CAPABILITY_LEN: usize = 64;
 const IGNORE_FILE: &str = ".dockerignore";
-/// Archive name for a Dockerfile that is not part of the context.
+/// Archive name for a Dockerfile that is not part of the context. The node removes this file from the context.
 const EXTERNAL_DOCKERFILE: &str = ".dockerfile.external";
 
 /// Build context directory and its Dockerfile.
@@ -96,13 +96,7 @@ impl BuildContext {
             self.append_dir(archive, dir)?;
         }
         if self.dockerfile_name == EXTERNAL_DOCKERFILE {
-            // List the file in `.dockerignore`, so that the node excludes it from the image.
             append_text_file(archive, EXTERNAL_DOCKERFILE, &self.dockerfile)?;
-            append_text_file(
-                archive,
-                IGNORE_FILE,
-                &format!("{EXTERNAL_DOCKERFILE}\n{IGNORE_FILE}\n"),
-            )?;
         }
         Ok(())
     }
@@ -212,13 +206,13 @@ mod tests {
         assert_eq!(entry_names(&default), [IGNORE_FILE, DOCKERFILE, "big/kept", "big/kept/y"]);
         fs::write(dir.path().join("other"), "FROM b").unwrap();
         let other = BuildContext::open(&root, Some(&dir.path().join("other")), None).unwrap();
-        assert_eq!((other.dockerfile.as_str(), entry_names(&other).len()), ("FROM b", 6));
+        assert_eq!((other.dockerfile.as_str(), entry_names(&other).len()), ("FROM b", 5));
         let inline =
             BuildContext::open(&root, Some(Path::new(STDIN_PATH)), Some("FROM c")).unwrap();
-        assert_eq!((inline.dockerfile.as_str(), entry_names(&inline).len()), ("FROM c", 6));
+        assert_eq!((inline.dockerfile.as_str(), entry_names(&inline).len()), ("FROM c", 5));
         let dockerfile_only =
             BuildContext::open(Path::new(STDIN_PATH), None, Some("FROM c")).unwrap();
-        assert_eq!(entry_names(&dockerfile_only), [EXTERNAL_DOCKERFILE, IGNORE_FILE]);
+        assert_eq!(entry_names(&dockerfile_only), [EXTERNAL_DOCKERFILE]);
     }
 
     #[test]
