@@ -27,6 +27,21 @@ fn oldest_and_newest_compose_and_buildx_build() {
         let built = docker.run("docker run --rm --network none web cat /version").ok();
         assert_eq!(built, format!("{version}\nword"), "{plugins:?}");
     }
+    assert_container_driver_starts(&docker);
+}
+
+/// Runs the sequence of buildx's `docker-container` driver with a stand-in for the BuildKit image.
+fn assert_container_driver_starts(docker: &Docker) {
+    let dockerfile = "FROM busybox\n\
+        RUN printf '#!/bin/sh\\ntouch /probed' > /bin/buildctl && chmod +x /bin/buildctl\n\
+        ENTRYPOINT [\"sh\", \"-c\", \"exec sleep 1000\", \"sh\"]\n";
+    docker.write_files(&[("app/Dockerfile", dockerfile), ("config.toml", "debug = true\n")]);
+    docker.run("docker build -t 127.0.0.1:1/buildkit app").ok();
+    let options = "--driver-opt image=127.0.0.1:1/buildkit --config config.toml --bootstrap";
+    docker.run(&format!("docker buildx create --name ci --driver docker-container {options}")).ok();
+    let read = "docker exec buildx_buildkit_ci0 cat /probed /etc/buildkit/buildkitd.toml";
+    assert_eq!(docker.run(read).ok(), "debug = true");
+    docker.run("docker rm -f buildx_buildkit_ci0").ok();
 }
 
 #[test]
