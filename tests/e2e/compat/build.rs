@@ -13,8 +13,8 @@ fn oldest_and_newest_compose_and_buildx_build() {
     let (compose, buildx) = ("compose build", "build --build-arg WORD -t web app");
     // conda-forge's buildx reports no version, so Compose needs Debian's.
     let new_compose = ["cli-plugins-new/compose/docker-compose", "cli-plugins/docker-buildx"];
-    let clients = [
-        (&["cli-plugins-old/docker-compose"][..], compose),
+    let clients: [(&[&str], &str); 4] = [
+        (&["cli-plugins-old/docker-compose"], compose),
         (&["cli-plugins-old/docker-buildx"], buildx),
         (&new_compose, compose),
         (&["cli-plugins-new/buildx/docker-buildx"], buildx),
