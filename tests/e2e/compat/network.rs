@@ -2,12 +2,18 @@
 
 use serde_json::{Map, Value, json};
 use support::docker::Docker;
-use support::eventually;
+use support::{Outcome, eventually};
 
 use super::start_host;
 
 /// Serves the text `up` on port 80 of a container.
 const SERVER: &str = "busybox nc -ll -p 80 -e echo up";
+
+/// Returns the standard error of a failed command, to which the Docker CLI may add hints.
+fn error_of(outcome: Outcome) -> String {
+    assert_ne!(outcome.code, Some(0), "{outcome:?}");
+    outcome.stderr
+}
 
 #[test]
 fn network_and_endpoint_options_take_effect() {
@@ -23,8 +29,8 @@ fn network_and_endpoint_options_take_effect() {
     docker("network create --config-from base front").ok();
     let format = "'{{.ConfigFrom.Network}} {{.IPAM.Options}} {{.Options.other}}'";
     assert_eq!(docker(&format!("network inspect -f {format} front")).ok(), "base map[a:b] x");
-    assert!(docker("network rm base").failure().contains("is in use"));
-    assert!(docker("network create --subnet 10.71.0.0/25 x").failure().contains("Pool overlaps"));
+    assert!(error_of(docker("network rm base")).contains("is in use"));
+    assert!(error_of(docker("network create --subnet 10.71.0.0/25 x")).contains("Pool overlaps"));
     docker("network create --internal closed").ok();
     docker("network create --subnet 10.72.0.0/24 back").ok();
 
@@ -34,7 +40,7 @@ fn network_and_endpoint_options_take_effect() {
     docker("network connect front web").ok();
     assert_eq!(docker("port web").ok(), "80/tcp -> 127.0.0.1:8080");
     let endpoint = "--driver-opt com.docker.network.endpoint";
-    let taken = docker(&format!("network connect {endpoint}.ifname=eth0 back web")).failure();
+    let taken = error_of(docker(&format!("network connect {endpoint}.ifname=eth0 back web")));
     assert!(taken.contains("file exists"), "{taken}");
     docker(&format!(
         "network connect --gw-priority 1 --ip 10.72.0.9 {endpoint}.ifname=lan \
@@ -61,7 +67,7 @@ fn network_and_endpoint_options_take_effect() {
         });
     }
     docker("create --name second -p 8080:80 busybox true").ok();
-    docker("start second").failure();
+    error_of(docker("start second"));
     let error = docker("inspect -f '{{.State.Error}}' second").ok();
     assert!(error.contains("port is already allocated"), "{error}");
 
@@ -111,7 +117,7 @@ fn links_and_network_modes_match_docker() {
         ("create --network container:app --dns 192.0.2.1 busybox true", "dns and the network"),
         ("run --name me --network container:me busybox true", "cannot join own network"),
     ] {
-        let error = docker(line).failure();
+        let error = error_of(docker(line));
         assert!(error.contains(expected), "{line}: {error}");
     }
     docker("network disconnect none alone").ok();

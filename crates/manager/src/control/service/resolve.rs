@@ -81,7 +81,7 @@ fn by_id_or_name<'a, T: Stored>(view: &'a View, id: &str, name: &str) -> Result<
 fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError> {
     let has_ingress_port = spec.ports().iter().any(PortConfig::is_ingress);
     if has_ingress_port && !view.all::<Network>().any(Network::is_ingress) {
-        let message = "ports cannot be published in ingress mode: the swarm has no ingress network";
+        let message = "ports cannot be published in ingress mode: no ingress network is present";
         return Err(ApiError::Conflict(message.into()));
     }
     let has_host_port = spec.ports().iter().any(|port| !port.is_ingress());
