@@ -155,6 +155,7 @@ impl Stage {
             hostname: Some(request.hostname.as_deref().unwrap_or(HOSTNAME).to_owned()),
             mounts: std::mem::take(&mut mounts.mounts),
             resources: request.resources.clone(),
+            cgroup: engine.runtime_config().default_cgroup_namespace.clone(),
             cgroup_parent: request.cgroup_parent.clone(),
             ulimits: request.ulimits.clone(),
             shm_size: request.shm_size,

@@ -1,5 +1,6 @@
 //! Container specification. `Engine::create` converts it into a plan, which the shim executes.
 
+mod block_io;
 mod mount;
 
 use std::collections::BTreeMap;
@@ -10,8 +11,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+pub use self::block_io::{DeviceLimit, LimitKind};
 pub use self::mount::{CopyId, Mount, MountKind, MountOptions, Propagation};
-use crate::cgroup::block_io::DeviceLimit;
 pub use crate::log::LogConfig;
 use crate::restricted_paths::RestrictedPaths;
 use crate::wire::TerminalSize;
@@ -78,7 +79,7 @@ pub struct ContainerSpec {
     pub shm: SharedMemory,
     pub uts: Sharing,
     pub cgroup: Sharing,
-    /// Parent cgroup, or empty for the default; see [`crate::cgroup::path::for_container`].
+    /// Parent cgroup, or empty for the default; see `cgroup::path`.
     pub cgroup_parent: String,
     /// Mounts the container's cgroups writable.
     pub writable_cgroups: bool,

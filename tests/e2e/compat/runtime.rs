@@ -25,7 +25,8 @@ fn containers_get_cgroups_devices_and_shared_memory() {
     assert!(cgroups("").stdout.contains("/m1/docker/"));
     assert!(cgroups("--cgroup-parent /../../limited").stdout.contains("/m1/limited/"));
     let mkdir = "busybox sh -c 'cd /sys/fs/cgroup; cd pids 2>/dev/null; mkdir child'";
-    run(&format!("--security-opt writable-cgroups --security-opt label=type:x_t {mkdir}")).ok();
+    run(&format!("--security-opt writable-cgroups=true --security-opt label=type:x_t {mkdir}"))
+        .ok();
 
     let null = "-v /dev/null:/dev/kmsg:ro --device /dev/missing";
     run(&format!("--privileged {null} busybox cat /dev/kmsg")).ok();

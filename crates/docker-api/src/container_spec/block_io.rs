@@ -2,7 +2,7 @@
 
 use swarm_docker_types::container::{BlockIo, ThrottleDevice, WeightDevice};
 use swarm_docker_types::non_empty;
-use swarm_engine::cgroup::block_io::{DeviceLimit, LimitKind};
+use swarm_engine::{DeviceLimit, LimitKind};
 
 use crate::error::Result;
 use crate::fields::Fields;

@@ -230,7 +230,7 @@ fn matches_filters(
             || name_patterns.matches(&format!("/{}", container.name)))
         && match_any("status", &|status| status == net_state.container_state(container))
         && match_any("exited", &|filter| exit_code.as_deref() == Some(filter))
-        && match_any("health", &|health| health == inspect::health_name(container.reported_health()))
+        && match_any("health", &|name| name == inspect::health_name(container.reported_health()))
         && match_any("is-task", &|filter| is_true(filter) == network_settings::is_task(container))
         // Linux supports only the default isolation.
         && match_any("isolation", &|filter| filter.eq_ignore_ascii_case("default"))

@@ -1,34 +1,13 @@
-//! Per-device block I/O weights and limits. libcgroups is not used because it ignores the weights on cgroup v1.
+//! Applies per-device block I/O limits. libcgroups is not used because it ignores the weights on cgroup v1.
 
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-
 use super::{ROOT, is_unified, supports_io_weight};
 use crate::profile::device::major_minor;
-
-/// A weight or limit for one block device.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeviceLimit {
-    pub kind: LimitKind,
-    /// Host path of the device.
-    pub path: PathBuf,
-    pub value: u64,
-}
-
-/// The quantity that a [`DeviceLimit`] controls.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LimitKind {
-    /// Relative weight, from 10 to 1000.
-    Weight,
-    ReadBps,
-    WriteBps,
-    ReadIops,
-    WriteIops,
-}
+use crate::spec::{DeviceLimit, LimitKind};
 
 impl LimitKind {
     /// Returns whether the host supports this kind of limit.

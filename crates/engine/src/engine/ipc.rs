@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use super::Engine;
-use super::lifecycle::invalid_state;
 use crate::plan::ShmSource;
 use crate::spec::{SharedMemory, Sharing};
 use crate::state::Record;
@@ -41,7 +40,11 @@ impl Engine {
         let entry = self.find_entry(donor)?;
         let state = entry.state();
         let Some(pid) = state.pid.filter(|_| state.phase == Phase::Running) else {
-            return Err(invalid_state(&entry, "share its IPC namespace"));
+            return Err(EngineError::InvalidState {
+                container: entry.name(),
+                state: state.phase.as_str(),
+                operation: "share its IPC namespace",
+            });
         };
         match (&state.plan().ipc, &state.plan().shm) {
             (Sharing::Host, _) => Ok((Sharing::Host, ShmSource::Tmpfs)),

@@ -14,7 +14,7 @@ pub struct RuntimeArgs {
     /// Default IPC mode of standalone containers
     #[arg(long, value_name = "MODE", default_value = "private")]
     default_ipc_mode: IpcMode,
-    /// Default cgroup namespace of standalone containers (default: private on cgroup v2, host on cgroup v1)
+    /// Default cgroup namespace of standalone containers and build steps (default: private on cgroup v2, host on cgroup v1)
     #[arg(long, value_name = "MODE")]
     default_cgroupns_mode: Option<CgroupnsMode>,
 }
