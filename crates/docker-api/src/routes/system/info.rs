@@ -79,7 +79,7 @@ fn host_info(system: &SystemInfo) -> Info {
         name: description.hostname.clone(),
         server_version: server_version(&system.version),
         system_time: rfc3339(Some(&timestamp(SystemTime::now()))),
-        experimental_build: api.system_info().is_experimental,
+        experimental_build: system.is_experimental,
         kernel_version: system.kernel.clone(),
         operating_system,
         os_version,
