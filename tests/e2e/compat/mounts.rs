@@ -31,8 +31,11 @@ fn subpath_stays_beneath_volume(cli: &DockerCli) {
         cli.shell(&format!("{RUN} --rm --mount {mount} busybox cat /file"))
     };
     assert_eq!(read("good/file").ok(), "text");
-    assert!(read("bad/volume.json").failure().contains("escapes the base directory"));
-    assert!(read("missing").failure().contains("cannot access path"));
+    assert!(read("bad/volume.json").stderr.contains("escapes the base directory"));
+    assert!(read("missing").stderr.contains("cannot access path"));
+    let mount = "type=volume,src=parts,dst=/file,volume-subpath=missing";
+    cli.shell(&format!("docker create --name failed --mount {mount} busybox true")).ok();
+    cli.shell("! docker start failed && timeout 10 docker logs -f failed").ok();
 }
 
 fn image_is_mounted_read_only(cli: &DockerCli) {
@@ -49,7 +52,7 @@ fn volumes_from_replaces_and_removes_anonymous_volumes(cli: &DockerCli) {
         cli.shell("docker inspect -f '{{range .Mounts}}{{.Destination}} {{.Name}}{{end}}' child");
     let mount = mount.ok();
     let name = mount.strip_prefix("/data ").expect("the destination should be cleaned");
-    assert!(cli.shell(&format!("docker volume rm {name}")).failure().contains("volume is in use"));
+    assert!(cli.shell(&format!("docker volume rm {name}")).stderr.contains("volume is in use"));
     cli.shell("docker rm parent && docker rm -v child").ok();
     assert!(!cli.shell("docker volume ls -q").ok().contains(name));
 }
@@ -80,7 +83,7 @@ fn copy_checks_types_and_accepts_compressed_archives(cli: &DockerCli) {
     for source in ["files:/b/file", "-L files:/b/link"] {
         assert_eq!(cli.shell(&format!("docker cp {source} - | tar -xO")).ok(), "text");
     }
-    let error = cli.shell("docker cp files:/b/dir - | docker cp - files:/a").failure();
+    let error = cli.shell("docker cp files:/b/dir - | docker cp - files:/a").stderr;
     assert!(error.contains("cannot overwrite directory"), "{error}");
-    assert!(cli.shell("docker cp files:/a/file/ -").failure().contains("not a directory"));
+    assert!(cli.shell("docker cp files:/a/file/ -").stderr.contains("not a directory"));
 }

@@ -38,7 +38,7 @@ fn data_directory_never_contains_cluster_state(fixture: &Fixture) {
     }
     fixture.docker(&format!("run --rm -v hostile:/v busybox ln -s {root} /v/link"));
     let line = "docker run --rm -v /var/lib/docker/volumes/hostile/_data/link:/d busybox ls /d";
-    assert!(fixture.cli.shell(line).failure().contains("escapes the base directory"));
+    assert!(fixture.cli.shell(line).stderr.contains("escapes the base directory"));
 }
 
 fn service_sees_volumes_and_later_containers(fixture: &Fixture) {

@@ -289,7 +289,8 @@ pub async fn logs(
         return Err(Error::new(StatusCode::NOT_IMPLEMENTED, message));
     }
     let options = LogOptions {
-        follow: params.follow,
+        // As in Docker, the request does not wait for a container that has no process yet.
+        follow: params.follow && (container.phase != Phase::Created || container.pid.is_some()),
         tail: u64::try_from(params.tail).ok(),
         since: params.since.and_then(|since| u64::try_from(since).ok()),
         stdout: params.stdout,

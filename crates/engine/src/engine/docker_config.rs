@@ -8,6 +8,7 @@ use std::path::Path;
 
 use serde::Serialize;
 
+use super::logs::json_log_path;
 use crate::state::Record;
 
 /// Container metadata, from which log shippers read the name, the image and the labels.
@@ -58,7 +59,7 @@ fn try_write(record: &Record, dir: &Path) -> io::Result<()> {
         id,
         config,
         image: &record.image_id,
-        log_path: &dir.join(format!("{id}-json.log")),
+        log_path: &json_log_path(record).unwrap_or_default(),
         name: &format!("/{}", record.name),
         driver: "overlay2",
     })?;

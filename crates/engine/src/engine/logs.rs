@@ -102,7 +102,7 @@ pub(super) fn write_settings(record: &Record, dir: &Path) -> io::Result<()> {
     WriterSettings { json_file: json_log_path(record), attributes }.save(&dir.join(file::LOG))
 }
 
-fn json_log_path(record: &Record) -> Option<PathBuf> {
+pub(super) fn json_log_path(record: &Record) -> Option<PathBuf> {
     let (id, spec) = (&record.id, &record.spec);
     let is_json_file = matches!(spec.log_config.driver.as_str(), "" | "json-file");
     (is_json_file && spec.log.max_size > 0 && spec.owner != Owner::Plugin)
