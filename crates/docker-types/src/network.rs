@@ -124,7 +124,7 @@ impl From<&Network> for NetworkInspect {
             attachable: spec.attachable,
             ingress: spec.ingress,
             containers: (network.scope() == "local").then(BTreeMap::new),
-            encrypted: network.is_encrypted(),
+            encrypted: network.scope() == "swarm" && network.is_encrypted(),
             vni,
             options: Some(options),
             labels: annotations.labels,

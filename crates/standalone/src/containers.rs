@@ -119,6 +119,7 @@ impl Containers {
         }
         self.validate_endpoints(&settings)?;
         self.resolve_links(&mut settings)?;
+        self.resolve_shared_network(&spec, &mut settings).await?;
         let spec = ContainerSpec { owner: Owner::User, ..spec };
         let container = match rootfs {
             Some(rootfs) => self.inner.engine.create_with_rootfs(spec, rootfs).await?,

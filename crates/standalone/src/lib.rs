@@ -11,6 +11,7 @@
 //! - `start`, `stop`, `remove`: the container lifecycle.
 //! - `endpoints`: addresses and sandbox configuration; `name_files`: hosts and resolv.conf; `links`: legacy links.
 //! - `connect`: connecting and disconnecting networks; `dns`: DNS records.
+//! - `shared_network`: the network mode `container:NAME`.
 //! - `dial`: TCP connections to ports inside a container.
 //! - `supervise`: exit handling, including exits that occurred while the daemon was down.
 #![forbid(unsafe_code)]
@@ -28,6 +29,7 @@ mod links;
 mod name_files;
 mod remove;
 pub mod restart;
+mod shared_network;
 mod start;
 mod stop;
 mod supervise;

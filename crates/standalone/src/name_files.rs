@@ -2,13 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use swarm_api::hosts::HOST_GATEWAY;
+
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
 use crate::links::LinkTarget;
-
-/// Placeholder for the host's address in extra hosts entries.
-const HOST_GATEWAY: &str = "host-gateway";
 
 impl Containers {
     /// Returns the hosts file entries for extra hosts and links.

@@ -27,13 +27,17 @@ impl Engine {
 
     /// Creates a network.
     pub async fn create_network(&self, request: &NetworkCreate) -> Result<NetworkCreated> {
-        self.detect_non_manager(self.post(api_path(&["networks", "create"], &[]), request).await)
-            .await
+        let result = self.post(api_path(&["networks", "create"], &[]), request).await;
+        if !request.config_only && (request.driver == "overlay" || request.scope == "swarm") {
+            return self.detect_non_manager(result, StatusCode::FORBIDDEN).await;
+        }
+        result
     }
 
     /// Removes a network.
     pub async fn remove_network(&self, network: &str) -> Result<()> {
-        self.detect_non_manager(self.delete(api_path(&["networks", network], &[])).await).await
+        let result = self.delete(api_path(&["networks", network], &[])).await;
+        self.detect_non_manager(result, StatusCode::SERVICE_UNAVAILABLE).await
     }
 
     /// Connects a container or task to a network, and waits until the network is usable.
@@ -58,11 +62,10 @@ impl Engine {
     }
 
     /// Replaces Docker's error for a swarm-scoped network on a non-manager node with [`CallError::NotManager`], which
-    /// calls for other cluster objects return.
-    async fn detect_non_manager<T>(&self, result: Result<T>) -> Result<T> {
-        if let Err(EngineError::Rejected {
-            status: StatusCode::SERVICE_UNAVAILABLE, message, ..
-        }) = &result
+    /// calls for other cluster objects return. `expected` is the status of that error.
+    async fn detect_non_manager<T>(&self, result: Result<T>, expected: StatusCode) -> Result<T> {
+        if let Err(EngineError::Rejected { status, message, .. }) = &result
+            && *status == expected
             && let error @ CallError::NotManager(_) =
                 self.client.classify_error(Status::unavailable(message)).await
         {

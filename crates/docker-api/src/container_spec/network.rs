@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use swarm_api::hosts::HOST_GATEWAY;
 use swarm_engine::ContainerSpec;
 use swarm_standalone::HOST_NETWORK_LINK_CONFLICT;
 use swarm_standalone::host_config::{
@@ -51,7 +52,11 @@ pub(super) fn parse(
     for line in host_config.strings("ExtraHosts")? {
         let invalid = || Error::invalid(format!("bad format for add-host: \"{line}\""));
         let (name, address) = line.split_once([':', '=']).ok_or_else(invalid)?;
-        settings.hosts.push((name.to_owned(), address.trim_matches(['[', ']']).to_owned()));
+        let address = address.trim_matches(['[', ']']);
+        if address != HOST_GATEWAY && address.parse::<IpAddr>().is_err() {
+            return Err(Error::invalid(format!("invalid IP address in add-host: \"{address}\"")));
+        }
+        settings.hosts.push((name.to_owned(), address.to_owned()));
     }
     settings.links = parse_links(host_config.strings("Links")?);
     check_mode_conflicts(spec, settings)?;
@@ -109,7 +114,6 @@ fn check_mode_conflicts(spec: &ContainerSpec, settings: &ContainerSettings) -> R
         (!settings.dns.nameservers.is_empty(), "dns and the network mode"),
         (!settings.hosts.is_empty(), "custom host-to-IP mapping and the network mode"),
         (publishes, "port publishing and the container type network mode"),
-        (!settings.exposed.is_empty(), "port exposing and the container type network mode"),
     ];
     match conflicts.into_iter().find(|(is_set, _)| *is_set) {
         Some((_, options)) => Err(Error::invalid(format!("conflicting options: {options}"))),

@@ -91,7 +91,14 @@ pub async fn create(
             ensure_name_is_unused(name, &local::all(&api))?;
             audit.delegate_to_grpc();
             let request = CreateNetworkRequest { spec: Some(spec) };
-            let response = call!(api, create_network, request)?;
+            let response =
+                call!(api.client(), create_network, request).map_err(|error| match error {
+                    // Unlike other cluster requests, this one is forbidden outside a manager in Docker.
+                    CallError::NotManager(_) => {
+                        Error { status: StatusCode::FORBIDDEN, ..error.into() }
+                    }
+                    error => error.into(),
+                })?;
             let id = response.network.unwrap_or_default().id;
             NetworkCreated { id, warning: response.warnings.join("; ") }
         }

@@ -14,6 +14,15 @@ use swarm_standalone::host_config::Endpoint as EndpointConfig;
 pub struct Networks(pub Vec<(String, Endpoint)>);
 
 impl Networks {
+    /// Clears the fields that Docker fills in when a container first starts.
+    pub fn into_unresolved(mut self) -> Self {
+        for (_, Endpoint(settings)) in &mut self.0 {
+            settings.network_id.clear();
+            settings.dns_names = None;
+        }
+        self
+    }
+
     pub fn into_settings(self) -> BTreeMap<String, EndpointSettings> {
         self.0.into_iter().map(|(name, endpoint)| (name, endpoint.0)).collect()
     }

@@ -5,7 +5,7 @@ use swarm_api::Task;
 use swarm_docker_types::container::{self as docker, HostConfig, LogConfig, Resources, Ulimit};
 use swarm_docker_types::non_empty;
 use swarm_engine::{ContainerSpec, ContainerState, Owner, Seccomp, Sharing, cgroup};
-use swarm_standalone::host_config::ContainerSettings;
+use swarm_standalone::host_config::{ContainerSettings, NetworkMembership, NetworkMode};
 use swarm_standalone::restart::RestartPolicy;
 
 use super::network_settings::default_network_mode;
@@ -130,6 +130,9 @@ fn log_config(container: &ContainerState, settings: &ContainerSettings) -> LogCo
 
 /// Returns the value of `HostConfig.NetworkMode`.
 pub fn network_mode(container: &ContainerState) -> String {
+    if let NetworkMode::Container(other) = NetworkMembership::from_container(container).network {
+        return format!("container:{other}");
+    }
     match ContainerSettings::stored_request(container)["HostConfig"]["NetworkMode"].as_str() {
         None | Some("" | "default") => default_network_mode(container).to_owned(),
         Some(requested) => requested.to_owned(),

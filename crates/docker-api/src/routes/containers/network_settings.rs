@@ -102,6 +102,15 @@ impl NetworkState {
 
     /// Returns the value of `NetworkSettings.Networks`.
     pub fn networks(&self, container: &ContainerState) -> Networks {
+        if ContainerSettings::stored_request(container)["Config"]["NetworkDisabled"] == true {
+            return Networks::default();
+        }
+        let networks = self.configured_networks(container);
+        let is_new = container.owner() == Owner::User && container.phase == Phase::Created;
+        if is_new { networks.into_unresolved() } else { networks }
+    }
+
+    fn configured_networks(&self, container: &ContainerState) -> Networks {
         if let Some(name) = mode_network(container) {
             return Networks(vec![(name.to_owned(), Endpoint::predefined(name, container))]);
         }
@@ -174,8 +183,7 @@ impl NetworkState {
             self.image_exposed_ports.get(&container.image_id).cloned().unwrap_or_default();
         if container.owner() == Owner::User {
             let settings = ContainerSettings::from_container(container);
-            let published = settings.ports.iter().map(|port| (port.target, port.protocol));
-            let configured = settings.exposed.iter().copied().chain(published);
+            let configured = settings.exposed.into_iter();
             ports.extend(configured.map(|(port, protocol)| format!("{port}/{protocol}")));
             let mut seen = HashSet::new();
             ports.retain(|name| seen.insert(name.clone()));

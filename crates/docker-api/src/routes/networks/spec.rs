@@ -137,6 +137,12 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
             return Err(Error::unsupported("a second IPv4 subnet"));
         }
         local.subnet = parse_address(&config.subnet, "subnet")?;
+        if let Some(subnet) = local.subnet.filter(|subnet| *subnet != subnet.trunc()) {
+            let expected = subnet.trunc();
+            return Err(Error::invalid(format!(
+                "invalid subnet {subnet}: it should be {expected}"
+            )));
+        }
         local.gateway = parse_address(&config.gateway, "gateway")?;
         local.range = parse_address(&config.ip_range, "ip range")?;
         for text in config.reserved.values() {
