@@ -115,6 +115,10 @@ fn echoed_request(body: &Fields) -> Value {
     let config: BTreeMap<&str, &Value> =
         ECHOED_CONFIG_KEYS.iter().filter_map(|key| Some((*key, body.peek(key)?))).collect();
     let mut host_config = body.peek("HostConfig").cloned().unwrap_or_else(|| json!({}));
+    // Log options may contain credentials, so only the engine stores them.
+    if let Some(fields) = host_config.as_object_mut() {
+        fields.retain(|key, _| !key.eq_ignore_ascii_case("LogConfig"));
+    }
     // Early Docker clients send `Runtime` at the top level.
     if let (Some(runtime), Some(host_config)) = (body.peek("Runtime"), host_config.as_object_mut())
     {

@@ -5,10 +5,12 @@
 //! are not. Task containers expose only information that is already in the service spec. For volume options, see
 //! [`swarm_api::volume_credentials`].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 use serde_json::json;
+use swarm_api::log_driver::credentials;
 use swarm_docker_types::container::ContainerInspect;
 use swarm_docker_types::image::ImageInspect;
 use swarm_docker_types::plugin::Plugin;
@@ -68,8 +70,14 @@ pub fn container_inspect(inspect: &mut ContainerInspect) {
     }
 }
 
-/// Removes the volume driver options of a task container, which may contain credentials.
+/// Removes the volume driver options and the log credentials of a task container.
 pub fn task_inspect(inspect: &mut ContainerInspect) {
+    if let Some(config) = inspect.host_config.pointer_mut("/LogConfig/Config") {
+        let mut options: BTreeMap<String, String> =
+            serde_json::from_value(config.take()).unwrap_or_default();
+        credentials::redact_options(&mut options);
+        *config = json!(options);
+    }
     let mounts = inspect.host_config.get_mut("Mounts").and_then(|mounts| mounts.as_array_mut());
     for mount in mounts.into_iter().flatten() {
         if let Some(options) = mount.pointer_mut("/VolumeOptions/DriverConfig/Options") {
@@ -106,4 +114,18 @@ pub fn event(event: Arc<Event>) -> Option<Arc<Event>> {
         }
         _ => event,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn task_inspect_hides_log_credentials() {
+        let host_config = |url| json!({"LogConfig": {"Config": {"loki-url": url, "tag": "a"}}});
+        let mut inspect =
+            ContainerInspect { host_config: host_config("http://u:p@loki"), ..Default::default() };
+        task_inspect(&mut inspect);
+        assert_eq!(inspect.host_config, host_config("<redacted>"));
+    }
 }

@@ -14,6 +14,8 @@ use crate::clean_path;
 pub const DOCKER_ROOT: &str = "/var/lib/docker";
 /// The subdirectories of the engine's root that the view contains. They have the same layout as Docker's.
 pub(crate) const SHARED_DIRS: [&str; 2] = ["containers", "volumes"];
+/// Number of path components beneath a shared directory whose names the engine chooses.
+const CONTENT_DEPTH: usize = 2;
 /// The view's directory in the engine's root.
 pub(crate) const VIEW_DIR: &str = "docker-root";
 /// Symlinks and their targets. They also exist in the engine's root, which cAdvisor reads through its mount of `/`.
@@ -25,7 +27,7 @@ const LINKS: [(&str, &str); 2] =
 pub(crate) enum StatePath {
     /// The whole view.
     Root,
-    /// One of [`SHARED_DIRS`], and a path beneath it that may be empty.
+    /// A directory in [`SHARED_DIRS`] or beneath them, and a path that must stay beneath it and may be empty.
     Shared { dir: PathBuf, subpath: PathBuf },
 }
 
@@ -50,7 +52,9 @@ pub(crate) fn create_layout(engine_root: &Path) -> io::Result<()> {
 pub(crate) fn translate(source: &Path, engine_root: &Path) -> Option<StatePath> {
     let cleaned = clean_path(source);
     let is_engine_root = |path: PathBuf| engine_root.canonicalize().is_ok_and(|root| root == path);
-    if cleaned == Path::new(DOCKER_ROOT) || source.canonicalize().is_ok_and(is_engine_root) {
+    // The cleaned path covers `..` after a missing directory, which the mount may create.
+    let resolved = source.canonicalize().or_else(|_| cleaned.canonicalize());
+    if cleaned == Path::new(DOCKER_ROOT) || resolved.is_ok_and(is_engine_root) {
         return Some(StatePath::Root);
     }
     let relative = cleaned.strip_prefix(DOCKER_ROOT).ok()?;
@@ -59,7 +63,18 @@ pub(crate) fn translate(source: &Path, engine_root: &Path) -> Option<StatePath> 
     let dir = engine_root.join(name);
     // A volume that only a Docker installation has remains accessible, so that its data can be migrated.
     let is_docker_data = cleaned.exists() && !dir.join(subpath).exists();
-    (!is_docker_data).then(|| StatePath::Shared { dir, subpath: subpath.to_owned() })
+    (!is_docker_data).then(|| split_at_content(dir, subpath))
+}
+
+/// Moves `NAME/_data` or `ID/upper` to the base directory if the subpath continues in their untrusted content, so that a
+/// relative symlink cannot reach another volume or container.
+fn split_at_content(dir: PathBuf, subpath: &Path) -> StatePath {
+    let content: PathBuf = subpath.components().skip(CONTENT_DEPTH).collect();
+    if content.as_os_str().is_empty() {
+        return StatePath::Shared { dir, subpath: subpath.to_owned() };
+    }
+    let dir = dir.components().chain(subpath.components().take(CONTENT_DEPTH)).collect();
+    StatePath::Shared { dir, subpath: content }
 }
 
 /// Returns whether a bind mount of `source` contains a part of the engine's state.
@@ -94,6 +109,9 @@ mod tests {
         };
         assert_eq!(translate("/var/lib/docker/volumes/"), Some(volumes("")));
         assert_eq!(translate("/var/lib/docker/volumes/v1/_data"), Some(volumes("v1/_data")));
+        let content = StatePath::Shared { dir: root.join("volumes/v1/_data"), subpath: "a".into() };
+        assert_eq!(translate("/var/lib/docker/volumes/v1/_data/a"), Some(content));
+        assert_eq!(translate(&format!("{}/missing/..", root.display())), Some(StatePath::Root));
         for source in ["/var/lib/docker/volumes/../cluster", "/var/lib/docker-plugins", "/var/lib"]
         {
             assert_eq!(translate(source), None, "{source}");

@@ -17,6 +17,7 @@ mod hosts_file;
 mod image_labels;
 mod ipc;
 mod lifecycle;
+mod log_urls;
 mod logs;
 mod masked_paths;
 mod mount_list;

@@ -3,7 +3,7 @@
 //! The engine writes the plan and the shim executes it. The plan does not contain secrets.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -159,9 +159,11 @@ impl Default for Devices {
 
 impl Plan {
     /// Returns the source directories of bind mounts with shared propagation.
-    pub fn shared_mount_sources(&self) -> impl Iterator<Item = &PathBuf> {
+    pub fn shared_mount_sources(&self) -> impl Iterator<Item = PathBuf> {
         self.mounts.iter().filter_map(|mount| match mount {
-            PlanMount::Bind { source, propagation, .. } if propagation.is_shared() => Some(source),
+            PlanMount::Bind { source, propagation, options, .. } if propagation.is_shared() => {
+                Some(options.full_path(source))
+            }
             _ => None,
         })
     }
@@ -237,6 +239,13 @@ pub struct BindOptions {
     pub is_implicit: bool,
     /// Image that the shim mounts on the source first.
     pub image: Option<MountedImage>,
+}
+
+impl BindOptions {
+    /// Appends the subpath to `source`. Opening the result follows untrusted symlinks.
+    pub fn full_path(&self, source: &Path) -> PathBuf {
+        source.components().chain(self.subpath.components()).collect()
+    }
 }
 
 /// The image of an image mount.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use regex::RegexBuilder;
+use swarm_api::log_driver::credentials;
 use swarm_api::template::{Budget, Cause, Environment, Template, Value, docker_functions};
 use swarm_engine::ContainerState;
 
@@ -78,6 +79,9 @@ fn template_data(container: &ContainerState, hostname: &str) -> Result<Value, St
     let list = |items: &[String]| Value::List(items.iter().map(|s| s.as_str().into()).collect());
     let (spec, plan) = (container.spec(), container.plan());
     let (entrypoint, args) = plan.args.split_first().ok_or("the container has no command")?;
+    // An operator can set the tag, and the options may include the daemon's defaults.
+    let mut options = spec.log_config.options.clone();
+    credentials::redact_options(&mut options);
     let fields = [
         ("ID", short_id(&container.id).into()),
         ("FullID", container.id.as_str().into()),
@@ -88,7 +92,7 @@ fn template_data(container: &ContainerState, hostname: &str) -> Result<Value, St
         ("DaemonName", "docker".into()),
         ("Hostname", hostname.into()),
         ("Command", plan.args.join(" ").into()),
-        ("Config", string_map(&spec.log_config.options)),
+        ("Config", string_map(&options)),
         ("ContainerID", container.id.as_str().into()),
         ("ContainerName", format!("/{}", container.name).into()),
         ("ContainerEntrypoint", entrypoint.as_str().into()),

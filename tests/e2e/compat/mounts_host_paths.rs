@@ -39,6 +39,16 @@ fn data_directory_never_contains_cluster_state(fixture: &Fixture) {
     fixture.docker(&format!("run --rm -v hostile:/v busybox ln -s {root} /v/link"));
     let line = "docker run --rm -v /var/lib/docker/volumes/hostile/_data/link:/d busybox ls /d";
     assert!(fixture.cli.shell(line).stderr.contains("escapes the base directory"));
+    // On a host without shared mounts, this fails for another reason.
+    assert_ne!(fixture.cli.shell(&line.replace(":/d", ":/d:rshared")).code, Some(0));
+    fixture.docker("run --rm -v hostile:/v busybox ln -s ../.. /v/up");
+    let output = fixture.cli.shell(&line.replace("link", "up"));
+    assert!(output.stderr.contains("escapes the base directory"));
+    let log = "--log-driver loki --log-opt loki-url=http://u:hunter2@127.0.0.1:1/push";
+    fixture.docker(&format!("create --name loki {log} --log-opt 'tag={{{{.Config}}}}' busybox"));
+    let search = "sh -c 'grep -l hunter[2] /d/containers/*/*.json; true'";
+    assert_eq!(fixture.docker(&format!("run --rm -v /var/lib/docker:/d:ro busybox {search}")), "");
+    fixture.docker("rm loki");
 }
 
 fn service_sees_volumes_and_later_containers(fixture: &Fixture) {

@@ -1,5 +1,7 @@
 //! Redacts the credentials of log receivers, and restores them when a spec is written back.
 
+use std::collections::BTreeMap;
+
 use super::LogDriverError;
 use super::options::invalid;
 use crate::generated::{ClusterSpec, LogDriver};
@@ -23,7 +25,12 @@ pub fn has_credentials(driver: &LogDriver) -> bool {
 
 /// Replaces the URLs that contain credentials.
 pub fn redact(driver: &mut LogDriver) {
-    for (_, value) in driver.options.iter_mut().filter(|(key, value)| is_sensitive(key, value)) {
+    redact_options(&mut driver.options);
+}
+
+/// Replaces the URLs that contain credentials in the options of a driver.
+pub fn redact_options(options: &mut BTreeMap<String, String>) {
+    for (_, value) in options.iter_mut().filter(|(key, value)| is_sensitive(key, value)) {
         REDACTED.clone_into(value);
     }
 }

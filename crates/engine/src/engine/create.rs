@@ -133,6 +133,7 @@ impl Engine {
         let cleanup = spawn_blocking(move || {
             let cgroup = engine.orphan_cgroup(&id);
             engine.remove_pending_volumes(&dir);
+            super::log_urls::remove(&dir);
             for dir in [dir, run_dir] {
                 let _ = swarm_disk::remove_tree(&dir);
             }
@@ -395,7 +396,8 @@ pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
 
 /// Writes the container's record.
 pub(super) fn save_record(record: &Record, dir: &Path) -> std::io::Result<()> {
-    swarm_disk::write_atomic(&dir.join(file::RECORD), 0o600, &serde_json::to_vec(record)?)?;
+    let stored = super::log_urls::save(record, dir)?;
+    swarm_disk::write_atomic(&dir.join(file::RECORD), 0o600, &serde_json::to_vec(&*stored)?)?;
     docker_config::write(record, dir);
     Ok(())
 }

@@ -328,6 +328,7 @@ impl Engine {
             // Remove the record next. If the daemon crashes after this, it removes the rest of the directory at its next
             // startup.
             ignore_not_found(fs::remove_file(dir.join(file::RECORD))).map_err(context("record"))?;
+            super::log_urls::remove(&dir);
             ipc::unmount_shm(&run_dir);
             swarm_disk::remove_tree(&run_dir).map_err(context("run directory"))?;
             swarm_disk::remove_tree(&dir).map_err(context("directory"))

@@ -101,12 +101,12 @@ impl Engine {
     ) -> Result<(), EngineError> {
         for mount in mounts {
             ensure_source(mount)?;
-            let PlanMount::Bind { source, propagation, .. } = mount else { continue };
+            let PlanMount::Bind { source, propagation, options, .. } = mount else { continue };
             // Slave propagation is the default for these sources, so it must also work on a host with private mounts.
             if propagation.is_slave() && docker_root::overlaps(source, &self.inner.config.root) {
                 continue;
             }
-            propagation::validate(source, *propagation).map_err(|message| {
+            propagation::validate(&options.full_path(source), *propagation).map_err(|message| {
                 EngineError::InvalidSpec { container: container.to_owned(), message }
             })?;
         }
@@ -184,14 +184,8 @@ impl Bind {
     /// Returns the mounts that provide `state` at the target.
     fn to_state(&self, state: &StatePath, engine_root: &Path) -> Vec<Self> {
         if let StatePath::Shared { dir, subpath } = state {
-            // The shim clones a shared mount by its path, before it resolves subpaths.
-            let (source, subpath) = if self.propagation.is_shared() {
-                (dir.join(subpath), PathBuf::new())
-            } else {
-                (dir.clone(), subpath.clone())
-            };
-            let options = BindOptions { subpath, ..self.options.clone() };
-            return vec![Self { source, options, ..self.clone() }];
+            let options = BindOptions { subpath: subpath.clone(), ..self.options.clone() };
+            return vec![Self { source: dir.clone(), options, ..self.clone() }];
         }
         // All containers use the same view, so it is read-only and its submounts must not propagate.
         let view = Self {
@@ -256,7 +250,7 @@ fn image_mount(mount: &Mount, source: PathBuf, image: Option<&MountedImage>) -> 
 /// Fails if the host path of a bind mount is missing, unless the mount requests its creation.
 fn ensure_source(mount: &PlanMount) -> Result<(), EngineError> {
     let PlanMount::Bind { source, volume: None, options, .. } = mount else { return Ok(()) };
-    let path: PathBuf = source.components().chain(options.subpath.components()).collect();
+    let path = options.full_path(source);
     if options.image.is_some() || path.exists() {
         return Ok(());
     }

@@ -60,6 +60,7 @@ impl Engine {
                 // A crash interrupted the creation or removal of this container.
                 self.kill_orphan(id);
                 self.remove_pending_volumes(path);
+                super::log_urls::remove(path);
                 if let Err(error) = swarm_disk::remove_tree(path) {
                     tracing::warn!(%error, "failed to remove incomplete container {location}");
                 }
@@ -70,7 +71,7 @@ impl Engine {
         match serde_json::from_slice(&text) {
             Ok(record) => {
                 super::docker_config::write(&record, path);
-                Ok(Some(record))
+                Ok(Some(super::log_urls::load(record, path)))
             }
             Err(error) => {
                 tracing::warn!(

@@ -170,12 +170,16 @@ impl Mount {
                     user_namespace: userns.and_then(|userns| userns.idmap_fd(source)),
                 };
                 let recursive = *recursive;
-                let tree = match shared.get(source).filter(|_| propagation.is_shared()) {
-                    Some(root) => Source::SharedBind {
-                        root: root.try_clone().map_err(|error| error.to_string())?,
-                        is_directory: source.is_dir(),
-                        attributes,
-                    },
+                let clone = shared.get(&options.full_path(source));
+                let tree = match clone.filter(|_| propagation.is_shared()) {
+                    Some(root) => {
+                        subpath::verify(root, source, &options.subpath)?;
+                        Source::SharedBind {
+                            root: root.try_clone().map_err(|error| error.to_string())?,
+                            is_directory: paths::is_directory(root),
+                            attributes,
+                        }
+                    }
                     None if options.subpath.as_os_str().is_empty() => {
                         Source::Bind { path: source.clone(), recursive, attributes }
                     }

@@ -4,7 +4,7 @@
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::{Mode, OFlags, ResolveFlags, fstat, openat2};
 use rustix::io::Errno;
 
 /// A lookup with `..` fails if any rename or mount on the host happens concurrently.
@@ -23,6 +23,19 @@ pub fn open(base: &Path, subpath: &Path) -> Result<OwnedFd, String> {
             format!("cannot access path {}: {reason}", base.join(subpath).display())
         }
     })
+}
+
+/// Fails unless `file`, which was opened by its full path, is the file at `subpath` beneath `base`.
+pub fn verify(file: &OwnedFd, base: &Path, subpath: &Path) -> Result<(), String> {
+    if subpath.as_os_str().is_empty() {
+        return Ok(());
+    }
+    let identity = |file: &OwnedFd| fstat(file).ok().map(|stat| (stat.st_dev, stat.st_ino));
+    let expected = identity(&open(base, subpath)?);
+    if expected.is_some() && expected == identity(file) {
+        return Ok(());
+    }
+    Err(format!("{} changed while it was being mounted", base.join(subpath).display()))
 }
 
 fn open_beneath(base: &Path, subpath: &Path) -> Result<OwnedFd, Errno> {
