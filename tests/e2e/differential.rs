@@ -110,6 +110,18 @@ fn compare(kind: Kind, config: &Value, expected: &Creation, actual: &Creation) -
         {
             Vec::new()
         }
+        // The following two differences are listed in `docs/guide/docker-differences.md`.
+        (Creation::Accepted(_), Creation::Rejected { status: 400, .. })
+            if config["Volumes"]["/"].is_object() =>
+        {
+            Vec::new()
+        }
+        (Creation::Rejected { .. }, Creation::Accepted(_))
+            if config["HostConfig"]["LogConfig"]["Type"] == "local"
+                && config["HostConfig"]["LogConfig"]["Config"]["labels"].is_string() =>
+        {
+            Vec::new()
+        }
         _ => vec![format!("expected {}, got {}", summary(expected), summary(actual))],
     }
 }
@@ -156,9 +168,13 @@ fn generated_configurations_match_docker() {
     let (_cluster, ours) = start_swarmd();
     let failures = [Kind::Container, Kind::Network, Kind::Volume].map(|kind| {
         check_all(kind, |config| {
-            let expected = create(&theirs, kind, config);
-            let found = compare(kind, config, &expected, &create(&ours, kind, config));
-            (matches!(expected, Creation::Accepted(_)), found)
+            let (expected, actual) = std::thread::scope(|scope| {
+                let expected = scope.spawn(|| create(&theirs, kind, config));
+                let actual = create(&ours, kind, config);
+                (expected.join().unwrap(), actual)
+            });
+            let found = compare(kind, config, &expected, &actual);
+            (matches!((expected, actual), (Creation::Accepted(_), Creation::Accepted(_))), found)
         })
     });
     let failures = failures.concat();

@@ -41,6 +41,9 @@ const ECHOED_CONFIG_KEYS: &[&str] = &[
     "Volumes",
 ];
 
+/// Name under which the built-in runtime is reported. It is Docker's default, so `inspect` output is also valid for Docker.
+pub const DEFAULT_RUNTIME: &str = "runc";
+
 /// Shortest duration that a health check setting accepts.
 const MIN_HEALTHCHECK_DURATION: Duration = Duration::from_millis(1);
 

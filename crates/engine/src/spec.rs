@@ -375,6 +375,21 @@ pub struct Healthcheck {
     pub retries: Option<u32>,
 }
 
+impl Healthcheck {
+    /// Fills unset fields from `base`.
+    pub fn with_defaults(&self, base: Self) -> Self {
+        let non_zero = |time: Option<Duration>| time.filter(|time| !time.is_zero());
+        Self {
+            test: if self.test.is_empty() { base.test } else { self.test.clone() },
+            interval: non_zero(self.interval).or(base.interval),
+            timeout: non_zero(self.timeout).or(base.timeout),
+            start_period: non_zero(self.start_period).or(base.start_period),
+            start_interval: non_zero(self.start_interval).or(base.start_interval),
+            retries: self.retries.filter(|n| *n > 0).or(base.retries),
+        }
+    }
+}
+
 /// A command to execute in a running container.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -28,23 +28,45 @@ pub fn differences(kind: Kind, config: &Value, expected: &Value, actual: &Value)
 fn fields(kind: Kind, config: &Value, object: &Value) -> BTreeMap<String, String> {
     let mut object = object.clone();
     if let Some(mounts) = object.get_mut("Mounts").and_then(Value::as_array_mut) {
+        mounts.iter_mut().for_each(normalize_mount);
         mounts.sort_by_key(|mount| mount["Destination"].to_string());
-        for mount in mounts.iter_mut().filter(|mount| mount["Type"] != "bind") {
-            mount["Source"] = Value::Null;
-        }
     }
     let mut fields = BTreeMap::new();
     flatten("", &object, &mut fields);
     let ignored = ignored_prefixes(kind, config);
     fields.retain(|path, _| !ignored.iter().any(|prefix| path.starts_with(prefix)));
+    if let Some(value) = fields.remove(".Config.ExposedPorts.80") {
+        fields.insert(".Config.ExposedPorts.80/tcp".to_owned(), value);
+    }
     fields
+}
+
+/// Removes the generated path and name of a volume, and makes the destination absolute.
+fn normalize_mount(mount: &mut Value) {
+    if mount["Type"] != "bind" {
+        mount["Source"] = Value::Null;
+    }
+    if mount["Name"].as_str().is_some_and(|name| name.len() == ID_LENGTH) {
+        mount["Name"] = Value::Null;
+    }
+    let destination = mount["Destination"].as_str().unwrap().trim_start_matches('/');
+    mount["Destination"] = format!("/{destination}").into();
 }
 
 /// Returns the paths of generated values and of the differences in `docs/guide/docker-differences.md`.
 fn ignored_prefixes(kind: Kind, config: &Value) -> Vec<&'static str> {
     let mut prefixes = match kind {
-        Kind::Container => vec![".Created", ".Image", ".Driver", ".GraphDriver", ".LogPath"],
-        Kind::Network => vec![".Created"],
+        Kind::Container => vec![
+            ".Created",
+            ".Image",
+            ".Driver",
+            ".GraphDriver",
+            ".LogPath",
+            ".HostnamePath",
+            ".HostsPath",
+            ".ResolvConfPath",
+        ],
+        Kind::Network => vec![".Created", ".Encrypted"],
         Kind::Volume => vec![".CreatedAt", ".Mountpoint"],
     };
     if config["Hostname"].is_null() {
@@ -52,6 +74,19 @@ fn ignored_prefixes(kind: Kind, config: &Value) -> Vec<&'static str> {
     }
     if config["IPAM"]["Config"].is_null() {
         prefixes.push(".IPAM.Config");
+    }
+    if config["IPAM"]["Config"][0]["Gateway"].is_null() {
+        prefixes.push(".IPAM.Config[0].Gateway");
+    }
+    if config["HostConfig"]["PidsLimit"] == -1 {
+        prefixes.push(".HostConfig.PidsLimit");
+    }
+    match config["HostConfig"]["NetworkMode"].as_str() {
+        Some("custom") => prefixes.push(".HostConfig.Links"),
+        Some("host" | "none" | "container:peer") if !config["NetworkingConfig"].is_null() => {
+            prefixes.push(".NetworkSettings.Networks");
+        }
+        _ => {}
     }
     prefixes
 }

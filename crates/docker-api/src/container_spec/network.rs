@@ -33,7 +33,6 @@ pub(super) fn parse(
     settings.network = match mode.as_str() {
         "host" => NetworkMode::Host,
         "none" => NetworkMode::None,
-        _ if body.flag("NetworkDisabled")? => NetworkMode::None,
         mode => match mode.strip_prefix("container:") {
             Some(other) => NetworkMode::Container(other.to_owned()),
             None => NetworkMode::Private,
@@ -60,6 +59,9 @@ pub(super) fn parse(
     }
     settings.links = parse_links(host_config.strings("Links")?);
     check_mode_conflicts(spec, settings)?;
+    if body.flag("NetworkDisabled")? {
+        settings.network = NetworkMode::None;
+    }
     let mut endpoints = Vec::new();
     for (name, configs) in body.object("NetworkingConfig")?.named_objects("EndpointsConfig")? {
         endpoints.push((name, parse_endpoint(configs.into_iter().next().unwrap_or_default())?));

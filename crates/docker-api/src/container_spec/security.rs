@@ -43,7 +43,7 @@ pub(super) fn parse(host_config: &mut Fields, spec: &mut ContainerSpec) -> Resul
 
 /// Validates the runtime name. There is only one runtime, which also accepts Docker's usual runtime names.
 pub(super) fn validate_runtime(name: &str) -> Result<()> {
-    let supported = ["", "runc", "io.containerd.runc.v2", "swarmd-shim"];
+    let supported = ["", super::DEFAULT_RUNTIME, "io.containerd.runc.v2", "swarmd-shim"];
     if supported.contains(&name) {
         return Ok(());
     }

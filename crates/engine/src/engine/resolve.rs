@@ -2,7 +2,6 @@
 //! and limits.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use swarm_image::ImageConfig;
 use swarm_image::excerpt;
@@ -60,24 +59,12 @@ pub fn healthcheck(spec: &ContainerSpec, image: &ImageConfig) -> Option<Healthch
     let inherited = image.healthcheck.as_ref().map(Healthcheck::from);
     let check = match (&spec.healthcheck, inherited) {
         (Some(custom), None) => custom.clone(),
-        (Some(custom), Some(base)) => merge_healthcheck(custom, base),
+        (Some(custom), Some(base)) => custom.with_defaults(base),
         (None, Some(base)) => base,
         (None, None) => return None,
     };
     let is_disabled = check.test.first().is_none_or(|kind| kind.is_empty() || kind == "NONE");
     (!is_disabled).then_some(check)
-}
-
-fn merge_healthcheck(custom: &Healthcheck, base: Healthcheck) -> Healthcheck {
-    let non_zero = |time: Option<Duration>| time.filter(|time| !time.is_zero());
-    Healthcheck {
-        test: if custom.test.is_empty() { base.test } else { custom.test.clone() },
-        interval: non_zero(custom.interval).or(base.interval),
-        timeout: non_zero(custom.timeout).or(base.timeout),
-        start_period: non_zero(custom.start_period).or(base.start_period),
-        start_interval: non_zero(custom.start_interval).or(base.start_interval),
-        retries: custom.retries.filter(|n| *n > 0).or(base.retries),
-    }
 }
 
 /// Validates the spec. Fails if it is invalid or requests an unsupported feature.

@@ -11,9 +11,7 @@ impl ImageConfig {
             self.cmd = if self.cmd.is_empty() { base.cmd } else { self.cmd };
             self.entrypoint = base.entrypoint;
         }
-        let variables = std::mem::take(&mut self.env);
-        self.env = base.env;
-        variables.into_iter().for_each(|variable| self.apply_env_entry(variable));
+        self.inherit_env(base.env);
         let labels = std::mem::replace(&mut self.labels, base.labels);
         self.labels.extend(labels);
         self.exposed_ports.extend(base.exposed_ports);
@@ -36,6 +34,15 @@ impl ImageConfig {
             0..=MAX_VARIABLES => Ok(()),
             _ => Err(format!("too many environment variables (maximum {MAX_VARIABLES})")),
         }
+    }
+
+    /// Appends the variables of `base` that this configuration neither sets nor removes.
+    fn inherit_env(&mut self, mut base: Vec<String>) {
+        for variable in std::mem::take(&mut self.env) {
+            base.retain(|inherited| inherited.split('=').next() != variable.split('=').next());
+            self.apply_env_entry(variable);
+        }
+        self.env.extend(base);
     }
 
     fn apply_env_entry(&mut self, variable: String) {
@@ -68,7 +75,7 @@ mod tests {
             ImageConfig { cmd: split("check"), env: split("B=9 C"), ..Default::default() };
         let merged = overrides.with_defaults(base.clone());
         assert_eq!((merged.entrypoint, merged.cmd), (split("/entry"), split("check")));
-        assert_eq!((merged.env, merged.user.as_str()), (split("A=1 B=9"), "web"));
+        assert_eq!((merged.env, merged.user.as_str()), (split("B=9 A=1"), "web"));
         let overrides = ImageConfig { entrypoint: split("sh"), ..ImageConfig::default() };
         assert!(overrides.with_defaults(base).cmd.is_empty());
     }

@@ -59,8 +59,11 @@ fn entrypoint(spec: &ContainerSpec, image: &ImageConfig) -> Option<Vec<String>> 
 
 /// Returns the health check settings, even if they disable the check.
 fn healthcheck(container: &ContainerState, image: &ImageConfig) -> Option<Healthcheck> {
-    let configured = container.healthcheck().or(container.spec().healthcheck.as_ref());
-    configured.cloned().or_else(|| image.healthcheck.as_ref().map(Healthcheck::from))
+    let inherited = image.healthcheck.as_ref().map(Healthcheck::from);
+    match container.healthcheck().or(container.spec().healthcheck.as_ref()) {
+        Some(configured) => Some(configured.with_defaults(inherited.unwrap_or_default())),
+        None => inherited,
+    }
 }
 
 /// Merges the container's environment with the image's. A name without a value unsets the image's variable.

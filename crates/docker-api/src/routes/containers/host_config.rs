@@ -10,7 +10,7 @@ use swarm_standalone::restart::RestartPolicy;
 
 use super::network_settings::default_network_mode;
 use super::task_host_config;
-use crate::container_spec::{block_io, namespaces};
+use crate::container_spec::{DEFAULT_RUNTIME, block_io, namespaces};
 
 /// Keys that Docker omits unless they are set.
 const OPTIONAL_KEYS: [&str; 3] = ["Init", "Mounts", "Tmpfs"];
@@ -108,7 +108,7 @@ fn effective_config(container: &ContainerState, settings: &ContainerSettings) ->
         readonly_paths: restricted_paths.read_only,
         readonly_rootfs: spec.read_only,
         restart_policy: restart_policy(container, settings.restart),
-        runtime: "swarmd-shim".into(),
+        runtime: DEFAULT_RUNTIME.into(),
         security_opt: non_empty(security_options(spec)),
         shm_size: plan.shm_size.cast_signed(),
         sysctls: spec.sysctls.clone(),

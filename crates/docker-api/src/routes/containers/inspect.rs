@@ -130,7 +130,7 @@ pub fn inspect_response(
         restart_count: ContainerSettings::from_container(container).restart_count,
         driver: "overlay2".into(),
         platform: "linux".into(),
-        app_armor_profile: plan.apparmor.clone().unwrap_or_default(),
+        app_armor_profile: apparmor_profile(container),
         host_config: host_config(container, net_state.task(container)),
         graph_driver: GraphDriver { name: "overlay2".into(), data },
         mounts: mount_points(container),
@@ -138,6 +138,17 @@ pub fn inspect_response(
         network_settings: network_settings(container, net_state),
         ..ContainerInspect::default()
     }
+}
+
+/// Returns the name of the AppArmor profile, which is `unconfined` only if the request specified that.
+fn apparmor_profile(container: &ContainerState) -> String {
+    let options =
+        ContainerSettings::stored_request(container)["HostConfig"]["SecurityOpt"].as_array();
+    let mut options = options.into_iter().flatten().filter_map(|option| option.as_str());
+    let is_unconfined =
+        options.any(|option| matches!(option, "apparmor=unconfined" | "apparmor:unconfined"));
+    let default = if is_unconfined { "unconfined" } else { "" };
+    container.plan().apparmor.as_deref().unwrap_or(default).to_owned()
 }
 
 /// Formats a timestamp, using Go's zero time for `None`.

@@ -21,6 +21,7 @@ use swarm_engine::{Phase, cdi, cgroup};
 
 use super::{fetch_membership, is_manager};
 use crate::api::{Api, SystemInfo};
+use crate::container_spec::DEFAULT_RUNTIME;
 use crate::error::hints::with_docker_commands;
 use crate::error::{Error, Result};
 use crate::version::{Version, server_version};
@@ -28,7 +29,7 @@ use crate::version::{Version, server_version};
 /// Timeout for fetching cluster information. On expiry, the response reports that there is no leader.
 const CLUSTER_INFO_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Name of the runtime, which also serves as the init process for containers that request one.
+/// Binary of the runtime, which also serves as the init process for containers that request one.
 const RUNTIME: &str = "swarmd-shim";
 /// Placeholder path below the containers' parent cgroup, used to detect the available controllers.
 const PROBE_CGROUP: &str = "swarmd/any";
@@ -116,8 +117,8 @@ fn static_info() -> Info {
         cgroup_driver: "cgroupfs".into(),
         ipv4_forwarding: true,
         index_server_address: "https://index.docker.io/v1/".into(),
-        runtimes: [(RUNTIME.into(), Runtime { path: RUNTIME.into() })].into(),
-        default_runtime: RUNTIME.into(),
+        runtimes: [(DEFAULT_RUNTIME.into(), Runtime { path: RUNTIME.into() })].into(),
+        default_runtime: DEFAULT_RUNTIME.into(),
         live_restore_enabled: true,
         init_binary: RUNTIME.into(),
         security_options: vec!["name=seccomp,profile=builtin".into()],
