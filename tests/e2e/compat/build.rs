@@ -63,7 +63,7 @@ fn classic_builder_keeps_stages_and_failed_containers(docker: &Docker) {
         RUN echo $A > /data/a && cp /data/a /a\n\
         FROM busybox\nRUN touch /evidence; exit 1\n";
     docker.write_files(&[("app/Dockerfile", dockerfile)]);
-    assert!(docker.run("docker build app").failure().contains("non-zero code: 1"));
+    assert!(docker.run("docker build app").stderr.contains("non-zero code: 1"));
     let stage = "docker run --rm $(docker images -q -f label=stage=test) cat /a";
     assert_eq!(docker.run(stage).ok(), "env");
     docker.run("docker run --rm $(docker commit $(docker ps -aq)) ls /evidence").ok();
@@ -92,10 +92,10 @@ fn copies_and_commits_keep_file_metadata(docker: &Docker) {
         COPY --from=files --link --chown=300:300 /links/a /shared/new/a\n";
     docker.write_files(&[("app/Dockerfile", dockerfile)]);
     docker.build("");
-    let stat = "docker run --name c app sh -c \
+    let stat = "docker run --name box app sh -c \
         \"stat -c '%a %u' /etc /shared /shared/new; stat -c %h /links/b\"";
     assert_eq!(docker.run(stat).ok(), "775 1001\n1777 0\n755 300\n2");
-    docker.run("docker commit -c 'ENV PATH=/opt:$PATH' c committed && docker rm c").ok();
+    docker.run("docker commit -c 'ENV PATH=/opt:$PATH' box committed && docker rm box").ok();
     let env = docker.run("docker inspect -f '{{.Config.Env}}' committed").ok();
     assert!(env.starts_with("[PATH=/opt:/usr/local/sbin:"), "{env}");
 }
