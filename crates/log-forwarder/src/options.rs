@@ -9,6 +9,9 @@ use swarm_engine::ContainerState;
 
 /// Maximum size of a compiled regular expression in bytes.
 const MAX_REGEX_SIZE: usize = 1 << 20;
+/// Maximum product of the size of a compiled regular expression and the size of the names that it searches. The search
+/// time is proportional to it.
+const MAX_REGEX_WORK: usize = 1 << 31;
 /// Maximum size of a tag template and of its expansion in bytes. The tag is repeated in every message.
 const MAX_TAG_SIZE: usize = 1024;
 /// Number of bytes that a tag template may read, compare and print.
@@ -39,12 +42,14 @@ fn select<'a>(
 ) -> Result<BTreeMap<String, String>, String> {
     let names: Vec<&str> = options.get(key).iter().flat_map(|list| list.split(',')).collect();
     let pattern = options.get(&format!("{key}-regex")).filter(|pattern| !pattern.is_empty());
-    let regex =
-        pattern.map(|pattern| RegexBuilder::new(pattern).size_limit(MAX_REGEX_SIZE).build());
+    let entries: Vec<_> = entries.collect();
+    let names_size: usize = entries.iter().map(|(name, _)| name.len() + 1).sum();
+    let size_limit = MAX_REGEX_SIZE.min(MAX_REGEX_WORK / names_size.max(1));
+    let regex = pattern.map(|pattern| RegexBuilder::new(pattern).size_limit(size_limit).build());
     let regex = regex.transpose().map_err(|error| format!("invalid {key}-regex: {error}"))?;
     let is_selected =
         |name| names.contains(&name) || regex.iter().any(|regex| regex.is_match(name));
-    let selected = entries.filter(|(name, _)| !name.is_empty() && is_selected(name));
+    let selected = entries.into_iter().filter(|(name, _)| !name.is_empty() && is_selected(name));
     Ok(selected.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 
@@ -127,5 +132,18 @@ impl Environment for TagEnvironment {
             "ExtraAttributes" => Ok(self.attributes.clone()),
             _ => Err(Cause::UnknownField(name.to_owned())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_regex_cannot_search_large_names() {
+        let options = BTreeMap::from([("env-regex".to_owned(), "a[ab]{2000}c".to_owned())]);
+        let long_name = "a".repeat(1 << 20);
+        assert!(select(&options, "env", [("PATH", "")].into_iter()).unwrap().is_empty());
+        select(&options, "env", [(long_name.as_str(), "")].into_iter()).unwrap_err();
     }
 }

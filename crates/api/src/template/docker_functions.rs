@@ -13,6 +13,8 @@ pub const NAMES: [&str; 8] =
 pub const CELL_FUNCTIONS: [&str; 5] = ["json", "lower", "title", "truncate", "upper"];
 /// Maximum number of spaces that `pad` adds on each side.
 const MAX_PADDING: usize = 10_000;
+/// Approximate number of bytes that each part of a split string occupies in addition to its text.
+const PART_COST: usize = 64;
 
 /// 2^53, above which an `f64` cannot represent every integer.
 const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
@@ -25,7 +27,7 @@ pub fn call(name: &str, args: &[Value], budget: &Budget) -> Option<Result<Value>
         ("json", _) => json(args),
         ("lower", _) => convert(str::to_lowercase),
         ("pad", _) => pad(args),
-        ("split", _) => split(args),
+        ("split", _) => split(args, budget),
         ("title", _) => convert(title),
         ("truncate", _) => truncate(args),
         ("upper", _) => convert(str::to_uppercase),
@@ -69,12 +71,13 @@ fn join(args: &[Value], budget: &Budget) -> Result<Value> {
 }
 
 /// `split TEXT SEPARATOR`
-fn split(args: &[Value]) -> Result<Value> {
+fn split(args: &[Value], budget: &Budget) -> Result<Value> {
     let [Value::String(input), Value::String(separator)] = args else {
         return Err(Cause::Failed(
             "split: expected a string and a separator, e.g. {{split .Text \",\"}}".into(),
         ));
     };
+    budget.charge(input.split(separator.as_str()).count().saturating_mul(PART_COST))?;
     let parts: Vec<Value> = match separator.is_empty() {
         true => input.chars().map(|ch| Value::from(ch.to_string())).collect(),
         false => input.split(separator.as_str()).map(|part| Value::from(part.to_owned())).collect(),
@@ -155,5 +158,17 @@ fn to_json(value: &Value) -> Json {
         Value::List(items) => items.iter().map(to_json).collect(),
         Value::Map(fields) => fields.iter().map(|(name, v)| (name.as_str(), to_json(v))).collect(),
         Value::Struct(fields) => fields.iter().map(|(name, v)| (*name, to_json(v))).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn split_is_charged_for_each_part() {
+        let args = [Value::from("a".repeat(1000)), Value::from("")];
+        assert!(split(&args, &Budget::new(10_000)).is_err());
+        assert!(split(&args, &Budget::new(100_000)).is_ok());
     }
 }

@@ -16,15 +16,14 @@ const TRAILER_SIZE: usize = 4;
 /// Flag indicating that the line continues in the stream's next record.
 const PARTIAL_FLAG: u8 = 0x80;
 
-/// Reads the next record. Returns `None` at EOF or if the record is incomplete.
+/// Reads the next record. Returns `None` at EOF or if the record is incomplete or corrupt. An error would keep readers
+/// from reaching the later segments.
 pub(super) fn next_record(reader: &mut impl Read) -> io::Result<Option<Record>> {
     let mut header = [0; HEADER_SIZE];
     if !try_read_exact(reader, &mut header)? {
         return Ok(None);
     }
-    let Some((line, length)) = decode_header(&header) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "corrupt log record"));
-    };
+    let Some((line, length)) = decode_header(&header) else { return Ok(None) };
     let mut data = vec![0; length + TRAILER_SIZE];
     if !try_read_exact(reader, &mut data)? {
         return Ok(None);

@@ -106,6 +106,14 @@ fn continues_log_of_earlier_version() {
 }
 
 #[test]
+fn skips_corrupt_segment_of_earlier_version() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(Segment::Binary(1).path(dir.path()), [0xff_u8; 32]).unwrap();
+    write(writer(dir.path(), 1000, 3), b"new\n");
+    assert_eq!(read_all(dir.path()), b"new\n");
+}
+
+#[test]
 fn recovers_from_incomplete_record_and_truncation() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(Segment::Json(0).path(dir.path()), "{\"log\":\"cut").unwrap();

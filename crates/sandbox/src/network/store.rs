@@ -90,6 +90,8 @@ impl NetworkStore {
     ) -> Result<Network> {
         let mut others = self.networks.list();
         others.retain(|network| network.name != options.name);
+        let bridge = BridgeOptions::parse(&options.request.options)?;
+        check_bridge_name(&bridge, &others)?;
         let taken: Vec<_> = others.iter().map(|network| network.subnet).collect();
         let taken6: Vec<_> = others.iter().filter_map(|network| network.subnet6).collect();
         let subnet = match subnet::choose_subnet(options.subnet, &taken, routes, &self.defaults) {
@@ -118,12 +120,23 @@ impl NetworkStore {
             reserved: options.reserved,
             subnet6,
             gateway6: gateway6.transpose()?,
-            bridge: BridgeOptions::parse(&options.request.options)?,
+            bridge,
             is_internal: options.is_internal,
             is_reachable: !options.is_internal && !subnet::overlaps_route(&subnet, routes),
             request: options.request,
         };
         self.networks.save(network).await
+    }
+}
+
+/// Rejects an interface name that another network uses.
+fn check_bridge_name(bridge: &BridgeOptions, others: &[Network]) -> Result<()> {
+    match others.iter().find(|other| bridge.name.is_some() && other.bridge.name == bridge.name) {
+        Some(other) => Err(SandboxError::Forbidden(format!(
+            "conflicts with network {}: networks have same bridge name",
+            other.name
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -145,6 +158,20 @@ fn now_nanos() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn bridge_names_are_unique() {
+        let dir = tempfile::tempdir().unwrap();
+        let networks = NetworkStore::open(dir.path().to_owned(), Default::default()).await.unwrap();
+        let options = |name: &str| {
+            let mut options = NetworkOptions { name: name.into(), ..NetworkOptions::default() };
+            options.request.options.insert("com.docker.network.bridge.name".into(), "br0".into());
+            options
+        };
+        networks.create(options("first"), &[]).await.unwrap();
+        let second = networks.create(options("second"), &[]).await;
+        assert!(matches!(second, Err(SandboxError::Forbidden(_))));
+    }
 
     #[tokio::test]
     async fn networks_persist_and_use_distinct_subnets() {
