@@ -59,7 +59,7 @@ services:
     ulimits: {nofile: {soft: 1, hard: 2}}
     user: u
     volumes:
-      - {type: volume, source: data, target: /d, read_only: true, volume: {nocopy: true, labels: {l: m}}}
+      - {type: volume, source: data, target: /d, read_only: true, volume: {nocopy: true, subpath: s, labels: {l: m}}}
       - type: bind
         source: ./b
         target: /b

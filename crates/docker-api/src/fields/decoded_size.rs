@@ -26,7 +26,7 @@ pub fn estimate(json: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
-    use axum::extract::{FromRequest, Request};
+    use axum::extract::Request;
     use axum::http::StatusCode;
     use swarm_budget::{Budgets, Caller, Tier};
 
@@ -36,7 +36,7 @@ mod tests {
         let budgets = Budgets::with_runtime(tokio::runtime::Handle::current());
         let account = budgets.account(Caller::new(Tier::Operator, "client ci"));
         let task = account.run(async move {
-            let fields = Fields::from_request(Request::new(Body::from(json)), &()).await;
+            let fields = Fields::from_any_content_type(Request::new(Body::from(json))).await;
             fields.err().map(|error| error.status)
         });
         task.await.unwrap()

@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn rejects_invalid_options() {
         for (options, expected) in [
-            (vec![("type", "nfs")], "type and device are required"),
+            (vec![("type", "nfs")], "missing required option: \"device\""),
             (vec![("type", "none"), ("device", "x"), ("o", "bind")], "must be an absolute path"),
             (
                 vec![("type", "tmpfs"), ("device", "tmpfs"), ("size", "1g")],

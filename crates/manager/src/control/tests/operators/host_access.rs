@@ -9,6 +9,7 @@ fn spec_with_bind_mount() -> ServiceSpec {
     let mut spec = stack_service("shop_files", "shop");
     let bind = mount::parse_csv("type=bind,source=/tenants/{{.Service.Labels.dir}},target=/data");
     container_mut(&mut spec).mounts = vec![bind.unwrap()];
+    labels_mut(&mut spec).insert("dir".into(), "shop".into());
     spec
 }
 
