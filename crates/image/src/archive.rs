@@ -98,6 +98,8 @@ struct ArchiveContents {
     documents: BTreeMap<String, Vec<u8>>,
     files: HashMap<String, StagedBlob>,
     links: HashMap<String, String>,
+    /// Digest and size of the files that have been moved into the store.
+    stored: HashMap<String, (String, u64)>,
 }
 
 impl ArchiveContents {
@@ -199,16 +201,21 @@ impl ArchiveContents {
         )))
     }
 
-    /// Moves a staged file into the blob store. Returns its digest and size.
+    /// Moves a staged file into the blob store, once even if images share it. Returns its digest and size.
     fn store_file(&mut self, inner: &Inner, name: &str) -> Result<(String, u64)> {
         let name = self.resolve_links(name)?;
+        if let Some(blob) = self.stored.get(&name) {
+            return Ok(blob.clone());
+        }
         let staged = self.files.remove(&name).ok_or_else(|| {
             let name = excerpt(&name);
             ImageError::Invalid(format!(
                 "referenced file \"{name}\" is missing from the image archive"
             ))
         })?;
-        inner.blobs.commit(staged)
+        let blob = inner.blobs.commit(staged)?;
+        self.stored.insert(name, blob.clone());
+        Ok(blob)
     }
 }
 

@@ -10,7 +10,7 @@ pub enum SandboxError {
     #[error(transparent)]
     Net(NetError),
     /// The host port is used by another container or a service. Scripts match on this message.
-    #[error("bind for {address} failed: port is already allocated (by {holder})")]
+    #[error("bind for {address} failed: port is already allocated (by {})", describe(.holder))]
     PortAllocated { address: SocketAddr, holder: PortHolder },
     /// The host port is used by a host process.
     #[error(
@@ -45,6 +45,14 @@ pub enum SandboxError {
     NetworkStore(#[source] std::io::Error),
 }
 
+/// Describes the owner of a port without its sandbox ID, which is internal.
+fn describe(holder: &PortHolder) -> String {
+    match holder {
+        PortHolder::Sandbox(_) => "a container".to_owned(),
+        PortHolder::Process | PortHolder::Service => holder.to_string(),
+    }
+}
+
 impl From<NetError> for SandboxError {
     fn from(error: NetError) -> Self {
         match error {
@@ -58,3 +66,16 @@ impl From<NetError> for SandboxError {
 }
 
 pub(crate) type Result<T, E = SandboxError> = std::result::Result<T, E>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_conflict_omits_sandbox_id() {
+        let address = SocketAddr::from(([0, 0, 0, 0], 80));
+        let holder = PortHolder::Sandbox("node-1".to_owned());
+        let message = SandboxError::PortAllocated { address, holder }.to_string();
+        assert!(message.ends_with("port is already allocated (by a container)"), "{message}");
+    }
+}

@@ -1,6 +1,6 @@
 //! Cache of the cluster state, synchronized with the managers while it has subscribers.
 //!
-//! All pages share one subscription. Node usage, stack quotas and volume statuses are not watched, so they are polled.
+//! All pages share one subscription. Usage, quotas, the log export and volume statuses are not watched, so they are polled.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::{RwLock, RwLockReadGuard};
 use swarm_api::object::Stored;
 use swarm_api::{
-    GetUsageRequest, ListStackQuotasRequest, ListVolumesRequest, Node, UsageSeries, Volume,
-    WatchEvent,
+    GetClusterRequest, GetUsageRequest, ListStackQuotasRequest, ListVolumesRequest, Node,
+    UsageSeries, Volume, WatchEvent,
 };
 use swarm_client::cache::{Selection, Subscription, SyncStatus, Update};
 use swarm_client::{Connection, call};
@@ -173,7 +173,7 @@ impl Shared {
         }
     }
 
-    /// Polls the stack quotas and node usage. Keeps the last values after an error, because `sync` reports outages.
+    /// Polls the quotas, log export and usage. Keeps the last values after an error, because `sync` reports outages.
     async fn poll(&self, connection: &Connection) -> Infallible {
         loop {
             let client = connection.client();
@@ -184,6 +184,13 @@ impl Shared {
                     quotas.map(|quota| (quota.stack.clone(), quota)).collect();
                 if self.cluster.read().quotas != quotas {
                     self.update(|cluster| cluster.quotas = quotas);
+                }
+            }
+            let settings = async { call!(client, get_cluster, GetClusterRequest {}) };
+            if let Ok(Ok(response)) = timeout(USAGE_INTERVAL, settings).await {
+                let log_export = response.cluster.and_then(|cluster| cluster.spec?.log_export);
+                if self.cluster.read().log_export != log_export {
+                    self.update(|cluster| cluster.log_export = log_export);
                 }
             }
             let mut usage = client.usage();

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Deref;
 
 use swarm_api::natural_sort::natural_cmp;
-use swarm_api::{Node, Service, StackQuotaStatus, Task, UsageSample, VolumeSummary, stack};
+use swarm_api::{
+    LogExport, Node, Service, StackQuotaStatus, Task, UsageSample, VolumeSummary, stack,
+};
 use swarm_client::cache::Cache;
 
 /// Snapshot of the cluster objects that pages display.
@@ -22,6 +24,8 @@ pub struct ClusterState {
     pub quotas: BTreeMap<String, StackQuotaStatus>,
     /// Named volumes of all nodes, with the status that the managers compute.
     pub volume_summaries: Vec<VolumeSummary>,
+    /// The cluster's log export setting, as redacted by the managers.
+    pub log_export: Option<LogExport>,
 }
 
 impl Deref for ClusterState {

@@ -307,7 +307,7 @@ impl ContainerController {
     /// Returns the ports that the task should listen on: the published ports or, if there are none, the image's exposed ports.
     async fn expected_ports(&self) -> ExpectedPorts {
         let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
-        let tcp = ports.iter().filter(|p| p.protocol() == Protocol::Tcp);
+        let tcp = ports.iter().filter(|p| p.protocol() == Protocol::Tcp && p.target != 0);
         let published: BTreeSet<u16> = tcp.filter_map(|p| u16::try_from(p.target).ok()).collect();
         if !ports.is_empty() {
             return ExpectedPorts::Published(published);
@@ -444,7 +444,7 @@ impl ContainerController {
         let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
         ports
             .iter()
-            .filter(|p| p.mode() == PublishMode::Host)
+            .filter(|p| p.mode() == PublishMode::Host && p.target != 0)
             .filter_map(|p| {
                 Some(HostPort {
                     host_ip: p.host_ip.parse::<IpAddr>().ok(),

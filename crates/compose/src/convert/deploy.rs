@@ -61,7 +61,7 @@ impl<'a> Converter<'a> {
         self.report.parse_field(deploy, "endpoint_mode", |v| v.choice(&modes)).unwrap_or_default()
     }
 
-    /// Parses `update_config` or `rollback_config`. The `rollback` failure action is only valid in `update_config`.
+    /// Parses `update_config` or `rollback_config`.
     pub fn update_config(
         &mut self,
         deploy: &View<'a>,
@@ -75,13 +75,11 @@ impl<'a> Converter<'a> {
             self.report.errors.push(view.error(message));
             return None;
         }
-        let mut actions = vec![
+        let actions = [
             ("pause", FailureAction::FailurePause),
             ("continue", FailureAction::FailureContinue),
+            ("rollback", FailureAction::FailureRollback),
         ];
-        if key == "update_config" {
-            actions.push(("rollback", FailureAction::FailureRollback));
-        }
         let orders =
             [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
         let report = &mut *self.report;

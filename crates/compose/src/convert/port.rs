@@ -93,7 +93,16 @@ fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
     if item.get("target").is_none() {
         return Err(item.error("target is required"));
     }
+    // Docker accepts target port 0 in a stack file, but not in the syntax of `--publish`.
+    let zero_target = fields.iter_mut().find(|field| field.as_str() == "target=0");
+    let has_zero_target = zero_target.is_some();
+    if let Some(field) = zero_target {
+        "target=1".clone_into(field);
+    }
     let mut port = port::parse_long(&fields.join(",")).map_err(|error| item.error(error))?;
+    if has_zero_target {
+        port.target = 0;
+    }
     port.name = item.get("name").map(|name| name.string()).transpose()?.unwrap_or_default();
     let range = item.get("published").filter(|view| view.str().is_ok_and(|s| s.contains('-')));
     let Some(range) = range else { return Ok(vec![port]) };

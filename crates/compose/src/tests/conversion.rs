@@ -373,10 +373,8 @@ fn update_parallelism_defaults_to_one() {
     let update = service_spec("deploy: {update_config: {parallelism: 0}}").update.unwrap();
     assert_eq!(update.parallelism, 0);
     assert!(service_spec("").update.is_none());
-    assert!(
-        service_errors("deploy: {rollback_config: {failure_action: rollback}}")
-            .contains("pause, continue")
-    );
+    let spec = service_spec("deploy: {rollback_config: {failure_action: rollback}}");
+    assert_eq!(spec.rollback.unwrap().failure_action(), swarm_api::FailureAction::FailureRollback);
 }
 
 #[test]
@@ -441,4 +439,10 @@ fn long_dependency_chain_loads_quickly() {
     assert_eq!((stack.services[0].key.as_str(), stack.services.len()), ("s10000", 10_001));
     let cpu_time = nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
     assert!(cpu_time.tv_sec() < 20, "used {cpu_time} of CPU time");
+}
+
+#[test]
+fn accepts_target_port_zero() {
+    let spec = service_spec("ports: [{target: 0, published: 80}]");
+    assert_eq!((spec.ports()[0].published, spec.ports()[0].target), (80, 0));
 }

@@ -1,7 +1,5 @@
 //! Loads images from a Docker archive, in which `manifest.json` lists the files of each image.
 
-use std::collections::HashMap;
-
 use serde::Deserialize;
 
 use super::{
@@ -55,23 +53,13 @@ pub(super) fn store_images(
 ) -> Result<Vec<NamedManifest>> {
     let items = manifest_entries(contents)?;
     let (mut reader, mut layer_cache) = (DocumentReader::new(inner), LayerInfoCache::new());
-    // Images in an archive can share files.
-    let mut stored: HashMap<String, (String, u64)> = HashMap::new();
-    let mut store_once = |name: &str| -> Result<(String, u64)> {
-        let name = contents.resolve_links(name)?;
-        if let Some(blob) = stored.get(&name) {
-            return Ok(blob.clone());
-        }
-        let blob = contents.store_file(inner, &name)?;
-        stored.insert(name, blob.clone());
-        Ok(blob)
-    };
     let mut images = Vec::with_capacity(items.len());
     for item in items {
-        let (config_digest, config_size) = store_once(&item.config)?;
+        let (config_digest, config_size) = contents.store_file(inner, &item.config)?;
         let config = ConfigFile::parse(&reader.read(&config_digest)?)?;
         let layers = item.layers.iter().flatten();
-        let layers = layers.map(|name| store_once(name)).collect::<Result<Vec<_>>>()?;
+        let layers =
+            layers.map(|name| contents.store_file(inner, name)).collect::<Result<Vec<_>>>()?;
         let digests: Vec<String> = layers.iter().map(|(digest, _)| digest.clone()).collect();
         let compressions = check_layers(inner, &config, &digests, &mut layer_cache)?;
         let descriptors =

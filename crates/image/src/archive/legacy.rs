@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::Deserialize;
 
-use super::{ArchiveContents, DocumentReader, NamedManifest, check_count, inspect_layer};
-use crate::config::{ConfigFile, History, ImageConfig, RootFs};
+use super::{
+    ArchiveContents, DocumentReader, LayerInfoCache, NamedManifest, check_count, inspect_layer,
+};
+use crate::config::{ConfigFile, History, ImageConfig, RootFs, or_default};
 use crate::error::{ImageError, Result};
 use crate::json::parse_json;
 use crate::manifest::{Descriptor, MAX_LAYERS};
@@ -18,11 +20,16 @@ use crate::{Inner, NewImage, Origin};
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct LayerConfig {
+    #[serde(deserialize_with = "or_default")]
     parent: String,
     created: Option<String>,
+    #[serde(deserialize_with = "or_default")]
     author: String,
+    #[serde(deserialize_with = "or_default")]
     comment: String,
+    #[serde(deserialize_with = "or_default")]
     architecture: String,
+    #[serde(deserialize_with = "or_default")]
     os: String,
     config: Option<ImageConfig>,
 }
@@ -40,6 +47,7 @@ struct LegacyLoader<'a> {
     inner: &'a Inner,
     reader: DocumentReader<'a>,
     dirs: HashMap<String, StoredDir>,
+    layer_cache: LayerInfoCache,
 }
 
 /// Stores every tagged image in the archive and generates its configuration and manifest.
@@ -52,7 +60,8 @@ pub(super) fn store_images(
     let tag_count = repositories.values().map(BTreeMap::len).sum();
     check_count("the number of tags in the archive", tag_count)?;
     let reader = DocumentReader::new(inner);
-    let mut loader = LegacyLoader { contents, inner, reader, dirs: HashMap::new() };
+    let (dirs, layer_cache) = (HashMap::new(), LayerInfoCache::new());
+    let mut loader = LegacyLoader { contents, inner, reader, dirs, layer_cache };
     let mut images = Vec::new();
     for (repository, tags) in repositories {
         for (tag, dir) in tags {
@@ -98,10 +107,32 @@ impl LegacyLoader<'_> {
         }
         let (config_digest, _) = self.contents.store_file(self.inner, &format!("{dir}/json"))?;
         let (digest, size) = self.contents.store_file(self.inner, &format!("{dir}/layer.tar"))?;
-        let (diff_id, compression) = inspect_layer(self.inner, &digest)?;
+        let (diff_id, compression) = match self.layer_cache.get(&digest) {
+            Some(cached) => cached.clone(),
+            None => inspect_layer(self.inner, &digest)?,
+        };
+        self.layer_cache.insert(digest.clone(), (diff_id.clone(), compression));
         let layer = Descriptor::new(compression.layer_media_type(), digest, size);
         let stored = StoredDir { config_digest, layer, diff_id };
         self.dirs.insert(dir.to_owned(), stored.clone());
         Ok(stored)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::fixture::{RawTar, temp_store};
+
+    #[tokio::test]
+    async fn loads_null_fields_and_shared_layers() {
+        let (_dir, store) = temp_store().await;
+        let archive = RawTar::default()
+            .file("a/json", br#"{"parent":null,"author":null,"os":null}"#)
+            .file("a/layer.tar", &RawTar::default().file("f", b"x").finish())
+            .file("b/json", br#"{"parent":"a","comment":null,"architecture":null}"#)
+            .symlink("b/layer.tar", "../a/layer.tar")
+            .file("repositories", br#"{"app":{"1":"b"}}"#)
+            .finish();
+        assert_eq!(store.load(std::io::Cursor::new(archive)).await.unwrap().len(), 1);
     }
 }

@@ -166,7 +166,8 @@ fn build_endpoint(
     let state = service.endpoint.as_ref();
     let virtual_ips = state.map_or(&[][..], |e| &e.virtual_ips);
     let vip = virtual_ips.iter().find(|v| v.network_id == network_id);
-    let ports = state.map_or(&[][..], |e| &e.ports);
+    // A node would reject the ingress ports of all services if one had target port 0.
+    let ports = state.map_or(&[][..], |e| &e.ports).iter().filter(|p| p.target != 0);
     let on_ingress = is_ingress(view, &network_id);
     let endpoint_spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
     let annotations = service.spec.as_ref().and_then(|s| s.annotations.as_ref());
@@ -184,11 +185,11 @@ fn build_endpoint(
             .collect(),
         backends,
         ports: ports
-            .iter()
+            .clone()
             .filter(|p| on_ingress && p.mode() == PublishMode::Ingress)
             .cloned()
             .collect(),
-        declared_ports: ports.iter().filter(|_| !on_ingress).cloned().collect(),
+        declared_ports: ports.filter(|_| !on_ingress).cloned().collect(),
         lb_policy: endpoint_spec.lb_policy,
         idle_timeout: endpoint_spec.idle_timeout,
         dns_scoped: service.dns_scope.is_some(),

@@ -29,7 +29,7 @@ pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
                 @if node.is_available() { "Ready. " } @else { (state_badges(node)) }
                 (resource_usage(cluster, node))
             }
-            (render_properties(node))
+            (render_properties(cluster, node))
             (action_buttons(node))
         }
     };
@@ -39,7 +39,7 @@ pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
         .with("tasks", task_table(cluster, "Tasks", &tasks, &columns))
 }
 
-fn render_properties(node: &Node) -> Markup {
+fn render_properties(cluster: &ClusterState, node: &Node) -> Markup {
     let description = node.description.clone().unwrap_or_default();
     let resources = description.resources.unwrap_or_default();
     let platform = description.platform.unwrap_or_default();
@@ -60,6 +60,9 @@ fn render_properties(node: &Node) -> Markup {
             }
             div { dt { "Platform" } dd { (platform.os) "/" (platform.architecture) } }
             div { dt { "Version" } dd { (version) } }
+            @if let Some(export) = &cluster.log_export {
+                div { dt { "Cluster log export" } dd { (export.endpoint) } }
+            }
             @for (key, value) in labels.into_iter().flatten() {
                 div { dt { (key) } dd { @if value.is_empty() { "set" } @else { (value) } } }
             }

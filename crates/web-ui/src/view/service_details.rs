@@ -50,11 +50,21 @@ fn render_properties(service: &Service) -> Markup {
     let ports = ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports));
     let stack = crate::cluster::stack_name(service);
     let created = service.meta.as_ref().and_then(|meta| meta.created_at);
+    let log_driver = service.task_spec().and_then(|task| task.log_driver.as_ref());
     html! {
         dl.properties {
             div { dt { "Image" } dd { (without_digest(image)) } }
             @if !ports.is_empty() { div { dt { "Ports" } dd { (ports) } } }
             @if !stack.is_empty() { div { dt { "Stack" } dd { (stack) } } }
+            @if let Some(driver) = log_driver {
+                div {
+                    dt { "Log driver" }
+                    dd {
+                        @if driver.name.is_empty() { "default" } @else { (driver.name) }
+                        @for (key, value) in &driver.options { " " (key) "=" (value) }
+                    }
+                }
+            }
             div { dt { "Created" } dd { (time_element(created.as_ref())) " ago" } }
         }
     }

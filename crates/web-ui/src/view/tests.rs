@@ -113,3 +113,21 @@ fn parses_view_from_path() {
         assert_eq!(View::from_path(path), None, "{path}");
     }
 }
+
+#[test]
+fn shows_log_driver_and_log_export() {
+    let mut cluster = cluster();
+    let options = BTreeMap::from([("tag".to_owned(), "web".to_owned())]);
+    let log_driver = Some(swarm_api::LogDriver { name: "syslog".into(), options });
+    let spec = cluster.objects.services.get_mut("s").unwrap().spec.as_mut().unwrap();
+    spec.task = Some(swarm_api::TaskSpec { log_driver, ..Default::default() });
+    cluster.objects.nodes.insert("n".into(), swarm_api::Node::default());
+    let endpoint = "http://collector".to_owned();
+    cluster.log_export = Some(swarm_api::LogExport { endpoint, ..Default::default() });
+    for (view, expected) in
+        [(View::Service("s".into()), "syslog tag=web"), (View::Node("n".into()), "//collector")]
+    {
+        let content = view.render(&cluster);
+        assert!(content.fragments.iter().any(|f| f.html.contains(expected)), "{view:?}");
+    }
+}

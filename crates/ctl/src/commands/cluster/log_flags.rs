@@ -50,7 +50,13 @@ impl LogFlags {
         let mut spec = ClusterSpec::default();
         self.apply(&mut spec);
         spec.log_export.iter().try_for_each(LogExport::validate)?;
-        Ok(spec.default_log_driver.iter().try_for_each(log_driver::check)?)
+        let Some(driver) = &spec.default_log_driver else { return Ok(()) };
+        log_driver::check(driver)?;
+        // `check` allows missing options, but without them every new task in the cluster would fail.
+        if !driver.name.is_empty() {
+            log_driver::Config::parse(log_driver::Driver::parse(&driver.name)?, &driver.options)?;
+        }
+        Ok(())
     }
 
     /// Replaces the settings that the options specify.
@@ -67,5 +73,18 @@ impl LogFlags {
             let driver = LogDriver { name: name.clone(), options };
             spec.default_log_driver = Some(driver).filter(|driver| *driver != LogDriver::default());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_driver_requires_its_address() {
+        let mut flags = LogFlags { default_log_driver: Some("gelf".into()), ..LogFlags::default() };
+        assert!(flags.validate().unwrap_err().to_string().contains("gelf-address"));
+        flags.default_log_opt.push(("gelf-address".into(), "udp://127.0.0.1:12201".into()));
+        flags.validate().unwrap();
     }
 }

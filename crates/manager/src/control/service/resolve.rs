@@ -2,8 +2,8 @@
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    Config, Driver, Network, PortConfig, Secret, Service, ServiceSpec, limits, name,
-    volume_credentials,
+    Config, Driver, Network, NetworkAttachmentConfig, PortConfig, Secret, Service, ServiceSpec,
+    limits, name, volume_credentials,
 };
 use swarm_raft_store::{ResolveError, View};
 
@@ -86,7 +86,6 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
     }
     let has_host_port = spec.ports().iter().any(|port| !port.is_ingress());
     let Some(task) = &mut spec.task else { return Ok(()) };
-    let mut targets: Vec<String> = Vec::new();
     let mut attached: Vec<&Network> = Vec::new();
     for attachment in &mut task.networks {
         let reference = attachment.target.clone();
@@ -95,6 +94,10 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
             if network.is_ingress() {
                 let message = "service cannot be explicitly attached to the ingress network";
                 return Err(ApiError::Invalid(message.into()));
+            }
+            attachment.target.clone_from(&network.id);
+            if attached.iter().any(|other| other.id == network.id) {
+                continue;
             }
             if let Some((other, subnet, other_subnet)) =
                 network::find_overlap(network, attached.iter().copied())
@@ -107,20 +110,15 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
                 )));
             }
             attached.push(network);
-            attachment.target = network.id.clone();
         }
-        if targets.contains(&attachment.target) {
-            let message = format!("service is already attached to network {reference}");
-            return Err(ApiError::Invalid(message));
-        }
-        targets.push(attachment.target.clone());
     }
+    task.networks = merge_duplicates(std::mem::take(&mut task.networks));
     let is_macvlan = |network: &&Network| network.driver() == Driver::Macvlan;
     match attached.iter().find(|network| is_macvlan(network)) {
         Some(macvlan)
             if has_host_port
                 && attached.iter().all(is_macvlan)
-                && targets.len() == attached.len() =>
+                && task.networks.len() == attached.len() =>
         {
             Err(ApiError::Invalid(format!(
                 "ports cannot be published in host mode from network {}: tasks on this network \
@@ -129,5 +127,37 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
             )))
         }
         _ => Ok(()),
+    }
+}
+
+/// Merges attachments to the same network, which SwarmKit accepts, because a task has one address per network.
+fn merge_duplicates(attachments: Vec<NetworkAttachmentConfig>) -> Vec<NetworkAttachmentConfig> {
+    let mut merged: Vec<NetworkAttachmentConfig> = Vec::new();
+    for mut attachment in attachments {
+        match merged.iter_mut().find(|first| first.target == attachment.target) {
+            Some(first) => {
+                attachment.aliases.retain(|alias| !first.aliases.contains(alias));
+                first.aliases.extend(attachment.aliases);
+                first.driver_opts.extend(attachment.driver_opts);
+            }
+            None => merged.push(attachment),
+        }
+    }
+    merged
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merges_attachments_to_same_network() {
+        let attach = |target: &str, aliases: &str| NetworkAttachmentConfig {
+            target: target.to_owned(),
+            aliases: aliases.split_whitespace().map(str::to_owned).collect(),
+            ..NetworkAttachmentConfig::default()
+        };
+        let merged = merge_duplicates(vec![attach("a", "x"), attach("b", ""), attach("a", "x y")]);
+        assert_eq!(merged, [attach("a", "x y"), attach("b", "")]);
     }
 }

@@ -180,9 +180,6 @@ fn check_update_config(config: Option<&UpdateConfig>, field: &str) -> Result<(),
         let message = format!("{field} max failure ratio {ratio} must be between 0 and 1");
         return Err(ApiError::Invalid(message));
     }
-    if field == "rollback" && config.failure_action() == FailureAction::FailureRollback {
-        return Err(invalid("invalid rollback failure action: expected pause or continue"));
-    }
     Ok(())
 }
 

@@ -18,6 +18,9 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
         .extend(placement.preferences.iter().filter_map(|p| ineffective_spread(view, &p.spread)));
     warnings.extend(task.restart.as_ref().and_then(unreachable_restart_limit));
     warnings.extend(ignored_options(view, &task.networks));
+    if ports.iter().any(|port| port.target == 0) {
+        warnings.push("ports without a target port are not published".to_owned());
+    }
     warnings.extend(super::ports::daemon_port_warning(view, service));
     warnings
 }

@@ -70,7 +70,7 @@ fn check_proxy_protocol(
 }
 
 fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError> {
-    if !(1..=65535).contains(&port.target) || port.published > 65535 {
+    if port.target > 65535 || port.published > 65535 {
         return Err(ApiError::Invalid(format!(
             "EndpointSpec: port {}:{} must be in the range 1-65535",
             port.published, port.target

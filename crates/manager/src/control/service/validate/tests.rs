@@ -400,3 +400,12 @@ fn templates_are_expanded_for_a_sample_task() {
         container(s).mounts = vec![mount("/1"), mount("{{printf \"/%s\" .Task.Slot}}")];
     });
 }
+
+#[test]
+fn accepts_target_port_zero_and_rollback_action_in_rollback_config() {
+    let mut spec = spec();
+    set_ports(&mut spec, EndpointMode::Vip, vec![PortConfig { target: 0, ..published_port(80) }]);
+    let failure_action = FailureAction::FailureRollback.into();
+    spec.rollback = Some(UpdateConfig { failure_action, ..UpdateConfig::default() });
+    service(spec).unwrap();
+}
