@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use rustix::mount::{OpenTreeFlags, open_tree};
 
 use super::paths;
-use super::system::{NOSUID_NODEV_NOEXEC, bind_at_path, bind_on_fd, mount_at_path};
+use super::system::{NOSUID_NODEV_NOEXEC, bind_at_path, bind_on_fd, mount_at_path, mount_named};
 use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::{Devices, Plan, ShmSource};
 use crate::profile::device::{self, DeviceNode};
@@ -62,7 +62,10 @@ pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
         ShmSource::None => Ok(()),
         ShmSource::Tmpfs => {
             let options = format!("mode=1777,size={}", plan.shm_size);
-            mount_at_path(root, SHM, "tmpfs", NOSUID_NODEV_NOEXEC, &options)
+            // Docker names the source `shm`, which scripts look for in the mount table.
+            paths::open_or_create_dir(root, Path::new(SHM))
+                .and_then(|dir| mount_named("shm", &dir, "tmpfs", NOSUID_NODEV_NOEXEC, &options))
+                .map_err(|e| format!("cannot mount tmpfs on {SHM}: {e}"))
         }
     }
 }

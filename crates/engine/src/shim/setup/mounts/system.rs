@@ -33,8 +33,19 @@ pub fn mount_on_fd(
     flags: MsFlags,
     options: &str,
 ) -> io::Result<()> {
+    mount_named(kind, target, kind, flags, options)
+}
+
+/// Like [`mount_on_fd`], with the source name that the mount table shows.
+pub fn mount_named(
+    source: &str,
+    target: &impl AsFd,
+    kind: &str,
+    flags: MsFlags,
+    options: &str,
+) -> io::Result<()> {
     let options = Some(options).filter(|options| !options.is_empty());
-    Ok(mount(Some(kind), &descriptor_path(target), Some(kind), flags, options)?)
+    Ok(mount(Some(source), &descriptor_path(target), Some(kind), flags, options)?)
 }
 
 /// Mounts a new filesystem of type `kind` on the directory `target`, which is created if it is missing.
