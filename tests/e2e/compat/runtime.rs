@@ -34,6 +34,7 @@ fn containers_get_cgroups_devices_and_shared_memory() {
     run("--device /dev:/dev/host:r busybox cat /dev/host/null").ok();
     assert!(run("--device /etc/passwd:/dev/x busybox true").stderr.contains("not a device node"));
     run("busybox grep -q '^shm /dev/shm tmpfs' /proc/mounts").ok();
+    run("-e HOME= busybox sh -c 'env | grep -q ^HOME=/'").ok();
     assert_eq!(run("--ipc none busybox grep -c /dev/shm /proc/mounts").stdout, "0\n");
 
     let serve = "--network none busybox sh -c 'echo shared > /dev/shm/f; exec sleep 999'";

@@ -23,7 +23,9 @@ use crate::wire::Failure;
 pub fn environment(plan: &Plan, extra: &[String], user: &User, has_terminal: bool) -> Vec<String> {
     let mut env = plan.environment();
     env.extend(extra.iter().cloned());
-    if !env.iter().any(|entry| entry.starts_with("HOME=")) {
+    // runc also replaces an empty value.
+    if env.iter().rev().find_map(|entry| entry.strip_prefix("HOME=")).is_none_or(str::is_empty) {
+        env.retain(|entry| !entry.starts_with("HOME="));
         env.push(format!("HOME={}", user.home));
     }
     if has_terminal && !env.iter().any(|entry| entry.starts_with("TERM=")) {
