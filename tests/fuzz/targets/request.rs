@@ -19,10 +19,11 @@ mod api {
     pub mod fields;
     pub mod query;
     pub mod registry_auth;
+    pub mod version;
 }
 
 // The included modules refer to each other by these paths.
-use api::{container_spec, error, fields, registry_auth};
+use api::{container_spec, error, fields, registry_auth, version};
 use fields::Fields;
 
 fuzz_target!(|body: &[u8]| {
