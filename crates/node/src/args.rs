@@ -19,7 +19,7 @@ use crate::image_gc::Watermarks;
 /// Default log filter. The listed libraries log routine events as warnings, such as connection attempts to a down node,
 /// late netlink responses and calls to a stopped Raft instance. Their callers log the relevant failures.
 const DEFAULT_LOG_FILTER: &str =
-    "info,openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error";
+    "info,openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error,libcgroups=error";
 
 /// Default directories of registry CA certificates, for swarmd and Docker.
 const DEFAULT_REGISTRY_CERT_DIRS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/docker/certs.d"];
