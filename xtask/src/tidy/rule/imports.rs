@@ -116,6 +116,7 @@ const AGENT_DEPS: &[&str] = &[
 
 /// Crates that parse untrusted input.
 const FUZZ_DEPS: &[&str] = &[
+    "swarm-plugin",
     "swarm-api",
     "swarm-disk",
     "swarm-image",
