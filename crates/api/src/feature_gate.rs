@@ -6,7 +6,7 @@
 use crate::generated::{ContainerSpec, DockerSocket, Node, Privileges, TaskSpec, Userns};
 
 /// Feature level of this release. Increment it in each release that adds a field that is unsafe to drop.
-pub const CURRENT_LEVEL: u32 = 3;
+pub const CURRENT_LEVEL: u32 = 4;
 
 /// A feature that older nodes do not support.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,6 +40,8 @@ pub const REPORTED_RAFT: Feature =
     Feature { name: "Raft ticks and KeepOldSnapshots", min_level: 3 };
 /// Remote API clients and their roles. An older node would grant every client full access.
 pub const API_CLIENTS: Feature = Feature { name: "client", min_level: 1 };
+/// Join tokens that expire. An older manager would discard them, or the record of their use.
+pub const TEMPORARY_TOKENS: Feature = Feature { name: "a temporary join token", min_level: 4 };
 /// The cluster registry.
 pub const REGISTRY: Feature = Feature { name: "the cluster registry", min_level: 1 };
 /// The audit log. An older manager would discard its events.

@@ -11,7 +11,12 @@ pub(crate) const DIGEST_LEN: usize = 50;
 
 /// Returns the digest of a certificate.
 pub(crate) fn der_digest(certificate: &CertificateDer<'_>) -> String {
-    base36(digest(&SHA256, certificate).as_ref())
+    bytes_digest(certificate)
+}
+
+/// Returns the digest of arbitrary data.
+pub(crate) fn bytes_digest(data: &[u8]) -> String {
+    base36(digest(&SHA256, data).as_ref())
 }
 
 /// Returns the digest of the first certificate in `pem`.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use rand::Rng;
 use subtle::ConstantTimeEq;
-use swarm_api::id::{ID_LEN, new_id};
+use swarm_api::id::{ID_LEN, new_id, random_id};
 
 use crate::{Root, digest};
 
@@ -34,6 +34,21 @@ impl JoinToken {
         Self { root_digest: root.digest(), secret: new_id(rng) }
     }
 
+    /// Generates a token for the root CA with the digest `root_digest`.
+    pub fn random(root_digest: &str) -> Self {
+        Self { root_digest: root_digest.to_owned(), secret: random_id() }
+    }
+
+    /// Returns the digest of the whole token, which identifies it without revealing the secret.
+    pub fn digest(&self) -> String {
+        digest::bytes_digest(self.to_string().as_bytes())
+    }
+
+    /// Returns whether `text` has the format of a digest.
+    pub fn is_valid_digest(text: &str) -> bool {
+        text.len() == digest::DIGEST_LEN && is_base36(text)
+    }
+
     /// Returns the digest of the pinned root CA.
     pub fn root_digest(&self) -> &str {
         &self.root_digest
@@ -47,17 +62,17 @@ impl JoinToken {
     }
 }
 
+fn is_base36(text: &str) -> bool {
+    text.bytes().all(|b| b.is_ascii_digit() || b.is_ascii_lowercase())
+}
+
 impl FromStr for JoinToken {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
         let parts: Vec<&str> = text.trim().split('-').collect();
         let [PREFIX, VERSION, digest, secret] = parts[..] else { return Err(TokenError) };
-        let is_base36 = |t: &str| t.bytes().all(|b| b.is_ascii_digit() || b.is_ascii_lowercase());
-        if digest.len() != digest::DIGEST_LEN || secret.len() != ID_LEN {
-            return Err(TokenError);
-        }
-        if !is_base36(digest) || !is_base36(secret) {
+        if !Self::is_valid_digest(digest) || secret.len() != ID_LEN || !is_base36(secret) {
             return Err(TokenError);
         }
         Ok(Self { root_digest: digest.to_owned(), secret: secret.to_owned() })

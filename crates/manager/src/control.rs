@@ -95,6 +95,10 @@ control! {
     get_recovery_key(GetRecoveryKeyRequest) -> GetRecoveryKeyResponse =
         cluster::keys::get_recovery_key;
     rotate_root_ca(RotateRootCaRequest) -> RotateRootCaResponse = cluster::root_ca::rotate;
+    create_join_token(CreateJoinTokenRequest) -> CreateJoinTokenResponse =
+        cluster::join_token::create;
+    revoke_join_token(RevokeJoinTokenRequest) -> RevokeJoinTokenResponse =
+        cluster::join_token::revoke;
     create_api_client(CreateApiClientRequest) -> CreateApiClientResponse = api_client::create;
     remove_api_client(RemoveApiClientRequest) -> RemoveApiClientResponse = api_client::remove;
     get_registry(GetRegistryRequest) -> GetRegistryResponse = registry::get;

@@ -6,4 +6,5 @@ pub mod cluster_keys;
 pub(crate) mod hostname;
 pub(crate) mod revoke;
 pub(crate) mod root_rotation;
+pub(crate) mod temporary_token;
 pub(crate) mod tunnel_secret;

@@ -51,6 +51,15 @@ pub fn interface_addrs() -> Vec<InterfaceAddr> {
     .collect()
 }
 
+/// Returns the source address of the IPv4 route to `remote` (`HOST:PORT`), unless it is a loopback address. No packet is
+/// sent to `remote`.
+pub async fn source_addr(remote: &str) -> Option<IpAddr> {
+    let remote = tokio::net::lookup_host(remote).await.ok()?.find(SocketAddr::is_ipv4)?;
+    let socket = tokio::net::UdpSocket::bind("0.0.0.0:0").await.ok()?;
+    socket.connect(remote).await.ok()?;
+    Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_loopback())
+}
+
 /// Parses an address with an optional port: `192.0.2.1`, `192.0.2.1:2377`, `eth0`, `[2001:db8::1]:2377`.
 pub fn parse(text: &str, interfaces: &[InterfaceAddr]) -> Result<SocketAddr, AddressError> {
     if let Ok(socket) = text.parse::<SocketAddr>() {

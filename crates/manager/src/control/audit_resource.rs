@@ -31,6 +31,11 @@ audited_resources! { view;
     GetUnlockKeyRequest(_request) => "unlock key".into();
     GetRecoveryKeyRequest(_request) => "recovery key".into();
     RotateRootCaRequest(_request) => "root certificate".into();
+    CreateJoinTokenRequest(request) => match request.role() {
+        NodeRole::Worker => format!("join token {:.12} (worker)", request.digest),
+        NodeRole::Manager => format!("join token {:.12} (manager)", request.digest),
+    };
+    RevokeJoinTokenRequest(request) => format!("join token {:.12}", request.digest);
     CreateApiClientRequest(request) => format!("client {}", request.name);
     RemoveApiClientRequest(request) => format!("client {}", request.client);
     GetRegistryRequest(_request) => "registry".into();

@@ -12,6 +12,7 @@ use crate::error::ApiError;
 use crate::feature_gate::require_support;
 use crate::identity::tunnel_secret;
 
+pub mod join_token;
 pub mod keys;
 mod log_settings;
 pub mod root_ca;
@@ -118,7 +119,7 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Generates new join tokens. Existing nodes are not affected.
+/// Generates new join tokens and revokes the temporary tokens for the same roles. Existing nodes are not affected.
 fn rotate_join_tokens(
     cluster: &mut Cluster,
     request: &UpdateClusterRequest,
@@ -137,5 +138,9 @@ fn rotate_join_tokens(
     if request.rotate_manager_token {
         tokens.manager = token();
     }
+    root_ca.temporary_tokens.retain(|token| match token.role() {
+        NodeRole::Worker => !request.rotate_worker_token,
+        NodeRole::Manager => !request.rotate_manager_token,
+    });
     Ok(())
 }

@@ -65,6 +65,7 @@ pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
         root.key_pem.clear();
         if is_restricted(client) {
             root.join_tokens = None;
+            root.temporary_tokens.clear();
         }
         if let Some(rotation) = &mut root.rotation {
             rotation.key_pem.clear();

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::{calling_node, is_removed};
-use crate::identity::hostname;
+use crate::identity::{hostname, temporary_token};
 use crate::object_id;
 use failures::FailureLimit;
 use join_rate::{JoinRateLimiter, MAX_NODES};
@@ -61,8 +61,9 @@ impl NodeCa {
         let now = self.clock.now();
         let node_id = object_id::from_request(&request.csr_der);
         // Reject invalid tokens before starting a transaction.
-        let is_token_valid =
-            self.store.view().cluster().map(|c| role_for_token(c, &request.token).is_some());
+        let token: JoinToken = request.token.parse().map_err(|_| self.reject_token(now))?;
+        let granted_role = |cluster: &Cluster| role_for_token(cluster, &token, &node_id, now);
+        let is_token_valid = self.store.view().cluster().map(|c| granted_role(c).is_some());
         if !is_token_valid.ok_or_else(ApiError::initializing)? {
             return Err(self.reject_token(now));
         }
@@ -74,8 +75,7 @@ impl NodeCa {
         let issued = self.store.transact(self.clock.now_nanos(), |tx| {
             let view = tx.view().clone();
             let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
-            let role =
-                role_for_token(cluster, &request.token).ok_or_else(|| self.reject_token(now))?;
+            let role = granted_role(cluster).ok_or_else(|| self.reject_token(now))?;
             if let Some(node) = view.get::<Node>(&node_id) {
                 // The role may have changed since the first attempt.
                 return issue_node_certificate(
@@ -97,6 +97,9 @@ impl NodeCa {
             let mut node = new_node(&node_id, &request.hostname, spec);
             hostname::claim(&view, &Node::default(), &mut node, None);
             tx.create(node)?;
+            if let Some(updated) = temporary_token::consume(cluster, &token, &node_id) {
+                tx.update(updated)?;
+            }
             Ok::<_, ApiError>(issued)
         });
         let issued = issued.await?;
@@ -131,7 +134,8 @@ impl NodeCa {
     /// Returns the error for an invalid token. Valid tokens are never rate-limited.
     fn reject_token(&self, now: SystemTime) -> ApiError {
         let message = "a valid join token is necessary to join this cluster: run `swarmctl \
-                       join-token worker` or `swarmctl join-token manager` on a manager";
+                       join-token worker` or `swarmctl join-token manager` on a manager \
+                       (a temporary token may have expired or already been used)";
         self.record_failure(now, ApiError::Denied(message.into()))
     }
 
@@ -220,12 +224,19 @@ pub fn new_node(node_id: &str, hostname: &str, spec: NodeSpec) -> Node {
     }
 }
 
-/// Returns the role that the join token `text` grants, or `None` if the token is invalid.
-fn role_for_token(cluster: &Cluster, text: &str) -> Option<NodeRole> {
-    let provided: JoinToken = text.parse().ok()?;
+/// Returns the role that the token grants to the node `node_id`, or `None` if the token is invalid.
+fn role_for_token(
+    cluster: &Cluster,
+    provided: &JoinToken,
+    node_id: &str,
+    now: SystemTime,
+) -> Option<NodeRole> {
+    if let Some(token) = temporary_token::find_valid(cluster, provided, node_id, now) {
+        return Some(token.role());
+    }
     let tokens = cluster.root_ca.as_ref()?.join_tokens.as_ref()?;
     let matches = |expected: &str| {
-        expected.parse::<JoinToken>().is_ok_and(|expected| expected.matches(&provided))
+        expected.parse::<JoinToken>().is_ok_and(|expected| expected.matches(provided))
     };
     if matches(&tokens.manager) {
         return Some(NodeRole::Manager);

@@ -84,6 +84,7 @@ fn finish(cluster: &mut Cluster) -> Result<(), ApiError> {
         certificate_pem: rotation.certificate_pem,
         key_pem: rotation.key_pem,
         join_tokens: Some(JoinTokens { worker: token(), manager: token() }),
+        temporary_tokens: Vec::new(),
         rotation: None,
         digest: rotation.digest,
         cross_signed_pem,

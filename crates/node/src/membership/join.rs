@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::address::node::NodeAddresses;
 use crate::address::{self, interface_addrs};
 use crate::host::{Host, NO_CLUSTER};
-use crate::membership::enrollment::{Enrollment, enroll};
+use crate::membership::enrollment::{Enrollment, enroll, with_default_port};
 use crate::membership::member::bind_cluster_port;
 use crate::membership::{Member, Membership};
 use crate::recover::force;
@@ -116,6 +116,7 @@ impl Membership {
             advertise: request.advertise_addr.clone(),
             data_path: request.data_path_addr.clone(),
         };
+        let requested = with_routed_address(&self.host, requested, &request.remote_addrs).await;
         let mut settings = new_settings(&self.host, requested, 0)?;
         // Check the address before contacting a manager, so that a bind failure does not leave a stale node in the cluster.
         drop(
@@ -189,6 +190,26 @@ fn first_identity(cluster_id: &str, node_id: &str) -> Result<(Root, Identity), C
     )?;
     let identity = Identity::new(pem, key, root.certificate_pem().to_owned())?;
     Ok((root, identity))
+}
+
+/// On a host with several addresses and no configured one, advertises the source address of the route to a manager, as
+/// Docker does.
+async fn with_routed_address(
+    host: &Host,
+    mut requested: RequestedAddresses,
+    managers: &[String],
+) -> RequestedAddresses {
+    let effective = requested.clone().with_fallback(&RequestedAddresses::from_args(&host.args));
+    let resolved = NodeAddresses::resolve(&effective, &interface_addrs());
+    if matches!(resolved, Err(address::AddressError::Ambiguous(_))) {
+        for manager in managers {
+            if let Some(ip) = address::source_addr(&with_default_port(manager)).await {
+                requested.advertise = ip.to_string();
+                break;
+            }
+        }
+    }
+    requested
 }
 
 /// Builds the settings of a new member, using the daemon's flags for unspecified addresses. Port 0 selects the default.

@@ -77,6 +77,7 @@ const DEPLOY_METHODS: &str = "\
     AbandonVolume RemoveVolume";
 const ADMIN_METHODS: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
+    CreateJoinToken RevokeJoinToken \
     GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota \
     SetBackupTarget RemoveBackupTarget GetBackupRepository";
 const DISPATCHER_METHODS: &str =

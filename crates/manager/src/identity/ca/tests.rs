@@ -78,6 +78,48 @@ async fn retried_join_yields_same_node() {
     assert_eq!(swarm.store.view().count::<Node>(), 1);
 }
 
+/// Registers a temporary worker token that expires at `expires_at`.
+async fn temporary(swarm: &Swarm, expires_at: SystemTime, single_use: bool) -> String {
+    let token = JoinToken::random(&"1".repeat(50));
+    let record = TemporaryJoinToken {
+        digest: token.digest(),
+        role: NodeRole::Worker.into(),
+        expires_at: Some(swarm_api::time::timestamp(expires_at)),
+        single_use,
+        used_by: String::new(),
+    };
+    let commit = swarm.store.transact(0, |tx| {
+        let mut cluster = tx.view().cluster().cloned().unwrap();
+        cluster.root_ca.as_mut().unwrap().temporary_tokens.push(record.clone());
+        tx.update(cluster)
+    });
+    commit.await.map_err(|e: StoreError| e).unwrap();
+    token.to_string()
+}
+
+#[tokio::test]
+async fn single_use_token_admits_one_node_and_its_retries() {
+    let swarm = swarm().await;
+    let token = temporary(&swarm, SystemTime::now() + Duration::from_secs(600), true).await;
+    let (a, b) = (csr(), csr());
+    let (first, second) = tokio::join!(swarm.join(&a, &token), swarm.join(&b, &token));
+    assert_ne!(first.is_ok(), second.is_ok());
+    let (admitted, rejected) = if first.is_ok() { (a, b) } else { (b, a) };
+    assert_eq!(swarm.join(&admitted, &token).await.unwrap().role(), NodeRole::Worker);
+    assert!(swarm.join(&rejected, &token).await.is_err());
+    assert_eq!(swarm.store.view().count::<Node>(), 1);
+}
+
+#[tokio::test]
+async fn temporary_token_admits_nodes_until_it_expires() {
+    let swarm = swarm().await;
+    let valid = temporary(&swarm, SystemTime::now() + Duration::from_secs(600), false).await;
+    let expired = temporary(&swarm, SystemTime::now() - Duration::from_secs(1), false).await;
+    assert!(swarm.join(&csr(), &valid).await.is_ok() && swarm.join(&csr(), &valid).await.is_ok());
+    let status = swarm.join(&csr(), &expired).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::PermissionDenied);
+}
+
 #[tokio::test]
 async fn invalid_token_creates_no_node() {
     let swarm = swarm().await;
