@@ -9,10 +9,11 @@ use crate::error::{BuildError, Result};
 /// Directory of the registered `binfmt_misc` handlers.
 const BINFMT_DIR: &str = "/proc/sys/fs/binfmt_misc";
 /// OCI architecture names and their QEMU equivalents.
-const QEMU_ARCHES: [(&str, &str); 8] = [
+const QEMU_ARCHES: [(&str, &str); 9] = [
     ("amd64", "x86_64"),
     ("arm64", "aarch64"),
     ("386", "i386"),
+    ("arm", "arm"),
     ("loong64", "loongarch64"),
     ("mips64le", "mips64el"),
     ("ppc64le", "ppc64le"),
@@ -44,8 +45,9 @@ pub fn is_same_platform(a: &Platform, b: &Platform) -> bool {
 /// Fails with an installation hint if this node cannot run commands for `platform`.
 pub async fn check_can_run(platform: &Platform) -> Result<()> {
     let host = Platform::host();
-    let is_32_bit_compatible =
-        (host.architecture.as_str(), platform.architecture.as_str()) == ("amd64", "386");
+    let architectures = (host.architecture.as_str(), platform.architecture.as_str());
+    let is_32_bit_compatible = matches!(architectures, ("amd64", "386") | ("arm64", "arm"))
+        && swarm_engine::cpu::supports_32_bit();
     if is_same_platform(platform, &host) || platform.os == host.os && is_32_bit_compatible {
         return Ok(());
     }

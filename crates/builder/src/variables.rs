@@ -42,6 +42,7 @@ impl GlobalArgs {
     ) -> Result<Self, ParseError> {
         let mut declared = BTreeMap::new();
         for (kind, platform) in [("TARGET", target), ("BUILD", &Platform::host())] {
+            let platform = platform.normalized();
             let variant = platform.variant.clone().unwrap_or_default();
             for (name, value) in [
                 ("PLATFORM", platform.to_string()),

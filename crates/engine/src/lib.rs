@@ -6,6 +6,7 @@
 mod apparmor;
 pub mod cdi;
 pub mod cgroup;
+pub mod cpu;
 mod diff;
 mod disk_usage;
 pub mod docker_root;

@@ -3,6 +3,8 @@
 //! The `oci-spec` crate's types are not used because they reject documents that Docker accepts, such as descriptors
 //! without a media type.
 
+mod variant;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -126,7 +128,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Selects the entry for `target`. A sole entry without a platform also matches.
+    /// Selects the entry with the newest variant that `target` can run. A sole entry without a platform also matches.
     pub(super) fn select(&self, name: &str, target: &Platform) -> Result<&Descriptor> {
         let is_compatible = |entry: &&Descriptor| {
             entry.platform.as_ref().is_some_and(|p| p.is_compatible_with(target))
@@ -135,8 +137,10 @@ impl Index {
         let entries = || self.manifests.iter();
         let sole_entry =
             || entries().find(|_| self.manifests.len() == 1).filter(|e| e.platform.is_none());
-        let entry =
-            entries().find(is_exact).or_else(|| entries().find(is_compatible)).or_else(sole_entry);
+        let level = |entry: &&Descriptor| entry.platform.as_ref()?.level_within(target);
+        // `max_by_key` returns the last of equal entries, and the first one must win.
+        let best_entry = || entries().rev().filter(is_compatible).max_by_key(level);
+        let entry = entries().find(is_exact).or_else(best_entry).or_else(sole_entry);
         if self.manifests.is_empty() {
             return Err(ImageError::Invalid(format!("manifest list {name} is empty")));
         }
@@ -212,7 +216,8 @@ impl Platform {
                 == canonical_architecture(&target.architecture)
             && (self.variant == target.variant
                 || self.variant.is_none()
-                || target.variant.is_none())
+                || target.variant.is_none()
+                || self.level_within(target).is_some())
     }
 }
 

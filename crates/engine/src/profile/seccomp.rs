@@ -10,7 +10,7 @@ pub enum Condition {
     Masked(u32, u64, u64),
 }
 
-/// System calls that are always allowed.
+/// System calls that are always allowed. The last two lines are specific to x86 and to 32-bit Arm.
 pub const ALWAYS_ALLOWED: &str = "
 accept accept4 access adjtimex alarm bind brk cachestat capget capset chdir chmod chown chown32
 clock_adjtime clock_adjtime64 clock_getres clock_getres_time64 clock_gettime clock_gettime64
@@ -54,6 +54,7 @@ timerfd_gettime timerfd_gettime64 timerfd_settime timerfd_settime64 times tkill 
 truncate64 ugetrlimit umask uname unlink unlinkat uretprobe utime utimensat utimensat_time64
 utimes vfork vmsplice wait4 waitid waitpid write writev process_vm_readv process_vm_writev ptrace
 arch_prctl modify_ldt
+arm_fadvise64_64 arm_sync_file_range breakpoint cacheflush set_tls sync_file_range2
 ";
 
 /// System calls that require a capability.

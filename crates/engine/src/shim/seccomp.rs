@@ -15,7 +15,7 @@ use crate::plan::{Plan, SeccompFilter};
 use crate::profile::seccomp::{Condition, allow_rules};
 
 /// Cache format version, included in file names. Increment it when the default profile or compiler settings change.
-const CACHE_VERSION: u32 = 3;
+const CACHE_VERSION: u32 = 4;
 
 /// Returns whether the filter sends user notifications to the shim.
 pub fn needs_notifier(plan: &Plan) -> bool {

@@ -84,12 +84,7 @@ async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<Opt
     let Ok(image) = api.engine().images().get(reference).await else { return Ok(None) };
     let Some(requested) = requested else { return Ok(foreign_platform_warning(&image.platform)) };
     let actual = &image.platform;
-    let variant_matches = requested.variant.is_none()
-        || actual.variant.is_none()
-        || requested.variant == actual.variant;
-    if (&requested.os, &requested.architecture) == (&actual.os, &actual.architecture)
-        && variant_matches
-    {
+    if actual.is_compatible_with(&requested) {
         return Ok(None);
     }
     let display = |platform: &Platform| format!("{}/{}", platform.os, platform.architecture);
