@@ -1,5 +1,7 @@
 //! Container cgroups for cgroup v1 and v2. Limits are applied by libcgroups.
 //!
+//! - [`driver`]: selects the cgroupfs or the systemd driver.
+//! - [`scope`]: the systemd driver.
 //! - [`subtree`]: enables controllers for container cgroups (v2).
 //! - [`path`]: the location of a container's cgroup.
 //! - [`block_io`]: per-device block I/O limits.
@@ -11,10 +13,12 @@
 
 pub mod block_io;
 pub mod device;
+pub mod driver;
 pub mod limits;
 pub mod oom;
 pub mod path;
 pub mod running;
+pub mod scope;
 pub mod subtree;
 pub mod usage;
 
@@ -23,6 +27,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use scope::Scope;
 use subtree::SubtreeError;
 
 use crate::profile::device::Rule;
@@ -59,15 +64,26 @@ pub fn is_unified() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
 
-/// Prepares the ancestors of a container's cgroup (see [`subtree`]). Has no effect on cgroup v1.
+/// Prepares the ancestors of a container's cgroup (see [`subtree`]). Has no effect on cgroup v1, or in a systemd scope,
+/// which the shim prepares.
 pub fn prepare_ancestors(cgroup: &str) -> Result<(), SubtreeError> {
+    if Scope::of(cgroup).is_some() {
+        return Ok(());
+    }
     let Some((parent, _)) = cgroup.rsplit_once('/').filter(|_| is_unified()) else { return Ok(()) };
     subtree::prepare(Path::new(ROOT), &process_cgroup("self").unwrap_or_default(), parent)
 }
 
 /// Returns the cgroup of the process that copies the files of a stopped container.
 pub fn file_helper_cgroup(cgroup: &str) -> String {
-    format!("{cgroup}-files")
+    const SUFFIX: &str = "-files";
+    Scope::of(cgroup)
+        .map_or_else(|| format!("{cgroup}{SUFFIX}"), |scope| scope.sibling_cgroup(SUFFIX))
+}
+
+/// Moves the calling process into the systemd scope of `cgroup`, if it has one.
+pub fn enter_scope(cgroup: &str) -> Result<(), String> {
+    Scope::of(cgroup).map_or(Ok(()), |scope| scope.enter())
 }
 
 /// Returns whether the host supports device restrictions. Always true on cgroup v2.

@@ -76,7 +76,7 @@ pub struct EngineConfig {
     pub run_dir: PathBuf,
     /// Path to the `swarmd-shim` binary.
     pub shim_path: PathBuf,
-    /// Ancestor of the container cgroups; see [`crate::cgroup::path`].
+    /// Ancestor of the container cgroups; see [`crate::cgroup::driver`].
     pub cgroup_parent: String,
     /// CDI directories and default namespace modes.
     pub runtime: crate::RuntimeConfig,
@@ -94,6 +94,7 @@ pub struct Engine {
 
 struct Inner {
     config: EngineConfig,
+    cgroups: crate::cgroup::driver::Layout,
     images: ImageStore,
     volumes: VolumeStore,
     containers: Mutex<ContainerTable>,
@@ -234,7 +235,10 @@ impl Engine {
                 .await
                 .map_err(EngineError::io(format!("create {}", dir.display())))?;
         }
-        let cgroup = crate::cgroup::path::for_container(&config.cgroup_parent, "", "any");
+        let (driver, parent) = (config.runtime.cgroup_driver, config.cgroup_parent.clone());
+        let detect = move || crate::cgroup::driver::Layout::detect(driver, &parent);
+        let cgroups = spawn_blocking(detect).await??;
+        let cgroup = cgroups.default_cgroup("any");
         // Prepare the cgroups early, because this may move the daemon to another cgroup. On failure, the engine still
         // opens, and creating a container fails with the same error.
         if let Err(error) =
@@ -254,6 +258,7 @@ impl Engine {
         let volumes = volumes.with_plugins(Registry::new(config.plugin_dirs.clone()));
         let inner = Inner {
             config,
+            cgroups,
             images,
             volumes,
             containers: Mutex::default(),
@@ -273,6 +278,11 @@ impl Engine {
     /// Returns the node's runtime settings.
     pub fn runtime_config(&self) -> &crate::RuntimeConfig {
         &self.inner.config.runtime
+    }
+
+    /// Returns the cgroup driver and the parent cgroup of new containers.
+    pub fn cgroups(&self) -> &crate::cgroup::driver::Layout {
+        &self.inner.cgroups
     }
 
     /// Returns the image store.

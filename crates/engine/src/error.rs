@@ -56,6 +56,9 @@ pub enum EngineError {
     /// Container cgroups cannot be created under the configured parent.
     #[error(transparent)]
     Cgroup(#[from] crate::cgroup::subtree::SubtreeError),
+    /// The configured cgroup driver cannot be used.
+    #[error(transparent)]
+    CgroupDriver(#[from] crate::cgroup::driver::DriverError),
     /// The shim failed to set up the container or is not responding.
     #[error("container {container}: {message}")]
     Shim { container: String, message: String },

@@ -14,6 +14,8 @@ pub struct RuntimeConfig {
     pub default_shm: SharedMemory,
     /// Cgroup namespace of standalone containers that do not specify one.
     pub default_cgroup_namespace: Sharing,
+    /// Cgroup driver, or `None` to select one for the host.
+    pub cgroup_driver: Option<cgroup::driver::Driver>,
 }
 
 impl Default for RuntimeConfig {
@@ -23,6 +25,7 @@ impl Default for RuntimeConfig {
             cdi_spec_dirs: cdi::DEFAULT_SPEC_DIRS.map(PathBuf::from).into(),
             default_shm: SharedMemory::Private,
             default_cgroup_namespace: namespace,
+            cgroup_driver: None,
         }
     }
 }

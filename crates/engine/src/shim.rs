@@ -113,6 +113,7 @@ impl Arguments {
 
 fn run(arguments: &Arguments) -> Result<(), String> {
     detach()?;
+    crate::cgroup::enter_scope(&planned_cgroup(arguments)?)?;
     // Open these before unsharing so that they refer to the host's mounts rather than this process's copies.
     let shared = SharedMounts::open(&arguments.shared_mounts)?;
     let host = HostRoot::open()?;
@@ -172,6 +173,19 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         started_at: None,
     };
     serve::run(container, listener, streams, log, notifier)
+}
+
+/// Reads only the cgroup from the plan, because the shim would retain the memory that the whole plan requires.
+fn planned_cgroup(arguments: &Arguments) -> Result<String, String> {
+    #[derive(serde::Deserialize)]
+    struct Location {
+        cgroup: String,
+    }
+    let text = std::fs::read(arguments.dir.join(file::PLAN))
+        .map_err(|e| format!("failed to read plan: {e}"))?;
+    let location: Location =
+        serde_json::from_slice(&text).map_err(|e| format!("failed to parse plan: {e}"))?;
+    Ok(location.cgroup)
 }
 
 fn open_log(arguments: &Arguments) -> Writer {

@@ -53,7 +53,7 @@ pub struct Args {
     /// Node hostname (default: the system hostname)
     #[arg(long)]
     pub hostname: Option<String>,
-    /// Parent cgroup for containers. A custom parent also contains the containers that specify their own parent
+    /// Parent cgroup for containers: a path or a systemd slice. A custom parent also contains containers that specify a parent
     #[arg(long, default_value = swarm_engine::cgroup::path::DEFAULT_PARENT, value_name = "CGROUP")]
     pub cgroup_parent: String,
     #[command(flatten)]

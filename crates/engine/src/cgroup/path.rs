@@ -3,7 +3,7 @@
 /// The daemon's default parent cgroup.
 pub const DEFAULT_PARENT: &str = "swarmd";
 /// Parent of the containers that do not request one. Monitoring tools recognize containers by `docker/<ID>`.
-const CONTAINER_PARENT: &str = "docker";
+pub(super) const CONTAINER_PARENT: &str = "docker";
 
 /// Returns the absolute cgroup path of the container `id`. `requested` is the container's parent cgroup, or empty.
 ///

@@ -12,7 +12,8 @@ use libcontainer::container::Container;
 use libcontainer::oci_spec::runtime::LinuxResources;
 
 use super::limits::oci_resources;
-use super::{ROOT, block_io, is_unified, restrict_devices};
+use super::scope::Scope;
+use super::{PROCS_FILE, ROOT, block_io, is_unified, restrict_devices};
 use crate::plan::{Devices, Plan};
 use crate::profile::device::rules;
 
@@ -28,13 +29,23 @@ fn cgroup_manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
 
 /// Creates the plan's cgroup, moves the process `pid` into it, and applies the limits and device rules.
 pub fn add_main_process(plan: &Plan, pid: i32) -> io::Result<()> {
-    // libcgroups uses the `Pid` type of a different nix version, which can only be obtained through `Container`.
-    let pid = Container::default().set_pid(pid).pid().ok_or(io::ErrorKind::InvalidInput)?;
-    cgroup_manager(&plan.cgroup)?.add_task(pid).map_err(io::Error::other)?;
+    add_process(&plan.cgroup, pid)?;
     apply_limits(plan)?;
     block_io::apply(&plan.cgroup, &plan.resources.block_io)?;
     // On cgroup v1, the device rules are applied with the limits.
     if is_unified() { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
+}
+
+fn add_process(cgroup: &str, pid: i32) -> io::Result<()> {
+    // libcgroups would enable controllers in all ancestors, including those that systemd manages.
+    if Scope::of(cgroup).is_some() {
+        let group = Path::new(ROOT).join(cgroup.trim_start_matches('/'));
+        fs::create_dir_all(&group)?;
+        return fs::write(group.join(PROCS_FILE), pid.to_string());
+    }
+    // libcgroups uses the `Pid` type of a different nix version, which can only be obtained through `Container`.
+    let pid = Container::default().set_pid(pid).pid().ok_or(io::ErrorKind::InvalidInput)?;
+    cgroup_manager(cgroup)?.add_task(pid).map_err(io::Error::other)
 }
 
 /// Applies the plan's resource limits to a running container.

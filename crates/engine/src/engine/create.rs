@@ -150,11 +150,19 @@ impl Engine {
     /// Returns the cgroup of a container that has no record. The shim stores the path in the run directory.
     pub(super) fn orphan_cgroup(&self, id: &str) -> String {
         let stored = fs::read_to_string(self.run_dir(id).join(crate::shim::CGROUP_FILE)).ok();
-        stored.filter(|path| path.ends_with(id)).unwrap_or_else(|| self.cgroup_path(id, ""))
+        stored
+            .filter(|path| path.ends_with(id))
+            .unwrap_or_else(|| self.cgroups().default_cgroup(id))
     }
 
-    fn cgroup_path(&self, id: &str, parent: &str) -> String {
-        cgroup::path::for_container(&self.inner.config.cgroup_parent, parent, id)
+    /// Moves a stopped container to the current cgroup driver, unless its parent cgroup requires the previous one.
+    pub(super) fn migrate_cgroup(&self, record: &mut Record) {
+        if cgroup::driver::Driver::of(&record.plan.cgroup) != self.cgroups().driver()
+            && let Ok(path) =
+                self.cgroups().container_cgroup(&record.spec.cgroup_parent, &record.id)
+        {
+            record.plan.cgroup = path;
+        }
     }
 
     /// Builds the record and the plan, and writes the files for the shim. Performs blocking I/O.
@@ -236,6 +244,7 @@ impl Engine {
         let hostname = spec.effective_hostname(id).to_owned();
         let capabilities = resolve::capabilities(spec, cgroup::supports_device_limits());
         let capabilities = capabilities.map_err(&invalid)?;
+        let cgroup = self.cgroups().container_cgroup(&spec.cgroup_parent, id);
         Ok(Plan {
             id: id.to_owned(),
             name,
@@ -243,7 +252,7 @@ impl Engine {
             dir: self.container_dir(id),
             writable_layer: spec.writable_layer.clone(),
             seccomp_dir: self.inner.config.root.join("filters"),
-            cgroup: self.cgroup_path(id, &spec.cgroup_parent),
+            cgroup: cgroup.map_err(|error| invalid(error.to_string()))?,
             args: resolve::args(spec, image).map_err(&invalid)?,
             env: resolve::env(spec, image, &hostname),
             run_env: Vec::new(),

@@ -78,6 +78,7 @@ fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, St
         .map_err(|e| format!("failed to create {}: {e}", run_dir.display()))?;
     // A helper that was killed leaves its cgroup behind.
     cgroup::remove(&plan.cgroup).map_err(|e| format!("failed to remove cgroup: {e}"))?;
+    cgroup::enter_scope(&plan.cgroup)?;
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     nix::sched::unshare(CloneFlags::CLONE_NEWNS)
         .and_then(|()| nix::mount::mount(None::<&str>, "/", None::<&str>, private, None::<&str>))

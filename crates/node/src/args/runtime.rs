@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use swarm_engine::cgroup::driver::Driver;
 use swarm_engine::{RuntimeConfig, SharedMemory, Sharing, cdi};
 
 /// Container runtime flags.
@@ -17,6 +18,16 @@ pub struct RuntimeArgs {
     /// Default cgroup namespace of standalone containers and build steps (default: private on cgroup v2, host on cgroup v1)
     #[arg(long, value_name = "MODE")]
     default_cgroupns_mode: Option<CgroupnsMode>,
+    /// Cgroup driver; auto selects systemd if it manages this host's cgroup v2 hierarchy and --cgroup-parent is not a path
+    #[arg(long, value_name = "DRIVER", default_value = "auto")]
+    cgroup_driver: CgroupDriver,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum CgroupDriver {
+    Auto,
+    Systemd,
+    Cgroupfs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -45,6 +56,11 @@ impl RuntimeArgs {
                 Some(CgroupnsMode::Host) => Sharing::Host,
                 Some(CgroupnsMode::Private) => Sharing::Private,
                 None => RuntimeConfig::default().default_cgroup_namespace,
+            },
+            cgroup_driver: match self.cgroup_driver {
+                CgroupDriver::Auto => None,
+                CgroupDriver::Systemd => Some(Driver::Systemd),
+                CgroupDriver::Cgroupfs => Some(Driver::Cgroupfs),
             },
         }
     }

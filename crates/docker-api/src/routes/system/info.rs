@@ -31,8 +31,6 @@ const CLUSTER_INFO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Binary of the runtime, which also serves as the init process for containers that request one.
 const RUNTIME: &str = "swarmd-shim";
-/// Placeholder path below the containers' parent cgroup, used to detect the available controllers.
-const PROBE_CGROUP: &str = "swarmd/any";
 
 pub async fn info(
     State(api): State<Api>,
@@ -59,7 +57,7 @@ pub async fn info(
         event_listeners: api.events().subscriber_count(),
         async_tasks: tokio::runtime::Handle::current().metrics().num_alive_tasks(),
         swarm: swarm_info(&api).await,
-        ..host_info(api.system_info())
+        ..host_info(api.system_info(), api.engine().cgroups())
     }))
 }
 
@@ -70,7 +68,7 @@ async fn cdi_devices(spec_dirs: Vec<PathBuf>) -> Vec<DeviceInfo> {
 }
 
 /// Returns host information that is independent of the workload.
-fn host_info(system: &SystemInfo) -> Info {
+fn host_info(system: &SystemInfo, cgroups: &cgroup::driver::Layout) -> Info {
     let description = (system.describe_node)();
     let resources = description.resources.clone().unwrap_or_default();
     let [operating_system, os_version] = system.distribution.clone();
@@ -95,9 +93,10 @@ fn host_info(system: &SystemInfo) -> Info {
         plugins: plugins(&description),
         registry_config: registry_config(&system.insecure_registries, &system.registry_mirrors),
         debug: system.is_debug,
-        swap_limit: cgroup::supports_swap_limit(PROBE_CGROUP),
-        pids_limit: cgroup::supports_pids_limit(PROBE_CGROUP),
+        swap_limit: cgroup::supports_swap_limit(&cgroups.probe_cgroup()),
+        pids_limit: cgroup::supports_pids_limit(&cgroups.probe_cgroup()),
         oom_kill_disable: cgroup::supports_oom_kill_disable(),
+        cgroup_driver: cgroups.driver().name().into(),
         cgroup_version: if is_cgroup_v2 { "2" } else { "1" }.into(),
         ..static_info()
     }
@@ -114,7 +113,6 @@ fn static_info() -> Info {
         cpu_cfs_quota: true,
         cpu_shares: true,
         cpu_set: true,
-        cgroup_driver: "cgroupfs".into(),
         ipv4_forwarding: true,
         index_server_address: "https://index.docker.io/v1/".into(),
         runtimes: [(DEFAULT_RUNTIME.into(), Runtime { path: RUNTIME.into() })].into(),

@@ -1,0 +1,170 @@
+//! The systemd cgroup driver, which runs each container and its shim in a transient, delegated scope (ADR 70).
+//!
+//! ```text
+//! system.slice/swarmd-SHORT_ID.scope      managed by systemd
+//! ├─ shim                                 keeps the scope active until the exit status is recorded
+//! └─ docker/ID                            the container, with its limits and device rules
+//! ```
+//!
+//! systemd never writes below a delegated scope, so the container's cgroup is managed as with the cgroupfs driver.
+
+mod bus;
+mod message;
+mod slice;
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use self::bus::BusError;
+use self::message::Value;
+pub use self::slice::Slice;
+use super::path::CONTAINER_PARENT;
+use super::{PROCS_FILE, ROOT, process_cgroup, subtree};
+
+const UNIT_SUFFIX: &str = ".scope";
+/// Number of characters of the container ID in the unit name, as in `docker ps`. With the full ID, monitoring tools
+/// would report the scope as a second container.
+const SHORT_ID_LEN: usize = 12;
+const SHIM_LEAF: &str = "shim";
+/// Units that stop before the scope does, so that the daemon stops containers at shutdown even if their slice is stopping.
+const DAEMON_UNITS: &[&str] = &["swarmd.service", "swarmd-shutdown.service"];
+/// Time for the scope of the container's previous run to disappear before it is stopped.
+const PREVIOUS_SCOPE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which starting a scope is no longer retried.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
+
+/// Checks that systemd is the init process of the caller's PID and cgroup namespaces and accepts connections.
+pub fn check_systemd() -> Result<(), String> {
+    let pid = bus::systemd_pid().map_err(|error| format!("systemd is not reachable: {error}"))?;
+    if pid != 1 || process_cgroup("1").as_deref() != Some("/init.scope") {
+        return Err("systemd runs in a different PID or cgroup namespace".to_owned());
+    }
+    Ok(())
+}
+
+/// Returns the cgroup of the container `id` in `slice`.
+pub fn container_cgroup(slice: &Slice, id: &str) -> String {
+    format!("{}/{}{UNIT_SUFFIX}/{CONTAINER_PARENT}/{id}", slice.path(), unit_prefix(id))
+}
+
+fn unit_prefix(id: &str) -> String {
+    let id = id.split_once('-').map_or(id, |(id, _suffix)| id);
+    format!("swarmd-{}", id.get(..SHORT_ID_LEN).unwrap_or(id))
+}
+
+/// The scope that contains a container's cgroup.
+#[derive(Debug)]
+pub struct Scope<'a> {
+    /// Absolute cgroup path of the scope.
+    path: &'a str,
+    unit: &'a str,
+    slice: Slice,
+    /// Name of the container's cgroup.
+    leaf: &'a str,
+}
+
+impl<'a> Scope<'a> {
+    /// Returns the scope of a container's cgroup, or `None` if the cgroup belongs to the cgroupfs driver.
+    pub fn of(cgroup: &'a str) -> Option<Self> {
+        let (parent, leaf) = cgroup.rsplit_once('/')?;
+        let path = parent.strip_suffix(CONTAINER_PARENT)?.strip_suffix('/')?;
+        let (slice, unit) = path.rsplit_once('/')?;
+        let slice = Slice::from_path(slice)?;
+        let is_scope = unit.starts_with(&unit_prefix(leaf)) && unit.ends_with(UNIT_SUFFIX);
+        is_scope.then_some(Self { path, unit, slice, leaf })
+    }
+
+    /// Returns a cgroup in a separate scope. `suffix` starts with a dash and is appended to both names.
+    pub fn sibling_cgroup(&self, suffix: &str) -> String {
+        let stem = self.path.strip_suffix(UNIT_SUFFIX).unwrap_or(self.path);
+        format!("{stem}{suffix}{UNIT_SUFFIX}/{CONTAINER_PARENT}/{}{suffix}", self.leaf)
+    }
+
+    /// Starts the scope with the calling process as its shim, and prepares the ancestors of the container's cgroup.
+    /// systemd removes the scope when its last process exits.
+    pub fn enter(&self) -> Result<(), String> {
+        let unit = self.unit;
+        self.start().map_err(|error| format!("failed to start systemd unit {unit}: {error}"))?;
+        if !self.contains_caller() {
+            return Err(format!("systemd did not create unit {unit} in cgroup {}", self.path));
+        }
+        let directory = Path::new(ROOT).join(self.path.trim_start_matches('/'));
+        let leaf = directory.join(SHIM_LEAF);
+        fs::create_dir_all(&leaf)
+            .and_then(|()| fs::write(leaf.join(PROCS_FILE), "0"))
+            .map_err(|error| format!("failed to join cgroup {}: {error}", leaf.display()))?;
+        subtree::prepare(&directory, SHIM_LEAF, CONTAINER_PARENT).map_err(|error| error.to_string())
+    }
+
+    fn contains_caller(&self) -> bool {
+        process_cgroup("self").as_deref() == Some(self.path)
+    }
+
+    fn start(&self) -> Result<(), BusError> {
+        let started_at = Instant::now();
+        loop {
+            match self.request_start() {
+                Ok(()) => return Ok(()),
+                // The connection was lost after systemd had accepted the request.
+                Err(BusError::Io(_) | BusError::UnitExists) if self.contains_caller() => {
+                    return Ok(());
+                }
+                Err(error @ BusError::Failed(_)) => return Err(error),
+                Err(error) if started_at.elapsed() > START_TIMEOUT => return Err(error),
+                Err(BusError::UnitExists) if started_at.elapsed() > PREVIOUS_SCOPE_TIMEOUT => {
+                    super::kill(self.path);
+                    // This fails if the unit has disappeared in the meantime.
+                    let _ = bus::stop_unit(self.unit);
+                }
+                Err(_) => {}
+            }
+            std::thread::sleep(RETRY_DELAY);
+        }
+    }
+
+    fn request_start(&self) -> Result<(), BusError> {
+        let (description, slice) = (format!("swarmd container {}", self.leaf), self.slice.name());
+        bus::start_transient_unit(
+            self.unit,
+            &[
+                ("Description", Value::String(&description)),
+                ("Slice", Value::String(&slice)),
+                ("PIDs", Value::U32s(&[std::process::id()])),
+                ("Delegate", Value::Bool(true)),
+                // The container's cgroup has its own limit.
+                ("TasksMax", Value::U64(u64::MAX)),
+                // By default, systemd would send SIGTERM to the container as soon as the host starts to shut down.
+                ("DefaultDependencies", Value::Bool(false)),
+                ("Before", Value::Strings(DAEMON_UNITS)),
+                ("CollectMode", Value::String("inactive-or-failed")),
+            ],
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: &str = "0123456789abcdef";
+
+    #[test]
+    fn derives_units_from_cgroups() {
+        for name in ["system.slice", "a-b.slice", "-.slice", "io.slice", "_a.slice"] {
+            let cgroup = container_cgroup(&Slice::parse(name).unwrap(), ID);
+            let scope = Scope::of(&cgroup).unwrap();
+            assert_eq!((scope.unit, &*scope.slice.name()), ("swarmd-0123456789ab.scope", name));
+            let sibling = scope.sibling_cgroup("-files");
+            assert_eq!(Scope::of(&sibling).unwrap().unit, "swarmd-0123456789ab-files.scope");
+        }
+    }
+
+    #[test]
+    fn cgroupfs_paths_have_no_scope() {
+        for parent in ["", "/swarmd", "/system.slice", "/system.slice/swarmd-other.scope"] {
+            assert!(Scope::of(&format!("{parent}/docker/{ID}")).is_none(), "{parent}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Blocking client for systemd's private D-Bus socket, which is available to root even if no bus daemon is running.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::time::{Duration, Instant};
+
+use nix::sys::socket::{getsockopt, sockopt};
+
+use super::message::{Encoder, Message, Value};
+
+const SOCKET: &str = "/run/systemd/private";
+/// Maximum time for a call and its job. systemd does not respond while it reloads.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Authenticates as UID 0, whose decimal digit is encoded in hexadecimal.
+const HANDSHAKE: &[u8] = b"\0AUTH EXTERNAL 30\r\nBEGIN\r\n";
+const MAX_HANDSHAKE_RESPONSE_LEN: u64 = 512;
+const UNIT_EXISTS: &str = "org.freedesktop.systemd1.UnitExists";
+
+/// Error from a call to systemd.
+#[derive(Debug, thiserror::Error)]
+pub enum BusError {
+    /// The connection failed, which also happens while systemd re-executes itself.
+    #[error("{SOCKET}: {0}")]
+    Io(#[from] io::Error),
+    /// A unit with the same name is still loaded.
+    #[error("the unit already exists")]
+    UnitExists,
+    /// The call was rejected, or its job failed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Returns the PID of systemd in the caller's PID namespace, or 0 if it is outside of it.
+pub fn systemd_pid() -> Result<i32, BusError> {
+    let stream = UnixStream::connect(SOCKET)?;
+    Ok(getsockopt(&stream, sockopt::PeerCredentials).map_err(io::Error::from)?.pid())
+}
+
+/// Creates a transient unit and waits until it has started.
+pub fn start_transient_unit(name: &str, properties: &[(&str, Value<'_>)]) -> Result<(), BusError> {
+    let mut arguments = Encoder::default();
+    arguments.string(name);
+    arguments.string("fail");
+    arguments.properties(properties);
+    // No auxiliary units.
+    arguments.properties(&[]);
+    run_job(&arguments.into_call("StartTransientUnit", "ssa(sv)a(sa(sv))"))
+}
+
+/// Stops a unit and waits until it is inactive.
+pub fn stop_unit(name: &str) -> Result<(), BusError> {
+    let mut arguments = Encoder::default();
+    arguments.string(name);
+    arguments.string("replace");
+    run_job(&arguments.into_call("StopUnit", "ss"))
+}
+
+fn connect() -> Result<BufReader<UnixStream>, BusError> {
+    let mut stream = UnixStream::connect(SOCKET)?;
+    stream.set_read_timeout(Some(CALL_TIMEOUT))?;
+    stream.write_all(HANDSHAKE)?;
+    // systemd can overlook a message that arrives together with the handshake, so wait for its response first.
+    let (mut reader, mut response) = (BufReader::new(stream), String::new());
+    if reader.by_ref().take(MAX_HANDSHAKE_RESPONSE_LEN).read_line(&mut response)? == 0 {
+        return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+    }
+    if !response.starts_with("OK ") {
+        return Err(BusError::Failed(format!("authentication failed: {}", response.trim())));
+    }
+    Ok(reader)
+}
+
+/// Sends a call that queues a job and waits for the job. systemd sends all signals to private connections.
+fn run_job(call: &[u8]) -> Result<(), BusError> {
+    let deadline = Instant::now() + CALL_TIMEOUT;
+    let mut connection = connect()?;
+    connection.get_mut().write_all(call)?;
+    let mut queued = None;
+    while Instant::now() < deadline {
+        match Message::read(&mut connection)? {
+            Message::JobQueued(job) => queued = Some(job),
+            Message::Error { name, .. } if name == UNIT_EXISTS => return Err(BusError::UnitExists),
+            Message::Error { text, .. } => return Err(BusError::Failed(text)),
+            Message::JobRemoved { job, result } if queued.as_ref() == Some(&job) => {
+                return match result.as_str() {
+                    "done" => Ok(()),
+                    _ => Err(BusError::Failed(format!("the job ended with result {result:?}"))),
+                };
+            }
+            Message::JobRemoved { .. } | Message::Other => {}
+        }
+    }
+    Err(io::Error::from(io::ErrorKind::TimedOut).into())
+}

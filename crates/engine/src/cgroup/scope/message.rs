@@ -1,0 +1,271 @@
+//! The subset of the D-Bus wire format that is needed to manage units.
+//!
+//! The client in libcgroups cannot set unit dependencies and requires a bus daemon, and a general D-Bus library would
+//! add an async runtime to the shim.
+
+use std::io::{self, Read};
+
+/// Marks a message in this host's byte order, which systemd also uses.
+const NATIVE_ENDIAN: u8 = if cfg!(target_endian = "little") { b'l' } else { b'B' };
+const PROTOCOL_VERSION: u8 = 1;
+/// Length of the header up to its first field.
+const FIXED_HEADER_LEN: usize = 16;
+/// Maximum length of the header fields or the body of a received message.
+const MAX_PART_LEN: usize = 1 << 24;
+
+// Message types.
+const METHOD_CALL: u8 = 1;
+const METHOD_RETURN: u8 = 2;
+const ERROR: u8 = 3;
+
+// Header fields.
+const FIELD_PATH: u8 = 1;
+const FIELD_INTERFACE: u8 = 2;
+const FIELD_MEMBER: u8 = 3;
+const FIELD_ERROR_NAME: u8 = 4;
+const FIELD_DESTINATION: u8 = 6;
+const FIELD_SIGNATURE: u8 = 8;
+
+/// The value of a unit property.
+pub enum Value<'a> {
+    Bool(bool),
+    U64(u64),
+    String(&'a str),
+    Strings(&'a [&'a str]),
+    U32s(&'a [u32]),
+}
+
+/// Encodes values. Each value is aligned to its size, and each struct to 8 bytes.
+#[derive(Default)]
+pub struct Encoder(Vec<u8>);
+
+impl Encoder {
+    fn align(&mut self, alignment: usize) {
+        self.0.resize(self.0.len().next_multiple_of(alignment), 0);
+    }
+
+    fn u32(&mut self, value: u32) {
+        self.align(4);
+        self.0.extend(value.to_ne_bytes());
+    }
+
+    /// Appends a string or an object path.
+    pub fn string(&mut self, text: &str) {
+        self.u32(length(text.len()));
+        self.0.extend(text.bytes().chain([0]));
+    }
+
+    fn signature(&mut self, text: &str) {
+        self.0.push(u8::try_from(text.len()).unwrap_or(u8::MAX));
+        self.0.extend(text.bytes().chain([0]));
+    }
+
+    fn array(&mut self, alignment: usize, elements: impl FnOnce(&mut Self)) {
+        self.u32(0);
+        let length_end = self.0.len();
+        self.align(alignment);
+        let start = self.0.len();
+        elements(self);
+        let size = length(self.0.len() - start);
+        self.0[length_end - 4..length_end].copy_from_slice(&size.to_ne_bytes());
+    }
+
+    /// Appends an array of type `a(sv)`. An empty one is also a valid array of any other struct type.
+    pub fn properties(&mut self, properties: &[(&str, Value<'_>)]) {
+        self.array(8, |encoder| {
+            for (name, value) in properties {
+                encoder.align(8);
+                encoder.string(name);
+                encoder.variant(value);
+            }
+        });
+    }
+
+    fn variant(&mut self, value: &Value<'_>) {
+        match *value {
+            Value::Bool(flag) => {
+                self.signature("b");
+                self.u32(flag.into());
+            }
+            Value::U64(number) => {
+                self.signature("t");
+                self.align(8);
+                self.0.extend(number.to_ne_bytes());
+            }
+            Value::String(text) => {
+                self.signature("s");
+                self.string(text);
+            }
+            Value::Strings(texts) => {
+                self.signature("as");
+                self.array(4, |encoder| {
+                    for text in texts {
+                        encoder.string(text);
+                    }
+                });
+            }
+            Value::U32s(numbers) => {
+                self.signature("au");
+                self.array(4, |encoder| {
+                    for number in numbers {
+                        encoder.u32(*number);
+                    }
+                });
+            }
+        }
+    }
+
+    /// Returns a call of a method of systemd's manager object, with the encoded values as its arguments.
+    pub fn into_call(self, method: &str, signature: &str) -> Vec<u8> {
+        let mut message = Self(vec![NATIVE_ENDIAN, METHOD_CALL, 0, PROTOCOL_VERSION]);
+        message.u32(length(self.0.len()));
+        // The serial number is constant because a connection makes only one call.
+        message.u32(1);
+        message.array(8, |encoder| {
+            for (code, kind, text) in [
+                (FIELD_PATH, "o", "/org/freedesktop/systemd1"),
+                (FIELD_INTERFACE, "s", "org.freedesktop.systemd1.Manager"),
+                (FIELD_MEMBER, "s", method),
+                (FIELD_DESTINATION, "s", "org.freedesktop.systemd1"),
+                (FIELD_SIGNATURE, "g", signature),
+            ] {
+                encoder.align(8);
+                encoder.0.push(code);
+                encoder.signature(kind);
+                if kind == "g" { encoder.signature(text) } else { encoder.string(text) }
+            }
+        });
+        message.align(8);
+        message.0.extend(self.0);
+        message.0
+    }
+}
+
+fn length(len: usize) -> u32 {
+    u32::try_from(len).unwrap_or(u32::MAX)
+}
+
+/// Decodes values. Each method returns `None` if the input is malformed.
+struct Decoder<'a> {
+    bytes: &'a [u8],
+    position: usize,
+}
+
+impl<'a> Decoder<'a> {
+    fn take(&mut self, alignment: usize, len: usize) -> Option<&'a [u8]> {
+        let start = self.position.next_multiple_of(alignment);
+        self.position = start.checked_add(len)?;
+        self.bytes.get(start..self.position)
+    }
+
+    fn u32(&mut self) -> Option<usize> {
+        u32::from_ne_bytes(self.take(4, 4)?.try_into().ok()?).try_into().ok()
+    }
+
+    fn text(&mut self, len: usize) -> Option<&'a str> {
+        std::str::from_utf8(&self.take(1, len.checked_add(1)?)?[..len]).ok()
+    }
+
+    fn string(&mut self) -> Option<&'a str> {
+        self.u32().and_then(|len| self.text(len))
+    }
+
+    fn signature(&mut self) -> Option<&'a str> {
+        self.take(1, 1).and_then(|len| self.text(len[0].into()))
+    }
+
+    /// Returns the text of the header field `wanted`.
+    fn find_field(&mut self, wanted: u8) -> Option<&'a str> {
+        loop {
+            let code = self.take(8, 1)?[0];
+            let text = match self.signature()? {
+                "s" | "o" => self.string()?,
+                "g" => self.signature()?,
+                "u" => self.u32().map(|_| "")?,
+                _ => return None,
+            };
+            if code == wanted {
+                return Some(text);
+            }
+        }
+    }
+}
+
+/// A message from systemd.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Message {
+    /// The call succeeded and queued the job with this object path.
+    JobQueued(String),
+    /// The call failed.
+    Error { name: String, text: String },
+    /// A job has finished. The result is `done` on success.
+    JobRemoved { job: String, result: String },
+    /// Any other signal.
+    Other,
+}
+
+impl Message {
+    /// Reads the next message.
+    pub fn read(input: &mut impl Read) -> io::Result<Self> {
+        let malformed = || io::Error::new(io::ErrorKind::InvalidData, "malformed D-Bus message");
+        let mut header = [0; FIXED_HEADER_LEN];
+        input.read_exact(&mut header)?;
+        let length_at = |position| {
+            let len = Decoder { bytes: &header, position }.u32();
+            len.filter(|len| *len <= MAX_PART_LEN && header[0] == NATIVE_ENDIAN)
+        };
+        let (body_len, fields_len) = length_at(4).zip(length_at(12)).ok_or_else(malformed)?;
+        let body_start = fields_len.next_multiple_of(8);
+        let mut rest = vec![0; body_start + body_len];
+        input.read_exact(&mut rest)?;
+        Self::decode(header[1], &rest[..fields_len], &rest[body_start..]).ok_or_else(malformed)
+    }
+
+    fn decode(kind: u8, fields: &[u8], body: &[u8]) -> Option<Self> {
+        let field = |code| Decoder { bytes: fields, position: 0 }.find_field(code);
+        let mut body = Decoder { bytes: body, position: 0 };
+        Some(match kind {
+            METHOD_RETURN => Self::JobQueued(body.string()?.to_owned()),
+            ERROR => Self::Error {
+                name: field(FIELD_ERROR_NAME)?.to_owned(),
+                text: body.string().unwrap_or_default().to_owned(),
+            },
+            _ if field(FIELD_MEMBER) == Some("JobRemoved") => {
+                let (_id, job, _unit) = (body.u32()?, body.string()?, body.string()?);
+                Self::JobRemoved { job: job.to_owned(), result: body.string()?.to_owned() }
+            }
+            _ => Self::Other,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn aligns_properties() {
+        let mut encoder = Encoder::default();
+        encoder.properties(&[("A", Value::U64(7)), ("B", Value::U32s(&[9]))]);
+        let expected: [&[u8]; 3] = [
+            b"\x2c\0\0\0\0\0\0\0",
+            b"\x01\0\0\0A\0\x01t\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0",
+            b"\x01\0\0\0B\0\x02au\0\0\0\x04\0\0\0\x09\0\0\0",
+        ];
+        assert_eq!(encoder.0, expected.concat());
+    }
+
+    #[test]
+    fn decodes_job_results_and_rejects_truncated_messages() {
+        let mut body = Encoder::default();
+        body.u32(1);
+        for text in ["/job/1", "a.scope", "done"] {
+            body.string(text);
+        }
+        let bytes = body.into_call("JobRemoved", "uoss");
+        let expected = Message::JobRemoved { job: "/job/1".into(), result: "done".into() };
+        assert_eq!(Message::read(&mut &bytes[..]).unwrap(), expected);
+        assert!((0..bytes.len()).all(|len| Message::read(&mut &bytes[..len]).is_err()));
+    }
+}

@@ -1,0 +1,85 @@
+//! Names of systemd slices and their cgroups; see systemd.slice(5).
+
+const SUFFIX: &str = ".slice";
+/// Name of the root slice, without the suffix.
+const ROOT: &str = "-";
+/// Maximum length of a unit name.
+const MAX_NAME_LEN: usize = 255;
+/// Prefixes of control files. systemd prepends `_` to a cgroup name that could conflict with one.
+const RESERVED_NAMES: &[&str] = &[
+    "bpf-devices",
+    "bpf-firewall",
+    "blkio",
+    "cgroup",
+    "cpu",
+    "cpuacct",
+    "cpuset",
+    "devices",
+    "io",
+    "memory",
+    "pids",
+];
+
+/// A valid slice name. Dashes separate the levels: `a-b.slice` is a child of `a.slice`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Slice {
+    /// The name without its suffix.
+    stem: String,
+}
+
+impl Default for Slice {
+    fn default() -> Self {
+        Self { stem: "system".to_owned() }
+    }
+}
+
+impl Slice {
+    /// Parses a name such as `a-b.slice`.
+    pub fn parse(name: &str) -> Option<Self> {
+        let stem = name.strip_suffix(SUFFIX).filter(|_| name.len() <= MAX_NAME_LEN)?;
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":_.\\".contains(c);
+        let is_valid = |level: &str| !level.is_empty() && level.chars().all(is_allowed);
+        (stem == ROOT || stem.split('-').all(is_valid)).then(|| Self { stem: stem.to_owned() })
+    }
+
+    /// Returns the slice whose cgroup is `path`.
+    pub fn from_path(path: &str) -> Option<Self> {
+        let Some((_, name)) = path.rsplit_once('/') else {
+            return Some(Self { stem: ROOT.to_owned() });
+        };
+        Self::parse(name.strip_prefix('_').unwrap_or(name))
+    }
+
+    /// Returns the unit name.
+    pub fn name(&self) -> String {
+        format!("{}{SUFFIX}", self.stem)
+    }
+
+    /// Returns the absolute cgroup path, which is empty for the root slice.
+    pub fn path(&self) -> String {
+        let mut path = String::new();
+        if self.stem == ROOT {
+            return path;
+        }
+        let ends = self.stem.match_indices('-').map(|(index, _)| index).chain([self.stem.len()]);
+        for stem in ends.map(|end| &self.stem[..end]) {
+            let is_reserved = stem.starts_with(['_', '.'])
+                || stem.starts_with("cgroup.")
+                || RESERVED_NAMES.contains(&stem);
+            path.extend([if is_reserved { "/_" } else { "/" }, stem, SUFFIX]);
+        }
+        path
+    }
+
+    /// Returns `child` as a descendant of this slice.
+    pub fn nest(&self, child: Self) -> Self {
+        let prefix = format!("{}-", self.stem);
+        if self.stem == ROOT || child.stem.starts_with(&prefix) {
+            child
+        } else if child.stem == ROOT || child == *self {
+            self.clone()
+        } else {
+            Self { stem: prefix + child.stem.as_str() }
+        }
+    }
+}
