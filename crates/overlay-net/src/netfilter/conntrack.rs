@@ -35,9 +35,11 @@ pub(crate) struct Tuple {
 pub(crate) struct Flow {
     pub original: Tuple,
     pub reply: Tuple,
-    /// The original tuple in the kernel's encoding.
+    /// The reply tuple in the kernel's encoding, which identifies the flow for deletion. A client can reuse its port between
+    /// the dump and the deletion. The new flow then has the same original tuple, but its reply tuple names another backend.
     key: Vec<u8>,
-    /// Distinguishes flows with the same key, because a client may reuse a port before this flow is deleted.
+    /// Hash of the original tuple and the entry's address in memory. It does not identify the flow on its own, because the
+    /// kernel usually allocates a new entry at the address of the one that it replaces.
     id: Vec<u8>,
 }
 
@@ -103,7 +105,7 @@ fn delete_matching(
     for (family, flow) in &flows {
         let mut request = Buffer::default();
         request.netfilter_message(DELETE_FLOW, NLM_F_ACK, 2, (*family, 0), |body| {
-            body.nested(CTA_TUPLE_ORIG, |tuple| tuple.raw(&flow.key));
+            body.nested(CTA_TUPLE_REPLY, |tuple| tuple.raw(&flow.key));
             body.attribute(CTA_ID, &flow.id);
         });
         match socket.query(&request, 2) {
@@ -133,11 +135,11 @@ fn parse_flow(bytes: &[u8]) -> Option<Flow> {
     let (mut key, mut id) = (Vec::new(), Vec::new());
     for (kind, value) in attributes(bytes) {
         match kind {
-            CTA_TUPLE_ORIG => {
-                original = parse_tuple(value);
+            CTA_TUPLE_ORIG => original = parse_tuple(value),
+            CTA_TUPLE_REPLY => {
+                reply = parse_tuple(value);
                 key = value.to_vec();
             }
-            CTA_TUPLE_REPLY => reply = parse_tuple(value),
             CTA_ID => id = value.to_vec(),
             _ => {}
         }

@@ -55,6 +55,45 @@ async fn source_hash_pins_client_to_backend() {
     assert!((1..59).contains(&repeats), "{repeats} of 59 responses repeated the previous backend");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn flow_deletion_spares_a_new_flow_from_the_same_client_port() {
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(0, 10), (1, 11), (1, 12)], |_| {}).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
+    for last in [11, 12] {
+        let ns = cluster.create_container(1, 1, last, vec![]).await;
+        serve_udp(&ns, 53, &format!("{last}")).await;
+    }
+    let socket = connect_udp(&client, (address(1, 5), 53)).await;
+    let move_flow_to = async |last: u8| {
+        let mut table = cluster.table(1, 0, &[(1, last)]);
+        table.vips = vec![vip(1, 5, &[last])];
+        cluster.hosts[0].net.apply(table).await.unwrap();
+        assert_eq!(udp_round_trip(&socket).unwrap(), format!("{last} 10.0.1.10"));
+    };
+    move_flow_to(11).await;
+    let ns = NetNs::open(&cluster.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
+    let conntrack = ConntrackTable::open(&ns).await.unwrap();
+    // The flows have the same ID only if the kernel reuses the memory of the old one, so make several attempts.
+    for (old, new) in [(11, 12), (12, 11)].repeat(10) {
+        let (listed, mut wait_listed) = tokio::sync::mpsc::unbounded_channel();
+        let (replaced, wait_replaced) = std::sync::mpsc::channel::<()>();
+        // Pause between the dump and the deletion until `replaced` is dropped.
+        let deletion = conntrack.delete(move |flow| {
+            flow.involves(address(1, old))
+                && listed.send(()).is_ok()
+                && wait_replaced.recv().is_err()
+        });
+        let replacement = async {
+            wait_listed.recv().await.expect("the old flow should be listed");
+            move_flow_to(new).await;
+            drop(replaced);
+        };
+        let (deleted, ()) = tokio::join!(deletion, replacement);
+        assert_eq!(deleted.unwrap(), 0, "the new flow should not be deleted");
+    }
+}
+
 /// Counts the conntrack entries with source port `port` in the overlay network's namespace on `host`.
 async fn count_flows(host: &Host, port: u16) -> usize {
     let pin = host.config.run_dir.join("net/network/net1");
