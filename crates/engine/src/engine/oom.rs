@@ -12,17 +12,26 @@ use crate::cgroup::oom::OomWatcher;
 const SETTLE_DELAY: Duration = Duration::from_millis(250);
 
 /// Tracks the OOM kills of one run that have been reported.
-#[derive(Default)]
 pub(super) struct OomReporter {
     reported_kills: u64,
+    /// Whether a previous daemon started the container, and has therefore reported the kills so far.
+    is_restored: bool,
 }
 
 impl OomReporter {
+    pub fn new(is_restored: bool) -> Self {
+        Self { reported_kills: 0, is_restored }
+    }
+
     /// Calls `report` for each out-of-memory condition in `cgroup`.
     pub async fn watch(&mut self, cgroup: &str, report: impl Fn()) -> Infallible {
         // Without a memory controller or a watcher, OOM kills are reported when the container exits.
         let Ok(watcher) = OomWatcher::open(cgroup) else { return pending().await };
         self.reported_kills = watcher.state().kills;
+        // The container may have started before the watcher was opened.
+        if self.reported_kills > 0 && !self.is_restored {
+            report();
+        }
         while watcher.changed().await.is_ok() {
             tokio::time::sleep(SETTLE_DELAY).await;
             let state = watcher.state();

@@ -169,10 +169,11 @@ impl Engine {
         let (dir, run_dir) = (self.container_dir(&entry.id), self.run_dir(&entry.id));
         let (closed, events) = (self.inner.shutdown.clone(), self.inner.events.clone());
         let volumes = self.inner.volumes.clone();
+        let oom = OomReporter::new(matches!(*entry.phase.borrow(), Phase::Running));
         tokio::spawn(async move {
             tokio::select! {
                 () = closed.cancelled() => {}
-                () = monitor_exit(&entry, dir, run_dir, &events, &volumes) => {}
+                () = monitor_exit(&entry, dir, run_dir, &events, &volumes, oom) => {}
             }
         });
     }
@@ -197,8 +198,9 @@ async fn monitor_exit(
     run_dir: PathBuf,
     events: &broadcast::Sender<ContainerEvent>,
     volumes: &VolumeStore,
+    mut oom: OomReporter,
 ) {
-    let (cgroup, mut oom) = (entry.record().plan.cgroup.clone(), OomReporter::default());
+    let cgroup = entry.record().plan.cgroup.clone();
     let report_oom = || emit(events, entry, ContainerAction::OutOfMemory);
     if let Ok(mut call) = retry_transient(|| ShimCall::open(&run_dir, &Request::Wait)).await {
         tokio::select! {

@@ -53,7 +53,8 @@ pub(super) fn rotate(path: &Path, count: usize) {
         0 => path.to_owned(),
         _ => path.with_added_extension(number.to_string()),
     };
-    // Users delete these files to free disk space, so any of them may be missing.
+    // Users delete these files to free disk space, so any of them may be missing. Other errors must not stop logging either.
+    // They cost a log shipper one rotated file, but not the engine's readers, which open the segments.
     let _ = fs::remove_file(numbered(count));
     for number in (0..count).rev() {
         let _ = fs::rename(numbered(number), numbered(number + 1));
