@@ -20,8 +20,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// separate namespaces and, on cgroup v1, separate cgroups.
 const FAKE_SWARMD: &str = r#"#!/bin/sh
 unshare --net --mount sleep 1000 &
+parent=$(echo "$@" | sed -n 's/.* --cgroup-parent \([^ ]*\).*/\1/p')
 for hierarchy in memory pids; do
-    box=/sys/fs/cgroup/$hierarchy/${14}/box
+    box=/sys/fs/cgroup/$hierarchy/${parent:?}/box
     [ ! -d /sys/fs/cgroup/$hierarchy ] || { mkdir -p $box && echo $! > $box/cgroup.procs; }
 done
 echo $! > "$2/child"
