@@ -19,7 +19,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("libcgroups", &["swarm-engine"]),
     ("reqwest", &["swarm-image", "swarm-builder", "swarm-engine", "swarm-log-forwarder"]),
     ("hickory-*", &["swarm-dns", "swarm-fuzz"]),
-    ("rcgen", &["swarm-ca", "swarm-tests"]),
+    ("rcgen", &["swarm-ca", "swarm-log-forwarder", "swarm-tests"]),
     ("ratatui", &["swarm-tui"]),
     ("clap", &["swarm-ctl", "swarm-node"]),
     ("anyhow", &["swarm-ctl", "swarm-node", "swarm-tests", "swarm-fuzz", "xtask"]),
