@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use swarm_api::{DnsConfig, Driver, NetworkAssignment, TunnelKey};
 use swarm_overlay_net::{
     Attachment, HostPort, MacvlanNetwork, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet,
-    Sandbox,
+    Sandbox, UsernsConfig,
 };
 use swarm_sandbox::network::default_network_id;
 use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
@@ -78,8 +78,8 @@ struct Shared {
 pub struct SandboxSpec {
     /// Network IDs with the task's address in each network.
     pub attachments: Vec<(String, Ipv4Addr)>,
-    /// Whether the sandbox belongs to the container's private user namespace.
-    pub private_userns: bool,
+    /// The container's private user namespace, which owns the sandbox.
+    pub userns: Option<UsernsConfig>,
     /// The kind of address that the task needs on the `bridge` network, if any.
     pub bridge_address: Option<AddressRequest>,
     /// Host ports forwarded to the task.
@@ -325,7 +325,7 @@ impl Networks {
             attachments.push(Attachment::new(bridge.data_plane_id(), address));
         }
         let ports = spec.host_ports.iter().copied().map(PortRange::from).collect();
-        let config = SandboxConfig { attachments, ports, private_userns: spec.private_userns };
+        let config = SandboxConfig { attachments, ports, userns: spec.userns.clone() };
         let sandbox = self.sandboxes().ensure(task_id, config).await?;
         // A restored sandbox is already attached, and the managers may not have sent these networks yet.
         if !spec.resumed {

@@ -21,6 +21,8 @@ pub struct Feature {
 pub const SECURITY_OPT: Feature = Feature { name: "security_opt", min_level: 1 };
 /// Container user namespaces.
 pub const USERNS: Feature = Feature { name: "userns", min_level: 1 };
+/// User namespaces that map IDs above 65,535.
+pub const HIGH_IDS: Feature = Feature { name: "IDs above 65535", min_level: 4 };
 /// Privileged mode, host devices and host namespaces.
 pub const HOST_ACCESS: Feature = Feature { name: "privileged, devices, pid and ipc", min_level: 1 };
 /// Docker API access control for containers that mount the socket. Older nodes mount the host path without restrictions.

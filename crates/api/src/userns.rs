@@ -11,8 +11,8 @@ const MODE_NAMES: &[(&str, Userns)] = &[
     ("default", Userns::Default),
 ];
 
-/// Number of user IDs in a private user namespace: 0 to 65,535.
-const ID_COUNT: u32 = 1 << 16;
+/// First ID that nodes without [`crate::feature_gate::HIGH_IDS`] cannot map.
+const FIRST_HIGH_ID: u32 = 1 << 16;
 
 /// Capabilities that apply only to host-wide resources and have no effect in a user namespace.
 const HOST_ONLY_CAPABILITIES: &[&str] = &[
@@ -58,9 +58,18 @@ pub fn resolve(spec: &TaskSpec, default: Userns) -> Userns {
     let requested = spec.container.as_ref().map_or(Userns::Default, |container| container.userns());
     match if requested == Userns::Default { default } else { requested } {
         Userns::Default => Userns::Host,
-        Userns::Auto if private_userns_conflict(spec).is_some() || can_mount(spec) => Userns::Host,
+        Userns::Auto if fallback_reason(spec).is_some() => Userns::Host,
         mode => mode,
     }
+}
+
+/// Returns the reason that the `auto` mode uses the host user namespace for `spec` on every node, if there is one.
+pub fn fallback_reason(spec: &TaskSpec) -> Option<String> {
+    let mount_reason = || {
+        "capability CAP_SYS_ADMIN can mount most filesystems only in the host user namespace"
+            .to_owned()
+    };
+    private_userns_conflict(spec).or_else(|| can_mount(spec).then(mount_reason))
 }
 
 /// Returns the reason that `spec` cannot use a private user namespace on any node, if there is one.
@@ -79,9 +88,21 @@ pub fn private_userns_conflict(spec: &TaskSpec) -> Option<String> {
     {
         return Some(format!("capability {name} requires the host user namespace"));
     }
+    // The kernel does not apply the ID mapping of a bind mount to mounts that propagate into it.
+    let mount = container.mounts.iter().find(|mount| {
+        matches!(mount.bind_propagation.as_str(), "slave" | "rslave" | "shared" | "rshared")
+    })?;
+    Some(format!(
+        "bind propagation {} at {} requires the host user namespace",
+        mount.bind_propagation, mount.target
+    ))
+}
+
+/// Returns whether `spec` names a user or group ID above 65,535.
+pub fn has_high_id(spec: &TaskSpec) -> bool {
+    let Some(container) = &spec.container else { return false };
     let ids = container.user.split(':').chain(container.groups.iter().map(String::as_str));
-    let id = ids.filter_map(|id| id.parse::<u32>().ok()).find(|id| *id >= ID_COUNT)?;
-    Some(format!("user or group {id} is outside the range 0 to {}", ID_COUNT - 1))
+    ids.filter_map(|id| id.parse::<u32>().ok()).any(|id| id >= FIRST_HIGH_ID)
 }
 
 /// Returns whether the container may mount filesystems. The kernel allows few filesystem types in a user namespace.
@@ -100,7 +121,11 @@ pub fn normalize_capability(capability: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ContainerSpec, NetworkAttachmentConfig};
+    use crate::{ContainerSpec, Mount, NetworkAttachmentConfig};
+
+    fn bind(propagation: &str) -> Mount {
+        Mount { bind_propagation: propagation.into(), ..Mount::default() }
+    }
 
     fn spec(userns: Userns, edit: impl FnOnce(&mut ContainerSpec)) -> TaskSpec {
         let mut container = ContainerSpec { userns: userns.into(), ..ContainerSpec::default() };
@@ -124,7 +149,10 @@ mod tests {
         assert_eq!(auto(|c| c.cap_add = vec!["sys_time".into()]), Userns::Host);
         assert_eq!(auto(|c| c.cap_add = vec!["CAP_SYS_ADMIN".into()]), Userns::Host);
         assert_eq!(auto(|c| c.user = "65535:100".into()), Userns::Auto);
-        assert_eq!(auto(|c| c.user = "70000".into()), Userns::Host);
+        assert_eq!(auto(|c| c.user = "70000".into()), Userns::Auto);
+        assert_eq!(auto(|c| c.mounts = vec![bind("rprivate")]), Userns::Auto);
+        assert_eq!(auto(|c| c.mounts = vec![bind("rslave")]), Userns::Host);
+        assert_eq!(auto(|c| c.mounts = vec![bind(""), bind("shared")]), Userns::Host);
         let mut on_host = spec(Userns::Auto, |_| {});
         on_host.networks =
             vec![NetworkAttachmentConfig { target: "host".into(), ..Default::default() }];

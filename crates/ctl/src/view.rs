@@ -5,4 +5,5 @@ pub mod inspect;
 pub mod progress;
 pub mod task_list;
 pub mod usage;
+pub mod userns_fallback;
 pub mod volume_progress;

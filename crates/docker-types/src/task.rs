@@ -53,6 +53,7 @@ objects! {
         container_id: String as "ContainerID",
         pid: i64 as "PID",
         exit_code: i32,
+        userns_fallback: String [omitempty],
     }
 
     /// The ports that a task publishes in host mode.
@@ -95,6 +96,7 @@ fn status(status: api::TaskStatus) -> TaskStatus {
             container_id: container.container_id,
             pid: container.pid,
             exit_code: container.exit_code,
+            userns_fallback: container.userns_fallback,
         }),
         port_status: PortStatus { ports: Mirror::from_api(&status.host_ports) },
     }

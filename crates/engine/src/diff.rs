@@ -78,15 +78,13 @@ pub fn changes(plan: &Plan) -> io::Result<Vec<Change>> {
 /// Returns whether the mode or owner of a directory differs from the image or, if the image lacks the directory, from
 /// the defaults with which the engine creates it.
 fn has_new_attributes(plan: &Plan, upper: &UpperDir, path: &Path) -> bool {
-    let attributes = |meta: &std::fs::Metadata| {
-        let container_id = |id: u32| id.checked_sub(plan.to_host_id(0)).unwrap_or(id);
-        (meta.mode() & 0o7777, container_id(meta.uid()), container_id(meta.gid()))
-    };
+    let attributes = |meta: &std::fs::Metadata| (meta.mode() & 0o7777, meta.uid(), meta.gid());
     let image = Tree::new(plan.layers.iter().rev().cloned().collect());
     let original = image.resolve(path, false).ok();
     let original = original.and_then(|walk| walk.target().map(|node| attributes(&node.meta)));
-    let original = original.unwrap_or((0o755, 0, 0));
-    upper.open_path(path).is_ok_and(|inode| attributes(inode.metadata()) != original)
+    let (mode, uid, gid) = original.unwrap_or((0o755, 0, 0));
+    let (uid, gid) = plan.to_host_owner(uid, gid);
+    upper.open_path(path).is_ok_and(|inode| attributes(inode.metadata()) != (mode, uid, gid))
 }
 
 /// Returns whether the engine created `path` as a mount point.

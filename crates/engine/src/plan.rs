@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::restricted_paths::RestrictedPaths;
-use crate::spec::{Device, DeviceRule, NetworkMode, Propagation, Resources, Sharing, Ulimit};
+use crate::spec::{
+    Device, DeviceRule, IdKind, IdMap, NetworkMode, Propagation, Resources, Sharing, Ulimit,
+};
 use crate::wire::TerminalSize;
 
 /// Fully resolved container configuration for the shim.
@@ -61,8 +63,9 @@ pub struct Plan {
     pub no_new_privileges: bool,
     /// Size of `/dev/shm` in bytes.
     pub shm_size: u64,
-    /// Host UID of the container's root user, if the container has a user namespace.
-    pub userns_root_id: Option<u32>,
+    /// ID mappings, if the container has a user namespace.
+    #[serde(rename = "userns_root_id")]
+    pub id_map: Option<IdMap>,
     pub seccomp: SeccompFilter,
     /// AppArmor profile name.
     pub apparmor: Option<String>,
@@ -168,9 +171,14 @@ impl Plan {
         })
     }
 
-    /// Maps a container UID or GID to the corresponding host ID.
-    pub fn to_host_id(&self, id: u32) -> u32 {
-        self.userns_root_id.unwrap_or(0).saturating_add(id)
+    /// Returns the host ID for a container ID. The result is the invalid ID `u32::MAX` if `id` is not mapped.
+    pub fn to_host_id(&self, kind: IdKind, id: u32) -> u32 {
+        self.id_map.as_ref().map_or(id, |map| map.to_host(kind, id).unwrap_or(u32::MAX))
+    }
+
+    /// Like [`Self::to_host_id`], for a UID and a GID.
+    pub fn to_host_owner(&self, uid: u32, gid: u32) -> (u32, u32) {
+        (self.to_host_id(IdKind::User, uid), self.to_host_id(IdKind::Group, gid))
     }
 
     /// Returns the complete environment for the container's processes.

@@ -1,6 +1,7 @@
 //! Container specification. `Engine::create` converts it into a plan, which the shim executes.
 
 mod block_io;
+mod id_map;
 mod mount;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 pub use self::block_io::{DeviceLimit, LimitKind};
+pub use self::id_map::{IdKind, IdMap};
 pub use self::mount::{CopyId, Mount, MountKind, MountOptions, Propagation};
 pub use crate::log::LogConfig;
 use crate::restricted_paths::RestrictedPaths;
@@ -60,9 +62,11 @@ pub struct ContainerSpec {
     #[serde(skip)]
     pub files: Vec<SecretFile>,
     pub network: NetworkMode,
-    /// First host ID of the container's user namespace, which maps 65,536 IDs. If set, the network namespace must be
-    /// owned by a user namespace with the same mapping.
-    pub users: Option<u32>,
+    /// ID mappings of the container's user namespace. If set, the network namespace must be owned by a user namespace with
+    /// the same mappings.
+    pub users: Option<IdMap>,
+    /// Reason that the container has no user namespace although its owner prefers one. Only used for display.
+    pub userns_fallback: String,
     pub resources: Resources,
     pub cap_add: Vec<String>,
     pub cap_drop: Vec<String>,

@@ -28,6 +28,7 @@ mod lease;
 mod manifest;
 mod names;
 mod new_image;
+mod owners;
 mod plugin;
 mod pull;
 mod push;

@@ -15,10 +15,12 @@
 //! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and containers.
 //! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
 //! - `netfilter`, [`netlink`], [`kernel`]: Linux kernel interfaces.
+//! - `id_layout`: the host IDs of container user namespaces.
 //! - `record`: state persisted across restarts; `naming`, `uplink`: names and addresses of created objects.
 
 mod change;
 mod error;
+mod id_layout;
 pub mod kernel;
 mod link_options;
 mod map_diff;
@@ -41,6 +43,7 @@ pub use self::kernel::ping::ping_all;
 pub use self::network::underlay::encapsulation;
 pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::{NetError, PortHolder};
+pub use id_layout::{HostIds, IdMappings, UsernsConfig};
 pub use link_options::{
     Egress, InterfaceName, InterfaceOptions, InterfaceSysctl, UplinkOptions, is_valid_link_name,
 };

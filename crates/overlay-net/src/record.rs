@@ -18,6 +18,8 @@ use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
 
 use crate::error::{Context, NetError, Result};
+use crate::id_layout::{IdLayout, IdMappings};
+use crate::kernel::user_namespace::NewUserns;
 use crate::link_options::{InterfaceName, UplinkOptions};
 use crate::naming;
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, MacvlanNetwork, NetworkTable};
@@ -63,8 +65,23 @@ pub(crate) struct SandboxRecord {
     pub names: BTreeMap<usize, String>,
     pub ports: Vec<BoundPort>,
     pub macvlans: Vec<MacvlanAttachment>,
-    /// First host UID mapped into the container's user namespace, if it has one.
+    /// First ID of the range reserved for the container's user namespace, if it has one. This user owns the namespace.
     pub ids: Option<u32>,
+    /// Layout of the user namespace. Records of earlier versions have none, and map only the range at `ids`.
+    #[serde(default)]
+    pub id_layout: Option<IdLayout>,
+}
+
+impl SandboxRecord {
+    /// Returns the parameters of the container's user namespace, if it has one.
+    pub fn userns(&self) -> Option<NewUserns> {
+        let owner = self.ids?;
+        let mappings = self.id_layout.as_ref().map(IdLayout::mappings);
+        Some(NewUserns {
+            owner,
+            mappings: mappings.unwrap_or_else(|| IdMappings::single_range(owner)),
+        })
+    }
 }
 
 /// A container's attachment to a macvlan network.

@@ -11,6 +11,7 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{NetError, Result};
+use crate::id_layout::IdMappings;
 use crate::link_options::{InterfaceOptions, UplinkOptions};
 
 /// Maximum VXLAN network identifier.
@@ -251,8 +252,8 @@ pub enum Protocol {
 pub struct Sandbox {
     /// Path that the namespace is pinned to.
     pub netns: PathBuf,
-    /// First of the 65,536 host UIDs mapped into the container, if a dedicated user namespace owns the sandbox.
-    pub base_uid: Option<u32>,
+    /// The ID mappings of the container, if a dedicated user namespace owns the sandbox.
+    pub id_mappings: Option<IdMappings>,
     /// The requested host ports, with the assigned port numbers filled in.
     pub host_ports: Vec<HostPort>,
 }

@@ -123,11 +123,7 @@ impl Containers {
         settings: &ContainerSettings,
         ports: Vec<PortRange>,
     ) -> SandboxConfig {
-        SandboxConfig {
-            attachments: self.data_plane_attachments(settings),
-            ports,
-            private_userns: false,
-        }
+        SandboxConfig { attachments: self.data_plane_attachments(settings), ports, userns: None }
     }
 
     /// Converts the container's endpoints to data plane attachments.

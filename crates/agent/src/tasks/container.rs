@@ -8,6 +8,7 @@ mod docker_sockets;
 mod error;
 mod files;
 mod spec;
+mod userns;
 mod volumes;
 
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ use swarm_disk::InsufficientSpace;
 use swarm_engine::spec::RemoveVolumes;
 use swarm_engine::{ContainerState, Engine, EngineError, HealthState, Owner, Phase};
 use swarm_image::ImageError;
-use swarm_overlay_net::{HostPort, NetError, Sandbox};
+use swarm_overlay_net::{HostPort, NetError, Sandbox, UsernsConfig};
 use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
 use swarm_sandbox::{AddressRequest, SandboxError};
 use tokio::sync::watch;
@@ -143,14 +144,14 @@ impl Controller for ContainerController {
 
     async fn resume(&self) -> Result<(), StepError> {
         if self.has_sandbox() {
-            self.ensure_sandbox(true, false).await?;
+            self.ensure_sandbox(true, None).await?;
         }
         Ok(())
     }
 
     async fn set_networks(&self, networks: &[NetworkAttachment]) -> Result<(), StepError> {
         *self.networks.lock() = networks.to_vec();
-        Ok(self.ensure_sandbox(false, false).await.map(drop)?)
+        Ok(self.ensure_sandbox(false, None).await.map(drop)?)
     }
 
     async fn release_networks(&self) -> Result<(), StepError> {
@@ -259,7 +260,13 @@ impl Controller for ContainerController {
                 _ => 0,
             },
             hostname: container.spec().effective_hostname(&container.id).to_owned(),
-            userns: container.spec().users.map_or(Userns::Host, |_| Userns::Private).into(),
+            userns: container
+                .spec()
+                .users
+                .as_ref()
+                .map_or(Userns::Host, |_| Userns::Private)
+                .into(),
+            userns_fallback: container.spec().userns_fallback.clone(),
             container_id: container.id,
         })
     }
@@ -358,11 +365,11 @@ impl ContainerController {
     async fn ensure_sandbox(
         &self,
         resumed: bool,
-        private_userns: bool,
+        userns: Option<UsernsConfig>,
     ) -> Result<Sandbox, CreateError> {
         let spec = SandboxSpec {
             attachments: self.attachments()?,
-            private_userns,
+            userns,
             bridge_address: self.bridge_address(),
             // Do not publish the ports before the container starts, because the previous task may still hold them.
             host_ports: if self.is_running() { self.requested_host_ports() } else { Vec::new() },
@@ -480,18 +487,6 @@ fn to_exit(status: &swarm_engine::ExitStatus) -> Exit {
     let out_of_memory = || status.oom_killed.then(|| "out of memory".to_owned());
     let detail = status.error.clone().or_else(out_of_memory);
     Exit { code: status.code, detail, node_restarted: status.node_restarted }
-}
-
-/// Omits the container name, which is implied by the task and would hide the reason in truncated table output.
-impl From<EngineError> for StepError {
-    fn from(error: EngineError) -> Self {
-        match error {
-            EngineError::VolumeFenced(_) | EngineError::WrongCopy(_) => {
-                Self::Temporary(error.short_message())
-            }
-            _ => Self::Fatal(error.short_message()),
-        }
-    }
 }
 
 fn fatal(error: impl ToString) -> StepError {

@@ -4,6 +4,9 @@ use crate::generated::{ContainerSpec, Task, TaskState, TaskStatus};
 use crate::object::annotation_name;
 use crate::sanitize;
 
+/// Maximum length in bytes of the reason for a user namespace fallback.
+const MAX_USERNS_FALLBACK_LEN: usize = 256;
+
 impl Task {
     /// Returns the observed state, as reported by the agent or set by the manager before assignment.
     pub fn state(&self) -> TaskState {
@@ -101,6 +104,12 @@ impl Task {
         annotation_name(self.service_annotations.as_ref())
     }
 
+    /// Returns the reason that the task's container fell back to the host user namespace, if it did.
+    pub fn userns_fallback(&self) -> Option<&str> {
+        let container = self.status.as_ref()?.container.as_ref()?;
+        Some(container.userns_fallback.as_str()).filter(|reason| !reason.is_empty())
+    }
+
     /// Returns the display name: `service.slot`, or `service.nodeid` for a global service.
     pub fn slot_name(&self) -> String {
         let service = self.service_name();
@@ -122,6 +131,9 @@ impl TaskStatus {
     pub fn truncate_messages(&mut self) {
         sanitize::truncate_middle(&mut self.message, sanitize::MAX_MESSAGE_LEN);
         sanitize::truncate_middle(&mut self.err, sanitize::MAX_MESSAGE_LEN);
+        if let Some(container) = &mut self.container {
+            sanitize::truncate_middle(&mut container.userns_fallback, MAX_USERNS_FALLBACK_LEN);
+        }
     }
 }
 

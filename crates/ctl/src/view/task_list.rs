@@ -15,8 +15,10 @@ use swarm_docker_types::display::{
 use crate::client::{Client, call};
 use crate::input::filter::FilterKeys;
 use crate::natural_sort::natural_cmp;
+use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
+use crate::view::userns_fallback;
 use swarm_docker_types::spec::userns_mode;
 use swarm_docker_types::task::{parse_state, state};
 
@@ -95,8 +97,15 @@ pub async fn print_tasks(
         local_node_id: node_id,
         now: SystemTime::now(),
     };
-    let matching = tasks.into_iter().filter(|task| table.matches_filters(task, &filters)).collect();
-    Listing { columns: COLUMNS, rows: table.rows(matching), quiet_field: "ID" }.print(&flags.list)
+    let matching: Vec<Task> =
+        tasks.into_iter().filter(|task| table.matches_filters(task, &filters)).collect();
+    let notes = userns_fallback::notes(&matching);
+    Listing { columns: COLUMNS, rows: table.rows(matching), quiet_field: "ID" }
+        .print(&flags.list)?;
+    if !flags.list.quiet && flags.list.table.format.is_none() {
+        notes.iter().for_each(|note| output::diagnostic(format_args!("note: {note}")));
+    }
+    Ok(())
 }
 
 /// Returns a map from node ID to hostname.
@@ -173,6 +182,7 @@ impl TaskTable<'_> {
             .set("Error", format_error_cell(&waiting_reason(task, self.now), no_trunc))
             .set("Ports", host_ports(task))
             .set("UsernsMode", status.container.as_ref().and_then(|c| userns_mode(c.userns())))
+            .set("UsernsFallback", task.userns_fallback().unwrap_or_default())
     }
 }
 

@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use tar::{Builder, EntryType, Header};
 
 use crate::inode::Inode;
+use crate::spec::{IdKind, IdMap};
 
 /// Kernel limit in bytes for the list of extended attribute names and for each value.
 const MAX_XATTR_SIZE: usize = 64 << 10;
@@ -23,16 +24,14 @@ const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 /// Extended attributes with which overlayfs references files in other layers. An archive cannot represent these references.
 const REFERENCE_XATTRS: [&str; 2] = ["trusted.overlay.redirect", "trusted.overlay.metacopy"];
 const CAPABILITY_XATTR: &str = "security.capability";
-/// Number of IDs in a container's user namespace.
-const USERNS_SIZE: u32 = 1 << 16;
 /// ID that the kernel reports for IDs that are not mapped in the container.
 const OVERFLOW_ID: u32 = 65534;
 
 /// Writer for a layer archive.
 pub struct LayerWriter<W: Write> {
     tar: Builder<BufWriter<W>>,
-    /// Host ID of the container's root user, if the container has a user namespace.
-    userns_base: Option<u32>,
+    /// ID mappings, if the container has a user namespace.
+    id_map: Option<IdMap>,
     /// Upper bound for modification times, in seconds since the Unix epoch.
     max_mtime: Option<u64>,
     /// First archived path of each hard-linked file, keyed by device and inode.
@@ -41,9 +40,9 @@ pub struct LayerWriter<W: Write> {
 
 impl<W: Write> LayerWriter<W> {
     /// Creates a writer for a new archive.
-    pub fn new(output: W, userns_base: Option<u32>, max_mtime: Option<u64>) -> Self {
+    pub fn new(output: W, id_map: Option<IdMap>, max_mtime: Option<u64>) -> Self {
         let tar = Builder::new(BufWriter::new(output));
-        Self { tar, userns_base, max_mtime, hard_link_targets: HashMap::new() }
+        Self { tar, id_map, max_mtime, hard_link_targets: HashMap::new() }
     }
 
     /// Finishes and flushes the archive.
@@ -138,8 +137,8 @@ impl<W: Write> LayerWriter<W> {
         if let Some(max_mtime) = self.max_mtime {
             header.set_mtime(u64::try_from(meta.mtime()).unwrap_or(0).min(max_mtime));
         }
-        header.set_uid(self.to_container_owner(meta.uid()).into());
-        header.set_gid(self.to_container_owner(meta.gid()).into());
+        header.set_uid(self.to_container_owner(IdKind::User, meta.uid()).into());
+        header.set_gid(self.to_container_owner(IdKind::Group, meta.gid()).into());
         if meta.file_type().is_char_device() || meta.file_type().is_block_device() {
             // GNU headers have device number fields, so this cannot fail.
             let _ = header.set_device_major(major(meta.rdev()));
@@ -149,9 +148,8 @@ impl<W: Write> LayerWriter<W> {
     }
 
     /// Maps a host UID or GID to the container's ID.
-    fn to_container_owner(&self, id: u32) -> u32 {
-        let Some(base) = self.userns_base else { return id };
-        id.checked_sub(base).filter(|id| *id < USERNS_SIZE).unwrap_or(OVERFLOW_ID)
+    fn to_container_owner(&self, kind: IdKind, id: u32) -> u32 {
+        self.id_map.as_ref().map_or(id, |map| map.to_container(kind, id).unwrap_or(OVERFLOW_ID))
     }
 }
 

@@ -22,7 +22,7 @@ pub fn write(
     excluded: &[PathBuf],
     max_mtime: Option<u64>,
 ) -> io::Result<()> {
-    let mut archive = LayerWriter::new(output, plan.userns_root_id, max_mtime);
+    let mut archive = LayerWriter::new(output, plan.id_map.clone(), max_mtime);
     if let Some(upper) = UpperDir::open(plan)? {
         let all_changes = changes(plan)?;
         // Keep an excluded directory if it contains other changes.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_disk::Level;
-use swarm_image::{ImageConfig, ImageError};
+use swarm_image::{Image, ImageConfig, ImageError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 
@@ -53,8 +53,25 @@ impl Engine {
         })?;
         let mut layers = self.inner.images.layer_dirs(&image).await.map_err(EngineError::Image)?;
         layers.reverse();
+        self.check_file_owners(&spec, &image).await?;
         super::image_labels::inherit(&mut spec.labels, &image.config.labels);
         self.create_with_rootfs(spec, Rootfs { id: image.id, layers, config: image.config }).await
+    }
+
+    /// Fails if the container's user namespace does not map the owner of a file in the image, a secret or a config.
+    async fn check_file_owners(
+        &self,
+        spec: &ContainerSpec,
+        image: &Image,
+    ) -> Result<(), EngineError> {
+        let Some(map) = &spec.users else { return Ok(()) };
+        let ids = self.inner.images.high_owner_ids(image).await.map_err(EngineError::Image)?;
+        let check_secret =
+            |file: &SecretFile| map.check("a secret or config", file.uid, &[file.gid]);
+        ids.into_iter()
+            .try_for_each(|id| map.check("a file in the image", id, &[id]))
+            .and_then(|()| spec.files.iter().try_for_each(check_secret))
+            .map_err(|message| EngineError::UserNamespace { container: spec.name.clone(), message })
     }
 
     /// Creates a container from a root filesystem that does not have to be in the image store.
@@ -289,7 +306,7 @@ impl Engine {
                 _ => self.seccomp_filter(&spec.seccomp)?,
             },
             apparmor: spec.apparmor.clone(),
-            userns_root_id: spec.users,
+            id_map: spec.users.clone(),
             system_paths: spec.privileged,
             restricted_paths: spec.restricted_paths.clone(),
             annotations: spec.annotations.clone(),

@@ -205,11 +205,11 @@ fn join_container(
     for limit in &plan.ulimits {
         set_ulimit(limit)?;
     }
-    if plan.userns_root_id.is_some() {
+    if plan.id_map.is_some() {
         // Allow the container's root user to open /dev/stdout and change its owner.
-        let root = plan.to_host_id(0);
+        let (uid, gid) = plan.to_host_owner(0, 0);
         for stream in &fds[..3] {
-            let _ = fchown(stream, Some(Uid::from_raw(root)), Some(Gid::from_raw(root)));
+            let _ = fchown(stream, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
         }
     }
     join_namespaces(&plan, target.init_pid)?;
@@ -315,7 +315,7 @@ fn join_namespaces(plan: &Plan, init: Pid) -> Result<(), Failure> {
         | CloneFlags::CLONE_NEWIPC
         | CloneFlags::CLONE_NEWUTS
         | CloneFlags::CLONE_NEWCGROUP;
-    flags.set(CloneFlags::CLONE_NEWUSER, plan.userns_root_id.is_some());
+    flags.set(CloneFlags::CLONE_NEWUSER, plan.id_map.is_some());
     nix::sched::setns(pidfd, flags)
         .map_err(|e| failure(format!("failed to join container namespaces: {e}")))
 }
@@ -329,9 +329,7 @@ fn confine(
 ) -> Result<PathBuf, Failure> {
     let user_spec = command.user.as_deref().unwrap_or(&plan.user);
     let user = user::resolve(&CurrentRoot, user_spec, &plan.groups).map_err(failure)?;
-    if plan.userns_root_id.is_some() {
-        check_user(&user)?;
-    }
+    check_user(plan, &user).map_err(failure)?;
     for stream in 0..=2 {
         // Allow the user to open /dev/stdout or the terminal. Errors are ignored because not all commands need this.
         // SAFETY: the standard streams are open.

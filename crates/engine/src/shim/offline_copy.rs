@@ -44,7 +44,7 @@ fn helper_plan(dir: &Path) -> Result<Plan, String> {
     let text = fs::read(dir.join(file::PLAN)).map_err(|e| format!("failed to read plan: {e}"))?;
     let plan: Plan =
         serde_json::from_slice(&text).map_err(|e| format!("failed to parse plan: {e}"))?;
-    if plan.userns_root_id.is_some() {
+    if plan.id_map.is_some() {
         return Err(
             "container uses a user namespace; its files are only accessible while it is running"
                 .to_owned(),

@@ -8,10 +8,20 @@ use nix::cmsg_space;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
+use nix::sys::stat::{Mode, fchmod};
 
 /// Creates a close-on-exec pipe.
 pub fn pipe() -> Result<(OwnedFd, OwnedFd), String> {
     nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|e| format!("pipe: {e}"))
+}
+
+/// Creates a pipe for a standard stream. Any user may reopen it, so that `/dev/stdout` still works after a process has
+/// changed its user. The only path to the pipe is `/proc/PID/fd`, which requires permission to trace that process.
+pub fn stream_pipe() -> Result<(OwnedFd, OwnedFd), String> {
+    let (read, write) = pipe()?;
+    fchmod(&write, Mode::from_bits_truncate(0o666))
+        .map_err(|e| format!("failed to change mode of pipe: {e}"))?;
+    Ok((read, write))
 }
 
 /// Sets `O_NONBLOCK` on a descriptor.

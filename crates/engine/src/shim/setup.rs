@@ -28,10 +28,10 @@ use self::mounts::Sources;
 use super::pipe::read_available;
 use super::process::{Confinement, set_oom_score};
 use super::stdio::ChildStdio;
-use super::user_namespace::{UserNamespace, check_file_owner, check_user};
+use super::user_namespace::{UserNamespace, check_user, userns_failure};
 use super::{failure, seccomp, user};
 use crate::open_tree::{HostRoot, SharedMounts};
-use crate::plan::{Plan, PlanMount, SetupReport, USERNS_ERROR_CODE, file};
+use crate::plan::{Plan, PlanMount, SetupReport, file};
 use crate::spec::NetworkMode;
 use crate::wire::Failure;
 
@@ -94,11 +94,7 @@ fn try_create(
 
     let userns = UserNamespace::open(&plan)?;
     let root_path = rootfs::mount(&plan, run_dir, userns.as_ref()).map_err(|reason| {
-        if userns.is_some() {
-            Failure { message: reason, code: USERNS_ERROR_CODE }
-        } else {
-            failure(reason)
-        }
+        if userns.is_some() { userns_failure(reason) } else { failure(reason) }
     })?;
     let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
     let secrets = secrets::mount(&plan, run_dir, std::io::stdin().lock()).map_err(failure)?;
@@ -108,7 +104,7 @@ fn try_create(
     let user =
         user::resolve(&user::ContainerRoot(&root), &plan.user, &plan.groups).map_err(failure)?;
     if let Some(namespace) = &userns {
-        check_user(&user)?;
+        check_user(&plan, &user).map_err(userns_failure)?;
         crate::cgroup::create(&plan.cgroup)
             .map_err(|e| failure(format!("failed to create cgroup: {e}")))?;
         namespace.set_fs_ids_to_root()?;
@@ -148,9 +144,9 @@ fn open_network_namespace(plan: &mut Plan, host: HostRoot) -> Option<OwnedFd> {
     Some(file)
 }
 
-/// Changes the owner of the standard streams so that unprivileged commands, such as web servers, can open `/dev/stdout`.
+/// Changes the owner of the standard streams to the container's user, which may then pass them on with chown(2).
 fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(), Failure> {
-    let (uid, gid) = (plan.to_host_id(user.uid), plan.to_host_id(user.gid));
+    let (uid, gid) = plan.to_host_owner(user.uid, user.gid);
     // If stdin is not kept open, its descriptor still refers to a host file, whose owner must not be changed.
     for end in if plan.stdin { &stdio[..] } else { &stdio[1..] } {
         nix::unistd::fchown(end, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
@@ -198,12 +194,8 @@ pub(super) fn populate_volumes(
         result.map_err(|CopyError { reason, file }| {
             let mount_point = mounts::resolve_path(root, target).unwrap_or_else(|_| target.clone());
             let path: PathBuf = mount_point.join(file).components().collect();
-            userns.and_then(|_| check_file_owner(plan, &path)).unwrap_or_else(|| {
-                failure(format!(
-                    "failed to copy {} from the image into a volume: {reason}",
-                    path.display()
-                ))
-            })
+            let path = path.display();
+            failure(format!("failed to copy {path} from the image into a volume: {reason}"))
         })?;
     }
     Ok(())

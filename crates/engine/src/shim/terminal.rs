@@ -4,7 +4,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open, openat2};
-use nix::sys::stat::Mode;
+use nix::sys::stat::{Mode, fchmod};
 use nix::sys::statfs::{DEVPTS_SUPER_MAGIC, fstatfs};
 use nix::unistd::{Uid, setfsuid};
 
@@ -32,6 +32,12 @@ pub fn allocate(size: TerminalSize, owner: u32) -> Result<(), Failure> {
             Ok(())
         })
         .map_err(|e| failure(format!("failed to open terminal in {DEVPTS_DIR}: {}", e.desc())))
+}
+
+/// Lets every user of the container open the terminal on stdout for writing, as with a pipe.
+pub fn allow_all_writers() -> Result<(), Failure> {
+    fchmod(std::io::stdout(), Mode::from_bits_truncate(0o622))
+        .map_err(|e| failure(format!("failed to change mode of terminal: {e}")))
 }
 
 /// Sets stdin as the session's controlling terminal, so that it delivers signals to the command.

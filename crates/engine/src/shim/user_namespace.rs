@@ -1,5 +1,5 @@
-//! Per-container user namespaces. A container's IDs map to an otherwise unused range of host IDs, so its root user is
-//! unprivileged on the host.
+//! Per-container user namespaces. A container's root user maps to an otherwise unused host ID, so it is unprivileged on
+//! the host.
 //!
 //! The user namespace is created before the container, as the owner of its network namespace. Setup runs as host root,
 //! as for any other container, and the main process enters the user namespace just before exec. Layers, volumes and bind
@@ -10,23 +10,21 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
-use nix::sys::stat::fstat;
 use nix::sys::statfs::{
     CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC, PROC_SUPER_MAGIC, SYSFS_MAGIC, statfs,
 };
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
-use pathrs::Root;
 
 use super::failure;
 use super::user::User;
 use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::{Plan, PlanMount, USERNS_ERROR_CODE};
-use crate::spec::NetworkMode;
+use crate::spec::{IdMap, NetworkMode};
 use crate::volume::DATA_DIR;
 use crate::wire::Failure;
 
@@ -35,43 +33,39 @@ const NS_GET_USERNS: libc::Ioctl = 0xb701;
 /// Preserves capabilities across UID changes; see capabilities(7).
 const SECBIT_NO_SETUID_FIXUP: libc::c_ulong = 1 << 2;
 
-/// Number of user and group IDs in a container.
-const ID_COUNT: u32 = 1 << 16;
-
 /// A container's user namespace.
 pub struct UserNamespace {
     namespace: OwnedFd,
-    /// Host ID of the container's root user.
-    base_id: u32,
+    /// Host UID and GID of the container's root user.
+    root: (u32, u32),
 }
 
 impl UserNamespace {
     /// Opens the container's user namespace, or returns `None` if it uses the host's. Fails with [`USERNS_ERROR_CODE`]
     /// if the host cannot provide one.
     pub fn open(plan: &Plan) -> Result<Option<Self>, Failure> {
-        let Some(base_id) = plan.userns_root_id else { return Ok(None) };
+        let Some(map) = &plan.id_map else { return Ok(None) };
         let namespace = open_owning_userns(&plan.network).map_err(userns_failure)?;
-        let userns = Self { namespace, base_id };
-        userns.check_mounts(plan).map_err(userns_failure)?;
+        let userns = Self { namespace, root: plan.to_host_owner(0, 0) };
+        userns.check_mounts(plan, map).map_err(userns_failure)?;
         Ok(Some(userns))
     }
 
-    /// Verifies that the filesystems of all bind mounts and volumes support ID mapping.
-    fn check_mounts(&self, plan: &Plan) -> Result<(), String> {
+    /// Verifies that the filesystems of all bind mounts and volumes support ID mapping, and that the owners of their
+    /// top directories are mapped.
+    fn check_mounts(&self, plan: &Plan, map: &IdMap) -> Result<(), String> {
         for mount in &plan.mounts {
             let PlanMount::Bind { source, recursive, .. } = mount else { continue };
             let Some(namespace) = self.idmap_fd(source) else { continue };
             // A missing source is reported when it is mounted.
+            let Ok(meta) = fs::metadata(source) else { continue };
+            let subject = format!("the owner of {}", source.display());
+            map.check(&subject, meta.uid(), &[meta.gid()])?;
             let mapped = Attributes { user_namespace: Some(namespace), ..Attributes::default() };
-            match DetachedMount::open(source, *recursive, mapped) {
-                Err(error) if source.exists() => {
-                    let source = source.display();
-                    return Err(format!(
-                        "filesystem of {source} does not support ID-mapped mounts: {error}"
-                    ));
-                }
-                _ => {}
-            }
+            DetachedMount::open(source, *recursive, mapped).map_err(|error| {
+                let source = source.display();
+                format!("filesystem of {source} does not support ID-mapped mounts: {error}")
+            })?;
         }
         Ok(())
     }
@@ -121,8 +115,8 @@ impl UserNamespace {
         };
         set_securebits(SECBIT_NO_SETUID_FIXUP)
             .map(|_| {
-                setfsgid(Gid::from_raw(self.base_id));
-                setfsuid(Uid::from_raw(self.base_id));
+                setfsgid(Gid::from_raw(self.root.1));
+                setfsuid(Uid::from_raw(self.root.0));
             })
             .and_then(|()| set_securebits(0))
             .map(drop)
@@ -136,46 +130,15 @@ impl UserNamespace {
     }
 }
 
-fn userns_failure(message: String) -> Failure {
+/// Creates a failure that would not occur in the host's user namespace.
+pub fn userns_failure(message: String) -> Failure {
     Failure { message, code: USERNS_ERROR_CODE }
 }
 
-/// Rejects a user with IDs outside the range of a user namespace.
-pub fn check_user(user: &User) -> Result<(), Failure> {
-    match user.groups.iter().chain([&user.uid, &user.gid]).find(|id| **id >= ID_COUNT) {
-        Some(id) => Err(failure(format!(
-            "user {}:{} requires ID {id}, but the user namespace only maps IDs 0 to {}: use \
-             --userns host",
-            user.uid,
-            user.gid,
-            ID_COUNT - 1
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Returns a failure if an image file cannot be copied into a volume because its owner is not mapped in the user
-/// namespace. The code is not [`USERNS_ERROR_CODE`], because an image must not be able to force a fallback to the host's
-/// user namespace.
-pub fn check_file_owner(plan: &Plan, path: &Path) -> Option<Failure> {
-    let owner = match owner_on_disk(plan, path)? {
-        (uid, _) if uid >= ID_COUNT => format!("user {uid}"),
-        (_, gid) if gid >= ID_COUNT => format!("group {gid}"),
-        _ => return None,
-    };
-    Some(failure(format!(
-        "{} in the image is owned by {owner}, but the user namespace only maps IDs 0 to {}: use \
-         --userns host",
-        path.display(),
-        ID_COUNT - 1
-    )))
-}
-
-/// Returns the UID and GID of a file in the topmost layer that contains it.
-fn owner_on_disk(plan: &Plan, path: &Path) -> Option<(u32, u32)> {
-    let find = |layer: &PathBuf| Root::open(layer).ok()?.resolve_nofollow(path).ok();
-    let file = fstat(plan.layers.iter().rev().find_map(find)?).ok()?;
-    Some((file.st_uid, file.st_gid))
+/// Rejects a user with IDs that the container's user namespace does not map.
+pub fn check_user(plan: &Plan, user: &User) -> Result<(), String> {
+    let Some(map) = &plan.id_map else { return Ok(()) };
+    map.check(&format!("user {}:{}", user.uid, user.gid), user.uid, &user.groups)
 }
 
 /// Opens the user namespace that owns the container's network namespace.

@@ -9,7 +9,7 @@ use std::process::{Child, Command};
 
 use swarm_engine::spec::ExecSpec;
 use swarm_engine::{
-    ContainerSpec, EngineError, Mount, MountKind, NetworkMode, Propagation, SecretFile,
+    ContainerSpec, EngineError, IdMap, Mount, MountKind, NetworkMode, Propagation, SecretFile,
     StreamOptions, TerminalSize,
 };
 
@@ -45,7 +45,7 @@ impl UsernsNetwork {
     pub fn with_userns(&self, spec: ContainerSpec) -> ContainerSpec {
         let path = format!("/proc/{}/ns/net", self.0.id());
         let network = NetworkMode::Namespace(path.into());
-        ContainerSpec { network, users: Some(BASE_ID), ..spec }
+        ContainerSpec { network, users: Some(IdMap::single_range(BASE_ID)), ..spec }
     }
 }
 
@@ -188,49 +188,6 @@ async fn sys_admin_applies_only_to_own_mounts() {
     node.remove_all_containers().await;
 }
 
-#[tokio::test]
-async fn reports_unmapped_file_owner() {
-    let node = node().await;
-    let network = UsernsNetwork::new();
-    let mut rootfs = node.rootfs();
-    // The file in the upper layer takes precedence.
-    let layer = node.dir().join("more");
-    fs::create_dir_all(layer.join("data/sub")).unwrap();
-    fs::write(layer.join("data/sub/file"), "").unwrap();
-    rootfs.layers.push(layer.clone());
-    let spec =
-        ContainerSpec { mounts: vec![volume("v", "/data")], ..sh("stat -c %u /data/sub/file") };
-    for (path, uid, gid, owner) in
-        [("data/sub/file", 70_000, 0, "user 70000"), ("data", 0, 1_000_000, "group 1000000")]
-    {
-        chown(layer.join(path), Some(uid), Some(gid)).unwrap();
-        let result =
-            node.engine.create_with_rootfs(network.with_userns(spec.clone()), rootfs.clone()).await;
-        let error = result.unwrap_err();
-        assert!(matches!(error, EngineError::Shim { .. }), "{error:?}");
-        let expected = format!(
-            "/{path} in the image is owned by {owner}, but the user namespace only maps IDs 0 \
-             to 65535: use --userns host"
-        );
-        assert!(error.to_string().ends_with(&expected), "{error}");
-        chown(layer.join(path), Some(0), Some(0)).unwrap();
-    }
-    let spec_for = |user: &str| ContainerSpec { user: Some(user.to_owned()), ..sh("true") };
-    let result = node
-        .engine
-        .create_with_rootfs(network.with_userns(spec_for("1000830000")), node.rootfs())
-        .await;
-    let error = result.unwrap_err().to_string();
-    assert!(error.contains("user 1000830000:0 requires ID 1000830000, but"), "{error}");
-    chown(layer.join("data/sub/file"), Some(70_000), None).unwrap();
-    let container = node.engine.create_with_rootfs(spec, rootfs).await.unwrap();
-    node.engine.start(&container.id).await.unwrap();
-    node.wait_for_exit(&container).await;
-    assert_eq!(node.log_output(&container).await, "70000\n");
-    node.remove_all_containers().await;
-    node.engine.volumes().remove("v").await.unwrap();
-}
-
 /// A ramfs mount, unmounted on drop.
 struct Ramfs(tempfile::TempDir);
 
@@ -265,8 +222,14 @@ async fn assert_rejected(node: &TestNode, spec: ContainerSpec, reason: &str) {
 async fn reports_reason_for_unavailable_userns() {
     let node = node().await;
     let network = UsernsNetwork::new();
-    let on_host = ContainerSpec { users: Some(BASE_ID), ..sh("true") };
+    let on_host = ContainerSpec { users: Some(IdMap::single_range(BASE_ID)), ..sh("true") };
     assert_rejected(&node, on_host, "container uses the host network").await;
+    let unmapped_user = ContainerSpec { user: Some("70000".to_owned()), ..sh("true") };
+    assert_rejected(&node, network.with_userns(unmapped_user), "ID 70000 of user 70000:0").await;
+    let dir = tempfile::tempdir().unwrap();
+    chown(dir.path(), None, Some(70_000)).unwrap();
+    let bound = ContainerSpec { mounts: vec![bind(dir.path(), "/bound")], ..sh("true") };
+    assert_rejected(&node, network.with_userns(bound), "ID 70000 of the owner of").await;
     // ramfs does not support ID-mapped mounts, whereas overlayfs does on newer kernels.
     let ramfs = Ramfs::mount();
     let bound = ContainerSpec { mounts: vec![bind(ramfs.0.path(), "/bound")], ..sh("true") };

@@ -14,7 +14,7 @@ use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use tokio::sync::oneshot;
 
 use crate::error::{Context, NetError, Result};
-use crate::kernel::user_namespace;
+use crate::kernel::user_namespace::{self, NewUserns};
 
 /// Path of the calling thread's network namespace.
 const THREAD_NETNS: &str = "/proc/thread-self/ns/net";
@@ -44,16 +44,15 @@ impl NetNs {
         Self::create_with(path, None, || Ok(())).await
     }
 
-    /// Creates a namespace, runs `configure` in it, and pins it at `path` on success. If `base_uid` is set, the
-    /// namespace is owned by a new user namespace mapped to host IDs starting at that value; otherwise it is owned by
-    /// the host.
+    /// Creates a namespace, runs `configure` in it, and pins it at `path` on success. If `userns` is set, the
+    /// namespace is owned by a new user namespace; otherwise it is owned by the host.
     pub(crate) async fn create_with(
         path: &Path,
-        base_uid: Option<u32>,
+        userns: Option<NewUserns>,
         configure: impl FnOnce() -> Result<()> + Send + 'static,
     ) -> Result<Self> {
         let pin_path = path.to_owned();
-        run_on_new_thread(move || create_and_pin(&pin_path, base_uid, configure)).await?
+        run_on_new_thread(move || create_and_pin(&pin_path, userns, configure)).await?
     }
 
     /// Pins this namespace at `path` unless a pin already exists. Returns whether a pin was created.
@@ -124,15 +123,15 @@ pub fn delete(path: &Path) -> Result<()> {
 
 fn create_and_pin(
     path: &Path,
-    base_uid: Option<u32>,
+    userns: Option<NewUserns>,
     configure: impl FnOnce() -> Result<()>,
 ) -> Result<NetNs> {
-    match base_uid {
+    match userns {
         None => {
             unshare(CloneFlags::CLONE_NEWNET).context(|| "create network namespace".to_owned())?
         }
-        Some(uid) => {
-            let file = user_namespace::create(uid).map_err(NetError::UserNamespace)?;
+        Some(userns) => {
+            let file = user_namespace::create(&userns).map_err(NetError::UserNamespace)?;
             NetNs(Arc::new(file)).enter()?;
         }
     }

@@ -1,14 +1,9 @@
 //! User namespaces that own container network namespaces, so that root in a container can only configure that
 //! container's network. The kernel records the owner at creation, so the user namespace can be obtained from the network
 //! namespace.
-//!
-//! Each container is assigned a distinct range of host user IDs.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::ops::Range;
 use std::os::fd::{FromRawFd, RawFd};
 
 use libc::{c_int, c_ulong, c_void};
@@ -17,39 +12,31 @@ use nix::sys::signal::SigSet;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-/// Number of IDs per container, matching the range that images expect.
-const IDS_PER_CONTAINER: u32 = 1 << 16;
-/// Host IDs available to containers: inside the range that systemd reserves for containers and above the ranges that
-/// `useradd` writes to `/etc/subuid`.
-const HOST_ID_POOL: Range<u32> = 0x4000_0000..0x7000_0000;
+use crate::id_layout::IdMappings;
+
 /// Stack size in bytes for [`child_main`], which only performs system calls.
 const STACK_SIZE: usize = 16 << 10;
 /// Securebit that preserves capabilities across a user ID change.
 const KEEP_CAPABILITIES: c_ulong = libc::SECBIT_NO_SETUID_FIXUP as c_ulong;
 
-/// Returns the first ID of an unused range. The search starts at an offset derived from the container `id`, so that a
-/// released range is not immediately reused.
-pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
-    let ranges = (HOST_ID_POOL.end - HOST_ID_POOL.start) / IDS_PER_CONTAINER;
-    let mut hasher = DefaultHasher::new();
-    id.hash(&mut hasher);
-    let start = u32::try_from(hasher.finish() % u64::from(ranges)).unwrap_or_default();
-    let candidates =
-        (start..ranges).chain(0..start).map(|range| HOST_ID_POOL.start + range * IDS_PER_CONTAINER);
-    candidates.into_iter().find(|base_uid| !in_use.contains(base_uid))
+/// Parameters of a new user namespace.
+pub(crate) struct NewUserns {
+    /// Host user that owns the namespace. It is unique to the container.
+    pub owner: u32,
+    pub mappings: IdMappings,
 }
 
-/// Creates a network namespace in a new user namespace mapped to host IDs starting at `base_uid`. Only call this from a
-/// short-lived thread, because it blocks the thread's signals.
+/// Creates a network namespace in a new user namespace. Only call this from a short-lived thread, because it blocks the
+/// thread's signals.
 ///
 /// Creating a user namespace requires a single-threaded process, so a child process does it. The child never blocks and
 /// shares the file descriptor table instead of copying it, so killing the daemon cannot leave behind a process that
 /// holds the daemon's locks and ports.
-pub(crate) fn create(base_uid: u32) -> io::Result<File> {
+pub(crate) fn create(userns: &NewUserns) -> io::Result<File> {
     // The child shares this process's memory and must not run its signal handlers.
     SigSet::all().thread_block()?;
     let mut stack = vec![0_u128; STACK_SIZE / size_of::<u128>()];
-    let mut args = ChildArgs { base_uid, netns_fd: Err(Errno::ESRCH) };
+    let mut args = ChildArgs { owner: userns.owner, netns_fd: Err(Errno::ESRCH) };
     let (top, argument) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(&mut args));
     // Save the dumpable flag to restore it later: the kernel clears it for the shared address space when the child
     // changes its user ID.
@@ -61,18 +48,18 @@ pub(crate) fn create(base_uid: u32) -> io::Result<File> {
     let guard = ChildGuard { pid: Pid::from_raw(Errno::result(pid)?), dumpable };
     // SAFETY: the child opened the descriptor in the shared file table, and it has no other owner.
     let netns = unsafe { File::from_raw_fd(args.netns_fd?) };
-    for map in ["uid_map", "gid_map"] {
-        fs::write(
-            format!("/proc/{}/{map}", guard.pid),
-            format!("0 {base_uid} {IDS_PER_CONTAINER}\n"),
-        )?;
+    for (file, lines) in [("uid_map", &userns.mappings.uids), ("gid_map", &userns.mappings.gids)] {
+        let format_line = |&[id, host_id, count]: &[u32; 3]| format!("{id} {host_id} {count}");
+        let lines: Vec<String> = lines.iter().map(format_line).collect();
+        // The kernel accepts only a single write.
+        fs::write(format!("/proc/{}/{file}", guard.pid), lines.join("\n"))?;
     }
     Ok(netns)
 }
 
 /// Input and output of [`child_main`].
 struct ChildArgs {
-    base_uid: u32,
+    owner: u32,
     /// The new network namespace.
     netns_fd: Result<RawFd, Errno>,
 }
@@ -92,17 +79,17 @@ impl Drop for ChildGuard {
     }
 }
 
-/// Creates the namespaces as the host user that maps to the container's root, so that per-user kernel limits (inotify
-/// instances, namespaces) apply per container.
+/// Creates the namespaces as their owner. The kernel charges processes, inotify instances and namespaces to the owner, so
+/// their per-user limits apply per container, even if containers share IDs.
 extern "C" fn child_main(args: *mut c_void) -> c_int {
     // SAFETY: the caller passes a valid `ChildArgs` and does not access it until this process exits. All other arguments
     // are integers or a static string.
     unsafe {
         let args = &mut *args.cast::<ChildArgs>();
-        let base_uid = args.base_uid;
+        let owner = args.owner;
         let succeeded = libc::prctl(libc::PR_SET_SECUREBITS, KEEP_CAPABILITIES) == 0
-            && libc::syscall(libc::SYS_setresgid, base_uid, base_uid, base_uid) == 0
-            && libc::syscall(libc::SYS_setresuid, base_uid, base_uid, base_uid) == 0
+            && libc::syscall(libc::SYS_setresgid, owner, owner, owner) == 0
+            && libc::syscall(libc::SYS_setresuid, owner, owner, owner) == 0
             && libc::unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNET) == 0;
         args.netns_fd = if succeeded {
             let flags = libc::O_RDONLY | libc::O_CLOEXEC;
@@ -128,9 +115,9 @@ mod tests {
     /// Creates namespaces until killed, writing one byte to `progress` for each.
     fn create_forever(mut progress: UnixStream) -> ! {
         let _ = setsid();
-        while create(HOST_ID_POOL.end - IDS_PER_CONTAINER).is_ok()
-            && progress.write_all(b".").is_ok()
-        {}
+        let owner = 0x7000_0000;
+        let userns = NewUserns { owner, mappings: IdMappings::single_range(owner) };
+        while create(&userns).is_ok() && progress.write_all(b".").is_ok() {}
         // SAFETY: `_exit` takes an integer and runs no destructors or exit handlers of the forked test.
         unsafe { libc::_exit(1) }
     }
@@ -154,26 +141,5 @@ mod tests {
             read_result.expect("this test requires root and user namespaces");
             closed.expect("socket should be closed when the daemon is killed");
         }
-    }
-
-    #[test]
-    fn allocates_disjoint_ranges_until_exhausted() {
-        let mut in_use = BTreeSet::new();
-        let ranges = (HOST_ID_POOL.end - HOST_ID_POOL.start) / IDS_PER_CONTAINER;
-        for number in 0..ranges {
-            let first = find_free_range(&in_use, &format!("task{number}")).unwrap();
-            assert!(
-                HOST_ID_POOL.contains(&first)
-                    && HOST_ID_POOL.contains(&(first + IDS_PER_CONTAINER - 1))
-            );
-            assert!(in_use.insert(first));
-        }
-        assert_eq!(find_free_range(&in_use, "one too many"), None);
-    }
-
-    #[test]
-    fn released_range_is_not_immediately_reused() {
-        let first = find_free_range(&BTreeSet::new(), "old").unwrap();
-        assert_ne!(find_free_range(&BTreeSet::new(), "new"), Some(first));
     }
 }

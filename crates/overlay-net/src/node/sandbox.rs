@@ -13,8 +13,8 @@ use super::sockets::configure_namespace;
 use super::{NodeNet, SandboxState, State};
 use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
-use crate::kernel::netns::NetNs;
-use crate::kernel::{netns, user_namespace};
+use crate::id_layout::{self, IdLayout, UsernsConfig};
+use crate::kernel::netns::{self, NetNs};
 use crate::link_options::InterfaceName;
 use crate::naming;
 use crate::netfilter::conntrack::ConntrackTable;
@@ -32,8 +32,8 @@ pub struct SandboxConfig {
     pub attachments: Vec<Attachment>,
     /// Host ports to publish. The ports of an existing sandbox are not changed.
     pub ports: Vec<PortRange>,
-    /// Whether a dedicated user namespace owns the sandbox. Root in that namespace can reconfigure the network.
-    pub private_userns: bool,
+    /// The user namespace that owns a new sandbox, if not the host's. Root in that namespace can reconfigure the network.
+    pub userns: Option<UsernsConfig>,
 }
 
 impl NodeNet {
@@ -45,7 +45,7 @@ impl NodeNet {
         ports: Vec<HostPort>,
     ) -> Result<Sandbox> {
         let ports = ports.into_iter().map(PortRange::from).collect();
-        self.ensure_sandbox(id, SandboxConfig { attachments, ports, private_userns: false }).await
+        self.ensure_sandbox(id, SandboxConfig { attachments, ports, userns: None }).await
     }
 
     /// Creates a container's network namespace with `lo` and one link per attachment (`eth0`, `eth1`, …). The default
@@ -99,7 +99,7 @@ impl NodeNet {
     pub(super) fn to_sandbox(&self, record: &SandboxRecord) -> Sandbox {
         Sandbox {
             netns: self.inner.records.sandbox_pin(&record.id),
-            base_uid: record.ids,
+            id_mappings: record.userns().map(|userns| userns.mappings),
             host_ports: record.ports.iter().map(|bound| bound.port).collect(),
         }
     }
@@ -111,8 +111,10 @@ impl NodeNet {
         id: &str,
         config: SandboxConfig,
     ) -> Result<()> {
-        let ids = config.private_userns.then(|| state.allocate_uid_range(id)).transpose()?;
-        let record = SandboxRecord { id: id.to_owned(), ids, ..SandboxRecord::default() };
+        let allocated = config.userns.map(|userns| state.allocate_ids(id, userns));
+        let (ids, id_layout) = allocated.transpose()?.unzip();
+        let record =
+            SandboxRecord { id: id.to_owned(), ids, id_layout, ..SandboxRecord::default() };
         let mut sandbox = SandboxState::new(record);
         let exact_name = |attachment: &Attachment| match &attachment.interface.name {
             InterfaceName::Exact(name) => Some(name.clone()),
@@ -133,7 +135,8 @@ impl NodeNet {
         let pin = self.inner.records.sandbox_pin(id);
         let is_new = !netns::is_pinned(&pin);
         let ns = if is_new {
-            NetNs::create_with(&pin, state.sandbox_mut(id)?.record.ids, configure_namespace).await?
+            NetNs::create_with(&pin, state.sandbox_mut(id)?.record.userns(), configure_namespace)
+                .await?
         } else {
             NetNs::open(&pin)?
         };
@@ -309,12 +312,17 @@ impl State {
         self.sandboxes.get_mut(id).ok_or_else(|| NetError::UnknownSandbox(id.to_owned()))
     }
 
-    /// Returns the first UID of an unused range.
-    fn allocate_uid_range(&self, id: &str) -> Result<u32> {
-        let used = self.sandboxes.values().filter_map(|sandbox| sandbox.record.ids).collect();
+    /// Returns the first ID of an unused range, and the layout of the user namespace.
+    fn allocate_ids(&self, id: &str, config: UsernsConfig) -> Result<(u32, IdLayout)> {
+        let records = self.sandboxes.values().map(|sandbox| &sandbox.record);
+        let layouts = records.clone().filter_map(|record| record.id_layout.as_ref());
+        // The range of a group stays in use after the container that reserved it is removed.
+        let reserved = records.filter_map(|record| record.ids);
+        let used = reserved.chain(layouts.clone().map(|layout| layout.base)).collect();
         let exhausted =
             || NetError::UserNamespace(io::Error::other("no UID ranges available on this node"));
-        user_namespace::find_free_range(&used, id).ok_or_else(exhausted)
+        let own_range = id_layout::find_free_range(&used, id).ok_or_else(exhausted)?;
+        Ok((own_range, IdLayout::new(config, own_range, layouts)))
     }
 
     /// Validates an attachment and adds it to the sandbox record. `reserved` are the interface names of later attachments.

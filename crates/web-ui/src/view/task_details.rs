@@ -139,6 +139,9 @@ pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
                 @if task.is_terminal() && container.exit_code != 0 {
                     div { dt { "Exit code" } dd { (container.exit_code) } }
                 }
+                @if let Some(reason) = task.userns_fallback() {
+                    div { dt { "User namespace" } dd { "host: " (reason) } }
+                }
                 @if !container.container_id.is_empty() {
                     div { dt { "Container" } dd { code { (short(&container.container_id)) } } }
                 }

@@ -4,9 +4,11 @@ use std::net::IpAddr;
 
 use swarm_api::Userns;
 use swarm_engine::EngineError;
-use swarm_engine::spec::NetworkMode;
+use swarm_engine::spec::{ContainerSpec, IdMap, NetworkMode};
 use swarm_image::ImageError;
+use swarm_overlay_net::{IdMappings, UsernsConfig};
 
+use super::userns::{self, MountFacts, Selection};
 use super::{ContainerController, device_volumes, fatal, spec};
 use crate::tasks::controller::StepError;
 
@@ -34,27 +36,60 @@ impl From<CreateError> for StepError {
     }
 }
 
+/// Omits the container name, which is implied by the task and would hide the reason in truncated table output.
+impl From<EngineError> for StepError {
+    fn from(error: EngineError) -> Self {
+        match error {
+            EngineError::VolumeFenced(_) | EngineError::WrongCopy(_) => {
+                Self::Temporary(error.short_message())
+            }
+            _ => Self::Fatal(error.short_message()),
+        }
+    }
+}
+
 impl ContainerController {
     /// Creates the container. In `auto` mode, falls back to the host user namespace if a private one cannot be used.
     pub(super) async fn create_container(&self, image: &str) -> Result<(), StepError> {
-        let userns = self.task.userns();
-        let private_userns = matches!(userns, Userns::Private | Userns::Auto);
-        match self.create(image, private_userns).await {
-            Err(CreateError::UserNamespace(reason)) if userns == Userns::Auto => {
-                tracing::info!(
-                    task = %self.task.id, reason,
-                    "failed to create user namespace; falling back to the host user namespace"
-                );
-                self.node.networks.remove_sandbox(&self.task.id).await.map_err(fatal)?;
-                Ok(self.create(image, false).await?)
-            }
-            result => Ok(result?),
+        // A previous daemon created the container, so its user namespace is already selected.
+        if self.find_container().is_some() {
+            return Ok(self.prepare_network(None).await.map(drop)?);
         }
+        let spec = self.build_spec(image).await?;
+        let userns_fallback = match self.select_userns(&spec).await? {
+            Selection::Host(reason) => reason,
+            Selection::Private(config) => match self.create(spec.clone(), Some(config)).await {
+                Err(CreateError::UserNamespace(reason)) if self.task.userns() == Userns::Auto => {
+                    self.node.networks.remove_sandbox(&self.task.id).await.map_err(fatal)?;
+                    reason
+                }
+                result => return Ok(result?),
+            },
+        };
+        if !userns_fallback.is_empty() {
+            let reason = &userns_fallback;
+            tracing::info!(task = %self.task.id, reason, "falling back to the host user namespace");
+        }
+        Ok(self.create(ContainerSpec { userns_fallback, ..spec }, None).await?)
     }
 
-    /// Creates the container, in a private user namespace if `private_userns` is set.
-    async fn create(&self, image: &str, private_userns: bool) -> Result<(), CreateError> {
-        let (network, base_uid) = self.prepare_network(private_userns).await?;
+    /// Selects the user namespace. Fails if the task requires a private one and its spec rules that out.
+    async fn select_userns(&self, spec: &ContainerSpec) -> Result<Selection, CreateError> {
+        let mut user = spec.user.clone();
+        if user.is_none() {
+            // A missing image is reported when the container is created.
+            let image = self.node.engine.images().get(&spec.image).await;
+            user = image.ok().map(|image| image.config.user);
+        }
+        let (mounts, sockets) = (spec.mounts.clone(), self.node.docker_sockets.clone());
+        let inspect = tokio::task::spawn_blocking(move || MountFacts::inspect(&mounts, &sockets));
+        let facts = inspect.await.map_err(fatal)?;
+        userns::select(&self.task, &user.unwrap_or_default(), &facts)
+            .map_err(CreateError::UserNamespace)
+    }
+
+    /// Builds the parts of the container's spec that do not depend on its sandbox.
+    async fn build_spec(&self, image: &str) -> Result<ContainerSpec, StepError> {
         let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
         let context = self.node.node_info.template_context(&self.task, &self.node.node_id);
         let host_resolv_conf = self.node.networks.sandboxes().host_resolv_conf();
@@ -71,9 +106,18 @@ impl ContainerController {
         let host_gateway = host_gateway.map(|address| address.to_string());
         let node_address = host_gateway.as_ref().unwrap_or(&self.node.node_info.data_path_addr);
         spec.hosts = spec::parse_hosts(self.container_spec()?, node_address).map_err(fatal)?;
-        spec.address = self.hostname_address(&network);
-        (spec.network, spec.users) = (network, base_uid);
         spec.volume_copies = crate::volumes::required_copies(&self.task.volumes);
+        Ok(spec)
+    }
+
+    /// Creates the sandbox and the container, in a private user namespace if `userns` is set.
+    async fn create(
+        &self,
+        mut spec: ContainerSpec,
+        userns: Option<UsernsConfig>,
+    ) -> Result<(), CreateError> {
+        (spec.network, spec.users) = self.prepare_network(userns).await?;
+        spec.address = self.hostname_address(&spec.network);
         let missing_volumes = self.missing_volumes(&spec).await;
         // Spawn a task so that cancellation cannot interrupt the creation.
         let creating = self.create_lock.clone().lock_owned().await;
@@ -111,27 +155,29 @@ impl ContainerController {
         }
     }
 
-    /// Creates the sandbox if one is needed. Returns the container's network mode and the first host UID of its user
+    /// Creates the sandbox if one is needed. Returns the container's network mode and the ID mappings of its user
     /// namespace, if it has one.
     async fn prepare_network(
         &self,
-        private_userns: bool,
-    ) -> Result<(NetworkMode, Option<u32>), CreateError> {
+        userns: Option<UsernsConfig>,
+    ) -> Result<(NetworkMode, Option<IdMap>), CreateError> {
+        let is_private = userns.is_some();
         match self.first_network_target() {
-            "host" if private_userns => {
+            "host" if is_private => {
                 Err(CreateError::UserNamespace("the container uses the host network".into()))
             }
             "host" => Ok((NetworkMode::Host, None)),
-            "none" if !private_userns => Ok((NetworkMode::None, None)),
+            "none" if !is_private => Ok((NetworkMode::None, None)),
             _ => {
-                let sandbox = self.ensure_sandbox(false, private_userns).await?;
+                let sandbox = self.ensure_sandbox(false, userns).await?;
                 // A user namespace cannot be added to a sandbox that a previous daemon created without one.
-                if sandbox.base_uid.is_none() && self.task.userns() == Userns::Private {
+                if is_private && sandbox.id_mappings.is_none() {
                     return Err(CreateError::UserNamespace(
                         "the network namespace belongs to the host user namespace".into(),
                     ));
                 }
-                Ok((NetworkMode::Namespace(sandbox.netns), sandbox.base_uid))
+                let map = sandbox.id_mappings.map(|IdMappings { uids, gids }| IdMap { uids, gids });
+                Ok((NetworkMode::Namespace(sandbox.netns), map))
             }
         }
     }

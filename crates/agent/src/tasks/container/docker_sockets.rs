@@ -57,6 +57,13 @@ impl DockerSockets {
         Ok(())
     }
 
+    /// Returns whether `path` is one of the daemon's sockets, or a path at which containers get one.
+    pub(super) fn contains(&self, path: &Path) -> bool {
+        self.is_api_socket(path)
+            || path.starts_with(&self.dir)
+            || self.extra.iter().any(|extra| extra == path)
+    }
+
     fn is_api_socket(&self, source: &Path) -> bool {
         // `/var/run` is a symlink to `/run` on nodes.
         let run_path = source.strip_prefix("/var/run").map(|suffix| Path::new("/run").join(suffix));

@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_api::quota::Resource;
 use swarm_api::{
     DiagnoseRequest, DiagnoseResponse, Finding, ListServicesRequest, ListServicesResponse,
-    ListStackQuotasRequest, NodeDiagnosis, RunState, StackQuotaStatus,
+    ListStackQuotasRequest, ListTasksRequest, NodeDiagnosis, RunState, StackQuotaStatus, TaskState,
 };
 
 use crate::client::{Client, call, into_local_response};
@@ -13,6 +13,7 @@ use crate::error::SilentExit;
 use crate::output;
 use crate::output::record::Record;
 use crate::view::inspect::FormatFlags;
+use crate::view::userns_fallback;
 
 /// Exit code if problems are found.
 const EXIT_UNHEALTHY: u8 = 1;
@@ -40,6 +41,8 @@ impl DoctorFlags {
         } else {
             None
         };
+        let notes =
+            if services.is_some() { userns_notes(client, &mut report).await } else { Vec::new() };
         match services {
             Some(response) => {
                 report.findings.extend(degraded_service_findings(&response));
@@ -57,10 +60,29 @@ impl DoctorFlags {
             }
         }
         match format {
-            Some(format) => output::write_bytes(format.render(&to_json(&report))?.as_bytes())?,
-            None => output::line(format_report(&report))?,
+            Some(format) => {
+                let json = to_json(&report).set("Notes", &notes);
+                output::write_bytes(format.render(&json)?.as_bytes())?;
+            }
+            None => {
+                output::line(format_report(&report))?;
+                notes.iter().try_for_each(|note| output::line(format_args!("note: {note}")))?;
+            }
         }
         if is_healthy(&report) { Ok(()) } else { Err(SilentExit(EXIT_UNHEALTHY).into()) }
+    }
+}
+
+/// Returns a note for each service that fell back to the host user namespace. A fallback does not make the cluster unhealthy.
+async fn userns_notes(client: &Client, report: &mut DiagnoseResponse) -> Vec<String> {
+    let desired_states = vec![TaskState::Running.into()];
+    let request = ListTasksRequest { desired_states, ..ListTasksRequest::default() };
+    match call!(client, list_tasks, request) {
+        Ok(response) => userns_fallback::notes(&response.tasks).into_iter().collect(),
+        Err(error) => {
+            report.skipped_checks.push(format!("user namespaces: {error}"));
+            Vec::new()
+        }
     }
 }
 

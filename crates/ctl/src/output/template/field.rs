@@ -43,7 +43,7 @@ const STRING_FIELDS: &str = "\
     Dir DockerVersion Domainname Err Error FailureAction FinishedAt From HostIP Hostname \
     Isolation LBPolicy MacAddress Message Mode Name NodeID OS Order Parent Propagation Proxy \
     Runtime Scope ServiceID Source StartedAt State StopSignal Target Timezone UpdatedAt User \
-    Userns Variant";
+    Userns UsernsFallback Variant";
 const NUMBER_FIELDS: &str = "\
     CPUPercent Cooldown ExitCode History IdleTimeout Interval MaxAttempts MaxFailureRatio \
     MaxReplicas MemoryBytes Monitor NanoCPUs OomScoreAdj PID Parallelism Pids Priority \

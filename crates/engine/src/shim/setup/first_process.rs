@@ -21,6 +21,7 @@ use crate::shim::stdio::ChildStdio;
 use crate::shim::user::User;
 use crate::shim::user_namespace::UsernsEntry;
 use crate::shim::{capabilities, failure, terminal};
+use crate::spec::IdKind;
 use crate::wire::Failure;
 use crate::{apparmor, profile};
 
@@ -110,7 +111,8 @@ impl FirstProcess<'_> {
     /// Connects the standard streams to a new terminal, or stdin to the container's `/dev/null` if stdin is not kept open.
     fn open_streams(&self) -> Result<(), Failure> {
         if let Some(size) = self.plan.terminal {
-            terminal::allocate(size, self.plan.to_host_id(self.user.uid))?;
+            terminal::allocate(size, self.plan.to_host_id(IdKind::User, self.user.uid))?;
+            terminal::allow_all_writers()?;
             // In a bind mount of the host's /dev, this mount could propagate to the host's console.
             if self.plan.mounts.iter().all(|mount| mount.target() != Path::new("/dev")) {
                 dev::bind_console()

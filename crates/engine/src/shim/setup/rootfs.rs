@@ -141,7 +141,7 @@ fn map_layers(
 fn copy_root_metadata(plan: &Plan, upper: &Path) {
     if let Some(Ok(meta)) = plan.layers.last().map(fs::metadata) {
         let _ = fs::set_permissions(upper, meta.permissions());
-        let (uid, gid) = (plan.to_host_id(meta.uid()), plan.to_host_id(meta.gid()));
+        let (uid, gid) = plan.to_host_owner(meta.uid(), meta.gid());
         let _ = std::os::unix::fs::chown(upper, Some(uid), Some(gid));
     }
 }

@@ -54,7 +54,7 @@ pub fn mount(
         }
         let mut header: FileHeader =
             serde_json::from_str(&line).map_err(|e| format!("failed to read secrets: {e}"))?;
-        (header.uid, header.gid) = (plan.to_host_id(header.uid), plan.to_host_id(header.gid));
+        (header.uid, header.gid) = plan.to_host_owner(header.uid, header.gid);
         if header.len > MAX_FILE_SIZE {
             return Err(format!("file for {} is larger than 16 MiB", header.target.display()));
         }

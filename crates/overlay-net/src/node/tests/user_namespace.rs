@@ -27,8 +27,8 @@ fn owner_inode(path: &Path) -> u64 {
 async fn create_sandbox(net: &NodeNet, last: u8) -> Sandbox {
     let attachment = Attachment::new("net1", address(1, last));
     let ports = vec![host_port(8000 + u16::from(last), 80, Protocol::Tcp).into()];
-    let config =
-        crate::SandboxConfig { attachments: vec![attachment], ports, private_userns: true };
+    let userns = Some(crate::UsernsConfig { host_ids: crate::HostIds::High, group: None });
+    let config = crate::SandboxConfig { attachments: vec![attachment], ports, userns };
     net.ensure_sandbox(&format!("c{last}"), config).await.unwrap()
 }
 
@@ -44,7 +44,7 @@ async fn private_sandbox_is_owned_and_reachable() {
     let host = std::fs::metadata("/proc/self/ns/user").unwrap().ino();
     let owners = [owner_inode(&a.netns), owner_inode(&b.netns)];
     assert!(owners[0] != owners[1] && !owners.contains(&host));
-    assert!(a.base_uid.is_some() && b.base_uid.is_some() && a.base_uid != b.base_uid);
+    assert!(a.id_mappings.is_some() && b.id_mappings.is_some() && a.id_mappings != b.id_mappings);
     let inside = crate::kernel::netns::NetNs::open(&a.netns).unwrap();
     serve_tcp(&inside, 80, "a").await;
     assert_eq!(request_tcp(&plain, (address(1, 11), 80)).await.unwrap(), "a 10.0.1.10");

@@ -17,7 +17,7 @@ use super::system::{NOSUID_NODEV_NOEXEC, bind_at_path, bind_on_fd, mount_at_path
 use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::{Devices, Plan, ShmSource};
 use crate::profile::device::{self, DeviceNode};
-use crate::spec::{Device, Sharing};
+use crate::spec::{Device, IdKind, Sharing};
 
 /// The character devices of every container, with their major and minor numbers.
 const DEFAULT_DEVICES: [(&str, u32, u32); 6] = [
@@ -53,7 +53,8 @@ pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
         paths::create(root, Path::new(CONSOLE), false)
             .map_err(|e| format!("failed to create {CONSOLE}: {e}"))?;
     }
-    let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={}", plan.to_host_id(TTY_GROUP));
+    let tty_group = plan.to_host_id(IdKind::Group, TTY_GROUP);
+    let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={tty_group}");
     mount_at_path(root, "/dev/pts", "devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
     mount_at_path(root, "/dev/mqueue", "mqueue", NOSUID_NODEV_NOEXEC, "")?;
     match &plan.shm {
@@ -93,7 +94,7 @@ fn create_nodes(plan: &Plan, root: &Root) -> Result<(), String> {
     let requested = requested.iter().filter_map(|file| {
         Some((file.source.as_path(), file.target.as_path(), device::resolve_node(file)?))
     });
-    let (uid, gid) = (plan.to_host_id(0), plan.to_host_id(0));
+    let (uid, gid) = plan.to_host_owner(0, 0);
     let defaults = DEFAULT_DEVICES.map(|(path, major, minor)| {
         (
             Path::new(path),

@@ -9,6 +9,7 @@ use pathrs::Root;
 use super::paths;
 use super::system::{self, NOSUID_NODEV_NOEXEC};
 use crate::plan::Plan;
+use crate::spec::IdKind;
 use crate::{mount_flags, open_tree};
 
 /// The mount(2) arguments of a tmpfs.
@@ -53,7 +54,8 @@ impl Tmpfs {
 fn with_host_id(plan: &Plan, option: &str) -> String {
     let owner = option.split_once('=').filter(|(name, _)| matches!(*name, "uid" | "gid"));
     match owner.and_then(|(name, id)| Some((name, id.parse::<u32>().ok()?))) {
-        Some((name, id)) => format!("{name}={}", plan.to_host_id(id)),
+        Some(("uid", id)) => format!("uid={}", plan.to_host_id(IdKind::User, id)),
+        Some((_, id)) => format!("gid={}", plan.to_host_id(IdKind::Group, id)),
         None => option.to_owned(),
     }
 }

@@ -1,0 +1,177 @@
+//! Selects the user namespace of a task's container from its spec and mounts (ADR 26). The engine detects the remaining
+//! obstacles when it creates the container.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use swarm_api::{Task, Userns, stack, userns};
+use swarm_engine::spec::{Mount, MountKind};
+use swarm_overlay_net::{HostIds, UsernsConfig};
+
+use super::docker_sockets::DockerSockets;
+
+/// Table of the Unix sockets in the host's network namespace; see proc_net(5).
+const SOCKET_TABLE: &str = "/proc/net/unix";
+/// Value of the flags column for a listening socket.
+const LISTENING_FLAGS: &str = "00010000";
+
+/// The user namespace for a container.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Selection {
+    Private(UsernsConfig),
+    /// The host user namespace, with the reason for the fallback. The reason is empty if the task requests this mode.
+    Host(String),
+}
+
+/// The other processes that a container can reach through its mounts.
+#[derive(Debug, Default)]
+pub(super) struct MountFacts {
+    /// Whether a mount can contain a Unix socket that other containers or the host can access.
+    may_share_sockets: bool,
+    /// A socket of a host process that is bind-mounted, directly or with its directory.
+    host_socket: Option<PathBuf>,
+}
+
+impl MountFacts {
+    /// Inspects the sources of `mounts`. Performs blocking I/O.
+    pub(super) fn inspect(mounts: &[Mount], daemon: &DockerSockets) -> Self {
+        let mut sources = Vec::new();
+        let mut has_named_volume = false;
+        for mount in mounts {
+            match &mount.kind {
+                MountKind::Bind { source, .. } if !daemon.contains(source) && !source.is_file() => {
+                    sources.push(fs::canonicalize(source).unwrap_or_else(|_| source.clone()));
+                }
+                MountKind::Volume { name, .. } => has_named_volume |= !name.is_empty(),
+                _ => {}
+            }
+        }
+        if sources.is_empty() {
+            return Self { may_share_sockets: has_named_volume, host_socket: None };
+        }
+        let table = fs::read(SOCKET_TABLE).unwrap_or_default();
+        let table = String::from_utf8_lossy(&table);
+        let is_mounted = |socket: &Path| {
+            sources
+                .iter()
+                .any(|source| source == socket || socket.parent() == Some(source.as_path()))
+        };
+        let host_socket =
+            listening_sockets(&table).find(|socket| is_mounted(socket) && !daemon.contains(socket));
+        Self { may_share_sockets: true, host_socket }
+    }
+}
+
+/// Returns the paths of the listening sockets in `table`. Symlinks are not resolved, because any user can choose these paths.
+fn listening_sockets(table: &str) -> impl Iterator<Item = PathBuf> {
+    table.lines().filter_map(|line| {
+        let (columns, path) = line.split_once(" /")?;
+        let path = Path::new("/").join(path);
+        // `/var/run` is a symlink to `/run` on nodes.
+        let run_path = path.strip_prefix("/var/run").map(|rest| Path::new("/run").join(rest)).ok();
+        let is_listening = columns.split_whitespace().nth(3) == Some(LISTENING_FLAGS);
+        is_listening.then(|| run_path.unwrap_or(path))
+    })
+}
+
+/// Selects the user namespace for a container that runs as `user`. Fails with the reason if the task requires a private
+/// namespace and cannot use one.
+pub(super) fn select(task: &Task, user: &str, mounts: &MountFacts) -> Result<Selection, String> {
+    let spec = task.spec.as_deref();
+    let private = |host_ids, group| Ok(Selection::Private(UsernsConfig { host_ids, group }));
+    match task.userns() {
+        Userns::Private => {
+            if let Some(reason) = spec.and_then(userns::private_userns_conflict) {
+                return Err(reason);
+            }
+            let stack = stack::namespace(task.service_annotations.as_ref());
+            private(HostIds::None, mounts.may_share_sockets.then(|| stack.to_owned()))
+        }
+        Userns::Auto => {
+            // The peer of a host socket would not see container root as root.
+            let socket_reason = mounts.host_socket.as_ref().filter(|_| is_root(user)).map(|path| {
+                let path = path.display();
+                format!(
+                    "connecting to the host socket {path} as root requires the host user namespace"
+                )
+            });
+            match spec.and_then(userns::fallback_reason).or(socket_reason) {
+                Some(reason) => Ok(Selection::Host(reason)),
+                None if mounts.may_share_sockets => {
+                    private(HostIds::HighAndUsers, Some(String::new()))
+                }
+                None => private(HostIds::High, None),
+            }
+        }
+        // The managers resolve `auto` to `host` if the spec requires it.
+        Userns::Host | Userns::Default => {
+            let is_requested = task.container().is_some_and(|c| c.userns() == Userns::Host);
+            let reason = spec.filter(|_| !is_requested).and_then(userns::fallback_reason);
+            Ok(Selection::Host(reason.unwrap_or_default()))
+        }
+    }
+}
+
+fn is_root(user: &str) -> bool {
+    matches!(user.split_once(':').map_or(user, |(name, _)| name), "" | "0" | "root")
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{ContainerSpec, TaskSpec};
+
+    use super::*;
+
+    fn task(resolved: Userns, requested: Userns, cap_add: &[&str]) -> Task {
+        let cap_add = cap_add.iter().map(ToString::to_string).collect();
+        let container = ContainerSpec { userns: requested.into(), cap_add, ..Default::default() };
+        let spec = TaskSpec { container: Some(container), ..TaskSpec::default() };
+        Task { userns: resolved.into(), spec: Some(spec.into()), ..Task::default() }
+    }
+
+    #[test]
+    fn exposes_host_ids_only_as_far_as_the_mounts_require() {
+        let shared = MountFacts { may_share_sockets: true, host_socket: None };
+        let socket = MountFacts { may_share_sockets: true, host_socket: Some("/run/bus".into()) };
+        let layout = |mode, user: &str, mounts: &MountFacts| match select(
+            &task(mode, mode, &[]),
+            user,
+            mounts,
+        )
+        .unwrap()
+        {
+            Selection::Private(config) => Some((config.host_ids, config.group.is_some())),
+            Selection::Host(_) => None,
+        };
+        assert_eq!(layout(Userns::Auto, "", &MountFacts::default()), Some((HostIds::High, false)));
+        assert_eq!(layout(Userns::Auto, "", &shared), Some((HostIds::HighAndUsers, true)));
+        assert_eq!(layout(Userns::Auto, "999:0", &socket), Some((HostIds::HighAndUsers, true)));
+        assert_eq!(layout(Userns::Auto, "root:5", &socket), None);
+        assert_eq!(
+            layout(Userns::Private, "", &MountFacts::default()),
+            Some((HostIds::None, false))
+        );
+        assert_eq!(layout(Userns::Private, "", &socket), Some((HostIds::None, true)));
+    }
+
+    #[test]
+    fn conflict_is_recorded_for_auto_and_fatal_for_private() {
+        let run = |resolved, requested| {
+            select(&task(resolved, requested, &["SYS_TIME"]), "", &MountFacts::default())
+        };
+        let reason = "capability SYS_TIME requires the host user namespace".to_owned();
+        assert_eq!(run(Userns::Host, Userns::Default), Ok(Selection::Host(reason.clone())));
+        assert_eq!(run(Userns::Host, Userns::Host), Ok(Selection::Host(String::new())));
+        assert_eq!(run(Userns::Private, Userns::Default), Err(reason));
+    }
+
+    #[test]
+    fn lists_only_listening_sockets_with_a_path() {
+        let table = "Num RefCount Protocol Flags Type St Inode Path\n\
+                     0000: 00000002 00000000 00010000 0001 01 101 /var/run/my app/a.sock\n\
+                     0000: 00000002 00000000 00010000 0001 01 102 @/abstract\n\
+                     0000: 00000002 00000000 00000000 0002 01 103 /dev/log\n";
+        let sockets: Vec<PathBuf> = listening_sockets(table).collect();
+        assert_eq!(sockets, [Path::new("/run/my app/a.sock")]);
+    }
+}
