@@ -126,6 +126,7 @@ impl Cluster {
         command
             .args(args)
             .env("SWARM_HOST", self.lab.socket_url(node).expect("node should exist in the lab"))
+            .env("SWARMD_CONFIG", "/dev/null")
             .env_remove("SWARM_LAB");
         command
     }

@@ -12,6 +12,7 @@ use swarm_api::{
     feature_gate,
 };
 use swarm_engine::plugin::Registry;
+use tokio::sync::watch;
 
 /// Nano-CPUs per CPU.
 const NANO_CPUS_PER_CPU: i64 = 1_000_000_000;
@@ -30,7 +31,7 @@ pub struct NodeInfo {
     /// Address (`host:port`) of the listener for other nodes.
     pub listen_addr: String,
     /// Engine labels, for `engine.labels.X` constraints.
-    pub engine_labels: BTreeMap<String, String>,
+    pub engine_labels: watch::Receiver<BTreeMap<String, String>>,
     /// Generic resources from the daemon's flags.
     pub generic_resources: Vec<GenericResource>,
     /// Client-facing addresses as `host:port`.
@@ -50,7 +51,7 @@ impl NodeInfo {
         hostname: Option<String>,
         data_path_addr: String,
         listen_addr: String,
-        engine_labels: BTreeMap<String, String>,
+        engine_labels: watch::Receiver<BTreeMap<String, String>>,
         generic_resources: Vec<GenericResource>,
     ) -> Self {
         let (client_addrs, client_ports) = (Vec::new(), Vec::new());
@@ -113,7 +114,7 @@ impl NodeInfo {
             }),
             engine: Some(EngineDescription {
                 version: env!("CARGO_PKG_VERSION").into(),
-                labels: self.engine_labels.clone(),
+                labels: self.engine_labels.borrow().clone(),
                 plugins: plugins(&self.plugins.volume_drivers()),
             }),
             data_path_addr: self.data_path_addr.clone(),
@@ -216,7 +217,8 @@ mod tests {
     fn uses_configured_or_current_kernel_hostname() {
         let info = |hostname: Option<&str>| {
             let hostname = hostname.map(str::to_owned);
-            NodeInfo::new(hostname, String::new(), String::new(), BTreeMap::new(), Vec::new())
+            let labels = watch::channel(BTreeMap::new()).1;
+            NodeInfo::new(hostname, String::new(), String::new(), labels, Vec::new())
         };
         assert_eq!(info(Some("m1")).hostname(), "m1");
         let kernel = std::fs::read_to_string(HOSTNAME_PATH).unwrap();

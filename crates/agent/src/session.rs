@@ -5,6 +5,7 @@
 mod retry;
 mod status_reporter;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -56,6 +57,8 @@ pub struct SessionConfig {
     pub networks: Networks,
     /// Disk pressure of the node.
     pub disk_pressure: watch::Receiver<DiskPressure>,
+    /// Engine labels, which are reported as soon as they change.
+    pub engine_labels: watch::Receiver<BTreeMap<String, String>>,
     /// Resource usage of the node and its tasks.
     pub usage: UsageFeed,
     pub state: watch::Sender<SessionState>,
@@ -156,8 +159,8 @@ async fn receive_messages(
     }
 }
 
-/// Sends heartbeats periodically, and immediately when the node's certificate, keys, disk pressure or host network
-/// change. Each response renews the singleton lease.
+/// Sends heartbeats periodically, and immediately when the node's certificate, keys, labels, disk pressure or host
+/// network change. Each response renews the singleton lease.
 async fn send_heartbeats(
     config: &SessionConfig,
     mut client: DispatcherClient<Channel>,
@@ -169,6 +172,8 @@ async fn send_heartbeats(
     let mut keys = config.networks.tunnel_keys();
     let mut disk = config.disk_pressure.clone();
     let mut host = config.networks.host_network();
+    let mut labels = config.engine_labels.clone();
+    labels.mark_unchanged();
     let mut usage = config.usage.latest.clone();
     let mut described_at = Instant::now();
     loop {
@@ -179,6 +184,7 @@ async fn send_heartbeats(
             Ok(()) = keys.changed() => {}
             Ok(()) = disk.changed() => {}
             Ok(()) = host.changed() => host_changed = true,
+            Ok(()) = labels.changed() => host_changed = true,
         }
         let mut description = None;
         if host_changed || described_at.elapsed() >= DESCRIPTION_INTERVAL {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::resolv_conf::ResolvConf;
+use crate::resolv_conf::{DnsOverrides, ResolvConf};
 
 /// Delay before rereading a file that lists no servers, because it may be partially written.
 const REREAD_DELAY: Duration = Duration::from_millis(100);
@@ -16,20 +16,21 @@ const REREAD_DELAY: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub struct HostResolvConf {
     path: PathBuf,
+    overrides: DnsOverrides,
     current: watch::Sender<ResolvConf>,
 }
 
 impl HostResolvConf {
-    /// Loads the configuration from `path`. The file does not need to exist.
-    pub async fn open(path: PathBuf) -> Self {
-        let host = Self { path, current: watch::Sender::default() };
+    /// Loads the configuration from `path`. The file does not need to exist. `overrides` replace its settings.
+    pub async fn open(path: PathBuf, overrides: DnsOverrides) -> Self {
+        let host = Self { path, overrides, current: watch::Sender::default() };
         host.refresh().await;
         host
     }
 
     /// Returns the most recently loaded configuration.
     pub fn current(&self) -> ResolvConf {
-        self.current.borrow().clone()
+        self.current.borrow().for_host_network(&self.overrides)
     }
 
     /// Reloads the configuration.
@@ -65,7 +66,7 @@ mod tests {
     async fn refresh_picks_up_file_changes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("resolv.conf");
-        let host = HostResolvConf::open(path.clone()).await;
+        let host = HostResolvConf::open(path.clone(), DnsOverrides::default()).await;
         assert!(host.current().servers.is_empty());
         std::fs::write(&path, "nameserver 192.0.2.1\nsearch corp.example\n").unwrap();
         host.refresh().await;

@@ -21,6 +21,8 @@ pub struct ResolvConf {
     pub search: Vec<String>,
     /// Options for the libc resolver.
     pub options: Vec<String>,
+    /// Whether overrides were applied, so that a copy of the parsed file is not equivalent.
+    pub is_customized: bool,
 }
 
 /// User-specified DNS settings that override the host configuration for a container.
@@ -75,6 +77,7 @@ impl ResolvConf {
             servers: if servers.is_empty() { self.servers.clone() } else { servers },
             search: merge(&overrides.search, &self.search),
             options: merge(&overrides.options, &self.options),
+            is_customized: self.is_customized || *overrides != DnsOverrides::default(),
         }
     }
 

@@ -66,6 +66,7 @@ async fn open_containers(dir: &Path, engine: &Engine, cancel: &CancellationToken
         network_defaults: Default::default(),
         networks_dir: dir.join("networks"),
         resolv_conf: dir.join("resolv.conf"),
+        dns_defaults: Default::default(),
     };
     Containers::new(ContainersConfig {
         engine: engine.clone(),
@@ -100,9 +101,6 @@ fn system_info(dir: &Path) -> SystemInfo {
         docker_socket: dir.join("docker.sock"),
         read_only_sockets: Vec::new(),
         filesystem: "extfs".into(),
-        insecure_registries: Vec::new(),
-        registry_mirrors: Vec::new(),
-        is_debug: false,
         describe_node: Box::new(NodeDescription::default),
         assignments: Box::new(NodeAssignments::default),
         references: swarm_docker_api::ClusterReferences::new(|| Ok(None)),

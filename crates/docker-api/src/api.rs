@@ -48,12 +48,6 @@ pub struct SystemInfo {
     pub filesystem: String,
     /// Name of the default log driver.
     pub log_driver: String,
-    /// Registry subnets and hostnames for which TLS is optional.
-    pub insecure_registries: Vec<String>,
-    /// Registry mirrors, in order of preference.
-    pub registry_mirrors: Vec<swarm_image::Mirror>,
-    /// Whether the daemon logs debug messages.
-    pub is_debug: bool,
     /// Returns the current node description, as reported to the managers.
     pub describe_node: Box<dyn Fn() -> NodeDescription + Send + Sync>,
     /// Returns the node's current assignments.
@@ -212,6 +206,16 @@ impl Api {
     /// Returns the BuildKit protocol server.
     pub fn buildkit(&self) -> &Buildkit {
         &self.buildkit
+    }
+
+    /// Emits the daemon's `reload` event, whose attributes are the reloadable settings in Docker's format.
+    pub fn emit_reload_event(&self) {
+        let event = Event::for_reload(
+            &self.system_info.id,
+            &(self.system_info.describe_node)(),
+            &self.engine.images().registries(),
+        );
+        self.events.emit(event);
     }
 
     /// Returns the event bus.

@@ -20,10 +20,15 @@ pub fn raise_nofile_limit() -> std::io::Result<u64> {
     Ok(hard)
 }
 
-/// Returns the requested limits, with `nofile` defaulting to the daemon's initial limit.
-pub(crate) fn container_limits(requested: &[Ulimit]) -> Vec<Ulimit> {
+/// Returns the requested limits and the `defaults` for other resources, with `nofile` defaulting to the daemon's initial limit.
+pub(crate) fn container_limits(requested: &[Ulimit], defaults: &[Ulimit]) -> Vec<Ulimit> {
     let mut limits = requested.to_vec();
-    let has_nofile = requested.iter().any(|limit| limit.name.eq_ignore_ascii_case("nofile"));
+    for default in defaults.iter().rev() {
+        if !limits.iter().any(|limit| limit.name.eq_ignore_ascii_case(&default.name)) {
+            limits.push(default.clone());
+        }
+    }
+    let has_nofile = limits.iter().any(|limit| limit.name.eq_ignore_ascii_case("nofile"));
     if let Some((soft, hard)) = INITIAL_NOFILE.get().filter(|_| !has_nofile) {
         limits.push(Ulimit { name: "nofile".to_owned(), soft: *soft, hard: *hard });
     }
@@ -89,7 +94,7 @@ mod tests {
         assert_eq!(raise_nofile_limit().unwrap(), hard);
         assert_eq!(getrlimit(Resource::RLIMIT_NOFILE).unwrap(), (hard, hard));
         let soft_limits = |requested: &[Ulimit]| {
-            container_limits(requested).iter().map(|l| l.soft).collect::<Vec<_>>()
+            container_limits(requested, &[]).iter().map(|l| l.soft).collect::<Vec<_>>()
         };
         assert_eq!(soft_limits(&[]), [soft]);
         assert_eq!(soft_limits(&[Ulimit { name: "NOFILE".to_owned(), soft: 7, hard: 8 }]), [7]);

@@ -54,7 +54,7 @@ impl ImageStore {
         repository: &ImageRef,
         auth: Option<RegistryAuth>,
     ) -> Result<Vec<String>> {
-        Registry::for_pull(&self.inner.registries, repository, auth, None).await?.list_tags().await
+        Registry::for_pull(&self.registries(), repository, auth, None).await?.list_tags().await
     }
 
     /// Resolves a name against local images only.
@@ -123,7 +123,7 @@ impl ImageStore {
         restriction: Option<&Restriction>,
     ) -> Result<(Registry, Bytes, String)> {
         let reference = ImageRef::parse(name)?;
-        let access = &self.inner.registries.with_restriction(restriction);
+        let access = &self.registries().with_restriction(restriction);
         let (mirrors, upstream) = Registry::pull_sources(access, &reference, auth, None).await?;
         for mirror in mirrors {
             if let Ok((bytes, digest)) = mirror.fetch_manifest(reference.digest.as_deref()).await {

@@ -116,7 +116,7 @@ struct Inner {
     /// Held while the catalog is modified and while unreferenced content is removed.
     catalog_lock: Arc<tokio::sync::Mutex<()>>,
     download_locks: KeyedLocks,
-    registries: RegistryAccess,
+    registries: Mutex<Arc<RegistryAccess>>,
 }
 
 /// Summary of an image for listings.
@@ -147,7 +147,7 @@ impl ImageStore {
                 leases: Mutex::default(),
                 catalog_lock: Arc::default(),
                 download_locks: KeyedLocks::default(),
-                registries,
+                registries: Mutex::new(Arc::new(registries)),
                 root,
             };
             inner.recover_records()?;
@@ -155,6 +155,16 @@ impl ImageStore {
             Ok(Self { inner: Arc::new(inner) })
         })
         .await?
+    }
+
+    /// Returns the current registry settings.
+    pub fn registries(&self) -> Arc<RegistryAccess> {
+        self.inner.registries.lock().clone()
+    }
+
+    /// Replaces the registry settings. Operations in progress keep the previous settings.
+    pub fn set_registries(&self, registries: RegistryAccess) {
+        *self.inner.registries.lock() = Arc::new(registries);
     }
 
     /// Lists all images, sorted by tag.

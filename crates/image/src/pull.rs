@@ -80,7 +80,7 @@ impl ImageStore {
         progress: impl Fn(PullProgress) + Send + Sync,
     ) -> Result<Image> {
         let reference = ImageRef::parse(name)?;
-        let access = &self.inner.registries.with_restriction(options.restriction.as_ref());
+        let access = &self.registries().with_restriction(options.restriction.as_ref());
         let timeout = options.response_timeout;
         let (auth, platform) = (options.auth.clone(), options.platform.clone());
         let (mirrors, upstream) = Registry::pull_sources(access, &reference, auth, timeout).await?;
@@ -152,7 +152,7 @@ impl ImageStore {
 
     /// Verifies credentials against the registry (`host[:port]`) without storing them.
     pub async fn log_in(&self, registry: &str, auth: &RegistryAuth) -> Result<()> {
-        registry::log_in(&self.inner.registries, registry, auth).await
+        registry::log_in(&self.registries(), registry, auth).await
     }
 
     /// Fetches and stores the manifest, resolving and storing the index first if there is one.

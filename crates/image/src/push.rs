@@ -58,7 +58,7 @@ impl ImageStore {
         let (digest, size) = (digest::from_bytes(&bytes), bytes.len() as u64);
         let document = Document::parse(&bytes)?;
         let push = async {
-            let registry = Registry::for_push(&self.inner.registries, &reference, auth).await?;
+            let registry = Registry::for_push(&self.registries(), &reference, auth).await?;
             let media_type = match document {
                 Document::Manifest(manifest) => {
                     self.upload_content(&registry, &manifest, &progress).await?;

@@ -17,7 +17,7 @@ use super::{ImageStore, Restriction};
 impl ImageStore {
     /// Returns whether `name` is in the cluster registry and `restriction` allows using this node's credentials for it.
     pub fn can_relay(&self, name: &str, restriction: Option<&Restriction>) -> bool {
-        let access = self.inner.registries.with_restriction(restriction);
+        let access = self.registries().with_restriction(restriction);
         ImageRef::parse(name)
             .is_ok_and(|reference| access.default_credentials(&reference.registry).is_some())
     }
@@ -60,7 +60,7 @@ impl ImageStore {
     }
 
     async fn relay_client(&self, name: &str) -> Result<Registry> {
-        Registry::for_pull(&self.inner.registries, &ImageRef::parse(name)?, None, None).await
+        Registry::for_pull(&self.registries(), &ImageRef::parse(name)?, None, None).await
     }
 }
 

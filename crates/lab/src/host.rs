@@ -109,6 +109,8 @@ fn cleanup(layout: &Layout, host: &str) -> Result<(), LabError> {
 pub(crate) fn nsenter_command(layout: &Layout, host: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.args(NAMESPACES.map(|kind| pin_argument(layout, host, kind))).arg("--");
+    // Lab hosts share /etc with the machine, whose daemon configuration does not apply to them.
+    command.env("SWARMD_CONFIG", "/dev/null");
     command
 }
 

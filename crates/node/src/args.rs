@@ -1,7 +1,10 @@
 //! Command-line flags of the daemon. The defaults are suitable for a host that runs a single daemon.
+//!
+//! Each flag is also a key of the configuration file, unless `config/key.rs` lists it as an exception.
 
 mod docker_api;
 mod network;
+mod proxy;
 mod runtime;
 
 use std::collections::BTreeMap;
@@ -16,11 +19,6 @@ pub use docker_api::{PortArg, SocketArg};
 
 use crate::image_gc::Watermarks;
 
-/// Default log filter. The listed libraries log routine events as warnings, such as connection attempts to a down node,
-/// late netlink responses and calls to a stopped Raft instance. Their callers log the relevant failures.
-const DEFAULT_LOG_FILTER: &str =
-    "info,openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error,libcgroups=error";
-
 /// Default directories of registry CA certificates, for swarmd and Docker.
 const DEFAULT_REGISTRY_CERT_DIRS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/docker/certs.d"];
 
@@ -28,6 +26,17 @@ const DEFAULT_REGISTRY_CERT_DIRS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/dock
 #[derive(Debug, Parser)]
 #[command(name = "swarmd", version, about)]
 pub struct Args {
+    /// Configuration file in TOML format, whose keys are the names of these flags. Flags and environment variables
+    /// override it (default: /etc/swarmd/config.toml, if it exists)
+    #[arg(long, env = "SWARMD_CONFIG", value_name = "PATH")]
+    pub config: Option<PathBuf>,
+    /// Validate the configuration and exit
+    #[arg(long)]
+    pub validate: bool,
+    /// Print the configuration file that corresponds to Docker's daemon.json and exit (default: /etc/docker/daemon.json)
+    #[arg(long, value_name = "PATH", num_args = 0..=1, conflicts_with = "validate")]
+    #[arg(default_missing_value = "/etc/docker/daemon.json")]
+    pub import_docker_config: Option<PathBuf>,
     /// Directory for persistent state (identity, store, images, containers, volumes)
     #[arg(long, default_value = "/var/lib/swarmd", value_name = "DIR")]
     pub state_dir: PathBuf,
@@ -82,6 +91,9 @@ pub struct Args {
     /// (format: PATH[,read-only]; repeatable)
     #[arg(long, value_name = "PATH")]
     pub docker_api_socket: Vec<SocketArg>,
+    /// Value of --docker-api-socket if neither that flag nor the configuration file sets it, for use in service units
+    #[arg(long, value_name = "PATH", value_parser = docker_api::check_socket)]
+    pub default_docker_api_socket: Option<String>,
     /// Serve the Docker API over TLS to clients created with 'swarmctl client create'. Each NAME adds a hostname or
     /// address to the certificate (format: ADDRESS:PORT[,read-only][,name=NAME]; repeatable)
     #[arg(long, value_name = "ADDRESS:PORT")]
@@ -120,6 +132,8 @@ pub struct Args {
     /// Preferred registry mirror: https://HOST[:PORT] for Docker Hub, or REGISTRY=https://HOST[:PORT] (repeatable)
     #[arg(long, value_name = "[REGISTRY=]URL")]
     pub registry_mirror: Vec<Mirror>,
+    #[command(flatten)]
+    pub proxy: proxy::ProxyArgs,
     /// Directory of volume plugin sockets (NAME.sock) and spec files (NAME.spec, NAME.json) (repeatable)
     #[arg(long, value_name = "DIR", default_values = swarm_engine::plugin::DEFAULT_DIRS)]
     pub plugin_dir: Vec<PathBuf>,
@@ -137,8 +151,8 @@ pub struct Args {
     /// Format of the log written to standard error
     #[arg(long, default_value = "text", value_name = "FORMAT")]
     pub log_format: LogFormat,
-    /// Log level (error, warn, info, debug, trace) or a tracing filter
-    #[arg(long, env = "SWARMD_LOG", default_value = DEFAULT_LOG_FILTER, value_name = "LEVEL")]
+    /// Log level (error, warn, info, debug, trace) or a tracing filter such as warn,swarm_agent=debug
+    #[arg(long, env = "SWARMD_LOG", default_value = "info", value_name = "LEVEL")]
     pub log_level: String,
     /// Log the debug messages of swarmd, in addition to those selected by --log-level
     #[arg(short = 'D', long)]
@@ -240,9 +254,15 @@ impl Args {
         ports.flat_map(|port| port.names.clone()).collect()
     }
 
-    /// Returns the tracing filter. `--debug` does not apply to libraries, which would log every packet.
-    pub fn log_filter(&self) -> String {
-        if self.debug { format!("{},swarm=debug", self.log_level) } else { self.log_level.clone() }
+    /// Returns the configured cluster addresses with their keys.
+    pub fn addresses(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let addresses = [
+            ("listen-addr", Some(&self.listen_addr)),
+            ("advertise-addr", self.advertise_addr.as_ref()),
+            ("data-path-addr", self.data_path_addr.as_ref()),
+        ];
+        let present = addresses.into_iter().filter_map(|(key, text)| Some((key, text?.as_str())));
+        present.filter(|(_, text)| !text.is_empty())
     }
 
     /// Returns the labels by key. The last value of a repeated key takes precedence.

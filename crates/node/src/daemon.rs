@@ -13,12 +13,14 @@ use swarm_budget::Budgets;
 use swarm_engine::{ContainerState, Phase};
 use swarm_plugin::Plugins;
 use swarm_standalone::{Containers, ContainersConfig};
+use tokio::signal::unix::Signal;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::args::Args;
 use crate::attachments::{ClusterAttachments, handle_revocations};
+use crate::config::running::RunningConfig;
 use crate::docker::{DockerApi, spawn_certificate_renewer};
 use crate::engine_service::EngineService;
 use crate::host::Host;
@@ -35,8 +37,14 @@ const LOCAL_SERVICES: [&str; 3] =
     ["/swarm.v1.NodeControl/", "/swarm.v1.NodeEngine/", "/swarm.v1.Images/"];
 
 /// Runs the daemon until it is canceled or a fatal error occurs.
-pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Result<()> {
-    let host = Arc::new(Host::open(args, budgets, cancel.clone()).await?);
+pub async fn run(
+    args: Args,
+    config: RunningConfig,
+    hangups: Signal,
+    budgets: Budgets,
+    cancel: CancellationToken,
+) -> Result<()> {
+    let host = Arc::new(Host::open(args, config, budgets, cancel.clone()).await?);
     let socket_file = socket_path(&host.args.host).map_err(anyhow::Error::msg)?;
     let listener = bind_local(&socket_file)
         .await
@@ -71,6 +79,7 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     spawn_certificate_renewer(&host);
     metrics::serve(&host, &membership).await?;
     let docker = DockerApi::serve(&host, router.clone(), containers.clone(), plugins).await?;
+    crate::reload::spawn(&host, hangups, docker.api.clone());
     ui::serve(&host, router.clone()).await?;
     // Serve the local socket last, so that a response implies that the Docker API sockets exist. Earlier connections
     // wait in the backlog.

@@ -40,6 +40,8 @@ const ACCEPT_QUEUE_SIZE: usize = 64;
 
 /// Handle to the running Docker API server.
 pub struct DockerApi {
+    /// State shared by the handlers.
+    pub api: Api,
     server_tasks: JoinSet<()>,
     sockets: Sockets,
 }
@@ -67,7 +69,7 @@ impl DockerApi {
             system_info,
             host.cancel.clone(),
         );
-        let handler = ApiServer::new(api, client_factory(router.clone()));
+        let handler = ApiServer::new(api.clone(), client_factory(router.clone()));
         host.docker_handler
             .set(handler.clone())
             .map_err(|_| anyhow!("Docker API server is already running"))?;
@@ -84,7 +86,7 @@ impl DockerApi {
             .into_iter()
             .for_each(|socket| spawn_server(&mut server_tasks, socket, &handler, host));
         ports.into_iter().for_each(|port| spawn_server(&mut server_tasks, port, &handler, host));
-        Ok(Self { server_tasks, sockets })
+        Ok(Self { api, server_tasks, sockets })
     }
 
     /// Waits for all requests to complete. The sockets are retained if containers on this node may have them mounted.

@@ -22,6 +22,7 @@ use tonic::Status;
 
 use crate::args::Args;
 use crate::audit::NodeAudit;
+use crate::config::running::RunningConfig;
 use crate::disk;
 use crate::engine_service::HandlerCell;
 use crate::network::NodeNetwork;
@@ -46,7 +47,9 @@ pub const STOPPING: &str = "swarmd is stopping on this node";
 
 /// Daemon components that outlive cluster memberships.
 pub struct Host {
+    /// Configuration at startup. `config` has the current values of the reloadable keys.
     pub args: Args,
+    pub config: RunningConfig,
     /// Generic resources advertised by the node.
     pub generic_resources: Vec<GenericResource>,
     pub engine: Engine,
@@ -88,13 +91,18 @@ pub struct Host {
 
 impl Host {
     /// Opens the state directory and restores its containers. Fails if another daemon is using the directory.
-    pub async fn open(args: Args, budgets: Budgets, cancel: CancellationToken) -> Result<Self> {
+    pub async fn open(
+        args: Args,
+        config: RunningConfig,
+        budgets: Budgets,
+        cancel: CancellationToken,
+    ) -> Result<Self> {
         let generic_resources = resource::parse_advertised(&args.node_generic_resource)
             .context("invalid --node-generic-resource")?;
         let session = watch::Sender::default();
         let mut registries = args.registry_access();
         registries.trusted = registry::lookup(session.subscribe());
-        let config = EngineConfig {
+        let engine_config = EngineConfig {
             root: args.state_dir.clone(),
             run_dir: args.run_dir.join("containers"),
             shim_path: args.helper_path(args.shim_path.as_ref(), SHIM_BINARY, "--shim-path")?,
@@ -114,7 +122,8 @@ impl Host {
             .with_context(|| format!("failed to set permissions of {}", args.run_dir.display()))?;
         let dir = args.state_dir.clone();
         let lock = tokio::task::spawn_blocking(move || lock_state_dir(&dir)).await??;
-        let engine = Engine::open(config).await.context("failed to open the container engine")?;
+        let engine =
+            Engine::open(engine_config).await.context("failed to open the container engine")?;
         let state_dir = StateDir::new(&args.state_dir);
         let runtime = budgets.runtime(Pool::Cluster).clone();
         let network = NodeNetwork::open(&args, &state_dir, runtime).await?;
@@ -142,6 +151,7 @@ impl Host {
             cancel,
             _lock: lock,
             args,
+            config,
         })
     }
 

@@ -1,6 +1,7 @@
 //! `swarmd`, the node daemon, which runs the manager and the agent. Parses the command line and runs until SIGTERM or
 //! SIGINT. Containers keep running after the daemon exits.
 //!
+//! - `args`, `config`: flags and the configuration file. `reload`: SIGHUP. `logging`: the daemon's own log.
 //! - `daemon`: process startup and shutdown. `host`: host resources.
 //! - `membership`: joining, participating in and leaving a cluster.
 //! - `metrics`: node and cluster metrics. `traces`: traces of cluster changes.
@@ -14,12 +15,14 @@ mod address;
 mod args;
 mod attachments;
 mod audit;
+mod config;
 mod daemon;
 mod disk;
 mod docker;
 mod engine_service;
 mod host;
 mod image_gc;
+mod logging;
 mod logs;
 mod membership;
 mod metrics;
@@ -27,47 +30,76 @@ mod network;
 mod node_service;
 mod recover;
 mod registry;
+mod reload;
 mod repository_client;
 mod server;
 mod state;
 mod traces;
 mod ui;
+mod validate;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
+use anyhow::Context;
 use swarm_budget::{Budgets, Runtimes};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use tracing_subscriber::EnvFilter;
 
-use crate::args::{Args, Command, LogFormat};
+use crate::args::{Args, Command};
+use crate::config::running::RunningConfig;
+use crate::config::{CommandLine, Config};
+use crate::logging::DaemonLog;
+
+/// Exit code for an invalid configuration. See sysexits(3).
+const EXIT_USAGE: u8 = 64;
 
 /// Keep-alive time of idle blocking threads. Without an idle thread, a blocking call panics if the host cannot spawn new
 /// threads.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(3600);
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    if let Err(error) = init_logging(&args) {
-        eprintln!("swarmd: invalid --log-level \"{}\": {error}", args.log_level);
-        return ExitCode::from(64);
+    let command_line = CommandLine::parse(std::env::args_os().skip(1).collect());
+    let command_line = command_line.unwrap_or_else(|error| error.exit());
+    if let Some(path) = &command_line.flags.import_docker_config {
+        return exit_code(config::docker::import(path));
     }
+    let (config, log) = match configure(&command_line) {
+        Ok(Some(configured)) => configured,
+        Ok(None) => return ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("swarmd: {error:#}");
+            return ExitCode::from(EXIT_USAGE);
+        }
+    };
     // A core dump would write in-memory keys and secrets to disk.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         tracing::warn!(%error, "failed to disable core dumps, which may contain keys");
     }
-    if let Some(command) = &args.command {
-        return exit_code(run_command(&args, command));
+    if let Some(command) = &config.args.command {
+        return exit_code(run_command(&config.args, command));
     }
-    match run(args) {
+    let running = RunningConfig::new(command_line, &config, log);
+    match run(config.args, running) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(error = %format!("{error:#}"), "swarmd exited with an error");
             ExitCode::FAILURE
         }
     }
+}
+
+/// Loads the configuration and applies it to the process. Returns `None` if it only had to be validated.
+fn configure(command_line: &CommandLine) -> anyhow::Result<Option<(Config, DaemonLog)>> {
+    let config = command_line.load()?;
+    let args = &config.args;
+    if args.validate {
+        return validate::run(&config).map(|()| None);
+    }
+    args.proxy.apply_to_process().context("failed to apply the proxy settings")?;
+    let filter = logging::parse_filter(&args.log_level, args.debug).map_err(anyhow::Error::msg)?;
+    let log = DaemonLog::start(filter, args.log_format);
+    Ok(Some((config, log)))
 }
 
 fn run_command(args: &Args, command: &Command) -> anyhow::Result<()> {
@@ -87,7 +119,7 @@ fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
     }
 }
 
-fn run(args: Args) -> anyhow::Result<()> {
+fn run(args: Args, config: RunningConfig) -> anyhow::Result<()> {
     if let Err(error) = swarm_engine::ulimit::raise_nofile_limit() {
         tracing::warn!(%error, "failed to raise open file limit");
     }
@@ -101,6 +133,7 @@ fn run(args: Args) -> anyhow::Result<()> {
     runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
+        let hangups = signal(SignalKind::hangup())?;
         let on_signal = cancel.clone();
         tokio::spawn(async move {
             tokio::select! {
@@ -110,18 +143,6 @@ fn run(args: Args) -> anyhow::Result<()> {
             tracing::info!("received signal; shutting down");
             on_signal.cancel();
         });
-        daemon::run(args, budgets, cancel).await
+        daemon::run(args, config, hangups, budgets, cancel).await
     })
-}
-
-fn init_logging(args: &Args) -> Result<(), tracing_subscriber::filter::ParseError> {
-    let filter = EnvFilter::try_new(args.log_filter())?;
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // Ignore write errors, because reporting them on the same output would panic.
-    let log = log.log_internal_errors(false);
-    match args.log_format {
-        LogFormat::Text => log.with_ansi(false).init(),
-        LogFormat::Json => log.json().init(),
-    }
-    Ok(())
 }

@@ -18,6 +18,8 @@ use swarm_agent::usage::HostUsage;
 use swarm_engine::ContainerState;
 use swarm_manager::control::metrics::Metrics;
 
+pub use self::server::check_token;
+
 use self::events::EventCounts;
 use self::metric::encode_text;
 use self::node::{NetworkMetrics, NodeMetrics, ProcessUsage};
@@ -88,6 +90,7 @@ impl Exporter {
             rejections: host.budgets.rejections().snapshot(),
             networks,
             logs: host.logs.stats(),
+            reloads: host.config.stats(),
         })
     }
 }

@@ -65,6 +65,7 @@ impl NodeNetwork {
             },
             networks_dir: args.state_dir.join("networks"),
             resolv_conf: "/etc/resolv.conf".into(),
+            dns_defaults: args.network.dns(),
         };
         Ok(Self { data_plane, sandboxes: Sandboxes::open(config).await? })
     }
@@ -126,5 +127,5 @@ fn helper_command(args: &Args, binary: PathBuf) -> Vec<OsString> {
         LogFormat::Text => "text",
         LogFormat::Json => "json",
     };
-    vec![binary.into(), args.log_level.clone().into(), log_format.into()]
+    vec![binary.into(), crate::logging::directives(&args.log_level).into(), log_format.into()]
 }

@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_dns::host_config::HostResolvConf;
-use swarm_dns::resolv_conf::ResolvConf;
+use swarm_dns::resolv_conf::{DnsOverrides, ResolvConf};
 use swarm_dns::supervisor::{DnsProcessConfig, Supervisor};
 use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet, PortRange, Sandbox, SandboxConfig};
 use tokio::sync::{Notify, OnceCell};
@@ -40,6 +40,8 @@ pub struct SandboxesConfig {
     pub network_defaults: NetworkDefaults,
     /// Path to the host's resolv.conf(5).
     pub resolv_conf: PathBuf,
+    /// DNS settings that replace those of the host for all containers.
+    pub dns_defaults: DnsOverrides,
 }
 
 /// Manages the sandboxes and the local networks of this node. Clones share state.
@@ -74,7 +76,7 @@ struct Inner {
 impl Sandboxes {
     /// Loads the local networks and reconnects to the DNS server of a previous daemon.
     pub async fn open(config: SandboxesConfig) -> Result<Self> {
-        let host_resolv_conf = HostResolvConf::open(config.resolv_conf).await;
+        let host_resolv_conf = HostResolvConf::open(config.resolv_conf, config.dns_defaults).await;
         let inner = Inner {
             open_net: config.open_net,
             net: OnceCell::new(),

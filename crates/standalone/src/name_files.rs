@@ -56,7 +56,7 @@ impl Containers {
         if settings.network == NetworkMode::Private && !bypasses_resolver {
             Some(host.for_container(&settings.dns).to_string())
         } else {
-            (settings.dns != Default::default())
+            (settings.dns != Default::default() || host.is_customized)
                 .then(|| host.for_host_network(&settings.dns).to_string())
         }
     }

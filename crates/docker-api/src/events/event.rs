@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+use swarm_api::NodeDescription;
 use swarm_api::time::unix_nanos;
 use swarm_docker_types::event::{Actor, EventMessage};
 use swarm_engine::ContainerState;
+use swarm_image::RegistryAccess;
 
 /// Scope of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +86,20 @@ impl Event {
     /// Creates the event for a prune that has freed `reclaimed` bytes.
     pub fn for_prune(kind: &'static str, reclaimed: u64) -> Self {
         Self::local(kind, "prune", "").with("reclaimed", reclaimed)
+    }
+
+    /// Creates the event for a configuration reload of the daemon `id`. Lists are JSON arrays, as in Docker.
+    pub fn for_reload(id: &str, node: &NodeDescription, registries: &RegistryAccess) -> Self {
+        let array = |items: Vec<String>| serde_json::to_string(&items).unwrap_or_default();
+        let labels = node.engine.iter().flat_map(|engine| &engine.labels);
+        let insecure = registries.insecure.iter().map(ToString::to_string);
+        let mirrors = registries.mirrors.iter().map(swarm_image::Mirror::url);
+        Self::local("daemon", "reload", id)
+            .with("name", &node.hostname)
+            .with("debug", tracing::enabled!(tracing::Level::DEBUG))
+            .with("labels", array(labels.map(|(key, value)| format!("{key}={value}")).collect()))
+            .with("insecure-registries", array(insecure.collect()))
+            .with("registry-mirrors", array(mirrors.collect()))
     }
 
     /// Adds an attribute.

@@ -262,6 +262,8 @@ impl Engine {
         let capabilities = resolve::capabilities(spec, cgroup::supports_device_limits());
         let capabilities = capabilities.map_err(&invalid)?;
         let cgroup = self.cgroups().container_cgroup(&spec.cgroup_parent, id);
+        let runtime = self.runtime_config();
+        let shm_size = spec.shm_size.or(runtime.default_shm_size);
         Ok(Plan {
             id: id.to_owned(),
             name,
@@ -294,13 +296,13 @@ impl Engine {
             resources: spec.resources.clone(),
             devices: profile::device::from_spec(spec, &capabilities),
             capabilities,
-            ulimits: crate::ulimit::container_limits(&spec.ulimits),
+            ulimits: crate::ulimit::container_limits(&spec.ulimits, &runtime.default_ulimits),
             sysctls: spec.sysctls.clone(),
             read_only: spec.read_only,
             init: spec.init,
             oom_score_adj: spec.oom_score_adj,
             no_new_privileges: spec.no_new_privileges,
-            shm_size: spec.shm_size.unwrap_or(profile::DEFAULT_SHM_SIZE),
+            shm_size: shm_size.unwrap_or(profile::DEFAULT_SHM_SIZE),
             seccomp: match spec.seccomp {
                 Seccomp::Default if spec.privileged => SeccompFilter::None,
                 _ => self.seccomp_filter(&spec.seccomp)?,

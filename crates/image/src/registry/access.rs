@@ -4,6 +4,7 @@
 //! connections are allowed only to explicitly listed registries.
 
 use std::ffi::OsStr;
+use std::fmt;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
@@ -83,6 +84,15 @@ impl FromStr for InsecureRegistry {
         network.or_else(host).ok_or_else(|| {
             format!("expected HOST[:PORT] or a network such as 10.0.0.0/8, got \"{text}\"")
         })
+    }
+}
+
+impl fmt::Display for InsecureRegistry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Host(host) => f.write_str(host),
+            Self::Network(network) => write!(f, "{network}"),
+        }
     }
 }
 

@@ -17,6 +17,13 @@ pub struct Mirror {
     pub plain_http: bool,
 }
 
+impl Mirror {
+    /// Returns the URL of the mirror, with a trailing slash.
+    pub fn url(&self) -> String {
+        format!("{}://{}/", if self.plain_http { "http" } else { "https" }, self.host)
+    }
+}
+
 impl FromStr for Mirror {
     type Err = String;
 

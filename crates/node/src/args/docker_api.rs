@@ -36,6 +36,11 @@ impl FromStr for SocketArg {
     }
 }
 
+/// Validates the syntax of a [`SocketArg`] and returns the text.
+pub fn check_socket(text: &str) -> Result<String, String> {
+    text.parse::<SocketArg>().map(|_| text.to_owned())
+}
+
 /// Docker API TCP port: `ADDRESS:PORT[,read-only][,name=NAME]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortArg {

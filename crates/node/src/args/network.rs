@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::Ipv4Net;
 use swarm_overlay_net::MTU_RANGE;
+use swarm_sandbox::DnsOverrides;
 use swarm_sandbox::network::{AddressPool, BridgeOptions, NetworkDefaults};
 
 /// Settings of the node-local networks.
@@ -25,9 +26,27 @@ pub struct NetworkArgs {
     /// Address that "host-gateway" resolves to in extra hosts entries
     #[arg(long, value_name = "IP")]
     host_gateway_ip: Option<IpAddr>,
+    /// Default DNS server for containers (default: the host's servers; repeatable)
+    #[arg(long, value_name = "IP")]
+    dns: Vec<IpAddr>,
+    /// Default DNS search domain for containers, or "." for none (default: the host's domains; repeatable)
+    #[arg(long, value_name = "DOMAIN", value_parser = parse_resolver_word)]
+    dns_search: Vec<String>,
+    /// Default resolver option for containers (default: the host's options; repeatable)
+    #[arg(long, value_name = "OPTION", value_parser = parse_resolver_word)]
+    dns_opt: Vec<String>,
 }
 
 impl NetworkArgs {
+    /// Returns the DNS settings that replace those of the host.
+    pub fn dns(&self) -> DnsOverrides {
+        DnsOverrides {
+            nameservers: self.dns.iter().map(IpAddr::to_string).collect(),
+            search: self.dns_search.clone(),
+            options: self.dns_opt.clone(),
+        }
+    }
+
     /// Converts the flags.
     pub fn defaults(&self) -> NetworkDefaults {
         NetworkDefaults {
@@ -38,6 +57,14 @@ impl NetworkArgs {
             host_gateway: self.host_gateway_ip,
         }
     }
+}
+
+/// Parses a field of resolv.conf(5).
+fn parse_resolver_word(text: &str) -> Result<String, String> {
+    if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(format!("expected ASCII text without spaces, got {text:?}"));
+    }
+    Ok(text.to_owned())
 }
 
 fn parse_mtu(text: &str) -> Result<u32, String> {

@@ -1,10 +1,11 @@
 //! Container runtime flags, which have the names and syntax of the dockerd flags.
 
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
 use swarm_engine::cgroup::driver::Driver;
-use swarm_engine::{RuntimeConfig, SharedMemory, Sharing, cdi};
+use swarm_engine::{RuntimeConfig, SharedMemory, Sharing, Ulimit, cdi, ulimit};
 
 /// Container runtime flags.
 #[derive(Debug, clap::Args)]
@@ -18,6 +19,12 @@ pub struct RuntimeArgs {
     /// Default cgroup namespace of standalone containers and build steps (default: private on cgroup v2, host on cgroup v1)
     #[arg(long, value_name = "MODE")]
     default_cgroupns_mode: Option<CgroupnsMode>,
+    /// Default ulimit for containers; -1 is unlimited (repeatable)
+    #[arg(long, value_name = "NAME=SOFT[:HARD]", value_parser = parse_ulimit)]
+    default_ulimit: Vec<Ulimit>,
+    /// Default size of /dev/shm in containers (default: 64m)
+    #[arg(long, value_name = "SIZE", value_parser = parse_shm_size)]
+    default_shm_size: Option<NonZeroU64>,
     /// Cgroup driver; auto selects systemd if it manages this host's cgroup v2 hierarchy and --cgroup-parent is not a path
     #[arg(long, value_name = "DRIVER", default_value = "auto")]
     cgroup_driver: CgroupDriver,
@@ -48,6 +55,8 @@ impl RuntimeArgs {
         let dirs = self.cdi_spec_dir.iter().filter(|dir| !dir.is_empty());
         RuntimeConfig {
             cdi_spec_dirs: dirs.map(PathBuf::from).collect(),
+            default_ulimits: self.default_ulimit.clone(),
+            default_shm_size: self.default_shm_size.map(NonZeroU64::get),
             default_shm: match self.default_ipc_mode {
                 IpcMode::Private => SharedMemory::Private,
                 IpcMode::Shareable => SharedMemory::Shareable,
@@ -64,4 +73,27 @@ impl RuntimeArgs {
             },
         }
     }
+}
+
+fn parse_shm_size(text: &str) -> Result<NonZeroU64, String> {
+    let bytes = swarm_api::size::parse_ram(text).ok().and_then(|bytes| u64::try_from(bytes).ok());
+    bytes.and_then(NonZeroU64::new).ok_or(format!("expected a size such as 64m, got {text:?}"))
+}
+
+fn parse_ulimit(text: &str) -> Result<Ulimit, String> {
+    let invalid = || format!("expected NAME=SOFT[:HARD], such as nofile=1024:4096, got {text:?}");
+    let (name, limits) = text.split_once('=').ok_or_else(invalid)?;
+    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
+    let parse = |limit: &str| match limit {
+        "-1" => Ok(u64::MAX),
+        _ => limit.parse::<u64>().map_err(|_| invalid()),
+    };
+    let (soft, hard) = (parse(soft)?, parse(hard)?);
+    if ulimit::resource(name).is_none() {
+        return Err(format!("unknown ulimit {name:?}: expected a name such as nofile or memlock"));
+    }
+    if soft > hard {
+        return Err(format!("the soft limit exceeds the hard limit in {text:?}"));
+    }
+    Ok(Ulimit { name: name.to_owned(), soft, hard })
 }

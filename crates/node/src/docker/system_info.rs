@@ -7,7 +7,6 @@ use anyhow::{Context, Result};
 use nix::sys::statfs::{self, FsType, statfs};
 use swarm_agent::{LocalState, NodeInfo};
 use swarm_docker_api::{NodeAssignments, SystemInfo};
-use swarm_image::InsecureRegistry;
 
 use crate::host::Host;
 
@@ -31,12 +30,11 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
     let (id, distribution, filesystem) = result.context("failed to read or write daemon ID")?;
     let kernel = nix::sys::utsname::uname().context("failed to get kernel release")?;
     let args = &host.args;
-    let insecure = args.registry_access().insecure;
     let node_info = NodeInfo::new(
         args.hostname.clone(),
         String::new(),
         String::new(),
-        args.label_map(),
+        host.config.labels(),
         host.generic_resources.clone(),
     );
     let node_info = node_info.with_plugins(host.engine.plugins().clone());
@@ -55,9 +53,6 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         docker_socket: super::sockets::task_sockets(args).host,
         read_only_sockets: read_only_sockets.map(|socket| socket.path.clone()).collect(),
         filesystem,
-        insecure_registries: insecure.iter().map(registry_name).collect(),
-        registry_mirrors: args.registry_mirror.clone(),
-        is_debug: tracing::enabled!(tracing::Level::DEBUG),
         describe_node: Box::new(move || node_info.describe()),
         assignments: Box::new(move || node_assignments(local_state.borrow().as_ref())),
         references: host.cluster_references(),
@@ -68,13 +63,6 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
 fn node_assignments(local_state: Option<&LocalState>) -> NodeAssignments {
     let Some(local_state) = local_state else { return NodeAssignments::default() };
     NodeAssignments { tasks: local_state.tasks(), networks: local_state.networks() }
-}
-
-fn registry_name(registry: &InsecureRegistry) -> String {
-    match registry {
-        InsecureRegistry::Host(host) => host.clone(),
-        InsecureRegistry::Network(network) => network.to_string(),
-    }
 }
 
 /// Reads the ID from `file`, generating and saving one if necessary.

@@ -134,7 +134,7 @@ impl Member {
             host.args.hostname.clone(),
             settings.data_path_addr.clone(),
             settings.advertise_addr.clone(),
-            host.args.label_map(),
+            host.config.labels(),
             host.generic_resources.clone(),
         );
         let client_addrs = docker::client_addrs(&host.args, &settings);
@@ -159,6 +159,7 @@ impl Member {
         .await?;
         host.exit_on_failure(agent.fatal_error());
         let check = crate::logs::with_doctor_check(host.logs.clone(), managers.doctor_check());
+        let check = crate::reload::with_doctor_check(host.config.clone(), check);
         agent.doctor().set_manager_check(check);
         host.traces.trace_tasks(&agent.local_state());
         let renewer = CertificateRenewer::new(credentials.clone(), host.state_dir.clone());

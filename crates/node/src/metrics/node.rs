@@ -10,6 +10,7 @@ use swarm_log_forwarder::DriverStats;
 use tonic::Code;
 
 use super::metric::Metric;
+use crate::config::running::ReloadStats;
 use crate::server::rpc_metrics::RpcStats;
 
 /// Snapshot of the node's metric values.
@@ -35,6 +36,7 @@ pub struct NodeMetrics {
     pub networks: Option<NetworkMetrics>,
     /// Log forwarding statistics by driver.
     pub logs: BTreeMap<&'static str, DriverStats>,
+    pub reloads: ReloadStats,
 }
 
 /// Metrics for the cluster networks on this node.
@@ -92,6 +94,7 @@ impl NodeMetrics {
         metrics.extend(self.engine_metrics());
         metrics.extend(self.network_metrics());
         metrics.extend(self.log_metrics());
+        metrics.extend(self.config_metrics());
         metrics.extend(self.rpc_metrics());
         metrics
     }
@@ -187,6 +190,20 @@ impl NodeMetrics {
                 "Total number of dropped tunnel frames by reason.",
             )
             .with_labels(["reason"], dropped.map(|(reason, count)| ([reason], *count as f64))),
+        ]
+    }
+
+    fn config_metrics(&self) -> Vec<Metric> {
+        let ReloadStats { succeeded, failed, has_last_failed } = self.reloads;
+        let results = [(["success"], succeeded as f64), (["failure"], failed as f64)];
+        vec![
+            Metric::counter("swarm_config_reloads_total", "Reloads of the configuration file.")
+                .with_labels(["result"], results),
+            Metric::gauge(
+                "swarm_config_last_reload_successful",
+                "Whether the last reload of the configuration file succeeded.",
+            )
+            .with_value(f64::from(u8::from(!has_last_failed))),
         ]
     }
 

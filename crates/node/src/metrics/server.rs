@@ -74,11 +74,7 @@ impl MetricsServer {
             let token = read_token(file).await;
             let token =
                 token.with_context(|| format!("failed to read token from {}", file.display()))?;
-            ensure!(
-                token.len() >= MIN_TOKEN_LEN,
-                "the token in {} is shorter than {MIN_TOKEN_LEN} characters",
-                file.display()
-            );
+            check_token(&token, file)?;
         }
         let is_loopback = address.ip().is_loopback();
         let auth = Authenticator { is_loopback, token_file, session: host.session.subscribe() };
@@ -264,6 +260,16 @@ impl Authenticator {
             }
         }
     }
+}
+
+/// Fails if `token`, which was read from `file`, is too short.
+pub fn check_token(token: &str, file: &Path) -> Result<()> {
+    ensure!(
+        token.len() >= MIN_TOKEN_LEN,
+        "the token in {} is shorter than {MIN_TOKEN_LEN} characters",
+        file.display()
+    );
+    Ok(())
 }
 
 async fn read_token(file: &Path) -> std::io::Result<String> {

@@ -179,7 +179,7 @@ fn resolv_conf(
     if !uses_host_network(task) && !is_direct {
         return Some(host_resolv_conf.for_container(&overrides).to_string());
     }
-    (overrides != DnsOverrides::default())
+    (overrides != DnsOverrides::default() || host_resolv_conf.is_customized)
         .then(|| host_resolv_conf.for_host_network(&overrides).to_string())
 }
 

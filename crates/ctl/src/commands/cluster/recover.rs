@@ -42,9 +42,10 @@ pub struct RecoverFlags {
     /// Address for overlay network traffic (default: the advertised address)
     #[arg(long, value_name = "ADDR")]
     data_path_addr: Option<String>,
-    /// State directory of the local daemon, which must be stopped
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/swarmd")]
-    state_dir: PathBuf,
+    /// State directory of the local daemon, which must be stopped (default: state-dir in the daemon's configuration file,
+    /// or /var/lib/swarmd)
+    #[arg(long, value_name = "DIR")]
+    state_dir: Option<PathBuf>,
     /// Path to the recovery key or unlock key (default: prompt if required)
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
@@ -62,10 +63,8 @@ pub struct RecoverFlags {
 impl RecoverFlags {
     /// Replaces this process with `swarmd recover`.
     pub fn run(self) -> Result<()> {
-        let mut options = vec![
-            ("--state-dir", self.state_dir.into_os_string()),
-            ("--advertise-addr", self.advertise_addr.into()),
-        ];
+        let mut options = vec![("--advertise-addr", OsString::from(self.advertise_addr))];
+        options.extend(self.state_dir.map(|dir| ("--state-dir", dir.into_os_string())));
         let optional = [
             ("--listen-addr", self.listen_addr),
             ("--data-path-addr", self.data_path_addr),

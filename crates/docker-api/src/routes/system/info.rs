@@ -44,7 +44,10 @@ pub async fn info(
         images.map_err(|e| Error::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
     let legacy_flag = (version < Version::new(1, 50)).then_some(false);
     let cdi_dirs = api.engine().runtime_config().cdi_spec_dirs.clone();
+    let registries = api.engine().images().registries();
+    let insecure: Vec<String> = registries.insecure.iter().map(ToString::to_string).collect();
     Ok(Json(Info {
+        registry_config: registry_config(&insecure, &registries.mirrors),
         cdi_spec_dirs: cdi_dirs.iter().map(|dir| dir.to_string_lossy().into_owned()).collect(),
         discovered_devices: non_empty(cdi_devices(cdi_dirs).await),
         bridge_nf_iptables: legacy_flag,
@@ -91,8 +94,7 @@ fn host_info(system: &SystemInfo, cgroups: &cgroup::driver::Layout) -> Info {
         driver_status: vec![["Backing Filesystem".into(), system.filesystem.clone()]],
         logging_driver: system.log_driver.clone(),
         plugins: plugins(&description),
-        registry_config: registry_config(&system.insecure_registries, &system.registry_mirrors),
-        debug: system.is_debug,
+        debug: tracing::enabled!(tracing::Level::DEBUG),
         swap_limit: cgroup::supports_swap_limit(&cgroups.probe_cgroup()),
         pids_limit: cgroup::supports_pids_limit(&cgroups.probe_cgroup()),
         oom_kill_disable: cgroup::supports_oom_kill_disable(),
@@ -149,8 +151,7 @@ fn plugins(description: &NodeDescription) -> Plugins {
 fn registry_config(insecure: &[String], mirrors: &[swarm_image::Mirror]) -> RegistryConfig {
     let mirror_urls = |registry: &str| -> Vec<String> {
         let mirrors = mirrors.iter().filter(|mirror| mirror.registry == registry);
-        let scheme = |plain_http| if plain_http { "http" } else { "https" };
-        mirrors.map(|mirror| format!("{}://{}/", scheme(mirror.plain_http), mirror.host)).collect()
+        mirrors.map(swarm_image::Mirror::url).collect()
     };
     let (cidrs, names): (Vec<String>, Vec<String>) =
         insecure.iter().cloned().partition(|registry| registry.contains('/'));

@@ -19,9 +19,10 @@ pub struct InspectFlags {
     key_file: Option<PathBuf>,
     #[command(flatten)]
     format: FormatFlags,
-    /// State directory of the local daemon, used to find the recovery key
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/swarmd")]
-    state_dir: PathBuf,
+    /// State directory of the local daemon, used to find the recovery key (default: state-dir in the daemon's
+    /// configuration file, or /var/lib/swarmd)
+    #[arg(long, value_name = "DIR")]
+    state_dir: Option<PathBuf>,
     /// Snapshot file
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -31,8 +32,11 @@ impl InspectFlags {
     /// Reads the snapshot using the `swarmd` binary. Does not require a running daemon.
     pub fn run(self) -> Result<()> {
         let format = self.format.parse()?;
-        let mut args: Vec<OsString> =
-            vec!["--state-dir".into(), self.state_dir.into(), "inspect".into()];
+        let mut args: Vec<OsString> = Vec::new();
+        if let Some(dir) = self.state_dir {
+            args.extend(["--state-dir".into(), dir.into_os_string()]);
+        }
+        args.push("inspect".into());
         if let Some(file) = self.key_file {
             args.extend(["--key-file".into(), file.into_os_string()]);
         }

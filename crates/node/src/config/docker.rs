@@ -1,0 +1,75 @@
+//! `swarmd --import-docker-config`: converts Docker's `daemon.json` to a configuration file.
+
+mod keys;
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+use self::keys::Outcome;
+use super::error::ConfigError;
+use super::file;
+use super::load::CommandLine;
+
+/// Result of a conversion.
+#[derive(Debug, Default)]
+pub(super) struct Conversion {
+    /// Contents of the configuration file.
+    pub settings: String,
+    /// One line for each key that was not converted or that behaves differently.
+    pub warnings: Vec<String>,
+}
+
+/// Prints the configuration file that corresponds to `path`. Warnings are printed to standard error and as comments.
+pub fn import(path: &Path) -> Result<()> {
+    let text = file::read(path).with_context(|| format!("failed to read {}", path.display()))?;
+    let conversion = convert(&text).with_context(|| format!("invalid {}", path.display()))?;
+    let mut output = format!("# Converted from {path:?}.\n{}", conversion.settings);
+    for warning in &conversion.warnings {
+        eprintln!("warning: {warning}");
+        output.push_str(&format!("# {warning}\n"));
+    }
+    Ok(std::io::stdout().write_all(output.as_bytes())?)
+}
+
+/// Converts the contents of `daemon.json`. Fails if it is not a JSON object or a known key has the wrong type.
+pub(super) fn convert(text: &str) -> Result<Conversion> {
+    // As in Docker, the file may be empty or start with a byte order mark.
+    let text = text.trim_start_matches('\u{feff}');
+    let text = if text.trim().is_empty() { "{}" } else { text };
+    let document: BTreeMap<String, serde_json::Value> = serde_json::from_str(text)?;
+    let (command_line, mut conversion) = (CommandLine::parse(Vec::new())?, Conversion::default());
+    for (name, value) in document {
+        for outcome in keys::convert(&name, value).with_context(|| format!("key {name:?}"))? {
+            let warning = match outcome {
+                Outcome::Setting(line) => match conversion.add(&command_line, &line) {
+                    Ok(()) => continue,
+                    Err(reason) => format!("{name} was not converted: {reason}"),
+                },
+                Outcome::Skipped(reason) => format!("{name} was not converted: {reason}"),
+                Outcome::Note(note) => format!("{name}: {note}"),
+            };
+            // A line break would end the comment.
+            conversion.warnings.push(warning.replace(char::is_control, " "));
+        }
+    }
+    Ok(conversion)
+}
+
+impl Conversion {
+    /// Appends `line` if the daemon accepts the resulting file.
+    fn add(&mut self, command_line: &CommandLine, line: &str) -> Result<(), String> {
+        let settings = format!("{}{line}\n", self.settings);
+        match command_line.merge(&settings) {
+            Ok(_) => self.settings = settings,
+            Err(ConfigError::Entry { reason, .. } | ConfigError::Syntax { reason, .. }) => {
+                return Err(reason);
+            }
+            Err(ConfigError::UnknownKey { .. }) => return Err(keys::NO_EQUIVALENT.to_owned()),
+            Err(error) => return Err(error.to_string()),
+        }
+        Ok(())
+    }
+}
