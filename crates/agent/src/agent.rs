@@ -276,6 +276,7 @@ async fn restore_networks(
     let networks = Networks::new(NetworksConfig {
         net: config.net.clone(),
         node_id: config.credentials.identity().node_id.clone(),
+        listen_addr: config.node_info.listen_addr.parse().ok(),
         attachments: config.attachments.attachment_set(),
         sandboxes: config.sandboxes.clone(),
         cancel,

@@ -127,6 +127,7 @@ impl NodeInfo {
             host_routes: Vec::new(),
             host_ports: Vec::new(),
             host_udp_ports: Vec::new(),
+            firewall_blocks: Vec::new(),
             feature_level: feature_gate::CURRENT_LEVEL,
             client_addrs: self.client_addrs.clone(),
             client_ports: self.client_ports.clone(),

@@ -13,7 +13,7 @@ mod repair;
 mod tunnel_keys;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,6 +56,7 @@ pub struct Networks {
 struct Shared {
     net: NodeNet,
     node_id: String,
+    listen_addr: Option<SocketAddr>,
     sandboxes: Sandboxes,
     ref_counts: NetworkRefs,
     /// Version of the assignments that was last applied.
@@ -97,6 +98,8 @@ pub struct SandboxSpec {
 pub(crate) struct NetworksConfig {
     pub net: NodeNet,
     pub node_id: String,
+    /// Address at which other nodes reach the cluster port, unless it is a host name.
+    pub listen_addr: Option<SocketAddr>,
     pub attachments: AttachmentSet,
     pub sandboxes: Sandboxes,
     pub cancel: CancellationToken,
@@ -115,10 +118,11 @@ pub enum NetworksError {
 
 impl Networks {
     pub(crate) fn new(config: NetworksConfig) -> Self {
-        let NetworksConfig { net, node_id, attachments, sandboxes, cancel } = config;
+        let NetworksConfig { net, node_id, listen_addr, attachments, sandboxes, cancel } = config;
         let shared = Shared {
             net,
             node_id,
+            listen_addr,
             sandboxes,
             ref_counts: NetworkRefs::default(),
             applied: watch::Sender::default(),

@@ -22,6 +22,7 @@ pub mod duration;
 pub mod feature_gate;
 pub mod file_target;
 pub mod filter;
+pub mod firewall;
 pub mod grant;
 pub mod host_access;
 pub mod hosts;

@@ -38,8 +38,10 @@ pub async fn fetch(
 ) -> Result<String> {
     let fetch_error =
         |reason: String| BuildError::Rejected(format!("failed to fetch {url}: {reason}"));
-    let client =
-        reqwest::Client::builder().read_timeout(IDLE_TIMEOUT).connect_timeout(IDLE_TIMEOUT);
+    let client = swarm_image::ProxySettings::from_env()
+        .client_builder()
+        .read_timeout(IDLE_TIMEOUT)
+        .connect_timeout(IDLE_TIMEOUT);
     let client = client
         .redirect(redirect_policy())
         .build()

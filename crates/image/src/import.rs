@@ -50,8 +50,10 @@ impl ImageStore {
     /// Like [`Self::import`], but downloads the archive from an HTTP or HTTPS URL.
     pub async fn import_url(&self, url: &str, new_image: NewImage) -> Result<Image> {
         let failed = |error: reqwest::Error| ImageError::Download(failure_reason(&error));
-        let client =
-            reqwest::Client::builder().connect_timeout(IDLE_TIMEOUT).read_timeout(IDLE_TIMEOUT);
+        let client = crate::ProxySettings::from_env()
+            .client_builder()
+            .connect_timeout(IDLE_TIMEOUT)
+            .read_timeout(IDLE_TIMEOUT);
         let client = client.redirect(redirect_policy()).build().map_err(failed)?;
         let response = client.get(url).send().await.map_err(failed)?;
         if !response.status().is_success() {

@@ -30,6 +30,7 @@ mod names;
 mod new_image;
 mod owners;
 mod plugin;
+mod proxy;
 mod pull;
 mod push;
 mod recovery;
@@ -81,6 +82,7 @@ pub use self::lease::{ImageParts, LayerLease};
 pub use self::manifest::{Image, Layer, Platform};
 pub use self::new_image::{NewImage, Origin};
 pub use self::plugin::RemotePlugin;
+pub use self::proxy::ProxySettings;
 pub use self::pull::{PullOptions, PullProgress, PullStep};
 pub use self::push::{PushProgress, PushResult, PushStep};
 pub use self::registry::{

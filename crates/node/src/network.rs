@@ -41,6 +41,7 @@ impl NodeNetwork {
             net: OnceCell::new(),
             run_dir: args.run_dir.join("net"),
             tunnel_command: helper_command(args, wireguard),
+            manage_firewall: args.network.iptables,
             state_dir: state_dir.clone(),
         });
         let shared = data_plane.clone();
@@ -87,6 +88,7 @@ struct DataPlane {
     net: OnceCell<NodeNet>,
     run_dir: PathBuf,
     tunnel_command: Vec<OsString>,
+    manage_firewall: bool,
     state_dir: StateDir,
 }
 
@@ -110,6 +112,7 @@ impl DataPlane {
             vxlan_port,
             tunnel_command: self.tunnel_command.clone(),
             host_netns: None,
+            manage_firewall: self.manage_firewall,
         };
         let net = self.net.get_or_try_init(|| NodeNet::open(config)).await;
         net.cloned().context("failed to initialize node networking")

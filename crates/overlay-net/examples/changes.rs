@@ -59,6 +59,7 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
         vxlan_port: VXLAN_PORT,
         tunnel_command: vec![],
         host_netns: Some(pins[0].clone()),
+        manage_firewall: true,
     })
     .await?;
     let mut table = table();

@@ -30,6 +30,8 @@ pub enum ObjectKind {
     PolicyRoute,
     /// An nftables chain, set, map or rule.
     Nftables,
+    /// The accept rules in a table of the host's firewall.
+    Firewall,
 }
 
 /// A missing or misconfigured object that was repaired.
@@ -51,7 +53,7 @@ pub(crate) struct Changes {
 
 impl ObjectKind {
     /// All object kinds.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Namespace,
         Self::Sysctl,
         Self::Link,
@@ -61,6 +63,7 @@ impl ObjectKind {
         Self::ForwardingEntry,
         Self::PolicyRoute,
         Self::Nftables,
+        Self::Firewall,
     ];
 
     /// Returns the name used in messages and metrics.
@@ -75,6 +78,7 @@ impl ObjectKind {
             Self::ForwardingEntry => "forwarding entry",
             Self::PolicyRoute => "policy route",
             Self::Nftables => "nftables object",
+            Self::Firewall => "firewall table",
         }
     }
 }

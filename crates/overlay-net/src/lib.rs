@@ -13,6 +13,7 @@
 //!
 //! - `node`: the entry point, [`NodeNet`]; `table`, `link_options`, `port_range`: the input types.
 //! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and containers.
+//! - `firewall`: accept rules in the host's firewall.
 //! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
 //! - `netfilter`, [`netlink`], [`kernel`]: Linux kernel interfaces.
 //! - `id_layout`: the host IDs of container user namespaces.
@@ -20,6 +21,7 @@
 
 mod change;
 mod error;
+mod firewall;
 mod id_layout;
 pub mod kernel;
 mod link_options;
@@ -43,6 +45,7 @@ pub use self::kernel::ping::ping_all;
 pub use self::network::underlay::encapsulation;
 pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::{NetError, PortHolder};
+pub use firewall::FirewallBlock;
 pub use id_layout::{HostIds, IdMappings, UsernsConfig};
 pub use link_options::{
     Egress, InterfaceName, InterfaceOptions, InterfaceSysctl, UplinkOptions, is_valid_link_name,

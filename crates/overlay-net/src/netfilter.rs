@@ -4,12 +4,12 @@
 //!
 //! - [`nftables`]: commits transactions to this crate's table and detects external changes.
 //! - [`batch`], [`rule`]: transaction message encoding.
-//! - [`blocking`]: detects third-party chains that block traffic.
+//! - [`filter`]: reads and evaluates third-party tables.
 //! - [`conntrack`]: connection tracking entries.
 
 pub(crate) mod batch;
-pub(crate) mod blocking;
 pub(crate) mod conntrack;
+pub(crate) mod filter;
 mod inventory;
 pub(crate) mod nftables;
 pub(crate) mod rule;

@@ -9,11 +9,12 @@
 //! - `host_rules`: the nftables rules of the host namespace.
 //! - `sockets`: sockets inside container namespaces.
 //! - `mesh`: peer nodes and encrypted networks.
-//! - `host`: host configuration that networks depend on.
+//! - `host`: host configuration that networks depend on; `host_firewall`: the host's firewall.
 //! - `repair`: detects and corrects external modifications.
 
 mod attach;
 mod host;
+mod host_firewall;
 mod host_ports;
 mod host_rules;
 mod macvlan;
@@ -41,6 +42,7 @@ pub use self::repair::Repair;
 pub use self::sandbox::SandboxConfig;
 use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
+use crate::firewall::HostFirewall;
 use crate::kernel::netns::NetNs;
 use crate::naming;
 use crate::netfilter::conntrack::ConntrackTable;
@@ -72,6 +74,8 @@ pub struct NetConfig {
     pub tunnel_command: Vec<OsString>,
     /// Path of the host network namespace. Defaults to the calling thread's namespace.
     pub host_netns: Option<PathBuf>,
+    /// Whether to add accept rules for container traffic to the host's firewall.
+    pub manage_firewall: bool,
 }
 
 /// Handle to this node's data plane. Cheap to clone.
@@ -87,6 +91,8 @@ struct Inner {
     underlay: Underlay,
     tunnel: Tunnel,
     state: Mutex<State>,
+    /// Separate from `state` because firewall programs are slow. Must be locked before `state`.
+    firewall: Mutex<HostFirewall>,
     /// Background tasks that delete sandboxes.
     deletion_tasks: TaskTracker,
 }
@@ -153,13 +159,15 @@ impl NodeNet {
     pub async fn apply(&self, table: NetworkTable) -> Result<ApplyResult> {
         table.validate()?;
         let (mut state, mut changes) = (self.inner.state.lock().await, Changes::default());
-        let table = Arc::new(table);
+        let (table, is_first) = (Arc::new(table), state.networks.is_empty());
         self.reconcile(&mut state, &table, Baseline::Cached, &mut changes).await?;
         self.set_host_rules(&mut state, &mut changes).await?;
-        Ok(ApplyResult {
-            change_count: changes.total_count(),
-            mtu: state.network(&table.id)?.record.mtu,
-        })
+        let mtu = state.network(&table.id)?.record.mtu;
+        drop(state);
+        if is_first {
+            self.update_firewall().await;
+        }
+        Ok(ApplyResult { change_count: changes.total_count(), mtu })
     }
 
     /// Reconciles the network's namespace and its contents with `table`.
@@ -245,7 +253,12 @@ impl NodeNet {
         if encrypted {
             self.inner.tunnel.remove_network(vni).await?;
         }
-        self.inner.records.delete_network(network_id).await
+        self.inner.records.delete_network(network_id).await?;
+        if state.networks.is_empty() {
+            drop(state);
+            self.update_firewall().await;
+        }
+        Ok(())
     }
 
     /// Returns the IDs of the networks on this node.
@@ -314,11 +327,14 @@ impl NodeNet {
         }
         let is_new = !state.networks.contains_key(&table.id);
         let mtu = self.inner.underlay.container_mtu(&self.inner.host.links, table, is_new).await?;
+        let egress_mtu = self.inner.underlay.egress_limit(table, mtu).await;
+        let new_record =
+            |slot| NetworkRecord { egress_mtu, ..NetworkRecord::new(table, mtu, slot) };
         if let Some(network) = state.networks.get_mut(&table.id) {
             if network.ns().pin(&self.inner.records.network_pin(&table.id))? {
                 changes.record(ObjectKind::Namespace, &table.id);
             }
-            let record = NetworkRecord::new(table, mtu, network.record.slot);
+            let record = new_record(network.record.slot);
             let is_unchanged = record == network.record;
             if !is_unchanged {
                 self.inner.records.update_network(&record).await?;
@@ -327,7 +343,7 @@ impl NodeNet {
             return Ok(is_unchanged);
         }
         let used_slots = state.networks.values().map(|n| n.record.slot).collect();
-        let record = NetworkRecord::new(table, mtu, uplink::allocate_slot(&used_slots)?);
+        let record = new_record(uplink::allocate_slot(&used_slots)?);
         self.inner.records.save_network(&record).await?;
         let pin = self.inner.records.network_pin(&table.id);
         let network = Network::open(record, &pin).await?;

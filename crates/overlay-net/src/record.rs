@@ -43,6 +43,9 @@ pub(crate) struct NetworkRecord {
     pub gateway: Ipv4Addr,
     pub node_address: Ipv4Addr,
     pub mtu: u32,
+    /// MTU of the host's path to external networks, if it limits the container interfaces.
+    #[serde(default)]
+    pub egress_mtu: Option<u32>,
     pub internal: bool,
     /// Whether the host has routes to the network's containers.
     pub reachable: bool,
@@ -181,6 +184,11 @@ impl fmt::Debug for RecordStore {
 }
 
 impl NetworkRecord {
+    /// Returns the MTU of the container interfaces.
+    pub fn container_mtu(&self) -> u32 {
+        self.egress_mtu.unwrap_or(self.mtu)
+    }
+
     pub fn new(table: &NetworkTable, mtu: u32, slot: Slot) -> Self {
         Self {
             id: table.id.clone(),
@@ -192,6 +200,7 @@ impl NetworkRecord {
             gateway: table.gateway,
             node_address: table.node_address,
             mtu,
+            egress_mtu: None,
             internal: table.internal,
             reachable: table.host_reachable,
             ingress: table.ingress,
@@ -228,6 +237,11 @@ impl RecordStore {
     /// Returns the directory that contains the `swarmd-wireguard` control socket.
     pub fn tunnel_dir(&self) -> PathBuf {
         self.dir.join(TUNNEL_KIND)
+    }
+
+    /// Returns the path of the file that records that the uplinks were added to a firewalld zone.
+    pub fn firewall_zone_marker(&self) -> PathBuf {
+        self.dir.join("firewalld-zone")
     }
 
     /// Returns the IDs of all networks with a pinned namespace, whether or not they have a record.

@@ -68,11 +68,6 @@ impl PathMonitor {
         self.net.data_path_port(encrypted)
     }
 
-    /// Returns the host firewall chains that drop packets to the data path port.
-    pub async fn blocking_chains(&self, encrypted: bool) -> Result<Vec<String>, NetError> {
-        self.net.chains_blocking_nodes(encrypted).await
-    }
-
     async fn probe(&self, network_id: &str) -> Result<NetworkProbeResult, NetError> {
         let report = self.net.probe(network_id).await?;
         let status = self.net.tunnel_status().await?;

@@ -1,7 +1,7 @@
 //! Checks the paths to other nodes with echo packets, both small and of the maximum size that a container may send. If
-//! there is no reply, the tunnel state and the host firewall are inspected to find the cause.
+//! there is no reply, the tunnel state is inspected to find the cause.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +13,6 @@ use swarm_overlay_net::NetError;
 use super::Findings;
 use crate::assignment::Assignments;
 use crate::doctor::path_monitor::PathMonitor;
-use crate::networks::host_network::firewall;
-use crate::networks::host_network::firewall::Traffic;
 
 /// Maximum number of networks probed concurrently. Each probe takes about a second.
 const MAX_CONCURRENCY: usize = 16;
@@ -44,18 +42,12 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> F
         }
     });
     let mut probes = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
-    let (mut problems, mut failed_encryption_modes) = (Problems::new(), BTreeSet::new());
+    let mut problems = Problems::new();
     while let Some((network, outcome)) = probes.next().await {
         match outcome {
             Ok(probe) => {
                 probe.paths.iter().for_each(|_| findings.count_check("paths between nodes"));
                 add_problems(assignments, &network, &probe, monitor, &mut problems);
-                let is_ready = |id: &str| assignments.peers.get(id).is_some_and(|peer| peer.ready);
-                let mut paths = probe.paths.iter();
-                if paths.any(|path| path.rtt.is_none() && is_ready(&path.node_id)) {
-                    failed_encryption_modes
-                        .insert(network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted));
-                }
             }
             // The network is not up, which is reported separately.
             Err(NetError::UnknownNetwork(_)) => {}
@@ -69,26 +61,7 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> F
         networks.sort_unstable();
         findings.add(format!("{subject} (network {})", networks.join(", ")), problem, remedy);
     }
-    for encrypted in failed_encryption_modes {
-        check_firewall(monitor, encrypted, &mut findings).await;
-    }
     findings
-}
-
-/// Checks whether the local firewall drops the packets from unreachable peers.
-async fn check_firewall(monitor: &PathMonitor, encrypted: bool, findings: &mut Findings) {
-    let (port, subject) = (monitor.data_path_port(encrypted), "host firewall");
-    match monitor.blocking_chains(encrypted).await {
-        Ok(chains) => chains.iter().for_each(|chain| {
-            let problem = format!(
-                "chain {chain} drops incoming packets by default and has no rule for UDP port \
-                 {port}, which carries container traffic from other nodes"
-            );
-            let command = firewall::allow_command(chain, Traffic::Nodes(port));
-            findings.add(subject, problem, format!("allow the traffic: {command}"));
-        }),
-        Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
-    }
 }
 
 fn add_problems(

@@ -5,8 +5,6 @@
 //! A conflict occurs when a route, listening process or firewall rule is added after the network or service. Conflicts
 //! are logged and reported by `swarmctl doctor`.
 
-pub(crate) mod firewall;
-
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,7 +14,7 @@ use std::time::{Duration, Instant};
 use ipnet::Ipv4Net;
 use swarm_api::port::protocol_name;
 use swarm_api::subnet::{is_catch_all, subnets_overlap};
-use swarm_api::{Driver, NetworkAssignment, NetworkSpec, PortConfig, Protocol};
+use swarm_api::{Driver, FirewallBlock, NetworkAssignment, NetworkSpec, PortConfig, Protocol};
 use swarm_overlay_net::netlink::sock_diag;
 use swarm_overlay_net::{HostPort, TunnelStatus};
 use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
@@ -24,7 +22,6 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use self::firewall::Traffic;
 use super::{Networks, REPAIR_INTERVAL};
 use crate::assignment::Assignments;
 use crate::networks::plan;
@@ -44,7 +41,7 @@ const MAX_PORTS: usize = 256;
 const SHORT_ID_LEN: usize = 12;
 
 /// Host network state reported to the managers. May change while the node is running.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct HostNetwork {
     /// Destination subnets of the host's routes.
     pub routes: Vec<Ipv4Net>,
@@ -54,6 +51,8 @@ pub struct HostNetwork {
     pub tcp_ports: Vec<u32>,
     /// Non-ephemeral UDP ports in use by host processes.
     pub udp_ports: Vec<u32>,
+    /// Container and cluster traffic that the host's firewall drops.
+    pub firewall_blocks: Vec<FirewallBlock>,
 }
 
 /// A conflict between the host network and a cluster network that breaks connectivity.
@@ -65,8 +64,8 @@ pub(crate) enum Conflict {
     Process { service: String, port: u32, listen_addr: SocketAddr },
     /// A service's published port is forwarded to a standalone container instead.
     Container { service: String, port: u32, protocol: Protocol, container: String },
-    /// The host firewall drops outbound container traffic and inbound traffic to published ports.
-    Firewall { chain: String },
+    /// The host firewall drops container traffic or traffic from other nodes.
+    Firewall { problem: String, remedy: String },
     /// The data path address is no longer assigned to the host, so other nodes cannot reach it.
     MissingAddress { address: Ipv4Addr },
     /// A peer is behind NAT, so its containers are unreachable on unencrypted networks.
@@ -101,10 +100,7 @@ impl Conflict {
             }
             Self::Process { .. } => "stop that process or publish a different port",
             Self::Container { .. } => "remove that container or publish a different port",
-            Self::Firewall { chain } => {
-                let command = firewall::allow_command(chain, Traffic::Containers);
-                return format!("allow container traffic: {command}");
-            }
+            Self::Firewall { remedy, .. } => remedy.as_str(),
             Self::MissingAddress { .. } => "restart swarmd to detect the host's current address",
             Self::NatPeer { .. } => {
                 "recreate the network without --opt encrypted=false; encrypted networks support NAT"
@@ -130,11 +126,7 @@ impl fmt::Display for Conflict {
             Self::Container { container, .. } => {
                 write!(f, "the port is already in use by container {container} on this host")
             }
-            Self::Firewall { chain } => write!(
-                f,
-                "chain {chain} drops forwarded packets by default: containers have no external \
-                 connectivity, and published ports on this node are unreachable"
-            ),
+            Self::Firewall { problem, .. } => f.write_str(problem),
             Self::MissingAddress { .. } => f.write_str(
                 "the address is no longer assigned to this host: packets from other nodes are lost",
             ),
@@ -173,6 +165,10 @@ impl Networks {
         if let Some(ports) = self.host_udp_ports().await {
             state.udp_ports = ports;
         }
+        match self.shared.net.firewall_blocks(self.shared.listen_addr).await {
+            Ok(blocks) => state.firewall_blocks = blocks.into_iter().map(to_api_block).collect(),
+            Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
+        }
         self.shared.host_network.send_if_modified(|current| {
             let differs = *current != state;
             current.clone_from(&state);
@@ -201,18 +197,17 @@ impl Networks {
 
     /// Returns the current conflicts.
     pub(crate) async fn conflicts(&self, assignments: &Assignments) -> BTreeSet<Conflict> {
-        let HostNetwork { routes, .. } = self.refresh_host_network().await;
+        let HostNetwork { routes, firewall_blocks, .. } = self.refresh_host_network().await;
         let mut conflicts = route_conflicts(assignments, &routes);
         match self.shared.net.lost_data_path_address().await {
             Ok(lost) => conflicts.extend(lost.map(|address| Conflict::MissingAddress { address })),
             Err(error) => tracing::debug!(%error, "failed to check data path address"),
         }
-        match self.shared.net.chains_blocking_containers().await {
-            Ok(chains) => {
-                conflicts.extend(chains.into_iter().map(|chain| Conflict::Firewall { chain }))
-            }
-            Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
-        }
+        conflicts.extend(
+            firewall_blocks
+                .iter()
+                .map(|b| Conflict::Firewall { problem: b.problem(), remedy: b.remedy() }),
+        );
         conflicts.extend(self.nat_conflicts(assignments).await);
         conflicts
             .extend(container_conflicts(assignments, &self.shared.net.standalone_ports().await));
@@ -267,6 +262,16 @@ impl Networks {
             let interval = (start.elapsed() * INTERVAL_FACTOR).clamp(REPAIR_INTERVAL, MAX_INTERVAL);
             shutdown.run_until_cancelled(sleep(interval)).await;
         }
+    }
+}
+
+fn to_api_block(block: swarm_overlay_net::FirewallBlock) -> FirewallBlock {
+    FirewallBlock {
+        program: block.program.to_owned(),
+        chain: block.chain,
+        forwarding: block.forwarding,
+        tcp_ports: block.tcp_ports.into_iter().map(u32::from).collect(),
+        udp_ports: block.udp_ports.into_iter().map(u32::from).collect(),
     }
 }
 

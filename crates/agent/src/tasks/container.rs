@@ -88,6 +88,7 @@ impl Executor for NodeExecutor {
             host_routes: host.routes.iter().map(ToString::to_string).collect(),
             host_ports: host.tcp_ports,
             host_udp_ports: host.udp_ports,
+            firewall_blocks: host.firewall_blocks,
             ..self.0.node_info.describe()
         }
     }

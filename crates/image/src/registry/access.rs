@@ -22,8 +22,8 @@ use super::mirror::Mirror;
 use super::tls_error::TlsHints;
 use super::trusted::{TrustedRegistries, TrustedRegistry};
 use super::{DOCKER_HUB, RegistryAuth, certificate};
-use crate::Restriction;
 use crate::error::{ImageError, IoContext, Result};
+use crate::{ProxySettings, Restriction};
 
 /// Connection timeout. Long enough for high-latency registries, and short enough for interactive use.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -130,7 +130,8 @@ impl Route {
         &self,
         response_timeout: Duration,
     ) -> Result<reqwest::Client, String> {
-        let builder = reqwest::Client::builder()
+        let builder = ProxySettings::from_env()
+            .client_builder()
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(response_timeout)
             .redirect(redirect_policy())

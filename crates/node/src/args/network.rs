@@ -14,7 +14,7 @@ pub struct NetworkArgs {
     /// Gateway address and prefix length of the default bridge network, such as 10.200.0.1/16
     #[arg(long, value_name = "CIDR")]
     bip: Option<Ipv4Net>,
-    /// MTU of the default bridge network (default: the MTU of the data path interface)
+    /// MTU of the default bridge network (default: the smaller MTU of the data path and the default route)
     #[arg(long, value_name = "BYTES", value_parser = parse_mtu)]
     mtu: Option<u32>,
     /// Address pool for node-local networks (format: base=CIDR,size=LENGTH; repeatable)
@@ -35,6 +35,10 @@ pub struct NetworkArgs {
     /// Default resolver option for containers (default: the host's options; repeatable)
     #[arg(long, value_name = "OPTION", value_parser = parse_resolver_word)]
     dns_opt: Vec<String>,
+    /// Add rules that accept container traffic to the host's firewall (iptables, nftables, ufw or firewalld)
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true")]
+    #[arg(default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
+    pub iptables: bool,
 }
 
 impl NetworkArgs {

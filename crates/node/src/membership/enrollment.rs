@@ -32,7 +32,7 @@ pub struct Enrollment {
 /// Reason that a manager did not issue a certificate.
 enum EnrollError {
     /// No manager is reachable at the address.
-    Unreachable(Status),
+    Unreachable { status: Status, port: u16 },
     /// The manager has no leader, or the leader did not respond in time.
     Leaderless(Status),
     /// The request was rejected, and other managers would also reject it.
@@ -105,7 +105,11 @@ async fn request_certificate(
         CaError::RootMismatch { .. } => {
             EnrollError::Rejected(Status::permission_denied(error.to_string()))
         }
-        _ => EnrollError::Unreachable(Status::unavailable(error.to_string())),
+        _ => {
+            let port = remote.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+            let status = Status::unavailable(error.to_string());
+            EnrollError::Unreachable { status, port: port.unwrap_or(address::DEFAULT_PORT) }
+        }
     })?;
     let channel = anonymous_channel(remote, &root).await;
     let channel = channel.map_err(|error| EnrollError::Rejected(internal_error(error)))?;
@@ -132,9 +136,11 @@ impl From<EnrollError> for Status {
                 let (message, cause) = (status.message(), ErrorReason::cause(&status));
                 ErrorReason::NoLeader.status(Code::FailedPrecondition, message, &cause)
             }
-            EnrollError::Unreachable(status) => Status::failed_precondition(format!(
-                "{}: specify the address of a running manager, as printed by 'swarmctl join-token'",
-                status.message()
+            EnrollError::Unreachable { status, port } => Status::failed_precondition(format!(
+                "{}: specify the address of a running manager, as printed by 'swarmctl \
+                 join-token'. If that host has a firewall, open the port there with {}",
+                status.message(),
+                swarm_api::firewall::open_port_hint(port)
             )),
         }
     }
@@ -172,7 +178,9 @@ mod tests {
         let status = Status::from(EnrollError::Leaderless(no_leader()));
         assert_eq!((status.code(), status.message()), (Code::FailedPrecondition, "no leader: m2"));
         assert_eq!(ErrorReason::from_status(&status), ErrorReason::NoLeader);
-        let status = Status::from(EnrollError::Unreachable(Status::unavailable("refused")));
+        let status = Status::unavailable("refused");
+        let status = Status::from(EnrollError::Unreachable { status, port: 2400 });
+        assert!(status.message().contains("ufw allow 2400/tcp"), "{status}");
         assert!(status.message().contains("the address of a running manager"), "{status}");
     }
 }

@@ -67,6 +67,7 @@ impl Testbed {
             vxlan_port: VXLAN_PORT,
             tunnel_command: vec![],
             host_netns: Some(path),
+            manage_firewall: true,
         };
         Ok(Host { ns, net: NodeNet::open(config).await?, run_dir })
     }

@@ -1,4 +1,6 @@
-//! Atomic transactions on this crate's nftables table. Other tables are never modified.
+//! Atomic transactions on this crate's nftables table. Only [`third_party`] modifies other tables.
+
+pub(crate) mod third_party;
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::batch::Batch;
-use super::blocking::{Traffic, blocking_chains};
 use super::inventory::Inventory;
 use super::uapi::{NFTA_GEN_ID, nftables_message_type};
 use crate::error::{Context, Result};
@@ -91,13 +90,6 @@ impl Nftables {
         Ok(())
     }
 
-    /// Returns the third-party chains that block `traffic`, formatted as `ip filter FORWARD`.
-    pub async fn blocking_chains(&self, traffic: Traffic) -> Result<Vec<String>> {
-        let socket = Arc::clone(&self.socket);
-        let task = spawn_blocking(move || blocking_chains(&socket.lock(), traffic));
-        task.await?.context(|| "read host firewall rules".to_owned())
-    }
-
     /// Commits a transaction. On failure, the table is unchanged, but the next check reports [`TableState::Unknown`].
     pub async fn commit(&mut self, batch: Batch, operation: impl Fn() -> String) -> Result<()> {
         self.committed = None;
@@ -116,7 +108,8 @@ impl Nftables {
     }
 }
 
-fn read_generation(socket: &Socket) -> io::Result<u32> {
+/// Returns the ruleset generation of the namespace.
+pub(crate) fn read_generation(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
     request.netfilter_message(
         GET_GENERATION,

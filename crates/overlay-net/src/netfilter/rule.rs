@@ -246,6 +246,17 @@ impl Rule {
         self.reject_with(libc::NFT_REJECT_ICMP_UNREACH, ICMP_PORT_UNREACHABLE)
     }
 
+    pub fn counter(self) -> Self {
+        self.expression("counter", |_| {})
+    }
+
+    pub fn jump(self, chain: &str) -> Self {
+        self.expression("immediate", |body| {
+            body.be32(NFTA_IMMEDIATE_DREG, VERDICT_REGISTER);
+            body.nested(NFTA_IMMEDIATE_DATA, |data| jump(data, chain));
+        })
+    }
+
     pub fn drop(self) -> Self {
         self.verdict(libc::NF_DROP)
     }

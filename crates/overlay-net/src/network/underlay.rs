@@ -1,5 +1,5 @@
-//! MTU discovery for the underlay, the host network that carries tunnel traffic between nodes. Results are cached
-//! briefly because every network needs them.
+//! MTU discovery for the underlay, the host network that carries tunnel traffic between nodes, and for the path to
+//! external networks. Results are cached briefly because every network needs them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,6 +9,7 @@ use swarm_wireguard::{VXLAN_OVERHEAD, WIREGUARD_OVERHEAD};
 use tokio::sync::Mutex;
 
 use crate::error::{NetError, Result};
+use crate::netfilter::filter::verdict::Interface;
 use crate::netlink::link::{Link, Links};
 use crate::table::{NetworkTable, Peer};
 
@@ -20,6 +21,12 @@ const ETHERNET_MTU: u32 = 1500;
 const LOOPBACK_MTU_THRESHOLD: u32 = 65_000;
 /// Minimum container MTU. Every IPv4 host must accept packets of this size.
 const MIN_MTU: u32 = 576;
+/// The kernel disables IPv6 on a link with a smaller MTU.
+const MIN_IPV6_MTU: u32 = 1280;
+/// Addresses whose routes stand for the path to external networks (RFC 5737). No packets are sent to them. A route lookup
+/// follows policy routing rules and split default routes, which VPNs use.
+const EXTERNAL_ADDRESSES: [Ipv4Addr; 2] =
+    [Ipv4Addr::new(198, 51, 100, 1), Ipv4Addr::new(203, 0, 113, 1)];
 
 /// Returns the name of the encapsulation between nodes and its overhead in bytes.
 pub fn encapsulation(encrypted: bool) -> (&'static str, u32) {
@@ -36,6 +43,15 @@ pub(crate) struct Underlay {
     cache: Mutex<Cache>,
 }
 
+/// The host interfaces that container and cluster traffic passes through.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HostInterfaces {
+    /// The interface with the data-path address, unless it is a loopback address.
+    pub data_path: Option<Interface>,
+    /// The interface of the route to external networks.
+    pub egress: Option<Interface>,
+}
+
 #[derive(Debug)]
 struct Cache {
     /// The data-path address.
@@ -48,6 +64,9 @@ struct Cache {
     is_address_lost: bool,
     /// Route MTU for each peer.
     route_mtus: BTreeMap<Ipv4Addr, u32>,
+    /// MTU of the route to external networks, if there is one.
+    egress_mtu: Option<u32>,
+    interfaces: HostInterfaces,
 }
 
 impl Underlay {
@@ -78,6 +97,22 @@ impl Underlay {
         let mut cache = self.cache.lock().await;
         self.refresh(links, &mut cache).await?;
         Ok(cache.is_address_lost)
+    }
+
+    pub async fn interfaces(&self, links: &Links) -> Result<HostInterfaces> {
+        let mut cache = self.cache.lock().await;
+        self.refresh(links, &mut cache).await?;
+        Ok(cache.interfaces.clone())
+    }
+
+    /// Returns the MTU of the path to external networks if it must limit the containers of a network whose MTU is `mtu`.
+    /// An overlay network with jumbo frames keeps them for the traffic between its containers, and relies on MSS clamping.
+    pub async fn egress_limit(&self, table: &NetworkTable, mtu: u32) -> Option<u32> {
+        let is_jumbo_overlay = table.vni != 0 && mtu > ETHERNET_MTU;
+        let is_exempt = table.mtu.is_some() || table.internal || is_jumbo_overlay;
+        let minimum = if table.ipv6.is_some() { MIN_IPV6_MTU } else { MIN_MTU };
+        let limit = self.cache.lock().await.egress_mtu?.max(minimum);
+        (limit < mtu && !is_exempt).then_some(limit)
     }
 
     /// Returns the container MTU for a network: the requested value, or the largest value that fits the routes to all
@@ -137,6 +172,15 @@ impl Underlay {
                 return Err(NetError::Invalid(message));
             }
         };
+        let egress = egress_route(links, &host_links).await;
+        let interface = |index: u32| {
+            let link = host_links.iter().find(|link| link.index == index)?;
+            Some(Interface { name: link.name.clone(), index })
+        };
+        let interfaces = HostInterfaces {
+            data_path: index.filter(|_| !cache.address.is_loopback()).and_then(interface),
+            egress: egress.and_then(|(_, index)| interface(index)),
+        };
         *cache = Cache {
             address: cache.address,
             read_at: Some(Instant::now()),
@@ -144,6 +188,8 @@ impl Underlay {
             mtu,
             is_address_lost: index.is_none(),
             route_mtus: BTreeMap::new(),
+            egress_mtu: egress.map(|(mtu, _)| mtu),
+            interfaces,
         };
         Ok(())
     }
@@ -152,8 +198,30 @@ impl Underlay {
 impl Cache {
     fn new(address: Ipv4Addr) -> Self {
         let (links, route_mtus) = (Vec::new(), BTreeMap::new());
-        Self { address, read_at: None, links, mtu: 0, is_address_lost: false, route_mtus }
+        Self {
+            address,
+            read_at: None,
+            links,
+            mtu: 0,
+            is_address_lost: false,
+            route_mtus,
+            egress_mtu: None,
+            interfaces: HostInterfaces::default(),
+        }
     }
+}
+
+/// Returns the MTU and the link index of the narrowest route to external networks.
+async fn egress_route(links: &Links, host_links: &[Link]) -> Option<(u32, u32)> {
+    let mut routes = Vec::new();
+    for address in EXTERNAL_ADDRESSES {
+        if let Ok(route) = links.lookup_route(address).await
+            && let Some(limit) = link_mtu(host_links, route.link)
+        {
+            routes.push((route.mtu.unwrap_or(limit).min(limit), route.link));
+        }
+    }
+    routes.into_iter().min()
 }
 
 /// Returns the smaller of the route MTU to the peer and the peer's link MTU.

@@ -106,7 +106,7 @@ impl VethLink<'_> {
             || format!("connect sandbox {} to network {}", self.sandbox_id, self.network.name);
         let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute).context(operation)?;
         let mac = self.mac();
-        let mtu = self.network.mtu;
+        let mtu = self.network.container_mtu();
         let veth = Veth {
             name: &name,
             mac: Some(naming::ROUTER_MAC),
@@ -141,8 +141,8 @@ impl VethLink<'_> {
 
     /// Sets both ends to the network's current MTU.
     pub async fn set_mtu(&self, router: &Links, container: &Links) -> Result<()> {
-        container.set_mtu(&self.interface, self.network.mtu).await?;
-        router.set_mtu(&self.name(), self.network.mtu).await
+        container.set_mtu(&self.interface, self.network.container_mtu()).await?;
+        router.set_mtu(&self.name(), self.network.container_mtu()).await
     }
 
     /// Returns whether both ends exist.

@@ -1,4 +1,4 @@
-//! Host configuration that networks depend on or must not conflict with: the data-path address, routes and firewall.
+//! Host configuration that networks depend on or must not conflict with: the data-path address and routes.
 //!
 //! If a network overlaps a subnet that the host has a route to, its containers cannot reach that subnet. Default routes
 //! and routes created by this crate are ignored.
@@ -11,7 +11,6 @@ use ipnet::Ipv4Net;
 use super::NodeNet;
 use crate::error::{Context, Result};
 use crate::naming::UPLINK_PREFIX;
-use crate::netfilter::blocking::{Traffic, iptables};
 use crate::netlink::link;
 use crate::netlink::link::HostRoute;
 use crate::uplink;
@@ -66,29 +65,6 @@ impl NodeNet {
             .is_address_lost(&host.links)
             .await?
             .then_some(host.endpoint().address))
-    }
-
-    /// Returns the host firewall chains that block traffic between containers and external networks, such as `ip filter
-    /// FORWARD`.
-    pub async fn chains_blocking_containers(&self) -> Result<Vec<String>> {
-        self.blocking_chains(Traffic::Forwarded(UPLINK_PREFIX)).await
-    }
-
-    /// Returns the host firewall chains that block traffic from other nodes to the encrypted or unencrypted data-path port.
-    pub async fn chains_blocking_nodes(&self, encrypted: bool) -> Result<Vec<String>> {
-        self.blocking_chains(Traffic::ToPort(self.data_path_port(encrypted))).await
-    }
-
-    async fn blocking_chains(&self, traffic: Traffic) -> Result<Vec<String>> {
-        let state = self.inner.state.lock().await;
-        if state.networks.is_empty() {
-            return Ok(Vec::new());
-        }
-        let mut chains = state.nftables.blocking_chains(traffic).await?;
-        let legacy_chain = move || iptables::find_blocking_chain(traffic);
-        let legacy_chain = self.inner.host.links.ns().run(legacy_chain).await?;
-        chains.extend(legacy_chain.context(|| "read host iptables rules".to_owned())?);
-        Ok(chains)
     }
 }
 

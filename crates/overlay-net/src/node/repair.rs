@@ -46,6 +46,7 @@ impl NodeNet {
             repairs.extend(Repair::new(format!("network {name}"), outcome));
         }
         repairs.extend(Repair::new("host".to_owned(), self.reconcile_host().await));
+        repairs.extend(Repair::new("host firewall".to_owned(), self.reconcile_firewall().await));
         repairs
     }
 

@@ -10,6 +10,7 @@ use super::port_reservation::{Reservation, reserve};
 use super::{Inner, NetConfig, NodeNet, SandboxState, State};
 use crate::change::Changes;
 use crate::error::Result;
+use crate::firewall::HostFirewall;
 use crate::kernel::netns::NetNs;
 use crate::kernel::{netns, rps, sysctl};
 use crate::netfilter::conntrack::ConntrackTable;
@@ -45,6 +46,9 @@ impl NodeNet {
             nftables: Nftables::open(&host_ns).await?,
             committed_rules: None,
         };
+        let zone_marker = records.firewall_zone_marker();
+        let firewall = HostFirewall::open(&host_ns, config.manage_firewall, zone_marker).await?;
+        let firewall = Mutex::new(firewall);
         let encrypted = state.networks.values().filter(|n| n.record.encrypted);
         let restored_vnis = encrypted.map(|n| n.record.vni).collect();
         let launcher =
@@ -54,8 +58,15 @@ impl NodeNet {
         let endpoint = LocalEndpoint { address: underlay, vxlan_port: config.vxlan_port };
         let host = Host::new(links, endpoint);
         let (state, deletion_tasks) = (Mutex::new(state), TaskTracker::new());
-        let inner =
-            Inner { host, records, underlay: underlay_cache, tunnel, state, deletion_tasks };
+        let inner = Inner {
+            host,
+            records,
+            underlay: underlay_cache,
+            tunnel,
+            state,
+            firewall,
+            deletion_tasks,
+        };
         let node = Self { inner: Arc::new(inner) };
         let mut changes = Changes::default();
         node.set_host_rules(&mut *node.inner.state.lock().await, &mut changes).await?;

@@ -186,7 +186,7 @@ impl NodeNet {
             let veths = state.veths(&record.id)?;
             let Some(veth) = veths.iter().find(|veth| veth.network.id == network) else { continue };
             let existing = by_name.get(veth.name().as_str());
-            if existing.is_some_and(|link| link.up && link.mtu == veth.network.mtu) {
+            if existing.is_some_and(|link| link.up && link.mtu == veth.network.container_mtu()) {
                 continue;
             }
             let pin = self.inner.records.sandbox_pin(&record.id);

@@ -37,6 +37,8 @@ const POSTROUTING: Hook = Hook {
     hook_number: libc::NF_INET_POST_ROUTING,
     priority: libc::NF_IP_PRI_NAT_SRC,
 };
+const CLAMP: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_MANGLE };
 
 /// Host address (`None` for all addresses), protocol and port number.
 pub(crate) type PortKey = (Option<Ipv4Addr>, Protocol, u16);
@@ -105,9 +107,18 @@ impl HostRules {
             }
         }
         guard::add_filter_chains(&mut batch, self.data_path.as_ref());
+        add_mss_clamp_chain(&mut batch);
         add_masquerade_rules(&mut batch, &self.source_addresses);
         batch
     }
+}
+
+/// Clamps the TCP MSS to the route of each connection, which may be narrower than the default route. Path MTU discovery
+/// fails on networks that drop ICMP.
+fn add_mss_clamp_chain(batch: &mut Batch) {
+    batch.add_chain("clamp", Some(CLAMP));
+    batch.add_rule("clamp", &Rule::new().iifname_prefix(UPLINK_PREFIX).clamp_mss());
+    batch.add_rule("clamp", &Rule::new().oifname_prefix(UPLINK_PREFIX).clamp_mss());
 }
 
 fn add_masquerade_rules(batch: &mut Batch, source_addresses: &BTreeMap<Ipv4Addr, Ipv4Addr>) {

@@ -36,6 +36,7 @@ impl Sandboxes {
         let net = self.net().await?;
         let routes = net.host_routes().await?;
         let _guard = self.inner.network_lock.lock().await;
+        self.update_inactive_default_network(net).await?;
         let network = self.inner.store.create(options, &routes).await?;
         if let Err(error) = self.activate(net, &network).await {
             self.inner.store.networks.remove(&network.id).await?;
@@ -146,6 +147,7 @@ impl Sandboxes {
     ) -> Result<Ipv4Addr> {
         let net = self.net().await?;
         let _guard = self.inner.network_lock.lock().await;
+        self.update_inactive_default_network(net).await?;
         let network = self.network(network_id)?;
         self.activate(net, &network).await?;
         self.inner.allocator.lock().allocate(&network, sandbox_id, request)
@@ -203,6 +205,17 @@ impl Sandboxes {
         }
         net.remove_network(&network.data_plane_id()).await?;
         self.replace_default_network(&routes).await.map(drop)
+    }
+
+    /// Updates the default network before it is set up in the kernel. Until then it has no route, so another daemon such as
+    /// Docker may have taken its subnet. The caller must hold the network lock.
+    async fn update_inactive_default_network(&self, net: &NodeNet) -> Result<()> {
+        match self.unused_default_network() {
+            Some(network) if !net.network_ids().await.contains(&network.data_plane_id()) => {
+                self.update_default_network(net).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether the default network differs from the daemon's settings, or the host has gained a route that overlaps

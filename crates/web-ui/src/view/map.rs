@@ -115,7 +115,7 @@ pub fn role_badge(node: &Node) -> Markup {
     html! { " " small { (label) } }
 }
 
-/// Renders warnings about a node's state, availability and disk space.
+/// Renders warnings about a node's state, availability, disk space and firewall.
 pub fn state_badges(node: &Node) -> Markup {
     let status = node.status.clone().unwrap_or_default();
     let disk_warning = status.disk.map(|disk_warning| disk_warning.available).unwrap_or_default();
@@ -130,6 +130,9 @@ pub fn state_badges(node: &Node) -> Markup {
             strong.warning { @if label == "drain" { "drained" } @else { "paused" } } " "
         }
         @if !disk_warning.is_empty() { strong.danger { (disk_warning) } " " }
+        @for block in node.firewall_blocks() {
+            strong.danger title=(block.warning()) { (block.summary()) } " "
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use swarm_api::filter::{Filter, FilterSet};
-use swarm_api::{ListNodesRequest, Node};
+use swarm_api::{FirewallBlock, ListNodesRequest, Node};
 use swarm_docker_types::display::{capitalize, manager_status};
 
 use crate::client::{Client, call};
@@ -13,6 +13,7 @@ use crate::commands::cluster::get_cluster;
 use crate::input::filter::FilterKeys;
 use crate::input::labels;
 use crate::natural_sort::natural_cmp;
+use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 use swarm_docker_types::node::{availability, role, state};
@@ -56,7 +57,14 @@ impl LsFlags {
         let root_ca = get_cluster(client).await?.root_ca.unwrap_or_default();
         let root_digest = root_ca.rotation.map_or(root_ca.digest, |rotation| rotation.digest);
         let rows = nodes.iter().map(|node| row(node, &self_id, &root_digest)).collect();
-        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)?;
+        for node in &nodes {
+            for block in node.firewall_blocks() {
+                let (name, warning) = (node.trusted_name(), block.warning());
+                output::diagnostic(format_args!("warning: node {name}: {warning}"));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -104,8 +112,12 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Record {
     let disk_available =
         status.disk.map(|disk_available| disk_available.available).unwrap_or_default();
     let clock_remark = if skew.is_empty() { skew.clone() } else { format!("clock {skew}") };
-    let remarks: Vec<&str> =
-        [clock_remark.as_str(), &disk_available].into_iter().filter(|n| !n.is_empty()).collect();
+    let firewall: Vec<String> = node.firewall_blocks().iter().map(FirewallBlock::summary).collect();
+    let firewall = firewall.join(", ");
+    let remarks: Vec<&str> = [clock_remark.as_str(), &disk_available, &firewall]
+        .into_iter()
+        .filter(|n| !n.is_empty())
+        .collect();
     let annotated_state = match remarks.as_slice() {
         [] => state.clone(),
         remarks => format!("{state} ({})", remarks.join(", ")),
@@ -122,6 +134,7 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Record {
         .set("_Status", annotated_state)
         .set("ClockSkew", skew)
         .set("DiskAvailable", disk_available)
+        .set("Firewall", firewall)
         .set("Availability", capitalize(availability(spec.availability())))
         .set("ManagerStatus", manager_status(node))
         .set("TLSStatus", tls_status(node, root_digest))

@@ -4,8 +4,8 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::GetNetworkRequest;
 use swarm_api::object::Stored;
+use swarm_api::{FirewallBlock, GetNetworkRequest};
 use swarm_client::call;
 use swarm_docker_types::container::CreateResponse;
 use swarm_engine::EngineError;
@@ -61,6 +61,7 @@ pub async fn create(
     let mut warnings = limits::validate_for_host(&api, &mut spec.resources)?;
     warnings.extend(discarded_option_warnings(&settings));
     warnings.extend(check_platform(&api, &query, &spec.image).await?);
+    warnings.extend(firewall_warnings(&api, &settings).await);
     let image = spec.image.clone();
     let container = api.containers().create(spec, settings).await.map_err(|error| match error {
         swarm_standalone::ContainersError::Engine(
@@ -93,6 +94,24 @@ async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<Opt
         "image with reference {reference} was found but its platform ({actual}) does not match the \
          specified platform ({requested})"
     )))
+}
+
+/// Returns a warning for each chain of the host's firewall that drops the traffic to the container's published ports.
+async fn firewall_warnings(api: &Api, settings: &ContainerSettings) -> Vec<String> {
+    if settings.network == NetworkMode::Host || (settings.ports.is_empty() && !settings.publish_all)
+    {
+        return Vec::new();
+    }
+    // A failure of the data plane is reported when the container starts.
+    let Ok(net) = api.containers().sandboxes().net().await else { return Vec::new() };
+    let blocks = net.prepare_forwarding().await.unwrap_or_default();
+    let blocks = blocks.into_iter().map(|block| FirewallBlock {
+        program: block.program.to_owned(),
+        chain: block.chain,
+        forwarding: block.forwarding,
+        ..FirewallBlock::default()
+    });
+    blocks.map(|block| block.warning()).collect()
 }
 
 /// Returns a warning for each requested option that has no effect.

@@ -22,7 +22,21 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
         warnings.push("ports without a target port are not published".to_owned());
     }
     warnings.extend(super::ports::daemon_port_warning(view, service));
+    warnings.extend((!ports.is_empty()).then(|| blocked_forwarding(view)).flatten());
     warnings
+}
+
+/// Warns about nodes whose firewall drops the traffic to published ports.
+fn blocked_forwarding(view: &View) -> Option<String> {
+    let mut blocked = view.all::<Node>().filter_map(|node| {
+        let block = node.firewall_blocks().iter().find(|block| block.forwarding)?;
+        Some((node.trusted_name().to_owned(), block.warning()))
+    });
+    let (name, warning) = blocked.next()?;
+    Some(match blocked.count() {
+        0 => format!("node {name}: {warning}"),
+        others => format!("node {name} ({others} more in 'swarmctl node ls'): {warning}"),
+    })
 }
 
 /// Warns about constraints that no node satisfies, individually or in combination.

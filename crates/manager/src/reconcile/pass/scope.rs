@@ -166,10 +166,16 @@ fn routes(node: &Node) -> &[String] {
     node.description.as_ref().map_or(&[][..], |description| &description.host_routes)
 }
 
-/// Returns the node's description without host routes and host ports.
+/// Returns the node's description without host routes, host ports and the firewall report.
 fn scheduling_description(node: &Node) -> Option<NodeDescription> {
     let (host_routes, host_ports, host_udp_ports) = (Vec::new(), Vec::new(), Vec::new());
-    Some(NodeDescription { host_routes, host_ports, host_udp_ports, ..node.description.clone()? })
+    Some(NodeDescription {
+        host_routes,
+        host_ports,
+        host_udp_ports,
+        firewall_blocks: Vec::new(),
+        ..node.description.clone()?
+    })
 }
 
 /// Returns whether a node change can affect reconciliation. Fields written by the manager itself are ignored.

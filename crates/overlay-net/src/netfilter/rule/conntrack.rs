@@ -1,16 +1,33 @@
 //! Connection tracking expressions: state, direction, zone and idle timeout.
 
+use super::super::filter::{XT_STATE_DNAT, conntrack_match_info};
 use super::super::uapi::*;
 use super::Rule;
 use super::expression::{FIRST_REGISTER, Field};
 
 const ETHER_SADDR: Field = Field { base: libc::NFT_PAYLOAD_LL_HEADER, offset: 6, length: 6 };
+const ESTABLISHED_OR_RELATED: u32 = NF_CT_STATE_ESTABLISHED | NF_CT_STATE_RELATED;
 
 impl Rule {
     /// Matches the first packet of a connection.
     pub fn ct_state_new(self) -> Self {
         let state = self.ct(libc::NFT_CT_STATE).mask(&NF_CT_STATE_NEW.to_ne_bytes());
         state.not_equals(&[0; 4])
+    }
+
+    /// Matches packets that belong or are related to an established connection.
+    pub fn ct_state_established_or_related(self) -> Self {
+        self.ct(libc::NFT_CT_STATE).mask(&ESTABLISHED_OR_RELATED.to_ne_bytes()).not_equals(&[0; 4])
+    }
+
+    /// The `iptables` match `-m conntrack --ctstate RELATED,ESTABLISHED,DNAT`.
+    pub fn xt_established_or_dnat(self) -> Self {
+        let info = conntrack_match_info(ESTABLISHED_OR_RELATED as u16 | XT_STATE_DNAT);
+        self.expression("match", |body| {
+            body.string(NFTA_MATCH_NAME, "conntrack");
+            body.be32(NFTA_MATCH_REV, 3);
+            body.attribute(NFTA_MATCH_INFO, &info);
+        })
     }
 
     /// Matches packets in the reply direction, from server to client.

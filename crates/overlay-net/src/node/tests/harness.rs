@@ -68,6 +68,7 @@ impl TestCluster {
                 vxlan_port: VXLAN_PORT,
                 tunnel_command: vec![],
                 host_netns: Some(cluster.namespaces.path(&name)),
+                manage_firewall: true,
             };
             let net = NodeNet::open(config.clone()).await.unwrap();
             cluster.hosts.push(Host { ns, net, config });

@@ -1,0 +1,166 @@
+//! Lets container traffic through the host's firewall, and reports the traffic that it still blocks.
+//!
+//! A packet must pass every base chain on a hook, so accepting it in this crate's table does not override another table.
+//! The accept rules are therefore added to the tables that drop forwarded packets. See `docs/adr/0068-host-firewalls.md`.
+//!
+//! - `plan`: decides what to change; `report`: finds blocked traffic. Both are pure.
+//! - `nftables`, `program`: make the changes through netlink or the firewall's own program.
+
+mod nftables;
+mod plan;
+mod program;
+mod report;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+pub(crate) use self::plan::Forwarding;
+use self::plan::{Action, Edit};
+pub use self::report::FirewallBlock;
+pub(crate) use self::report::{Listener, blocks};
+use crate::change::{Changes, ObjectKind};
+use crate::error::{Context, Result};
+use crate::kernel::netns::NetNs;
+use crate::netfilter::filter::{self, Table};
+use crate::netfilter::nftables::read_generation;
+use crate::netlink::message::Socket;
+
+/// Chain with the accept rules.
+const FORWARD_CHAIN: &str = "SWARMD-FORWARD";
+/// Chain for the administrator's rules. It is evaluated before the accept rules and is never modified.
+const USER_CHAIN: &str = "SWARMD-USER";
+/// Name of firewalld's table, and prefix of the tables that it uses while reloading or in panic mode.
+const FIREWALLD_TABLE: &str = "firewalld";
+/// Delay before a change that failed or had no effect is attempted again.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// The host's firewall and its most recently read rules.
+#[derive(Debug)]
+pub(crate) struct HostFirewall {
+    ns: NetNs,
+    socket: Arc<Mutex<Socket>>,
+    /// Whether accept rules may be added.
+    is_managed: bool,
+    /// File that exists while the uplinks are in a firewalld zone that this crate added them to.
+    zone_marker: PathBuf,
+    /// The nftables ruleset generation of `nftables_tables`.
+    generation: Option<u32>,
+    nftables_tables: Vec<Table>,
+    legacy_table: Option<Table>,
+    /// The inputs of the last plan, or `None` if the tables have changed since.
+    planned_for: Option<Forwarding>,
+    /// Changes that are still necessary after they were attempted, and the time of that attempt.
+    unresolved: Option<(Vec<Action>, Instant)>,
+}
+
+impl HostFirewall {
+    pub async fn open(ns: &NetNs, is_managed: bool, zone_marker: PathBuf) -> Result<Self> {
+        Ok(Self {
+            ns: ns.clone(),
+            socket: Arc::new(Mutex::new(Socket::open_netfilter(ns).await?)),
+            is_managed,
+            zone_marker,
+            generation: None,
+            nftables_tables: Vec::new(),
+            legacy_table: None,
+            planned_for: None,
+            unresolved: None,
+        })
+    }
+
+    /// Returns the tables as of the last [`HostFirewall::reconcile`].
+    pub fn tables(&self) -> impl Iterator<Item = &Table> {
+        self.nftables_tables.iter().chain(&self.legacy_table)
+    }
+
+    /// Adds, repairs or removes the accept rules. A change that fails is logged, and [`blocks`] reports its effect.
+    pub async fn reconcile(&mut self, forwarding: &Forwarding) -> Result<Changes> {
+        let mut changes = Changes::default();
+        self.refresh().await?;
+        if self.planned_for.as_ref() == Some(forwarding) && self.unresolved.is_none() {
+            return Ok(changes);
+        }
+        let actions = self.plan(forwarding).await;
+        let is_delayed = |(unresolved, attempted_at): &(Vec<Action>, Instant)| {
+            *unresolved == actions && attempted_at.elapsed() < RETRY_DELAY
+        };
+        if self.unresolved.as_ref().is_some_and(is_delayed) {
+            return Ok(changes);
+        }
+        self.unresolved = None;
+        if !actions.is_empty() {
+            for action in &actions {
+                match self.execute(action).await {
+                    Ok(()) if action.is_removal() => {}
+                    Ok(()) => changes.record(ObjectKind::Firewall, action.table()),
+                    Err(error) => tracing::warn!(%error, "failed to update the host firewall"),
+                }
+            }
+            self.refresh().await?;
+            let remaining = self.plan(forwarding).await;
+            self.unresolved = (!remaining.is_empty()).then(|| (remaining, Instant::now()));
+        }
+        self.planned_for = Some(forwarding.clone());
+        Ok(changes)
+    }
+
+    async fn plan(&self, forwarding: &Forwarding) -> Vec<Action> {
+        if self.is_managed && forwarding.is_needed {
+            return self.tables().filter_map(|table| plan::allow(table, forwarding)).collect();
+        }
+        let is_in_zone = tokio::fs::try_exists(&self.zone_marker).await.unwrap_or(false);
+        self.tables().filter_map(|table| plan::remove(table, is_in_zone)).collect()
+    }
+
+    async fn execute(&self, action: &Action) -> Result<()> {
+        let marker = &self.zone_marker;
+        let operation = || format!("update {}", marker.display());
+        match action {
+            Action::Edit(edit) => self.edit(edit).await,
+            Action::JoinZone => {
+                program::firewall_cmd(&self.ns, "--add-interface").await?;
+                tokio::fs::write(marker, "").await.context(operation)
+            }
+            Action::LeaveZone => {
+                // Removed first, because the command fails if the administrator has already changed the zone.
+                tokio::fs::remove_file(marker).await.context(operation)?;
+                program::firewall_cmd(&self.ns, "--remove-interface").await
+            }
+        }
+    }
+
+    async fn edit(&self, edit: &Edit) -> Result<()> {
+        let Some((family, _)) = edit.backend.family() else {
+            return program::edit_legacy_table(&self.ns, edit).await;
+        };
+        let (socket, batch) = (Arc::clone(&self.socket), nftables::batch(family, edit));
+        let result = tokio::task::spawn_blocking(move || batch.commit(&socket.lock())).await?;
+        result.context(|| format!("update nftables table {}", edit.table))
+    }
+
+    /// Reads the tables. The nftables rules are read only if the ruleset generation has changed.
+    async fn refresh(&mut self) -> Result<()> {
+        let (socket, known) = (Arc::clone(&self.socket), self.generation);
+        let read = move || -> std::io::Result<_> {
+            let socket = socket.lock();
+            // Read first, so that the next call detects a transaction that is committed during the dump.
+            let generation = read_generation(&socket)?;
+            let is_outdated = known != Some(generation);
+            let tables = is_outdated.then(|| filter::nftables::read_tables(&socket)).transpose()?;
+            Ok((generation, tables, filter::legacy::read_table()?))
+        };
+        let (generation, tables, legacy_table) =
+            self.ns.run(read).await?.context(|| "read host firewall rules".to_owned())?;
+        if tables.is_some() || legacy_table != self.legacy_table {
+            self.planned_for = None;
+        }
+        if let Some(tables) = tables {
+            self.nftables_tables = tables;
+        }
+        (self.generation, self.legacy_table) = (Some(generation), legacy_table);
+        Ok(())
+    }
+}

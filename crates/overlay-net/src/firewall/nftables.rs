@@ -1,0 +1,55 @@
+//! Encodes an edit as an nftables transaction.
+
+use super::plan::{Edit, Goal};
+use super::{FORWARD_CHAIN, USER_CHAIN};
+use crate::naming::UPLINK_PREFIX;
+use crate::netfilter::batch::Batch;
+use crate::netfilter::batch::third_party::{Position, ThirdPartyBatch};
+use crate::netfilter::rule::Rule;
+
+pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
+    let mut batch = ThirdPartyBatch::new(family, &edit.table);
+    for (chain, handle) in &edit.old_jumps {
+        batch.delete_rule(chain, *handle);
+    }
+    match &edit.goal {
+        Goal::Install { jumps, .. } => {
+            batch.add_chain(USER_CHAIN);
+            batch.add_chain(FORWARD_CHAIN);
+            batch.flush_chain(FORWARD_CHAIN);
+            for rule in forward_rules(edit.is_iptables) {
+                batch.add_rule(FORWARD_CHAIN, Position::Last, &rule);
+            }
+            for jump in jumps {
+                let position = jump.after.map_or(Position::First, Position::After);
+                batch.add_rule(&jump.chain, position, &Rule::new().counter().jump(FORWARD_CHAIN));
+            }
+        }
+        Goal::Remove { deletes_user_chain } => {
+            batch.flush_chain(FORWARD_CHAIN);
+            batch.delete_chain(FORWARD_CHAIN);
+            if *deletes_user_chain {
+                batch.delete_chain(USER_CHAIN);
+            }
+        }
+    }
+    batch.finish()
+}
+
+/// Returns the rules of [`FORWARD_CHAIN`]. `program` has the same rules in `iptables` syntax.
+fn forward_rules(is_iptables: bool) -> Vec<Rule> {
+    let outbound = || Rule::new().iifname_prefix(UPLINK_PREFIX);
+    let inbound = || Rule::new().oifname_prefix(UPLINK_PREFIX);
+    let mut rules = vec![
+        outbound().counter().jump(USER_CHAIN),
+        inbound().counter().jump(USER_CHAIN),
+        outbound().counter().accept(),
+    ];
+    if is_iptables {
+        rules.push(inbound().xt_established_or_dnat().counter().accept());
+    } else {
+        rules.push(inbound().ct_state_established_or_related().counter().accept());
+        rules.push(inbound().ct_status_dnat().counter().accept());
+    }
+    rules
+}

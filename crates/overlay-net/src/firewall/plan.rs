@@ -1,0 +1,176 @@
+//! Decides which changes a third-party table needs. Performs no I/O.
+
+use std::net::Ipv4Addr;
+
+use super::{FIREWALLD_TABLE, FORWARD_CHAIN, USER_CHAIN};
+use crate::naming;
+use crate::netfilter::filter::verdict::{Connection, Interface, Packet, Uncertain};
+use crate::netfilter::filter::{Backend, Rule, Table};
+use crate::table::Protocol;
+use crate::uplink;
+
+/// Stands for any host outside the local networks (RFC 5737).
+const EXTERNAL_HOST: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
+/// Name prefix of Docker's chains.
+const DOCKER_CHAIN_PREFIX: &str = "DOCKER";
+/// Number of rules in a complete [`FORWARD_CHAIN`]: two jumps to [`USER_CHAIN`] and at least two accept rules.
+const MIN_RULES: usize = 4;
+
+/// The traffic that the host forwards for containers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Forwarding {
+    /// Whether the node has any network.
+    pub is_needed: bool,
+    /// The interface that leads to external networks, if there is one.
+    pub external: Option<Interface>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Edit(Edit),
+    /// Adds the uplinks to a firewalld zone. firewalld does not allow other processes to modify its table.
+    JoinZone,
+    LeaveZone,
+}
+
+/// An atomic change to one table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Edit {
+    pub backend: Backend,
+    pub table: String,
+    /// Whether `iptables` manages the table. It cannot list a table that contains native conntrack expressions.
+    pub is_iptables: bool,
+    /// Chain and handle of each jump to delete.
+    pub old_jumps: Vec<(String, u64)>,
+    pub goal: Goal,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// Writes the accept rules and inserts the jumps to them.
+    Install { jumps: Vec<Jump>, adds_user_chain: bool },
+    /// Deletes the accept rules.
+    Remove { deletes_user_chain: bool },
+}
+
+/// A jump from a base chain to [`FORWARD_CHAIN`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Jump {
+    pub chain: String,
+    /// Handle of the preceding rule, or `None` for the start of the chain.
+    pub after: Option<u64>,
+}
+
+impl Action {
+    pub fn is_removal(&self) -> bool {
+        matches!(self, Self::LeaveZone | Self::Edit(Edit { goal: Goal::Remove { .. }, .. }))
+    }
+
+    pub fn table(&self) -> &str {
+        match self {
+            Self::Edit(edit) => &edit.table,
+            Self::JoinZone | Self::LeaveZone => FIREWALLD_TABLE,
+        }
+    }
+}
+
+impl Forwarding {
+    /// Returns sample packets of outbound connections, their replies and connections to published ports.
+    pub(super) fn packets(&self) -> Vec<Packet> {
+        let uplink = Some(Interface { name: naming::uplink(""), index: 0 });
+        let container = (uplink, Some(uplink::network_end(0)));
+        let external = (self.external.clone(), Some(EXTERNAL_HOST));
+        let flows = [
+            (&container, &external, Connection::New),
+            (&external, &container, Connection::Established),
+            (&external, &container, Connection::Translated),
+        ];
+        let mut packets = Vec::new();
+        for (from, to, connection) in flows {
+            packets.extend([Protocol::Tcp, Protocol::Udp].map(|protocol| Packet {
+                input: from.0.clone(),
+                output: to.0.clone(),
+                source: from.1,
+                destination: to.1,
+                protocol,
+                port: None,
+                connection,
+            }));
+        }
+        packets
+    }
+}
+
+/// Returns the change that lets container traffic through `table`, or `None` if no change is needed. A table that does
+/// not drop the traffic is left alone, unless it has a [`USER_CHAIN`] that must take effect.
+pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
+    let packets = forwarding.packets();
+    let drops =
+        |chain: &str, packet: &Packet| table.drops(chain, packet, Uncertain::Skip, USER_CHAIN);
+    let base_chains = || table.base_chains(libc::NF_INET_FORWARD);
+    if table.name.starts_with(FIREWALLD_TABLE) {
+        // The zone affects only outbound connections. firewalld accepts translated connections by default.
+        let mut outbound = packets.iter().filter(|packet| packet.connection == Connection::New);
+        let is_blocked = outbound.any(|packet| base_chains().any(|chain| drops(chain, packet)));
+        return (is_blocked && table.name == FIREWALLD_TABLE).then_some(Action::JoinZone);
+    }
+    let has_user_chain = table.chains.contains_key(USER_CHAIN);
+    let is_complete = table.rules(FORWARD_CHAIN).len() >= MIN_RULES;
+    let needs_jump = |chain: &&str| {
+        let is_installed = is_complete && table.rules(chain).iter().any(is_own_jump);
+        (has_user_chain && !is_installed) || packets.iter().any(|packet| drops(chain, packet))
+    };
+    let chains: Vec<&str> = base_chains().filter(needs_jump).collect();
+    if chains.is_empty() {
+        return None;
+    }
+    let jumps = chains.iter().map(|chain| new_jump(table, chain)).collect();
+    Some(edit(table, &chains, Goal::Install { jumps, adds_user_chain: !has_user_chain }))
+}
+
+/// Returns the change that undoes [`allow`]. The administrator's rules are kept.
+pub(super) fn remove(table: &Table, is_in_zone: bool) -> Option<Action> {
+    if table.name == FIREWALLD_TABLE {
+        return is_in_zone.then_some(Action::LeaveZone);
+    }
+    if !table.chains.contains_key(FORWARD_CHAIN) {
+        return None;
+    }
+    let others = table.chains.iter().filter(|(name, _)| *name != FORWARD_CHAIN);
+    let mut other_rules = others.flat_map(|(_, chain)| &chain.rules);
+    let deletes_user_chain = table.chains.get(USER_CHAIN).is_some_and(|c| c.rules.is_empty())
+        && !other_rules.any(|rule| rule.jump_target() == Some(USER_CHAIN));
+    let chains: Vec<&str> = table.base_chains(libc::NF_INET_FORWARD).collect();
+    Some(edit(table, &chains, Goal::Remove { deletes_user_chain }))
+}
+
+/// Returns whether `iptables` manages the table, judging by the names of its tables and built-in chains.
+pub(super) fn is_iptables(table: &Table) -> bool {
+    table.backend != Backend::Inet
+        && matches!(table.name.as_str(), "filter" | "mangle" | "security")
+        && ["INPUT", "FORWARD"].iter().any(|chain| table.chains.contains_key(*chain))
+}
+
+fn edit(table: &Table, chains: &[&str], goal: Goal) -> Action {
+    let mut old_jumps = Vec::new();
+    for chain in chains {
+        let jumps = table.rules(chain).iter().filter(|rule| is_own_jump(rule));
+        old_jumps.extend(jumps.map(|rule| ((*chain).to_owned(), rule.handle)));
+    }
+    let (backend, is_iptables) = (table.backend, is_iptables(table));
+    Action::Edit(Edit { backend, table: table.name.clone(), is_iptables, old_jumps, goal })
+}
+
+/// Places the jump after Docker's, which Docker inserts at the start of the chain. `DOCKER-USER` and the isolation of
+/// Docker's containers then apply regardless of which daemon started first.
+fn new_jump(table: &Table, chain: &str) -> Jump {
+    let is_docker_jump = |rule: &&Rule| {
+        rule.jump_target().is_some_and(|target| target.starts_with(DOCKER_CHAIN_PREFIX))
+    };
+    let after = table.rules(chain).iter().rfind(is_docker_jump).map(|rule| rule.handle);
+    Jump { chain: chain.to_owned(), after }
+}
+
+fn is_own_jump(rule: &Rule) -> bool {
+    rule.conditions.is_empty() && rule.jump_target() == Some(FORWARD_CHAIN)
+}

@@ -1,0 +1,87 @@
+//! Changes made through a firewall's own program: `firewall-cmd`, and `iptables-legacy-restore`, which holds the lock
+//! that serializes writers of legacy tables.
+
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use super::plan::{Edit, Goal};
+use super::{FORWARD_CHAIN, USER_CHAIN};
+use crate::error::{Context, Result};
+use crate::kernel::netns::NetNs;
+use crate::naming::UPLINK_PREFIX;
+
+/// Maximum run time of a program.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Adds the uplinks to or removes them from the `trusted` zone. The permanent configuration is not modified.
+pub(super) async fn firewall_cmd(ns: &NetNs, option: &str) -> Result<()> {
+    run(ns, "firewall-cmd", &["--zone=trusted", &format!("{option}={UPLINK_PREFIX}+")], "").await
+}
+
+pub(super) async fn edit_legacy_table(ns: &NetNs, edit: &Edit) -> Result<()> {
+    run(ns, "iptables-legacy-restore", &["--noflush", "--wait"], &restore_script(edit)).await
+}
+
+fn restore_script(edit: &Edit) -> String {
+    // Declaring the chain creates or flushes it.
+    let mut lines = vec![format!("*{}", edit.table), format!(":{FORWARD_CHAIN} - [0:0]")];
+    lines.extend(edit.old_jumps.iter().map(|(chain, _)| format!("-D {chain} -j {FORWARD_CHAIN}")));
+    match &edit.goal {
+        Goal::Install { jumps, adds_user_chain } => {
+            lines.extend(adds_user_chain.then(|| format!("-N {USER_CHAIN}")));
+            let states = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT";
+            lines.extend([
+                format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -j {USER_CHAIN}"),
+                format!("-A {FORWARD_CHAIN} -o {UPLINK_PREFIX}+ -j {USER_CHAIN}"),
+                format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -j ACCEPT"),
+                format!("-A {FORWARD_CHAIN} -o {UPLINK_PREFIX}+ {states} -j ACCEPT"),
+            ]);
+            for jump in jumps {
+                // Legacy handles are rule numbers, which shift when the old jumps are deleted.
+                let after = jump.after.unwrap_or(0);
+                let deleted = edit.old_jumps.iter().filter(|(_, number)| *number < after).count();
+                let number = after + 1 - deleted as u64;
+                lines.push(format!("-I {} {number} -j {FORWARD_CHAIN}", jump.chain));
+            }
+        }
+        Goal::Remove { deletes_user_chain } => {
+            lines.push(format!("-X {FORWARD_CHAIN}"));
+            lines.extend(deletes_user_chain.then(|| format!("-X {USER_CHAIN}")));
+        }
+    }
+    lines.join("\n") + "\nCOMMIT\n"
+}
+
+/// Runs a program in `ns`. `input` must fit in a pipe buffer.
+async fn run(ns: &NetNs, program: &str, args: &[&str], input: &str) -> Result<()> {
+    let operation = || format!("run {program}");
+    let mut command = Command::new(program);
+    command.args(args).kill_on_drop(true);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let runtime = Handle::current();
+    let spawn = move || {
+        let _guard = runtime.enter();
+        command.spawn()
+    };
+    let mut child = ns.run(spawn).await?.context(operation)?;
+    if let Some(mut stdin) = child.stdin.take() {
+        // If the program exits without reading, its status explains why.
+        let _ = stdin.write_all(input.as_bytes()).await;
+    }
+    let result = match timeout(TIMEOUT, child.wait_with_output()).await {
+        Ok(Ok(output)) if output.status.success() => Ok(()),
+        Ok(Ok(output)) => {
+            let message = String::from_utf8_lossy(&output.stderr);
+            Err(io::Error::other(format!("{}: {}", output.status, message.trim())))
+        }
+        Ok(Err(error)) => Err(error),
+        Err(elapsed) => Err(io::Error::from(elapsed)),
+    };
+    result.context(operation)
+}

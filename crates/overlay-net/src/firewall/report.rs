@@ -1,0 +1,94 @@
+//! Finds the container and cluster traffic that the host's firewall drops. A rule that may match counts as allowing the
+//! traffic, so that an unusual configuration is not reported by mistake. Performs no I/O.
+
+use std::net::Ipv4Addr;
+
+use super::plan::{Forwarding, is_iptables};
+use super::{FIREWALLD_TABLE, USER_CHAIN};
+use crate::netfilter::filter::verdict::{Connection, Interface, Packet, Uncertain};
+use crate::netfilter::filter::{Backend, Table};
+use crate::table::Protocol;
+
+/// A chain that ufw adds to the `filter` table.
+const UFW_CHAIN: &str = "ufw-user-input";
+
+/// Traffic that a chain of the host's firewall drops.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FirewallBlock {
+    /// The program that configures the chain: `ufw`, `firewall-cmd`, `iptables`, `iptables-legacy` or `nft`.
+    pub program: &'static str,
+    /// The base chain: `FAMILY TABLE CHAIN` for `nft`, and otherwise only its name.
+    pub chain: String,
+    /// Whether the chain drops outbound container traffic or traffic to published ports.
+    pub forwarding: bool,
+    /// Blocked TCP ports of the node.
+    pub tcp_ports: Vec<u16>,
+    /// Blocked UDP ports of the node.
+    pub udp_ports: Vec<u16>,
+}
+
+/// A port on which the node receives traffic from other nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct Listener {
+    pub protocol: Protocol,
+    pub port: u16,
+    pub address: Option<Ipv4Addr>,
+    pub interface: Option<Interface>,
+    /// Addresses of the senders. `None` stands for an unknown address.
+    pub sources: Vec<Option<Ipv4Addr>>,
+}
+
+/// Returns one entry for each base chain of `table` that drops any of the traffic.
+pub(crate) fn blocks(
+    table: &Table,
+    forwarding: &Forwarding,
+    listeners: &[Listener],
+) -> Vec<FirewallBlock> {
+    let drops =
+        |chain: &str, packet: &Packet| table.drops(chain, packet, Uncertain::Allow, USER_CHAIN);
+    let mut blocks = Vec::new();
+    for chain in table.base_chains(libc::NF_INET_FORWARD).filter(|_| forwarding.is_needed) {
+        if forwarding.packets().iter().any(|packet| drops(chain, packet)) {
+            blocks.push(FirewallBlock { forwarding: true, ..identify(table, chain) });
+        }
+    }
+    for chain in table.base_chains(libc::NF_INET_LOCAL_IN) {
+        let blocked_ports = |protocol: Protocol| -> Vec<u16> {
+            let listeners = listeners.iter().filter(|listener| listener.protocol == protocol);
+            let blocked = listeners.filter(|l| l.packets().any(|packet| drops(chain, &packet)));
+            blocked.map(|listener| listener.port).collect()
+        };
+        let (tcp_ports, udp_ports) = (blocked_ports(Protocol::Tcp), blocked_ports(Protocol::Udp));
+        if !tcp_ports.is_empty() || !udp_ports.is_empty() {
+            blocks.push(FirewallBlock { tcp_ports, udp_ports, ..identify(table, chain) });
+        }
+    }
+    blocks
+}
+
+impl Listener {
+    fn packets(&self) -> impl Iterator<Item = Packet> {
+        self.sources.iter().map(|source| Packet {
+            input: self.interface.clone(),
+            output: None,
+            source: *source,
+            destination: self.address,
+            protocol: self.protocol,
+            port: Some(self.port),
+            connection: Connection::New,
+        })
+    }
+}
+
+fn identify(table: &Table, chain: &str) -> FirewallBlock {
+    let (program, chain) = match table.backend.family() {
+        _ if table.name.starts_with(FIREWALLD_TABLE) => ("firewall-cmd", chain.to_owned()),
+        _ if table.chains.contains_key(UFW_CHAIN) => ("ufw", chain.to_owned()),
+        Some((_, family)) if !is_iptables(table) => {
+            ("nft", format!("{family} {} {chain}", table.name))
+        }
+        _ if table.backend == Backend::Legacy => ("iptables-legacy", chain.to_owned()),
+        _ => ("iptables", chain.to_owned()),
+    };
+    FirewallBlock { program, chain, ..FirewallBlock::default() }
+}

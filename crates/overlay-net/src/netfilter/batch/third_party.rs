@@ -1,0 +1,80 @@
+//! Changes to chains in third-party tables.
+
+use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE};
+
+use super::{Batch, DELETE_CHAIN, DELETE_RULE, NEW_CHAIN, NEW_RULE};
+use crate::netfilter::rule::Rule;
+use crate::netfilter::uapi::*;
+use crate::netlink::message::Buffer;
+
+/// Position of a new rule in its chain.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Position {
+    First,
+    /// After the rule with this handle.
+    After(u64),
+    Last,
+}
+
+/// A transaction on an existing third-party table.
+#[derive(Debug)]
+pub(crate) struct ThirdPartyBatch<'a> {
+    batch: Batch,
+    table: &'a str,
+}
+
+impl<'a> ThirdPartyBatch<'a> {
+    pub fn new(family: u8, table: &'a str) -> Self {
+        Self { batch: Batch { family, ..Batch::new() }, table }
+    }
+
+    /// Adds a regular chain unless it exists.
+    pub fn add_chain(&mut self, name: &str) {
+        self.push_chain(NEW_CHAIN, NLM_F_CREATE, name);
+    }
+
+    pub fn delete_chain(&mut self, name: &str) {
+        self.push_chain(DELETE_CHAIN, 0, name);
+    }
+
+    pub fn flush_chain(&mut self, name: &str) {
+        self.push_rule(DELETE_RULE, 0, name, |_| {});
+    }
+
+    pub fn add_rule(&mut self, chain: &str, position: Position, rule: &Rule) {
+        let append = if matches!(position, Position::First) { 0 } else { NLM_F_APPEND };
+        self.push_rule(NEW_RULE, NLM_F_CREATE | append, chain, |body| {
+            if let Position::After(handle) = position {
+                body.attribute(NFTA_RULE_POSITION, &handle.to_be_bytes());
+            }
+            body.nested(NFTA_RULE_EXPRESSIONS, |list| list.raw(rule.bytes()));
+        });
+    }
+
+    pub fn delete_rule(&mut self, chain: &str, handle: u64) {
+        self.push_rule(DELETE_RULE, 0, chain, |body| {
+            body.attribute(NFTA_RULE_HANDLE, &handle.to_be_bytes());
+        });
+    }
+
+    pub fn finish(self) -> Batch {
+        self.batch
+    }
+
+    fn push_chain(&mut self, kind: u16, flags: u16, name: &str) {
+        let table = self.table;
+        self.batch.push(kind, flags, |body| {
+            body.string(NFTA_CHAIN_TABLE, table);
+            body.string(NFTA_CHAIN_NAME, name);
+        });
+    }
+
+    fn push_rule(&mut self, kind: u16, flags: u16, chain: &str, rest: impl FnOnce(&mut Buffer)) {
+        let table = self.table;
+        self.batch.push(kind, flags, |body| {
+            body.string(NFTA_RULE_TABLE, table);
+            body.string(NFTA_RULE_CHAIN, chain);
+            rest(body);
+        });
+    }
+}

@@ -1,0 +1,97 @@
+//! `iptables` match extensions. The constants are sizes and offsets of the structs in `linux/netfilter/xt_*.h`.
+
+use super::{ByteRange, Condition, Field, Operand};
+
+/// State bit of the `conntrack` match for connections with destination NAT.
+pub(crate) const XT_STATE_DNAT: u16 = 1 << 7;
+
+/// Aligned size of `struct xt_conntrack_mtinfo3`. The following offsets also apply to revision 2.
+const CONNTRACK_LEN: usize = 168;
+const CONNTRACK_MATCH_FLAGS: usize = 146;
+const CONNTRACK_INVERT_FLAGS: usize = 148;
+const CONNTRACK_STATE_MASK: usize = 150;
+const XT_CONNTRACK_STATE: u16 = 1;
+/// Marks a rule that was written as `-m state`.
+const XT_CONNTRACK_STATE_ALIAS: u16 = 1 << 13;
+
+/// Offsets of the inversion flags in `struct xt_tcp` and `struct xt_udp`. Both start with two port ranges.
+const TCP_INVERT_FLAGS: usize = 11;
+const UDP_INVERT_FLAGS: usize = 8;
+
+// `struct xt_multiport_v1`.
+const MULTIPORT_DESTINATION: u8 = 1;
+const MULTIPORT_MAX_PORTS: usize = 15;
+const MULTIPORT_PORTS: usize = 2;
+const MULTIPORT_RANGE_FLAGS: usize = 32;
+const MULTIPORT_INVERT: usize = 47;
+
+/// Encodes revision 3 of the `conntrack` match for `--ctstate`.
+pub(crate) fn conntrack_match_info(states: u16) -> Vec<u8> {
+    let mut info = vec![0; CONNTRACK_LEN];
+    info[CONNTRACK_MATCH_FLAGS..][..2].copy_from_slice(&XT_CONNTRACK_STATE.to_ne_bytes());
+    info[CONNTRACK_STATE_MASK..][..2].copy_from_slice(&states.to_ne_bytes());
+    info
+}
+
+/// Returns the conditions of a match.
+pub(super) fn conditions(name: &[u8], revision: u32, info: &[u8]) -> Vec<Condition> {
+    let conditions = match (name, revision) {
+        (b"comment", _) => Some(Vec::new()),
+        (b"tcp", _) => ports(info, TCP_INVERT_FLAGS),
+        (b"udp", _) => ports(info, UDP_INVERT_FLAGS),
+        (b"multiport", 1) => multiport(info),
+        (b"conntrack", 2 | 3) => conntrack(info),
+        _ => None,
+    };
+    conditions.unwrap_or_else(|| vec![Condition::Unknown])
+}
+
+fn ports(info: &[u8], invert_flags: usize) -> Option<Vec<Condition>> {
+    let invert_flags = *info.get(invert_flags)?;
+    let mut conditions = Vec::new();
+    for (index, field) in [Field::Ports, Field::DestinationPort].into_iter().enumerate() {
+        let (first, last) = (read_u16(info, index * 4)?, read_u16(info, index * 4 + 2)?);
+        if (first, last) != (0, u16::MAX) {
+            conditions.push(Condition::InRanges {
+                operand: Operand { field, mask: None },
+                ranges: vec![port_range(first, last)],
+                is_inverted: invert_flags & (1 << index) != 0,
+            });
+        }
+    }
+    Some(conditions)
+}
+
+fn multiport(info: &[u8]) -> Option<Vec<Condition>> {
+    if *info.first()? != MULTIPORT_DESTINATION {
+        return None;
+    }
+    let count = usize::from(*info.get(1)?).min(MULTIPORT_MAX_PORTS);
+    let port = |index: usize| read_u16(info, MULTIPORT_PORTS + index * 2);
+    let (mut ranges, mut index) = (Vec::new(), 0);
+    while index < count {
+        let last = index + usize::from(*info.get(MULTIPORT_RANGE_FLAGS + index)? != 0);
+        ranges.push(port_range(port(index)?, port(last)?));
+        index = last + 1;
+    }
+    let operand = Operand { field: Field::DestinationPort, mask: None };
+    let is_inverted = *info.get(MULTIPORT_INVERT)? != 0;
+    Some(vec![Condition::InRanges { operand, ranges, is_inverted }])
+}
+
+fn conntrack(info: &[u8]) -> Option<Vec<Condition>> {
+    if read_u16(info, CONNTRACK_MATCH_FLAGS)? & !XT_CONNTRACK_STATE_ALIAS != XT_CONNTRACK_STATE {
+        return None;
+    }
+    let states = read_u16(info, CONNTRACK_STATE_MASK)?.to_ne_bytes();
+    let matches_any = read_u16(info, CONNTRACK_INVERT_FLAGS)? & XT_CONNTRACK_STATE == 0;
+    Some(vec![Condition::masked(Field::ExtensionState, &states, &[0; 2], matches_any)])
+}
+
+fn port_range(first: u16, last: u16) -> ByteRange {
+    first.to_be_bytes().to_vec()..=last.to_be_bytes().to_vec()
+}
+
+pub(super) fn read_u16(bytes: &[u8], offset: usize) -> Option<u16> {
+    bytes.get(offset..offset + 2)?.try_into().ok().map(u16::from_ne_bytes)
+}

@@ -1,0 +1,225 @@
+//! Converts the expressions of an nftables rule to conditions and a verdict.
+
+use std::collections::BTreeMap;
+
+use libc::c_int;
+
+use super::{find, find_u32};
+use crate::netfilter::filter::{ByteRange, Condition, Field, Operand, Rule, Verdict, extension};
+use crate::netfilter::inventory::string_attribute;
+use crate::netfilter::uapi::*;
+use crate::netlink::message::attributes;
+
+/// The elements of each set, sorted by key.
+pub(super) type Sets = BTreeMap<String, Vec<Element>>;
+
+/// An element of a set or verdict map.
+pub(super) struct Element {
+    pub key: Vec<u8>,
+    /// Whether the key is the exclusive end of the interval that starts at the previous element.
+    pub is_interval_end: bool,
+    verdict: Option<Verdict>,
+}
+
+impl Element {
+    pub fn parse(element: &[u8]) -> Option<Self> {
+        let flags = find_u32(element, NFTA_SET_ELEM_FLAGS).unwrap_or(0);
+        Some(Self {
+            key: value(element, NFTA_SET_ELEM_KEY)?,
+            is_interval_end: flags & NFT_SET_ELEM_INTERVAL_END != 0,
+            verdict: find(element, NFTA_SET_ELEM_DATA).and_then(parse_verdict),
+        })
+    }
+}
+
+/// Returns the names of the sets that a rule refers to.
+pub(super) fn set_names(rule: &[u8]) -> Vec<String> {
+    let lookups = expressions(rule).filter(|(name, _)| name == "lookup");
+    lookups.filter_map(|(_, data)| string_attribute(data, NFTA_LOOKUP_SET)).collect()
+}
+
+/// Converts a rule. A verdict map becomes one rule per element.
+pub(super) fn parse_rule(rule: &[u8], sets: &Sets) -> Vec<Rule> {
+    let handle = find(rule, NFTA_RULE_HANDLE).and_then(|handle| handle.try_into().ok());
+    let handle = handle.map_or(0, u64::from_be_bytes);
+    let (mut conditions, mut verdict) = (Vec::new(), None);
+    // The value in the first register, if it is a known field. Other registers hold parts of concatenations.
+    let mut loaded: Option<Operand> = None;
+    for (name, data) in expressions(rule) {
+        match name.as_str() {
+            "meta" | "payload" | "ct" => loaded = load(&name, data),
+            "bitwise" => loaded = loaded.and_then(|operand| apply_mask(operand, data)),
+            "cmp" => conditions.push(condition(&loaded, compare(data))),
+            "range" => conditions.push(condition(&loaded, range(data))),
+            "lookup" if find_u32(data, NFTA_LOOKUP_DREG) == Some(libc::NFT_REG_VERDICT as u32) => {
+                let prefix = Rule { handle, conditions, verdict: None };
+                return expand_verdict_map(&prefix, &loaded, find_set(data, sets));
+            }
+            "lookup" => conditions.push(condition(&loaded.take(), lookup(data, sets))),
+            "match" => conditions.extend(extension_conditions(data)),
+            "immediate" => verdict = find(data, NFTA_IMMEDIATE_DATA).and_then(parse_verdict),
+            "reject" => verdict = Some(Verdict::Drop),
+            "target" if string_attribute(data, NFTA_TARGET_NAME).as_deref() == Some("REJECT") => {
+                verdict = Some(Verdict::Drop);
+            }
+            "counter" | "log" | "target" => {}
+            _ => {
+                loaded = None;
+                conditions.push(Condition::Unknown);
+            }
+        }
+    }
+    vec![Rule { handle, conditions, verdict }]
+}
+
+/// Iterates over the names and attributes of a rule's expressions.
+fn expressions(rule: &[u8]) -> impl Iterator<Item = (String, &[u8])> {
+    attributes(find(rule, NFTA_RULE_EXPRESSIONS).unwrap_or_default()).map(|(_, expression)| {
+        let name = string_attribute(expression, NFTA_EXPR_NAME).unwrap_or_default();
+        (name, find(expression, NFTA_EXPR_DATA).unwrap_or_default())
+    })
+}
+
+fn load(expression: &str, data: &[u8]) -> Option<Operand> {
+    let number = |kind| find_u32(data, kind).map(|number| number as c_int);
+    let field = match expression {
+        "meta" => match number(NFTA_META_KEY)? {
+            libc::NFT_META_NFPROTO => Field::Family,
+            libc::NFT_META_L4PROTO => Field::Protocol,
+            libc::NFT_META_IIFNAME => Field::InputName,
+            libc::NFT_META_IIF => Field::InputIndex,
+            libc::NFT_META_OIFNAME => Field::OutputName,
+            libc::NFT_META_OIF => Field::OutputIndex,
+            _ => return None,
+        },
+        "ct" => match number(NFTA_CT_KEY)? {
+            libc::NFT_CT_STATE => Field::State,
+            libc::NFT_CT_STATUS => Field::Status,
+            _ => return None,
+        },
+        _ => match (number(NFTA_PAYLOAD_BASE)?, number(NFTA_PAYLOAD_OFFSET)?) {
+            (libc::NFT_PAYLOAD_NETWORK_HEADER, 9) => Field::Protocol,
+            (libc::NFT_PAYLOAD_NETWORK_HEADER, 12) => Field::SourceAddress,
+            (libc::NFT_PAYLOAD_NETWORK_HEADER, 16) => Field::DestinationAddress,
+            (libc::NFT_PAYLOAD_TRANSPORT_HEADER, 0) => Field::Ports,
+            (libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2) => Field::DestinationPort,
+            _ => return None,
+        },
+    };
+    // The three expressions use the same attribute number for the destination register.
+    (number(NFTA_META_DREG)? == libc::NFT_REG_1).then_some(Operand { field, mask: None })
+}
+
+fn apply_mask(operand: Operand, data: &[u8]) -> Option<Operand> {
+    let has_xor = value(data, NFTA_BITWISE_XOR)?.iter().any(|byte| *byte != 0);
+    let mask = Some(value(data, NFTA_BITWISE_MASK)?);
+    (operand.mask.is_none() && !has_xor).then_some(Operand { mask, ..operand })
+}
+
+/// Ranges of values, and whether the test is inverted.
+type Test = (Vec<ByteRange>, bool);
+
+fn condition(operand: &Option<Operand>, test: Option<Test>) -> Condition {
+    match (operand.clone(), test) {
+        (Some(operand), Some((ranges, is_inverted))) => {
+            Condition::InRanges { operand, ranges, is_inverted }
+        }
+        _ => Condition::Unknown,
+    }
+}
+
+fn compare(data: &[u8]) -> Option<Test> {
+    let value = value(data, NFTA_CMP_DATA)?;
+    let (min, max) = (vec![0; value.len()], vec![u8::MAX; value.len()]);
+    let (range, is_inverted) = match find_u32(data, NFTA_CMP_OP)? as c_int {
+        libc::NFT_CMP_EQ => (value.clone()..=value, false),
+        libc::NFT_CMP_NEQ => (value.clone()..=value, true),
+        libc::NFT_CMP_LTE => (min..=value, false),
+        libc::NFT_CMP_GT => (min..=value, true),
+        libc::NFT_CMP_GTE => (value..=max, false),
+        libc::NFT_CMP_LT => (value..=max, true),
+        _ => return None,
+    };
+    Some((vec![range], is_inverted))
+}
+
+fn range(data: &[u8]) -> Option<Test> {
+    let range = value(data, NFTA_RANGE_FROM_DATA)?..=value(data, NFTA_RANGE_TO_DATA)?;
+    Some((vec![range], find_u32(data, NFTA_RANGE_OP)? == NFT_RANGE_NEQ))
+}
+
+fn lookup(data: &[u8], sets: &Sets) -> Option<Test> {
+    let flags = find_u32(data, NFTA_LOOKUP_FLAGS).unwrap_or(0);
+    let ranges = set_ranges(find_set(data, sets)?).map(|(range, _)| range).collect();
+    Some((ranges, flags & libc::NFT_LOOKUP_F_INV as u32 != 0))
+}
+
+fn find_set<'a>(lookup: &[u8], sets: &'a Sets) -> Option<&'a [Element]> {
+    sets.get(&string_attribute(lookup, NFTA_LOOKUP_SET)?).map(Vec::as_slice)
+}
+
+fn expand_verdict_map(
+    prefix: &Rule,
+    operand: &Option<Operand>,
+    map: Option<&[Element]>,
+) -> Vec<Rule> {
+    let rule = |test, verdict| {
+        let mut rule = Rule { verdict, ..prefix.clone() };
+        rule.conditions.push(condition(operand, test));
+        rule
+    };
+    let Some(map) = map else { return vec![rule(None, Some(Verdict::Accept))] };
+    set_ranges(map)
+        .map(|(range, element)| rule(Some((vec![range], false)), element.verdict.clone()))
+        .collect()
+}
+
+/// Iterates over the values or intervals of a set, each with its first element.
+fn set_ranges(elements: &[Element]) -> impl Iterator<Item = (ByteRange, &Element)> {
+    let has_intervals = elements.iter().any(|element| element.is_interval_end);
+    let starts = elements.iter().enumerate().filter(|(_, element)| !element.is_interval_end);
+    starts.map(move |(index, start)| {
+        let last = match elements.get(index + 1) {
+            _ if !has_intervals => start.key.clone(),
+            Some(end) => predecessor(end.key.clone()),
+            None => vec![u8::MAX; start.key.len()],
+        };
+        (start.key.clone()..=last, start)
+    })
+}
+
+/// Subtracts one from a big-endian number.
+fn predecessor(mut number: Vec<u8>) -> Vec<u8> {
+    for byte in number.iter_mut().rev() {
+        *byte = byte.wrapping_sub(1);
+        if *byte != u8::MAX {
+            break;
+        }
+    }
+    number
+}
+
+fn extension_conditions(data: &[u8]) -> Vec<Condition> {
+    let name = string_attribute(data, NFTA_MATCH_NAME).unwrap_or_default();
+    let revision = find_u32(data, NFTA_MATCH_REV).unwrap_or(0);
+    let info = find(data, NFTA_MATCH_INFO).unwrap_or_default();
+    extension::conditions(name.as_bytes(), revision, info)
+}
+
+fn parse_verdict(data: &[u8]) -> Option<Verdict> {
+    let verdict = find(data, NFTA_DATA_VERDICT)?;
+    let chain = || string_attribute(verdict, NFTA_VERDICT_CHAIN);
+    match find_u32(verdict, NFTA_VERDICT_CODE)? as c_int {
+        libc::NF_ACCEPT => Some(Verdict::Accept),
+        libc::NF_DROP => Some(Verdict::Drop),
+        libc::NFT_RETURN => Some(Verdict::Return),
+        libc::NFT_JUMP => chain().map(Verdict::Jump),
+        libc::NFT_GOTO => chain().map(Verdict::Goto),
+        _ => None,
+    }
+}
+
+/// Returns the constant in the data attribute `kind`.
+fn value(bytes: &[u8], kind: u16) -> Option<Vec<u8>> {
+    find(find(bytes, kind)?, NFTA_DATA_VALUE).map(<[u8]>::to_vec)
+}

@@ -1,0 +1,178 @@
+//! Predicts whether a base chain drops a packet by default. Performs no I/O.
+//!
+//! Only policies and unconditional rules count as dropping a packet. A rule that drops selected packets is a deliberate
+//! restriction, which is neither overridden nor reported.
+
+use std::collections::HashMap;
+use std::net::Ipv4Addr;
+
+use super::{Condition, Field, Rule, Table, Verdict, XT_STATE_DNAT};
+use crate::netfilter::uapi::{IPS_DST_NAT, NF_CT_STATE_ESTABLISHED, NF_CT_STATE_NEW};
+use crate::table::Protocol;
+
+/// Maximum depth of nested jumps, as in nftables.
+const MAX_DEPTH: usize = 16;
+/// An arbitrary ephemeral port.
+const SOURCE_PORT: u16 = 49_999;
+
+/// An IPv4 packet. Fields that are `None` are unknown.
+#[derive(Clone, Debug)]
+pub(crate) struct Packet {
+    pub input: Option<Interface>,
+    pub output: Option<Interface>,
+    pub source: Option<Ipv4Addr>,
+    pub destination: Option<Ipv4Addr>,
+    pub protocol: Protocol,
+    pub port: Option<u16>,
+    pub connection: Connection,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Interface {
+    pub name: String,
+    pub index: u32,
+}
+
+/// Connection tracking state of a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Connection {
+    New,
+    /// The first packet of a connection with destination NAT.
+    Translated,
+    Established,
+}
+
+/// Treatment of a rule that may or may not match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Uncertain {
+    /// The rule does not match.
+    Skip,
+    /// The rule matches if that lets the packet pass.
+    Allow,
+}
+
+/// The ways in which a packet can leave a chain. If there is none, the packet is dropped.
+#[derive(Clone, Copy, Debug, Default)]
+struct Exits {
+    accepts: bool,
+    returns: bool,
+}
+
+struct Evaluation<'a> {
+    table: &'a Table,
+    packet: &'a Packet,
+    uncertain: Uncertain,
+    /// Results by chain, which keep the evaluation linear in the number of rules.
+    visited: HashMap<&'a str, Exits>,
+}
+
+impl Table {
+    /// Returns whether the base chain `chain` drops `packet`. The chain `ignored` is treated as empty.
+    pub fn drops(&self, chain: &str, packet: &Packet, uncertain: Uncertain, ignored: &str) -> bool {
+        let visited = HashMap::from([(ignored, Exits { accepts: false, returns: true })]);
+        let exits = Evaluation { table: self, packet, uncertain, visited }.chain(chain, 0);
+        let has_drop_policy = self.chains.get(chain).is_some_and(|chain| chain.has_drop_policy);
+        !exits.accepts && (has_drop_policy || !exits.returns)
+    }
+}
+
+impl<'a> Evaluation<'a> {
+    fn chain(&mut self, name: &'a str, depth: usize) -> Exits {
+        if let Some(exits) = self.visited.get(name) {
+            return *exits;
+        }
+        let table = self.table;
+        let rules = if depth < MAX_DEPTH { table.rules(name) } else { &[] };
+        let exits = self.rules(rules, depth);
+        self.visited.insert(name, exits);
+        exits
+    }
+
+    fn rules(&mut self, rules: &'a [Rule], depth: usize) -> Exits {
+        let mut exits = Exits::default();
+        for rule in rules {
+            let Some(verdict) = &rule.verdict else { continue };
+            let is_certain = match self.packet.matches(rule) {
+                Some(true) => true,
+                None if self.uncertain == Uncertain::Allow => false,
+                _ => continue,
+            };
+            let (taken, continues) = match verdict {
+                Verdict::Accept => (Exits { accepts: true, returns: false }, false),
+                Verdict::Return => (Exits { accepts: false, returns: true }, false),
+                Verdict::Drop => (Exits::default(), !rule.conditions.is_empty()),
+                Verdict::Goto(target) => (self.chain(target, depth + 1), false),
+                Verdict::Jump(target) => {
+                    let Exits { accepts, returns } = self.chain(target, depth + 1);
+                    (Exits { accepts, returns: false }, returns)
+                }
+            };
+            exits.accepts |= taken.accepts;
+            exits.returns |= taken.returns;
+            if is_certain && !continues {
+                return exits;
+            }
+        }
+        Exits { returns: true, ..exits }
+    }
+}
+
+impl Packet {
+    /// Returns whether the rule matches, or `None` if that depends on something unknown.
+    fn matches(&self, rule: &Rule) -> Option<bool> {
+        let mut result = Some(true);
+        for condition in &rule.conditions {
+            match self.satisfies(condition) {
+                Some(true) => {}
+                Some(false) => return Some(false),
+                None => result = None,
+            }
+        }
+        result
+    }
+
+    fn satisfies(&self, condition: &Condition) -> Option<bool> {
+        let Condition::InRanges { operand, ranges, is_inverted } = condition else { return None };
+        let mut value = self.field(operand.field)?;
+        for (byte, mask) in value.iter_mut().zip(operand.mask.iter().flatten()) {
+            *byte &= mask;
+        }
+        let mut is_member = false;
+        for range in ranges {
+            let value = value.get(..range.start().len())?;
+            is_member |= range.start().as_slice() <= value && value <= range.end().as_slice();
+        }
+        Some(is_member != *is_inverted)
+    }
+
+    fn field(&self, field: Field) -> Option<Vec<u8>> {
+        let name = |interface: &Interface| {
+            let mut name = interface.name.clone().into_bytes();
+            name.resize(libc::IFNAMSIZ, 0);
+            name
+        };
+        let is_translated = self.connection == Connection::Translated;
+        let state = match self.connection {
+            Connection::New | Connection::Translated => NF_CT_STATE_NEW,
+            Connection::Established => NF_CT_STATE_ESTABLISHED,
+        };
+        Some(match field {
+            Field::Family => vec![libc::NFPROTO_IPV4 as u8],
+            Field::Protocol => vec![self.protocol.number()],
+            Field::SourceAddress => self.source?.octets().to_vec(),
+            Field::DestinationAddress => self.destination?.octets().to_vec(),
+            Field::Ports => [SOURCE_PORT.to_be_bytes(), self.port?.to_be_bytes()].concat(),
+            Field::DestinationPort => self.port?.to_be_bytes().to_vec(),
+            Field::InputName => name(self.input.as_ref()?),
+            Field::InputIndex => self.input.as_ref()?.index.to_ne_bytes().to_vec(),
+            Field::OutputName => name(self.output.as_ref()?),
+            Field::OutputIndex => self.output.as_ref()?.index.to_ne_bytes().to_vec(),
+            Field::State => state.to_ne_bytes().to_vec(),
+            Field::ExtensionState => {
+                let nat = if is_translated { XT_STATE_DNAT } else { 0 };
+                (state as u16 | nat).to_ne_bytes().to_vec()
+            }
+            Field::Status => (if is_translated { IPS_DST_NAT } else { 0 }).to_ne_bytes().to_vec(),
+        })
+    }
+}

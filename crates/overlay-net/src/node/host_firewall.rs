@@ -1,0 +1,93 @@
+//! Derives the traffic that must pass the host's firewall from the node's networks and peers.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::NodeNet;
+use crate::change::Changes;
+use crate::error::Result;
+use crate::firewall::{self, FirewallBlock, Forwarding, Listener};
+use crate::table::Protocol;
+
+/// Maximum number of peer addresses that the firewall's rules are evaluated for.
+const MAX_SAMPLED_PEERS: usize = 8;
+
+impl NodeNet {
+    /// Returns the container and cluster traffic that the host's firewall drops, after any pending repair. `listen_addr`
+    /// is the node's TCP address for cluster management.
+    pub async fn firewall_blocks(
+        &self,
+        listen_addr: Option<SocketAddr>,
+    ) -> Result<Vec<FirewallBlock>> {
+        let listeners = self.listeners(listen_addr).await?;
+        self.find_blocks(false, &listeners).await
+    }
+
+    /// Prepares the host's firewall for a container with published ports, and returns the chains that still drop its traffic.
+    pub async fn prepare_forwarding(&self) -> Result<Vec<FirewallBlock>> {
+        self.find_blocks(true, &[]).await
+    }
+
+    /// Adds the accept rules to the host's firewall if the node has networks, and otherwise removes them.
+    pub(super) async fn reconcile_firewall(&self) -> Result<Changes> {
+        let mut firewall = self.inner.firewall.lock().await;
+        firewall.reconcile(&self.forwarding().await?).await
+    }
+
+    /// Like [`NodeNet::reconcile_firewall`], but leaves a failure to the next repair.
+    pub(super) async fn update_firewall(&self) {
+        if let Err(error) = self.reconcile_firewall().await {
+            tracing::warn!(%error, "failed to update the host firewall");
+        }
+    }
+
+    async fn find_blocks(
+        &self,
+        expects_network: bool,
+        listeners: &[Listener],
+    ) -> Result<Vec<FirewallBlock>> {
+        let mut host_firewall = self.inner.firewall.lock().await;
+        let mut forwarding = self.forwarding().await?;
+        forwarding.is_needed |= expects_network;
+        host_firewall.reconcile(&forwarding).await?;
+        let tables = host_firewall.tables();
+        Ok(tables.flat_map(|table| firewall::blocks(table, &forwarding, listeners)).collect())
+    }
+
+    async fn forwarding(&self) -> Result<Forwarding> {
+        let state = self.inner.state.lock().await;
+        let interfaces = self.inner.underlay.interfaces(&self.inner.host.links).await?;
+        let external = interfaces.egress.or(interfaces.data_path);
+        Ok(Forwarding { is_needed: !state.networks.is_empty(), external })
+    }
+
+    async fn listeners(&self, listen_addr: Option<SocketAddr>) -> Result<Vec<Listener>> {
+        let state = self.inner.state.lock().await;
+        let address = self.inner.host.endpoint().address;
+        if address.is_loopback() {
+            return Ok(Vec::new());
+        }
+        let interface = self.inner.underlay.interfaces(&self.inner.host.links).await?.data_path;
+        let peers = state.peer_addresses.iter().flatten().take(MAX_SAMPLED_PEERS);
+        let mut sources: Vec<_> = peers.copied().map(Some).collect();
+        if sources.is_empty() {
+            sources.push(None);
+        }
+        let listener = |protocol, port| Listener {
+            protocol,
+            port,
+            address: Some(address),
+            interface: interface.clone(),
+            sources: sources.clone(),
+        };
+        let mut listeners = Vec::new();
+        // The interface and the senders are known only for the data-path address.
+        if let Some(tcp) = listen_addr.filter(|tcp| tcp.ip() == IpAddr::V4(address)) {
+            listeners.push(listener(Protocol::Tcp, tcp.port()));
+        }
+        if state.networks.values().any(|n| n.record.vni != 0 && !n.record.encrypted) {
+            listeners.push(listener(Protocol::Udp, self.data_path_port(false)));
+        }
+        listeners.push(listener(Protocol::Udp, self.data_path_port(true)));
+        Ok(listeners)
+    }
+}
