@@ -20,6 +20,7 @@ use crate::attachments::{AgentHandle, Attachments};
 use crate::describe::NodeInfo;
 use crate::doctor::Doctor;
 use crate::doctor::path_monitor::PathMonitor;
+use crate::host_shutdown::HostShutdown;
 use crate::images::fetch::Fetcher;
 use crate::local_state::LocalState;
 use crate::logs;
@@ -91,6 +92,7 @@ pub struct Agent {
     path_monitor: PathMonitor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
     local_state: LocalState,
+    host_shutdown: HostShutdown,
     fatal_error: watch::Sender<Option<String>>,
 }
 
@@ -112,19 +114,11 @@ impl Agent {
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await;
         let queue = StatusQueue::new(store.clone());
         let doctor = new_doctor(&config, &networks, &path_monitor, &assignments, &session, &queue);
-        let executor = Arc::new(NodeExecutor::new(NodeContext {
-            engine: config.engine.clone(),
-            networks: networks.clone(),
-            fetcher: fetcher.clone(),
-            node_info: config.node_info.clone(),
-            node_id: node_id.clone(),
-            assignments: assignments.clone(),
-            drain: DrainWaiter::new(session.clone()),
-            lease: lease.clone(),
-            docker_sockets: config.docker_sockets,
-            volumes: volumes.clone(),
-        }));
-        let worker = Worker::restore(executor.clone(), &store, queue.clone(), cancel.child_token())
+        let executor =
+            new_executor(&config, &networks, &fetcher, &volumes, &assignments, &session, &lease);
+        let host_shutdown = HostShutdown::new(session.clone(), queue.clone());
+        let (gate, stop) = (host_shutdown.gate.clone(), cancel.child_token());
+        let worker = Worker::restore(executor.clone(), &store, queue.clone(), gate, stop)
             .map_err(state_error(&task_dir))?;
         let actors = ActorSupervisor { tracker: &tracker, fatal_error: &fatal_error };
         // Find orphans before any task starts, so that new containers are not mistaken for orphans.
@@ -151,6 +145,7 @@ impl Agent {
             state: session_sender,
             assignments: assignments_sender,
             lease_expiry,
+            shutting_down: host_shutdown.announced.clone(),
         };
         actors.spawn("session", session::run(session_config, cancel.child_token()));
         tracker.close();
@@ -164,6 +159,7 @@ impl Agent {
             path_monitor,
             local_state: LocalState { status_queue: queue, assignments: assignments.clone() },
             assignments,
+            host_shutdown,
             fatal_error,
         })
     }
@@ -203,6 +199,11 @@ impl Agent {
         self.path_monitor.clone()
     }
 
+    /// Returns the handle that stops the tasks when the host shuts down.
+    pub fn host_shutdown(&self) -> HostShutdown {
+        self.host_shutdown.clone()
+    }
+
     /// Stops the agent. Containers keep running and are restored by the next agent.
     pub async fn stop(&self) {
         self.cancel.cancel();
@@ -218,6 +219,29 @@ impl Agent {
     pub fn assignments(&self) -> watch::Receiver<Option<Arc<Assignments>>> {
         self.assignments.clone()
     }
+}
+
+fn new_executor(
+    config: &AgentConfig,
+    networks: &Networks,
+    fetcher: &Fetcher,
+    volumes: &Volumes,
+    assignments: &watch::Receiver<Option<Arc<Assignments>>>,
+    session: &watch::Receiver<SessionState>,
+    lease: &Lease,
+) -> Arc<NodeExecutor> {
+    Arc::new(NodeExecutor::new(NodeContext {
+        engine: config.engine.clone(),
+        networks: networks.clone(),
+        fetcher: fetcher.clone(),
+        node_info: config.node_info.clone(),
+        node_id: config.credentials.identity().node_id.clone(),
+        assignments: assignments.clone(),
+        drain: DrainWaiter::new(session.clone()),
+        lease: lease.clone(),
+        docker_sockets: config.docker_sockets.clone(),
+        volumes: volumes.clone(),
+    }))
 }
 
 fn new_fetcher(

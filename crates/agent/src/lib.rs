@@ -8,6 +8,7 @@
 //! - [`images`]: image transfer from other nodes and registries.
 //! - [`volumes`]: copies of managed volumes, and their moves and backups.
 //! - [`doctor`]: network diagnostics.
+//! - [`host_shutdown`]: stopping the tasks when the host shuts down.
 //! - [`usage`]: resource usage of the node and its tasks.
 //! - `logs`, `peer_service`: requests from managers and other nodes.
 #![forbid(unsafe_code)]
@@ -18,6 +19,7 @@ mod attachment_set;
 pub mod attachments;
 pub mod describe;
 pub mod doctor;
+pub mod host_shutdown;
 pub mod images;
 mod local_state;
 mod logs;

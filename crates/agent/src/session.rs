@@ -14,7 +14,8 @@ use backon::{BackoffBuilder, ExponentialBackoff};
 use swarm_api::dispatcher_client::DispatcherClient;
 use swarm_api::time::{timestamp, to_std_or};
 use swarm_api::{
-    AssignmentsRequest, DiskPressure, ErrorReason, HeartbeatRequest, SessionMessage, SessionRequest,
+    AssignmentsRequest, DiskPressure, ErrorReason, HeartbeatRequest, NodeDescription,
+    SessionMessage, SessionRequest,
 };
 use swarm_ca::Credentials;
 use tokio::sync::watch;
@@ -26,6 +27,7 @@ use tonic::{Status, Streaming};
 use self::retry::{BACKOFF, MAX_BACKOFF, ManagerPicker};
 use self::status_reporter::report_statuses;
 use crate::assignment::Assignments;
+use crate::host_shutdown;
 use crate::networks::Networks;
 use crate::networks::drain::report_applied_version;
 use crate::session_state::{Connection, SessionState};
@@ -46,6 +48,8 @@ const MAX_MESSAGE_SIZE: usize = 64 << 20;
 const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(10);
 /// Heartbeat period used until the managers specify one.
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
+/// Heartbeat period until the managers have recorded a host shutdown. They store at most one heartbeat per second.
+const ANNOUNCE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Inputs of a session, and the channels on which it publishes updates from the managers.
 pub struct SessionConfig {
@@ -65,6 +69,26 @@ pub struct SessionConfig {
     pub assignments: watch::Sender<Option<Arc<Assignments>>>,
     /// Expiration time of the node's singleton lease. Renewed by each heartbeat.
     pub lease_expiry: watch::Sender<Option<Instant>>,
+    /// Canceled when the host starts to shut down.
+    pub shutting_down: CancellationToken,
+}
+
+impl SessionConfig {
+    async fn describe(&self) -> NodeDescription {
+        let description = self.executor.describe().await;
+        NodeDescription { shutting_down: self.shutting_down.is_cancelled(), ..description }
+    }
+
+    /// Resolves when a heartbeat must report a host shutdown that the managers have not recorded yet.
+    async fn announcement_due(&self) {
+        if !self.shutting_down.is_cancelled() {
+            return self.shutting_down.cancelled().await;
+        }
+        sleep(ANNOUNCE_PERIOD).await;
+        if host_shutdown::is_recorded(&self.state.borrow()) {
+            std::future::pending::<()>().await;
+        }
+    }
 }
 
 /// Maintains a session until canceled.
@@ -123,7 +147,7 @@ async fn run_session(
         config.credentials.manager_channel(addr).map_err(|e| Status::unavailable(e.to_string()))?;
     let mut client =
         DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE);
-    let mut description = config.executor.describe().await;
+    let mut description = config.describe().await;
     description.tls = Some(config.credentials.identity().tls_info());
     let request = SessionRequest { description: Some(description) };
     let registered = timeout(CALL_TIMEOUT, client.session(request)).await;
@@ -185,10 +209,11 @@ async fn send_heartbeats(
             Ok(()) = disk.changed() => {}
             Ok(()) = host.changed() => host_changed = true,
             Ok(()) = labels.changed() => host_changed = true,
+            () = config.announcement_due() => host_changed = true,
         }
         let mut description = None;
         if host_changed || described_at.elapsed() >= DESCRIPTION_INTERVAL {
-            description = Some(config.executor.describe().await);
+            description = Some(config.describe().await);
             described_at = Instant::now();
             host.mark_unchanged();
         }

@@ -3,6 +3,7 @@
 pub mod container;
 pub mod controller;
 pub(crate) mod lease;
+pub mod shutdown_gate;
 pub mod status_queue;
 pub mod step;
 pub mod store;

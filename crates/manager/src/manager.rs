@@ -37,6 +37,7 @@ use crate::raft::not_ready::{NotReadyReason, PeerFailures};
 use crate::raft::peers::PeerChannels;
 use crate::raft::service::PeerTransport;
 
+mod handover;
 mod monitoring;
 mod routes;
 #[cfg(test)]
@@ -44,9 +45,6 @@ mod tests;
 
 /// Time allowed for the first manager to become leader. It does not depend on any peer.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Timeout for the leadership transfer at shutdown, which avoids waiting for an election.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Configuration for a [`Manager`].
 pub struct ManagerConfig {
@@ -471,13 +469,7 @@ impl Manager {
 
     /// Transfers leadership if possible, stops all requests and actors, and closes the store.
     pub async fn shutdown(&self) {
-        let is_leader = self.0.replica.watch_leadership().borrow().is_leader;
-        if is_leader && self.0.replica.members().len() > 1 {
-            let transfer = self.0.replica.transfer_leadership();
-            if let Ok(Err(error)) = tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await {
-                tracing::info!(%error, "failed to transfer leadership");
-            }
-        }
+        self.hand_over_leadership().await;
         self.0.cancel.cancel();
         self.0.task_tracker.close();
         self.0.task_tracker.wait().await;

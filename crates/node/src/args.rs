@@ -165,7 +165,7 @@ pub struct Args {
     pub command: Option<Command>,
 }
 
-/// Offline commands that do not require a running daemon. Invoked through swarmctl.
+/// Commands that do not require a running daemon. The hidden ones are invoked through swarmctl.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Recover a cluster on this node
@@ -174,6 +174,8 @@ pub enum Command {
     /// Display the contents of a snapshot
     #[command(hide = true)]
     Inspect(InspectArgs),
+    /// Stop all containers for a host shutdown. They start again with the next daemon, according to their restart policy
+    Shutdown,
 }
 
 /// Options for `recover`.

@@ -30,6 +30,9 @@ use crate::metrics;
 use crate::node_service::NodeService;
 use crate::server::router::Router;
 use crate::server::{bind_local, serve_local, socket_path};
+use crate::service_manager;
+use crate::shutdown::Shutdown;
+use crate::shutdown::command::record_state_dir;
 use crate::ui;
 
 /// Services on the local socket that do not require a manager.
@@ -49,6 +52,7 @@ pub async fn run(
     let listener = bind_local(&socket_file)
         .await
         .with_context(|| format!("failed to bind {}", socket_file.display()))?;
+    record_state_dir(&host.args);
     let repairs = spawn_network_repairs(&host);
     let log_forwarding = crate::logs::spawn(host.clone());
     // Register the plugins before any container is resumed.
@@ -56,26 +60,14 @@ pub async fn run(
     let plugins = Plugins::open(host.engine.clone(), state_dir, run_dir, cancel.clone()).await;
     let plugins = plugins.context("failed to load plugins")?;
     let membership = Arc::new(Membership::resume(host.clone()).await?);
-    let routes = local_routes(&host, &membership);
+    let containers = new_containers(&host);
+    let shutdown = Shutdown::new(host.engine.clone(), containers.clone(), plugins.clone());
+    let routes = local_routes(&host, &membership, shutdown);
     let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone());
     let router = router.with_metrics(host.rpc_metrics.clone()).with_audit(host.audit.clone());
     tokio::spawn(cancel.clone().run_until_cancelled_owned(host.audit.clone().run()));
-    let containers = Containers::new(ContainersConfig {
-        engine: host.engine.clone(),
-        sandboxes: host.network.sandboxes.clone(),
-        cluster: Box::new(ClusterAttachments(host.attachments.clone())),
-        cancel: cancel.clone(),
-    });
     containers.resume().await;
-    let revocations = handle_revocations(host.attachments.clone(), containers.clone());
-    tokio::spawn(cancel.clone().run_until_cancelled_owned(revocations));
-    let gc = image_gc::run(
-        host.engine.clone(),
-        host.cluster_references(),
-        host.args.image_gc,
-        host.args.state_dir.clone(),
-    );
-    tokio::spawn(cancel.clone().run_until_cancelled_owned(gc));
+    spawn_maintenance(&host, &containers);
     spawn_certificate_renewer(&host);
     metrics::serve(&host, &membership).await?;
     let docker = DockerApi::serve(&host, router.clone(), containers.clone(), plugins).await?;
@@ -86,6 +78,8 @@ pub async fn run(
     let (engine, budgets) = (host.engine.clone(), host.budgets.clone());
     let serving = tokio::spawn(serve_local(listener, engine, router, budgets, cancel.clone()));
     tracing::info!(socket = %socket_file.display(), "swarmd started");
+    service_manager::notify_ready();
+    tokio::spawn(service_manager::run_watchdog(host.engine.clone()));
     let address_monitor = tokio::spawn({
         let membership = membership.clone();
         async move { membership.watch_host_addresses().await }
@@ -95,6 +89,7 @@ pub async fn run(
         () = cancel.cancelled() => None,
         Ok(reason) = fatal.wait_for(Option::is_some) => reason.clone(),
     };
+    service_manager::notify_stopping();
     cancel.cancel();
     let is_running = |container: &ContainerState| container.phase == Phase::Running;
     let has_containers =
@@ -113,6 +108,30 @@ pub async fn run(
     }
 }
 
+/// Creates the manager of the standalone containers and registers it with the host.
+fn new_containers(host: &Host) -> Containers {
+    let containers = Containers::new(ContainersConfig {
+        engine: host.engine.clone(),
+        sandboxes: host.network.sandboxes.clone(),
+        cluster: Box::new(ClusterAttachments(host.attachments.clone())),
+        cancel: host.cancel.clone(),
+    });
+    host.containers.get_or_init(|| containers).clone()
+}
+
+/// Handles revoked network attachments and removes unused images until the daemon stops.
+fn spawn_maintenance(host: &Host, containers: &Containers) {
+    let revocations = handle_revocations(host.attachments.clone(), containers.clone());
+    tokio::spawn(host.cancel.clone().run_until_cancelled_owned(revocations));
+    let gc = image_gc::run(
+        host.engine.clone(),
+        host.cluster_references(),
+        host.args.image_gc,
+        host.args.state_dir.clone(),
+    );
+    tokio::spawn(host.cancel.clone().run_until_cancelled_owned(gc));
+}
+
 /// Repairs the node's networks until the daemon stops. A panic is fatal for the daemon.
 fn spawn_network_repairs(host: &Host) -> JoinHandle<()> {
     let repairs = tokio::spawn(host.network.sandboxes.clone().run_repairs(host.cancel.clone()));
@@ -124,7 +143,7 @@ fn spawn_network_repairs(host: &Host) -> JoinHandle<()> {
     })
 }
 
-fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {
+fn local_routes(host: &Host, membership: &Arc<Membership>, shutdown: Shutdown) -> Routes {
     let images = ImageService::new(
         host.engine.clone(),
         fetcher_source(membership),
@@ -133,7 +152,7 @@ fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {
     let engine = EngineService::for_users(host.docker_handler.clone(), host.session.subscribe());
     let mut routes = Routes::builder();
     routes
-        .add_service(NodeControlServer::new(NodeService::new(membership.clone())))
+        .add_service(NodeControlServer::new(NodeService::new(membership.clone(), shutdown)))
         .add_service(NodeEngineServer::new(engine))
         .add_service(ImagesServer::new(images));
     routes.routes()

@@ -4,7 +4,7 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
 use swarm_agent::LocalState;
@@ -16,6 +16,7 @@ use swarm_ca::ApiTls;
 use swarm_docker_api::ClusterReferences;
 use swarm_engine::{Engine, EngineConfig};
 use swarm_log_forwarder::{DefaultDriver, ForwarderConfig, LogForwarder};
+use swarm_standalone::Containers;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -69,6 +70,8 @@ pub struct Host {
     pub attachments: Attachments,
     /// Data plane and sandboxes, shared by tasks and standalone containers.
     pub network: NodeNetwork,
+    /// Standalone containers, set during startup.
+    pub containers: OnceLock<Containers>,
     /// Docker API handler, set once the server has started.
     pub docker_handler: HandlerCell,
     /// Disk pressure of the node.
@@ -144,6 +147,7 @@ impl Host {
             attachments: Attachments::default(),
             network,
             docker_handler: HandlerCell::default(),
+            containers: OnceLock::new(),
             api_tls: watch::Sender::new(None),
             traces: Traces::open(&args)?,
             rpc_metrics: RpcMetrics::default(),

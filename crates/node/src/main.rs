@@ -8,6 +8,7 @@
 //! - `network`: the data plane, available with or without a cluster.
 //! - `server`: listeners. `node_service`: the node's local administration API.
 //! - `state`: the directory that stores the cluster membership. `recover`: disaster recovery from that state.
+//! - `shutdown`: stopping all containers with the host. `service_manager`: notifications to systemd.
 //! - `repository_client`: cluster snapshots in backup targets.
 #![forbid(unsafe_code)]
 
@@ -33,6 +34,8 @@ mod registry;
 mod reload;
 mod repository_client;
 mod server;
+mod service_manager;
+mod shutdown;
 mod state;
 mod traces;
 mod ui;
@@ -76,8 +79,11 @@ fn main() -> ExitCode {
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         tracing::warn!(%error, "failed to disable core dumps, which may contain keys");
     }
-    if let Some(command) = &config.args.command {
-        return exit_code(run_command(&config.args, command));
+    let args = &config.args;
+    match &args.command {
+        Some(Command::Recover(options)) => return exit_code(recover::run(args, options)),
+        Some(Command::Inspect(options)) => return exit_code(recover::inspect::run(args, options)),
+        Some(Command::Shutdown) | None => {}
     }
     let running = RunningConfig::new(command_line, &config, log);
     match run(config.args, running) {
@@ -91,7 +97,14 @@ fn main() -> ExitCode {
 
 /// Loads the configuration and applies it to the process. Returns `None` if it only had to be validated.
 fn configure(command_line: &CommandLine) -> anyhow::Result<Option<(Config, DaemonLog)>> {
-    let config = command_line.load()?;
+    let config = match command_line.load() {
+        // An invalid file is a likely reason that the daemon is down, and must not prevent stopping its containers.
+        Err(error) if matches!(command_line.flags.command, Some(Command::Shutdown)) => {
+            eprintln!("swarmd: ignoring the configuration file: {error}");
+            command_line.without_file()?
+        }
+        result => result?,
+    };
     let args = &config.args;
     if args.validate {
         return validate::run(&config).map(|()| None);
@@ -100,13 +113,6 @@ fn configure(command_line: &CommandLine) -> anyhow::Result<Option<(Config, Daemo
     let filter = logging::parse_filter(&args.log_level, args.debug).map_err(anyhow::Error::msg)?;
     let log = DaemonLog::start(filter, args.log_format);
     Ok(Some((config, log)))
-}
-
-fn run_command(args: &Args, command: &Command) -> anyhow::Result<()> {
-    match command {
-        Command::Recover(options) => recover::run(args, options),
-        Command::Inspect(options) => recover::inspect::run(args, options),
-    }
 }
 
 fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
@@ -143,6 +149,9 @@ fn run(args: Args, config: RunningConfig) -> anyhow::Result<()> {
             tracing::info!("received signal; shutting down");
             on_signal.cancel();
         });
+        if matches!(args.command, Some(Command::Shutdown)) {
+            return shutdown::command::run(args, config, budgets, cancel).await;
+        }
         daemon::run(args, config, hangups, budgets, cancel).await
     })
 }

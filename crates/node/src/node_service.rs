@@ -2,18 +2,21 @@
 
 use std::sync::Arc;
 
+use futures::stream::{BoxStream, StreamExt};
 use swarm_api::node_control_server::NodeControl;
 use swarm_api::{
     DiagnoseRequest, DiagnoseResponse, InfoRequest, InfoResponse, InitRequest, InitResponse,
     JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, ListSnapshotsRequest,
     ListSnapshotsResponse, LocalState, ManagerAddress, ManagerPeer, ManagerProbeResult,
-    SetManagersRequest, SetManagersResponse, UnlockRequest, UnlockResponse, audit,
+    PrepareShutdownRequest, SetManagersRequest, SetManagersResponse, ShutdownProgress,
+    UnlockRequest, UnlockResponse, audit,
 };
 use swarm_manager::raft::discovery::AnnounceResult;
 use tonic::{Request, Response, Status};
 
 use crate::host::STOPPING;
 use crate::membership::{LOCKED_MESSAGE, LockedState, Member, Membership, with_default_port};
+use crate::shutdown::Shutdown;
 
 /// Maximum number of addresses in a manager discovery request. Exceeds any realistic manager count.
 const MAX_MANAGER_ADDRESSES: usize = 16;
@@ -21,11 +24,12 @@ const MAX_MANAGER_ADDRESSES: usize = 16;
 /// Implementation of the [`NodeControl`] service.
 pub struct NodeService {
     membership: Arc<Membership>,
+    shutdown: Shutdown,
 }
 
 impl NodeService {
-    pub fn new(membership: Arc<Membership>) -> Self {
-        Self { membership }
+    pub fn new(membership: Arc<Membership>, shutdown: Shutdown) -> Self {
+        Self { membership, shutdown }
     }
 
     /// Returns the audit object name for calls that start before the node has a session.
@@ -43,6 +47,8 @@ impl NodeService {
 
 #[tonic::async_trait]
 impl NodeControl for NodeService {
+    type PrepareShutdownStream = BoxStream<'static, Result<ShutdownProgress, Status>>;
+
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let host = &self.membership.host;
         let mut info = InfoResponse {
@@ -97,6 +103,14 @@ impl NodeControl for NodeService {
         let task = tokio::spawn(async move { membership.unlock(&key).await });
         task.await.map_err(task_join_error)??;
         Ok(Response::new(UnlockResponse {}))
+    }
+
+    async fn prepare_shutdown(
+        &self,
+        _: Request<PrepareShutdownRequest>,
+    ) -> Result<Response<Self::PrepareShutdownStream>, Status> {
+        let progress = self.shutdown.start(self.membership.member().await);
+        Ok(Response::new(progress.map(Ok).boxed()))
     }
 
     async fn list_snapshots(

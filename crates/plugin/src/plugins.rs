@@ -150,6 +150,18 @@ impl Plugins {
         Ok(record.to_plugin())
     }
 
+    /// Stops all plugins for a host shutdown. Enabled plugins start again with the next daemon.
+    pub async fn stop_all(&self) {
+        let names: Vec<String> = self.table.lock().keys().cloned().collect();
+        let stops = names.into_iter().map(|name| async move {
+            let stop = async { self.lock(&name).await?.stop().await };
+            if let Err(error) = stop.await {
+                tracing::warn!(plugin = name, %error, "failed to stop plugin");
+            }
+        });
+        futures::future::join_all(stops).await;
+    }
+
     /// Applies all `NAME[.FIELD]=VALUE` assignments, or none. Fails if they would change an enabled plugin.
     pub async fn set(&self, name: &str, assignments: &[String]) -> Result<()> {
         let plugin = self.lock(name).await?;

@@ -132,6 +132,7 @@ fn describe_unavailable(node: &Node) -> String {
         NodeAvailability::Drain => "node is drained",
         NodeAvailability::Pause => "node is paused",
         NodeAvailability::Active if node.is_down() => "node is down",
+        NodeAvailability::Active if node.is_shutting_down() => "node is shutting down",
         NodeAvailability::Active => "node is not ready",
     };
     reason.to_owned()

@@ -45,6 +45,8 @@ pub(crate) struct Inner {
     entries: Mutex<HashMap<String, Arc<ContainerEntry>>>,
     /// Serializes DNS record updates.
     pub dns_lock: tokio::sync::Mutex<()>,
+    /// Canceled when the host starts to shut down. No container starts afterwards.
+    pub host_shutdown: CancellationToken,
     pub cancel: CancellationToken,
     pub background_tasks: TaskTracker,
 }
@@ -65,6 +67,8 @@ pub(crate) struct RuntimeState {
     pub restart_delay: Option<Duration>,
     /// Canceled when another operation overrides the pending restart.
     pub restart_token: Option<CancellationToken>,
+    /// Number of consecutive automatic starts that failed.
+    pub failed_starts: u32,
     /// Secret files for the next start.
     pub secret_files: Vec<SecretFile>,
     /// Secret environment variables for the next start.
@@ -80,6 +84,7 @@ impl Containers {
             cluster: config.cluster,
             entries: Mutex::default(),
             dns_lock: tokio::sync::Mutex::default(),
+            host_shutdown: CancellationToken::new(),
             cancel: config.cancel,
             background_tasks: TaskTracker::new(),
         };
@@ -192,6 +197,7 @@ impl Containers {
         is_restart_pending
             && !settings.was_stopped
             && !self.inner.cancel.is_cancelled()
+            && !self.inner.host_shutdown.is_cancelled()
             && settings.restart.should_restart(status.code, settings.restart_count)
     }
 

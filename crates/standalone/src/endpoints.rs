@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use swarm_engine::ContainerState;
 use swarm_overlay_net::{Attachment, NODE_LOCAL_PREFIX};
@@ -11,7 +11,9 @@ use swarm_sandbox::{AddressRequest, SandboxConfig};
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{ContainerSettings, Endpoint, InterfaceName, PortRange};
+use crate::host_config::{
+    ContainerSettings, Endpoint, InterfaceName, NetworkMembership, PortRange,
+};
 
 impl Containers {
     /// Allocates an address in each of the container's local networks. The addresses remain allocated until released.
@@ -24,12 +26,29 @@ impl Containers {
         for endpoint in &mut settings.endpoints {
             let Some(network) = networks.get(&endpoint.network) else { continue };
             self.validate_static_ipv6(id, network, endpoint)?;
-            let address = endpoint.address.or(endpoint.static_ipv4);
-            let request = address.map_or(AddressRequest::Dynamic, AddressRequest::Static);
-            endpoint.address =
-                Some(self.sandboxes().allocate_address(&network.id, &sandbox_id, request).await?);
+            let (request, avoid) = match endpoint.address.or(endpoint.static_ipv4) {
+                Some(address) => (AddressRequest::Static(address), Vec::new()),
+                None => (AddressRequest::Dynamic, self.static_addresses(network)),
+            };
+            let allocation = self.sandboxes().allocate_address_avoiding(
+                &network.id,
+                &sandbox_id,
+                request,
+                avoid,
+            );
+            endpoint.address = Some(allocation.await?);
         }
         Ok(())
+    }
+
+    /// Returns the static addresses of all containers in a network. They are reserved even while their containers are
+    /// stopped, so that the start order does not matter.
+    fn static_addresses(&self, network: &Network) -> Vec<Ipv4Addr> {
+        let containers = self.list_standalone();
+        let endpoints =
+            containers.iter().flat_map(|other| NetworkMembership::from_container(other).endpoints);
+        let in_network = endpoints.filter(|e| e.network == network.id || e.network == network.name);
+        in_network.filter_map(|endpoint| endpoint.static_ipv4).collect()
     }
 
     /// Validates the container's static addresses and aliases. Networks that do not exist yet are skipped.

@@ -14,12 +14,16 @@
 //! - `shared_network`: the network mode `container:NAME`.
 //! - `dial`: TCP connections to ports inside a container.
 //! - `supervise`: exit handling, including exits that occurred while the daemon was down.
+//! - `auto_start`: starts by the restart policy, with retries; `shutdown`: stopping all containers with the host.
+//! - `dependencies`: what a container needs from other containers; [`order`]: the resulting start and stop order.
 #![forbid(unsafe_code)]
 
 mod attachments;
+mod auto_start;
 pub mod cluster;
 mod connect;
 mod containers;
+mod dependencies;
 mod dial;
 mod dns;
 mod endpoints;
@@ -27,9 +31,11 @@ mod error;
 pub mod host_config;
 mod links;
 mod name_files;
+pub mod order;
 mod remove;
 pub mod restart;
 mod shared_network;
+mod shutdown;
 mod start;
 mod stop;
 mod supervise;

@@ -3,12 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
-use std::time::Duration;
 
 use swarm_dns::ZoneChange;
-use swarm_engine::{ContainerState, Phase};
+use swarm_engine::ContainerState;
 use swarm_sandbox::network::Network;
-use tokio::time::{Instant, timeout_at};
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
@@ -22,8 +20,6 @@ pub const HOST_NETWORK_LINK_CONFLICT: &str = "conflicting options: host type net
     used with links. This would result in undefined behavior";
 /// Environment variables of a linked container that are not exported.
 const EXCLUDED_ENV: [&str; 2] = ["HOME", "PATH"];
-/// Maximum time that a container waits for its link targets at daemon startup.
-const LINK_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running link target and its alias.
 pub(crate) struct LinkTarget {
@@ -136,18 +132,6 @@ impl Containers {
         let remove_link =
             |settings: &mut ContainerSettings| settings.links.retain(|(_, name)| name != alias);
         self.update_settings(&container.id, remove_link).await.map(drop)
-    }
-
-    /// Waits briefly for the container's link targets, which are being started concurrently.
-    pub(crate) async fn wait_for_link_targets(&self, container: &ContainerState) {
-        let mut events = self.inner.engine.subscribe_events();
-        let deadline = Instant::now() + LINK_WAIT_TIMEOUT;
-        let is_running = |(target, _): &(ContainerState, String)| target.phase == Phase::Running;
-        while !self.legacy_links(container).unwrap_or_default().iter().all(is_running) {
-            if !matches!(timeout_at(deadline, events.recv()).await, Ok(Ok(_))) {
-                return;
-            }
-        }
     }
 }
 

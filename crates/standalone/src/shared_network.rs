@@ -1,12 +1,18 @@
-//! Creation of containers that join the network namespace of another container.
+//! Containers that join the network namespace of another container: their creation, and their restart when that namespace
+//! is replaced.
 
 use std::collections::HashSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
-use swarm_engine::ContainerSpec;
+use futures::future::join_all;
+use swarm_engine::{ContainerSpec, ContainerState, NetworkMode as EngineNetwork, Phase};
+use tokio::task::JoinHandle;
 
+use crate::auto_start::AutoStart;
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{ContainerSettings, NetworkMode, parse_container_port};
+use crate::host_config::{ContainerSettings, NetworkMembership, NetworkMode, parse_container_port};
 
 impl Containers {
     /// Replaces the other container's name with its ID, if it exists. Rejects exposed ports, except for those of the
@@ -31,4 +37,64 @@ impl Containers {
         }
         Ok(())
     }
+
+    /// Restarts the containers that are still in the network namespace of a previous run of `owner`. That namespace has
+    /// lost its interfaces, and a running process cannot be moved to another one.
+    pub(crate) fn spawn_network_rejoin(&self, owner: String) -> JoinHandle<Option<()>> {
+        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
+        let task = async move {
+            let mut members = containers.list_standalone();
+            members.retain(|container| containers.shares_network_of(container, &owner));
+            join_all(members.iter().map(|member| containers.rejoin(member, &owner))).await;
+        };
+        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task))
+    }
+
+    fn shares_network_of(&self, container: &ContainerState, owner: &str) -> bool {
+        match NetworkMembership::from_container(container).network {
+            NetworkMode::Container(reference) => {
+                self.inner.engine.inspect(&reference).is_ok_and(|other| other.id == owner)
+            }
+            NetworkMode::Private | NetworkMode::Host | NetworkMode::None => false,
+        }
+    }
+
+    async fn rejoin(&self, member: &ContainerState, owner: &str) {
+        let (id, name) = (&member.id, &member.name);
+        let entry = self.entry(id);
+        let _guard = entry.op_lock.lock().await;
+        if !self.must_rejoin(id, owner).await {
+            return;
+        }
+        tracing::info!(container = %name, "restarting container to rejoin its shared network");
+        if let Err(error) = self.inner.engine.stop(id, None, None).await {
+            tracing::warn!(container = %name, %error, "failed to stop container");
+        } else if let Err(error) = self.start_container(id, |_| {}).await {
+            tracing::warn!(container = %name, %error, "failed to restart container");
+            self.schedule_start(id.clone(), AutoStart::default());
+        }
+    }
+
+    /// Returns whether a running container is not in the current network namespace of `owner`. A one-off container
+    /// (`--rm`) is excluded, because its command must not run twice.
+    async fn must_rejoin(&self, id: &str, owner: &str) -> bool {
+        let Ok(container) = self.get_standalone(id) else { return false };
+        let settings = ContainerSettings::from_container(&container);
+        let is_eligible = container.phase == Phase::Running
+            && !container.is_paused
+            && !settings.auto_remove
+            && !settings.was_stopped
+            && !self.inner.host_shutdown.is_cancelled();
+        let Some(pid) = container.pid.filter(|_| is_eligible) else { return false };
+        let Ok(EngineNetwork::Namespace(expected)) = self.shared_network(id, owner) else {
+            return false;
+        };
+        let actual = format!("/proc/{pid}/ns/net");
+        let inodes = (namespace_inode(Path::new(&actual)).await, namespace_inode(&expected).await);
+        matches!(inodes, (Some(actual), Some(expected)) if actual != expected)
+    }
+}
+
+async fn namespace_inode(path: &Path) -> Option<u64> {
+    Some(tokio::fs::metadata(path).await.ok()?.ino())
 }

@@ -71,6 +71,10 @@ impl Containers {
             let message = format!("container {} is already running", container.name);
             return Err(ContainersError::InvalidState(message));
         }
+        if self.inner.host_shutdown.is_cancelled() {
+            let message = format!("cannot start {}: the host is shutting down", container.name);
+            return Err(ContainersError::InvalidState(message));
+        }
         // The previous exit may not have been handled yet, so release its resources first.
         let mut settings = self
             .release_network_using(&container, &ContainerSettings::from_container(&container))
@@ -150,6 +154,7 @@ impl Containers {
         self.save_settings(id, settings).await;
         engine.start(id).await?;
         self.entry(id).state.lock().started_at = Some(Instant::now());
+        self.entry(id).state.lock().failed_starts = 0;
         Ok(())
     }
 
@@ -198,7 +203,7 @@ impl Containers {
     }
 
     /// Returns the network of the referenced container, for `--network container:NAME`.
-    fn shared_network(&self, id: &str, reference: &str) -> Result<EngineNetwork> {
+    pub(crate) fn shared_network(&self, id: &str, reference: &str) -> Result<EngineNetwork> {
         let other = self.inner.engine.inspect(reference)?;
         if other.id == id {
             return Err(ContainersError::Invalid("cannot join own network namespace".to_owned()));

@@ -78,11 +78,15 @@ impl Containers {
         let id = self.get_standalone(reference)?.id;
         let entry = self.entry(&id);
         // Hold the lock throughout so that exit handling cannot auto-remove the container.
-        let _guard = entry.op_lock.lock().await;
+        let guard = entry.op_lock.lock().await;
         self.cancel_restart(&id);
         self.inner.engine.stop(&id, signal, grace_period).await?;
         self.start_locked(&id).await?;
-        Ok(self.inner.engine.publish_event(&id, ContainerAction::Restart)?)
+        drop(guard);
+        self.inner.engine.publish_event(&id, ContainerAction::Restart)?;
+        // The result is an error only if the task panicked.
+        let _ = self.spawn_network_rejoin(id).await;
+        Ok(())
     }
 
     /// Prevents the restart policy from restarting the container. Returns whether it is running.

@@ -7,15 +7,12 @@ use std::time::{Duration, Instant};
 use swarm_engine::{ContainerAction, ContainerState, Owner, Phase, RemoveVolumes};
 use swarm_overlay_net::NODE_LOCAL_PREFIX;
 use tokio::sync::broadcast::error::RecvError;
-use tokio_util::sync::CancellationToken;
 
+use crate::auto_start::AutoStart;
 use crate::containers::Containers;
-use crate::error::{ContainersError, Result};
+use crate::error::Result;
 use crate::host_config::{ContainerSettings, NetworkMode, PortRange};
 use crate::restart::next_restart_delay;
-
-/// Delay before retrying a start that failed because no manager could allocate an address.
-const MANAGER_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl Containers {
     /// Restores the existing containers and starts handling container exits.
@@ -25,19 +22,31 @@ impl Containers {
         if let Err(error) = self.remove_stale_sandboxes().await {
             tracing::warn!(%error, "failed to remove stale network sandboxes");
         }
+        let mut to_start = Vec::new();
         for container in self.list_standalone() {
-            if let Err(error) = self.resume_container(&container).await {
-                let name = &container.name;
-                tracing::warn!(container = %name, %error, "failed to restore container");
+            match self.resume_container(&container).await {
+                Ok(true) => to_start.push(container),
+                Ok(false) => {}
+                Err(error) => {
+                    let name = &container.name;
+                    tracing::warn!(container = %name, %error, "failed to restore container");
+                }
             }
         }
         self.resume_attachments();
+        self.start_in_order(&to_start);
         let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
         let task = async move {
             loop {
                 match events.recv().await {
                     Ok(event) if matches!(event.action, ContainerAction::Die(_)) => {
                         containers.spawn_exit_handler(event.id);
+                    }
+                    Ok(event)
+                        if matches!(event.action, ContainerAction::Start)
+                            && containers.get_standalone(&event.id).is_ok() =>
+                    {
+                        containers.spawn_network_rejoin(event.id);
                     }
                     Ok(_) => {}
                     Err(RecvError::Lagged(_)) => {
@@ -70,11 +79,12 @@ impl Containers {
         Ok(())
     }
 
-    async fn resume_container(&self, container: &ContainerState) -> Result<()> {
+    /// Restores or cleans up a container. Returns whether it must be started.
+    async fn resume_container(&self, container: &ContainerState) -> Result<bool> {
         if container.metadata().is_null() {
             // The previous daemon was killed during creation, before the client received the container ID.
             self.remove_exited_locked(&container.id).await;
-            return Ok(());
+            return Ok(false);
         }
         let settings = ContainerSettings::from_container(container);
         let id = &container.id;
@@ -91,10 +101,14 @@ impl Containers {
             }
             ResumeAction::ForceRemove => self.remove(id, true, RemoveVolumes::Anonymous).await?,
             ResumeAction::Remove => self.remove_exited_locked(id).await,
-            ResumeAction::Start => self.schedule_restart(id.clone(), Duration::ZERO, false),
+            ResumeAction::Start => {
+                // The addresses of the previous run must not appear in DNS records or links.
+                self.release_network_and_save(id).await;
+                return Ok(true);
+            }
             ResumeAction::Keep => {}
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Restores the container's addresses, sandbox and DNS records after a daemon restart.
@@ -132,7 +146,10 @@ impl Containers {
         if !has_unhandled_exit(&container) {
             return;
         }
-        if self.is_restarting(&container) {
+        if self.inner.host_shutdown.is_cancelled() {
+            // The exit is not marked as handled, so that the next daemon applies the restart policy.
+            self.release_network(id).await;
+        } else if self.is_restarting(&container) {
             self.release_network_and_save(id).await;
             let uptime = entry
                 .state
@@ -141,52 +158,13 @@ impl Containers {
                 .map_or(Duration::ZERO, |started_at| started_at.elapsed());
             let delay = next_restart_delay(entry.state.lock().restart_delay, uptime);
             entry.state.lock().restart_delay = Some(delay);
-            self.schedule_restart(id.to_owned(), delay, true);
+            let start = AutoStart { delay, counts_as_restart: true, ..AutoStart::default() };
+            self.schedule_start(id.to_owned(), start);
         } else if ContainerSettings::from_container(&container).auto_remove {
             self.remove_exited_locked(id).await;
         } else {
             self.release_network_and_save(id).await;
         }
-    }
-
-    /// Starts a container after `delay` unless the restart is canceled first. `counts_as_restart` determines whether the
-    /// restart count is incremented.
-    fn schedule_restart(&self, id: String, delay: Duration, counts_as_restart: bool) {
-        let token = CancellationToken::new();
-        self.entry(&id).state.lock().restart_token = Some(token.clone());
-        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
-        let task = async move {
-            if token.run_until_cancelled(tokio::time::sleep(delay)).await.is_none() {
-                return;
-            }
-            if let Ok(container) = containers.get_standalone(&id) {
-                containers.wait_for_link_targets(&container).await;
-            }
-            let entry = containers.entry(&id);
-            let _guard = entry.op_lock.lock().await;
-            if token.is_cancelled() {
-                return;
-            }
-            let result = containers
-                .start_container(&id, |settings| {
-                    settings.restart_count += u32::from(counts_as_restart)
-                })
-                .await;
-            match result {
-                Ok(()) => {}
-                // The managers may still be starting, for example after all hosts were rebooted.
-                Err(error @ ContainersError::ManagerUnavailable { .. }) => {
-                    tracing::info!(container = %id, %error,
-                        "container start is waiting for a manager");
-                    containers.schedule_restart(id, MANAGER_RETRY_DELAY, counts_as_restart);
-                }
-                Err(error) => {
-                    tracing::warn!(container = %id, %error, "failed to restart container");
-                    token.cancel();
-                }
-            }
-        };
-        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
     }
 }
 
@@ -205,15 +183,20 @@ fn resume_action(phase: &Phase, settings: &ContainerSettings) -> ResumeAction {
     match phase {
         _ if settings.is_build_step => ResumeAction::ForceRemove,
         Phase::Running => ResumeAction::Restore,
+        Phase::Exited(exit) if starts_with_daemon(settings, exit.code) => ResumeAction::Start,
         // The previous daemon exited while starting the container, or before handling its exit.
         _ if settings.started => ResumeAction::HandleExit,
         // The client disconnected before starting the container.
         _ if settings.auto_remove => ResumeAction::Remove,
-        Phase::Exited(_) if settings.restart.starts_with_daemon(settings.was_stopped) => {
-            ResumeAction::Start
-        }
         Phase::Created | Phase::Exited(_) => ResumeAction::Keep,
     }
+}
+
+/// Returns whether a container that exited with `code` is started when the daemon starts.
+fn starts_with_daemon(settings: &ContainerSettings, code: i32) -> bool {
+    let ContainerSettings { restart, was_stopped, restart_count, .. } = *settings;
+    restart.starts_with_daemon(was_stopped)
+        || (!was_stopped && restart.should_restart(code, restart_count))
 }
 
 /// Returns whether a standalone container has exited and its exit has not been handled yet.
@@ -239,6 +222,7 @@ mod tests {
         for (settings, expected) in [
             (default(), [Keep, Restore, Keep]),
             (stopped(Always), [Keep, Restore, Start]),
+            (ContainerSettings { started: true, ..stopped(Always) }, [HandleExit, Restore, Start]),
             (stopped(UnlessStopped), [Keep, Restore, Keep]),
             (ContainerSettings { restart: UnlessStopped, ..default() }, [Keep, Restore, Start]),
             (ContainerSettings { auto_remove: true, ..default() }, [Remove, Restore, Remove]),

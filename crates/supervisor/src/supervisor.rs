@@ -109,6 +109,8 @@ impl Supervisor {
         socket_path.parent().map(fs::create_dir_all).transpose()?;
         let mut command = Command::new(binary);
         command.args(args).arg(socket_path).stdin(Stdio::null());
+        // Only the daemon communicates with the service manager.
+        command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_PID").env_remove("WATCHDOG_USEC");
         (self.spawn)(command)
             .map_err(|error| with_context(&format!("failed to start {}", binary.display()), &error))
     }

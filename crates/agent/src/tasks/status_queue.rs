@@ -1,13 +1,13 @@
 //! Queue of task statuses for the managers. Only the latest status of each task is kept. A status is written to the task
 //! store, then sent in a batch and retried across sessions until the managers accept or reject it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prost::Message;
 use swarm_api::{RejectedStatus, Task, TaskStatus, TaskStatusUpdate};
-use tokio::sync::{Notify, broadcast};
+use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::Instant;
 
 use crate::tasks::store::TaskStore;
@@ -50,6 +50,7 @@ impl Batch {
 
     /// Marks the batch as delivered. The statuses in `rejected` are recorded and not retried.
     pub fn complete(mut self, rejected: Vec<RejectedStatus>) {
+        self.status_queue.mark_delivered(&self.updates);
         let mut problems = self.status_queue.shared.problems.lock();
         problems.failing = None;
         for update in self.updates.drain(..) {
@@ -78,6 +79,8 @@ struct Shared {
     tasks: Mutex<BTreeMap<String, Arc<Task>>>,
     /// Statuses that have not been sent yet, by task ID.
     pending: Mutex<BTreeMap<String, TaskStatus>>,
+    /// IDs of the tasks whose latest status is pending or in flight. Also notifies of every change to `tasks`.
+    undelivered: watch::Sender<BTreeSet<String>>,
     changes: broadcast::Sender<StatusChange>,
     status_available: Notify,
     store: TaskStore,
@@ -97,8 +100,9 @@ impl StatusQueue {
     pub fn new(store: TaskStore) -> Self {
         let (tasks, pending, problems) = (Mutex::default(), Mutex::default(), Mutex::default());
         let changes = broadcast::Sender::new(CHANGE_BUFFER_SIZE);
+        let (undelivered, status_available) = (watch::Sender::default(), Notify::new());
         let shared =
-            Shared { tasks, pending, changes, status_available: Notify::new(), store, problems };
+            Shared { tasks, pending, undelivered, changes, status_available, store, problems };
         Self { shared: Arc::new(shared) }
     }
 
@@ -112,7 +116,11 @@ impl StatusQueue {
             // There are usually no subscribers.
             let _ = self.shared.changes.send(StatusChange { previous, current });
         }
-        self.shared.pending.lock().insert(task.id.clone(), status);
+        let mut pending = self.shared.pending.lock();
+        pending.insert(task.id.clone(), status);
+        self.shared.undelivered.send_modify(|ids| {
+            ids.insert(task.id.clone());
+        });
         self.shared.status_available.notify_one();
     }
 
@@ -120,6 +128,20 @@ impl StatusQueue {
     pub fn remove(&self, task_id: &str) {
         self.shared.store.remove(task_id);
         self.shared.tasks.lock().remove(task_id);
+        self.shared.undelivered.send_modify(|_| {});
+    }
+
+    /// Waits until the managers have accepted or rejected the latest status of a task.
+    pub async fn wait_delivered(&self, task_id: &str) {
+        // The channel cannot close, because `self` holds the sender.
+        let _ = self.shared.undelivered.subscribe().wait_for(|ids| !ids.contains(task_id)).await;
+    }
+
+    /// Waits until a task has terminated or does not exist on this node.
+    pub async fn wait_terminated(&self, task_id: &str) {
+        let mut changes = self.shared.undelivered.subscribe();
+        let is_live = || self.shared.tasks.lock().get(task_id).is_some_and(|t| !t.is_terminal());
+        while is_live() && changes.changed().await.is_ok() {}
     }
 
     /// Returns this node's tasks with their latest status.
@@ -153,6 +175,16 @@ impl StatusQueue {
         let mut problems = self.shared.problems.lock();
         let since = problems.failing.as_ref().map_or_else(Instant::now, |(since, _)| *since);
         problems.failing = Some((since, reason.to_owned()));
+    }
+
+    /// Records the delivery of the statuses that have not been superseded.
+    fn mark_delivered(&self, updates: &[TaskStatusUpdate]) {
+        let pending = self.shared.pending.lock();
+        self.shared.undelivered.send_modify(|ids| {
+            for update in updates.iter().filter(|update| !pending.contains_key(&update.task_id)) {
+                ids.remove(&update.task_id);
+            }
+        });
     }
 
     /// Requeues statuses that have not been superseded.

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::tasks::controller::{Controller, Exit, StepError, desired_networks};
+use crate::tasks::shutdown_gate::ShutdownGate;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::step::{Step, failure_state, next_step};
 
@@ -20,6 +21,10 @@ const MAX_RETRIES: u32 = 30;
 
 /// Status message of a running task.
 const STARTED_MESSAGE: &str = "started";
+/// Status message of a task that is stopped by a host shutdown.
+const HOST_SHUTDOWN_MESSAGE: &str = "stopped by a shutdown of the node";
+/// Maximum time for the managers to record that a task is stopping.
+const STOPPING_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Command sent to a task actor.
 #[derive(Debug, Clone)]
@@ -44,6 +49,7 @@ pub struct TaskActor {
     is_attached: bool,
     /// Progress messages from the controller during preparation.
     progress: watch::Receiver<String>,
+    gate: ShutdownGate,
 }
 
 /// Event that occurs while the container is running.
@@ -77,7 +83,13 @@ impl TaskActor {
             networks,
             is_attached,
             progress,
+            gate: ShutdownGate::default(),
         }
+    }
+
+    /// Sets the gate that stops the task when the host shuts down.
+    pub fn with_shutdown_gate(self, gate: ShutdownGate) -> Self {
+        Self { gate, ..self }
     }
 
     /// Runs the actor. Returns `true` if the task was removed, or `false` if the daemon is stopping, in which case the
@@ -90,27 +102,67 @@ impl TaskActor {
                 return true;
             }
             match next_step(self.status.state(), self.task.desired_state()) {
+                // A new task is left unchanged. If it ended, managers that missed the shutdown would replace it in a loop.
+                Step::Accept if self.gate.has_begun() => self.idle().await,
+                _ if self.must_stop_for_host() => self.stop_for_host().await,
                 Step::Accept => self.transition(TaskState::Accepted, "accepted").await,
                 Step::Prepare => self.prepare().await,
                 Step::Start => self.start().await,
                 Step::Wait => self.wait().await,
                 Step::Shutdown => self.shutdown().await,
-                Step::Idle => {
-                    let cancel = self.cancel.clone();
-                    tokio::select! {
-                        () = cancel.cancelled() => {}
-                        changed = self.commands.changed() => if changed.is_err() { return false },
-                    }
-                }
+                Step::Idle => self.idle().await,
             }
-            if self.cancel.is_cancelled() {
+            if self.cancel.is_cancelled() || self.commands.has_changed().is_err() {
                 return false;
             }
         }
     }
 
+    /// Waits for a command, or until the task or the daemon must stop.
+    async fn idle(&mut self) {
+        let is_active = self.is_active();
+        tokio::select! {
+            () = self.cancel.cancelled() => {}
+            () = self.gate.wait_released(&self.task.id), if is_active => {}
+            _ = self.commands.changed() => {}
+        }
+    }
+
+    /// Returns whether the task was accepted and has not terminated.
+    fn is_active(&self) -> bool {
+        (TaskState::Accepted..=TaskState::Running).contains(&self.status.state())
+    }
+
+    fn must_stop_for_host(&self) -> bool {
+        self.is_active() && self.gate.is_released(&self.task.id)
+    }
+
+    /// Removes the task from load balancing and stops it, because the host is shutting down.
+    async fn stop_for_host(&mut self) {
+        let was_running = self.status.state() == TaskState::Running;
+        self.status.stopping = true;
+        self.status_queue.push(&self.task, self.status.clone());
+        let stop = async {
+            // The drain covers only the changes that the managers have already stored.
+            let delivered = self.status_queue.wait_delivered(&self.task.id);
+            let _ = tokio::time::timeout(STOPPING_REPORT_TIMEOUT, delivered).await;
+            self.controller.shutdown().await?;
+            if was_running { self.controller.wait().await.map(Some) } else { Ok(None) }
+        };
+        let Some(result) = self.cancel.run_until_cancelled(stop).await else { return };
+        match result {
+            Ok(Some(exit)) => self.handle_exit(exit).await,
+            Ok(None) => self.transition(TaskState::Shutdown, HOST_SHUTDOWN_MESSAGE).await,
+            Err(error) => self.fail(error.to_string()).await,
+        }
+    }
+
     /// Restores the task after a daemon restart.
     async fn resume(&mut self) {
+        // A host shutdown was interrupted, so the task returns to load balancing.
+        if std::mem::take(&mut self.status.stopping) {
+            self.status_queue.push(&self.task, self.status.clone());
+        }
         let result = match self.status.state() {
             TaskState::Ready | TaskState::Starting | TaskState::Running => {
                 self.controller.resume().await
@@ -129,6 +181,7 @@ impl TaskActor {
     /// Returns whether the task or the daemon is stopping.
     fn should_stop(&mut self) -> bool {
         self.cancel.is_cancelled()
+            || self.must_stop_for_host()
             || self.apply_latest_command()
             || self.task.desired_state() >= TaskState::Shutdown
     }
@@ -192,24 +245,27 @@ impl TaskActor {
             }
         };
         match result {
-            Ok(exit) if self.is_successful_exit(&exit) => {
-                self.transition(TaskState::Complete, "finished").await;
-            }
-            Ok(exit) => {
-                if exit.node_restarted {
-                    self.status.set_termination_reason(TerminationReason::NodeRestarted);
-                }
-                self.fail(exit.to_string()).await;
-            }
+            Ok(exit) => self.handle_exit(exit).await,
             Err(error) => self.fail(error.to_string()).await,
         }
+    }
+
+    async fn handle_exit(&mut self, exit: Exit) {
+        if self.is_successful_exit(&exit) {
+            return self.transition(TaskState::Complete, "finished").await;
+        }
+        if exit.node_restarted {
+            self.status.set_termination_reason(TerminationReason::NodeRestarted);
+        }
+        self.fail(exit.to_string()).await;
     }
 
     /// Returns whether the exit is a successful completion. Many processes exit with code 0 when their node shuts down,
     /// so such an exit counts as a completion only for jobs.
     fn is_successful_exit(&self, exit: &Exit) -> bool {
         let is_job = self.task.desired_state() == TaskState::Complete;
-        exit.code == 0 && exit.detail.is_none() && (is_job || !exit.node_restarted)
+        let was_interrupted = exit.node_restarted || self.gate.has_begun();
+        exit.code == 0 && exit.detail.is_none() && (is_job || !was_interrupted)
     }
 
     /// Returns the desired networks, or `None` if the container is already attached to them.
@@ -278,12 +334,13 @@ impl TaskActor {
 
     /// Awaits `future`. Returns `None` if a command supersedes it or the daemon stops.
     async fn unless_interrupted<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
-        let cancel = self.cancel.clone();
+        let (cancel, gate, id) = (self.cancel.clone(), self.gate.clone(), self.task.id.clone());
         tokio::pin!(future);
         loop {
             tokio::select! {
                 result = &mut future => return Some(result),
                 () = cancel.cancelled() => return None,
+                () = gate.wait_released(&id) => return None,
                 Ok(()) = self.progress.changed() => {
                     let message = self.progress.borrow_and_update().clone();
                     if matches!(self.status.state(), TaskState::Preparing | TaskState::Starting) {
@@ -313,7 +370,11 @@ impl TaskActor {
         }
     }
 
+    /// Terminates the task with an error. During a host shutdown, the task is not at fault and uses no restart attempt.
     async fn fail(&mut self, error: String) {
+        if self.gate.has_begun() {
+            return self.transition(TaskState::Shutdown, HOST_SHUTDOWN_MESSAGE).await;
+        }
         let state = failure_state(self.status.state());
         self.status.err = error.clone();
         self.transition(state, &error).await;
@@ -327,7 +388,7 @@ impl TaskActor {
         self.status.set_state(state);
         message.clone_into(&mut self.status.message);
         self.status.timestamp = Some(timestamp(SystemTime::now()));
-        self.status.awaiting_volumes = false;
+        (self.status.awaiting_volumes, self.status.stopping) = (false, false);
         if self.status.created_volumes.is_empty() {
             self.status.created_volumes = self.controller.created_volumes();
         }

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::assignment::Assignments;
 use crate::tasks::controller::Executor;
+use crate::tasks::shutdown_gate::ShutdownGate;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
 use crate::tasks::task::{TaskActor, TaskCommand};
@@ -22,6 +23,7 @@ pub struct Worker {
     status_queue: StatusQueue,
     commands: HashMap<String, watch::Sender<TaskCommand>>,
     actors: JoinSet<ActorExit>,
+    gate: ShutdownGate,
     cancel: CancellationToken,
 }
 
@@ -38,6 +40,7 @@ impl Worker {
         executor: Arc<dyn Executor>,
         store: &TaskStore,
         status_queue: StatusQueue,
+        gate: ShutdownGate,
         cancel: CancellationToken,
     ) -> io::Result<Self> {
         let tasks = store.load_tasks()?;
@@ -46,6 +49,7 @@ impl Worker {
             status_queue,
             commands: HashMap::new(),
             actors: JoinSet::new(),
+            gate,
             cancel,
         };
         for task in tasks {
@@ -101,7 +105,8 @@ impl Worker {
             receiver,
             self.status_queue.clone(),
             self.cancel.child_token(),
-        );
+        )
+        .with_shutdown_gate(self.gate.clone());
         self.actors.spawn(async move { ActorExit { task_id: id, removed: actor.run().await } });
     }
 

@@ -70,7 +70,14 @@ impl Node {
 
     /// Returns whether the node is ready and accepts new tasks.
     pub fn is_available(&self) -> bool {
-        self.is_ready() && self.availability() == NodeAvailability::Active
+        self.is_ready()
+            && self.availability() == NodeAvailability::Active
+            && !self.is_shutting_down()
+    }
+
+    /// Returns whether the node has reported a host shutdown and its daemon has not registered again since.
+    pub fn is_shutting_down(&self) -> bool {
+        self.description.as_ref().is_some_and(|description| description.shutting_down)
     }
 
     /// Returns the configured role. The managers change the actual `role` to match once doing so is safe.

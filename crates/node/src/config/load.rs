@@ -72,6 +72,11 @@ impl CommandLine {
         }
     }
 
+    /// Returns the configuration of the command line alone.
+    pub fn without_file(&self) -> Result<Config, ConfigError> {
+        self.merge("")
+    }
+
     /// Merges `text`, the contents of the configuration file, with the command line.
     pub(super) fn merge(&self, text: &str) -> Result<Config, ConfigError> {
         let is_overridden = |entry: &Entry| {

@@ -145,12 +145,27 @@ impl Sandboxes {
         sandbox_id: &str,
         request: AddressRequest,
     ) -> Result<Ipv4Addr> {
+        self.allocate_address_avoiding(network_id, sandbox_id, request, Vec::new()).await
+    }
+
+    /// Like [`Self::allocate_address`], but uses an address in `avoid` only if the request cannot be met otherwise.
+    pub async fn allocate_address_avoiding(
+        &self,
+        network_id: &str,
+        sandbox_id: &str,
+        request: AddressRequest,
+        avoid: Vec<Ipv4Addr>,
+    ) -> Result<Ipv4Addr> {
         let net = self.net().await?;
         let _guard = self.inner.network_lock.lock().await;
         self.update_inactive_default_network(net).await?;
         let network = self.network(network_id)?;
         self.activate(net, &network).await?;
-        self.inner.allocator.lock().allocate(&network, sandbox_id, request)
+        let mut preferred = network.clone();
+        preferred.reserved.extend(avoid);
+        let mut allocator = self.inner.allocator.lock();
+        let result = allocator.allocate(&preferred, sandbox_id, request);
+        result.or_else(|_| allocator.allocate(&network, sandbox_id, request))
     }
 
     /// Releases the address of a sandbox that is not attached to the network.

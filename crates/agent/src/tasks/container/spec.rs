@@ -20,6 +20,7 @@ use super::files::FileBuilder;
 use crate::assignment::Assignments;
 use crate::networks::dns::dns_overrides;
 use crate::tasks::lease;
+use crate::tasks::shutdown_gate::DEPENDS_ON_LABEL;
 
 /// Builds the container spec for `task`. The caller must add the network and the hosts entries.
 pub fn container_spec(
@@ -140,6 +141,9 @@ fn labels(task: &Task, spec: &ContainerSpec, context: &Context) -> BTreeMap<Stri
         ("com.docker.swarm.service.name", service),
     ] {
         labels.insert(key.into(), value.to_owned());
+    }
+    if !task.depends_on.is_empty() {
+        labels.insert(DEPENDS_ON_LABEL.into(), task.depends_on.join(","));
     }
     if task.spec.as_ref().is_some_and(|s| s.singleton) {
         labels.insert(lease::SINGLETON_LABEL.into(), "true".into());

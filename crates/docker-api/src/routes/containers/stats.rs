@@ -240,7 +240,7 @@ pub async fn top(
 async fn run_ps(args: &str, pids: Option<&str>) -> Result<Output, String> {
     let mut ps = Command::new("ps");
     ps.args(args.split_whitespace()).args(pids.map(|list| format!("-q{list}")));
-    ps.uid(UNUSED_UID).gid(UNUSED_UID).kill_on_drop(true);
+    ps.env_remove("NOTIFY_SOCKET").uid(UNUSED_UID).gid(UNUSED_UID).kill_on_drop(true);
     let output = timeout(PS_TIMEOUT, ps.output()).await;
     output.map_err(|_| "timed out".to_owned())?.map_err(|error| error.to_string())
 }

@@ -59,7 +59,7 @@ const RULES: &[Rule] = &[
     ("NodeControl", "ListSnapshots", Admins, ReadOnly),
     // These calls determine which cluster controls the node.
     ("NodeControl", "Init Join SetManagers Unlock", LocalRoot, Audited),
-    ("NodeControl", "Leave", LocalRoot, AuditedBeforeCall),
+    ("NodeControl", "Leave PrepareShutdown", LocalRoot, AuditedBeforeCall),
     ("Images", "CheckRegistryAuth ResolveImage GetManifest", Operators, ReadOnly),
     ("Images", "CreateManifestList", Admins, Audited),
 ];

@@ -46,6 +46,7 @@ pub(crate) fn create_with_state(
     let image = spec.container.as_ref().map_or("", |container| &container.image);
     let image_access = service.image_access_for(image).into();
     let id = pass.new_id();
+    let dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
     let timestamp = Some(from_nanos(pass.now));
     let status = TaskStatus { timestamp, message: "created".into(), ..TaskStatus::default() };
     pass.put_task(Task {
@@ -63,6 +64,7 @@ pub(crate) fn create_with_state(
         docker_socket: docker_socket.into(),
         dns_scoped: service.dns_scope.is_some(),
         image_access,
+        depends_on: dependencies.map(|dependency| dependency.service.clone()).collect(),
         ..Task::default()
     });
     Some(id)

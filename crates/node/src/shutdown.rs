@@ -1,0 +1,155 @@
+//! Host shutdown: stops tasks, standalone containers and plugins, in that order, while the host's network and mounts still
+//! exist (ADR 67). The daemon keeps running afterwards, so that a manager votes for as long as possible.
+
+pub mod command;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::stream::{self, BoxStream, StreamExt};
+use swarm_agent::host_shutdown::{self, HostShutdown};
+use swarm_api::{ShutdownProgress, TASK_LABEL};
+use swarm_engine::{ContainerState, Engine, Owner, Phase};
+use swarm_plugin::Plugins;
+use swarm_standalone::Containers;
+use swarm_standalone::order::DependencyGraph;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::membership::Member;
+
+/// Time after which the remaining tasks and containers are killed. systemd forces a shutdown after 30 minutes.
+const STOP_TIMEOUT: Duration = Duration::from_secs(25 * 60);
+/// Timeout for killing the remaining containers, and for stopping the plugins.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between progress reports.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Stops everything that runs on this host, at most once per daemon. Clones share state.
+#[derive(Clone)]
+pub struct Shutdown {
+    engine: Engine,
+    containers: Containers,
+    plugins: Plugins,
+    started: Arc<std::sync::Once>,
+    finished: CancellationToken,
+}
+
+impl Shutdown {
+    pub fn new(engine: Engine, containers: Containers, plugins: Plugins) -> Self {
+        let (started, finished) = (Arc::new(std::sync::Once::new()), CancellationToken::new());
+        Self { engine, containers, plugins, started, finished }
+    }
+
+    /// Starts the shutdown unless it has already started, and returns its progress. `member` is `None` if the agent is not
+    /// running, as on a locked manager.
+    pub fn start(&self, member: Option<Member>) -> BoxStream<'static, ShutdownProgress> {
+        self.started.call_once(|| {
+            tokio::spawn(self.clone().run(member));
+        });
+        let reports = stream::unfold(Some(self.clone()), |shutdown| async move {
+            let shutdown: Self = shutdown?;
+            let finished = timeout(PROGRESS_INTERVAL, shutdown.finished.cancelled()).await.is_ok();
+            let count = shutdown.running().len() + shutdown.running_plugin_count();
+            let running_containers = u32::try_from(count).unwrap_or(u32::MAX);
+            Some((
+                ShutdownProgress { running_containers, finished },
+                (!finished).then_some(shutdown),
+            ))
+        });
+        reports.boxed()
+    }
+
+    async fn run(self, member: Option<Member>) {
+        let _finished = self.finished.clone().drop_guard();
+        tracing::info!("the host is shutting down; stopping all containers");
+        self.containers.begin_host_shutdown();
+        let stop = async {
+            let agent = match &member {
+                Some(member) => Some(leave_service(member).await),
+                None => None,
+            };
+            self.stop_tasks(agent.as_ref()).await;
+            self.containers.stop_all().await;
+        };
+        if timeout(STOP_TIMEOUT, stop).await.is_err() {
+            tracing::warn!(timeout = ?STOP_TIMEOUT, "timed out; killing the remaining containers");
+            let kills = self.running().into_iter().map(|c| self.stop(c.id, Some(Duration::ZERO)));
+            let kills: Vec<_> = kills.collect();
+            let _ = timeout(CLEANUP_TIMEOUT, join_all(kills)).await;
+        }
+        if timeout(CLEANUP_TIMEOUT, self.plugins.stop_all()).await.is_err() {
+            tracing::warn!(timeout = ?CLEANUP_TIMEOUT, "timed out stopping plugins");
+        }
+        tracing::info!("the host is ready to shut down");
+    }
+
+    /// Stops the tasks, each before the tasks of the services that it depends on.
+    async fn stop_tasks(&self, agent: Option<&HostShutdown>) {
+        let tasks = self.running_tasks();
+        if let Some(agent) = agent {
+            agent.begin(tasks.iter().filter_map(task_id).collect());
+        }
+        task_graph(&tasks).stop_in_order(|id| self.stop_task(agent, id)).await;
+        // A task may have started just before the shutdown began.
+        task_graph(&self.running_tasks()).stop_in_order(|id| self.stop_task(agent, id)).await;
+        if let Some(agent) = agent {
+            let ids: Vec<String> = tasks.iter().filter_map(task_id).collect();
+            let reports: Vec<_> = ids.iter().map(|id| agent.wait_reported(id)).collect();
+            join_all(reports).await;
+        }
+    }
+
+    async fn stop_task(&self, agent: Option<&HostShutdown>, container_id: String) {
+        let Ok(container) = self.engine.inspect(&container_id) else { return };
+        if let (Some(agent), Some(task_id)) = (agent, task_id(&container)) {
+            agent.stop_task(&task_id).await;
+        }
+        // Has no effect if the agent has stopped the container.
+        self.stop(container_id, None).await;
+    }
+
+    async fn stop(&self, id: String, grace_period: Option<Duration>) {
+        match self.engine.stop(&id, None, grace_period).await {
+            Ok(_) | Err(swarm_engine::EngineError::NotFound(_)) => {}
+            Err(error) => tracing::warn!(container = id, %error, "failed to stop container"),
+        }
+    }
+
+    /// Returns the running tasks and standalone containers.
+    fn running(&self) -> Vec<ContainerState> {
+        self.engine.list().into_iter().filter(|c| c.phase == Phase::Running).collect()
+    }
+
+    fn running_tasks(&self) -> Vec<ContainerState> {
+        self.running().into_iter().filter(|container| container.owner() == Owner::Task).collect()
+    }
+
+    fn running_plugin_count(&self) -> usize {
+        self.engine.list_plugin_containers().iter().filter(|c| c.phase == Phase::Running).count()
+    }
+}
+
+/// Gives up leadership and makes the node unavailable for new tasks.
+async fn leave_service(member: &Member) -> HostShutdown {
+    if let Some(manager) = member.manager().await {
+        manager.hand_over_leadership().await;
+    }
+    let agent = member.agent().host_shutdown();
+    agent.announce().await;
+    agent
+}
+
+fn task_id(container: &ContainerState) -> Option<String> {
+    container.task_labels()?.get(TASK_LABEL).cloned()
+}
+
+fn task_graph(tasks: &[ContainerState]) -> DependencyGraph {
+    let mut edges = Vec::new();
+    for task in tasks {
+        let dependencies = tasks.iter().filter(|other| host_shutdown::depends_on(task, other));
+        edges.extend(dependencies.map(|other| (task.id.clone(), other.id.clone())));
+    }
+    DependencyGraph::new(tasks.iter().map(|task| task.id.clone()).collect(), edges)
+}
