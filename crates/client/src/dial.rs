@@ -13,10 +13,10 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use swarm_ca::ClientCredentials;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, join};
-use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::endpoint::Endpoint;
+use crate::ssh::{Destination, EXIT_SSH_FAILED};
 use crate::{Client, Connection};
 
 /// Delay before the next endpoint is tried in parallel.
@@ -26,8 +26,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for an SSH connection, which may include a password prompt.
 const SSH_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Exit code of `ssh` if the connection or login fails.
-const EXIT_SSH_FAILED: i32 = 255;
 /// Exit code of a shell if the command is not found.
 const EXIT_NOT_FOUND: i32 = 127;
 
@@ -135,12 +133,8 @@ async fn connect_ssh(
 ) -> io::Result<Box<dyn Transport>> {
     let host = format!("unix://{}", socket.display());
     let host = shlex::try_quote(&host).map_err(io::Error::other)?;
-    let mut ssh = Command::new("ssh");
-    ssh.args(["-T", "-o", "ConnectTimeout=30"]);
-    if let Some(port) = port {
-        ssh.args(["-p", &port.to_string()]);
-    }
-    ssh.args(["--", login, &format!("swarmctl --host {host} system dial-stdio")]);
+    let remote_command = format!("swarmctl --host {host} system dial-stdio");
+    let mut ssh = Destination { login: login.to_owned(), port }.command(&[], &remote_command);
     let result = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut ssh =
         result.map_err(|e| io::Error::new(e.kind(), format!("failed to run ssh: {e}")))?;

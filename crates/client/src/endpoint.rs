@@ -42,10 +42,13 @@ impl FromStr for Endpoint {
                 let (authority, path) = authority.split_once('/').unwrap_or((authority, ""));
                 let socket =
                     if path.is_empty() { DEFAULT_SOCKET.into() } else { format!("/{path}").into() };
-                let (login, port) = split_host_port(authority)?;
+                let (user, address) = authority.split_at(authority.rfind('@').map_or(0, |i| i + 1));
+                let (host, port) = split_host_port(address)?;
+                let login = format!("{user}{host}");
                 // Prevent option injection into the `ssh` command line.
                 let is_option = login.starts_with('-') || login.contains("@-");
-                (!is_option).then(|| Self::Ssh { login: login.to_owned(), port, socket })
+                let is_valid = !is_option && user.chars().all(|c| is_name_char(c) && c != ':');
+                is_valid.then_some(Self::Ssh { login, port, socket })
             }
             _ => None,
         };
@@ -64,8 +67,11 @@ fn split_host_port(text: &str) -> Option<(&str, Option<u16>)> {
         },
     };
     let port = port.map(str::parse).transpose().ok()?;
-    let is_valid = |c: char| !c.is_whitespace() && !c.is_control() && !"/[]".contains(c);
-    (!host.is_empty() && host.chars().all(is_valid)).then_some((host, port))
+    (!host.is_empty() && host.chars().all(is_name_char)).then_some((host, port))
+}
+
+fn is_name_char(c: char) -> bool {
+    !c.is_whitespace() && !c.is_control() && !"/[]".contains(c)
 }
 
 impl Display for Endpoint {
@@ -75,7 +81,10 @@ impl Display for Endpoint {
             Self::Tcp { host, port } if host.contains(':') => write!(f, "tcp://[{host}]:{port}"),
             Self::Tcp { host, port } => write!(f, "tcp://{host}:{port}"),
             Self::Ssh { login, port, socket } => {
-                write!(f, "ssh://{login}")?;
+                match login.split_at(login.rfind('@').map_or(0, |i| i + 1)) {
+                    (user, host) if host.contains(':') => write!(f, "ssh://{user}[{host}]")?,
+                    _ => write!(f, "ssh://{login}")?,
+                }
                 if let Some(port) = port {
                     write!(f, ":{port}")?;
                 }

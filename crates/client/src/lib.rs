@@ -3,7 +3,7 @@
 //! [`Client`] has one accessor per gRPC service. Control API requests use [`Client::call`], which retries across leader
 //! changes with a single request ID. Failures are reported as [`CallError`].
 //!
-//! - [`config`], [`endpoint`], [`dial`]: contexts, daemon addresses, and connections over a Unix socket, TLS or SSH.
+//! - [`config`], [`endpoint`], [`dial`], [`ssh`]: contexts, daemon addresses, and connections over a Unix socket, TLS or SSH.
 //! - [`watch`], [`cache`]: the resumable change stream, and the cache of cluster objects that is built on it.
 //! - [`operation`]: updates that are retried on conflict, such as scale, restart, roll back and drain.
 //! - [`rollout`]: waiting for services to converge.
@@ -22,6 +22,7 @@ pub mod engine;
 mod error;
 pub mod operation;
 pub mod rollout;
+pub mod ssh;
 pub mod stack;
 pub mod volume;
 pub mod watch;

@@ -191,6 +191,7 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Version(flags) => flags.run(target).await,
         Command::Completion(flags) => flags.run(Cli::command()),
         Command::Manual(flags) => flags.run(Cli::definition()),
+        Command::Cluster(command) => command.run(target).await,
         Command::ClusterGroup(command) => command.run(target).await,
         Command::Context(command) => command.run().await,
         Command::Ui(flags) => flags.run(target).await,
@@ -201,7 +202,6 @@ pub async fn run(cli: Cli) -> Result<()> {
 
 async fn run_with_client(command: Command, client: &Client) -> Result<()> {
     match command {
-        Command::Cluster(command) => command.run(client).await,
         Command::Node(command) => command.run(client).await,
         Command::Service(command) => command.run(client).await,
         Command::Container(command) => command.run(client).await,
@@ -227,6 +227,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Lab(_)
         | Command::Logout(_)
         | Command::Version(_)
+        | Command::Cluster(_)
         | Command::ClusterGroup(_)
         | Command::Context(_)
         | Command::Ui(_)

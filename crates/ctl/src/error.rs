@@ -15,7 +15,7 @@ use swarm_client::engine::EngineError;
 use tonic::Code;
 
 /// Exit code after SIGINT, following shell convention.
-const EXIT_INTERRUPTED: u8 = 130;
+pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 /// Exit code after SIGTERM, following shell convention.
 const EXIT_TERMINATED: u8 = 143;
 /// Exit code for invalid command-line usage.

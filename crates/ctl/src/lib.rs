@@ -12,6 +12,7 @@ mod completion;
 pub mod error;
 mod input;
 mod output;
+mod provision;
 mod registry_auth;
 mod view;
 

@@ -2,12 +2,16 @@
 
 /// Command names, without `swarmctl`, and their example command lines.
 pub const EXAMPLES: &[(&str, &[&str])] = &[
-    ("init", &["swarmctl init --advertise-addr 192.0.2.10"]),
+    ("init", &["swarmctl init --advertise-addr 192.0.2.10", "swarmctl init root@192.0.2.10"]),
     ("join", &["swarmctl join --token SWMTKN-1-... 192.0.2.10:2377"]),
     ("join-token", &["swarmctl join-token worker", "swarmctl join-token --rotate manager"]),
     ("doctor", &["swarmctl doctor"]),
     ("explain", &["swarmctl explain web", "swarmctl explain web.2"]),
     ("what-if", &["swarmctl what-if node-down worker1"]),
+    (
+        "node add",
+        &["swarmctl node add root@w1 root@w2", "swarmctl node add --role manager admin@m2"],
+    ),
     (
         "node update",
         &[

@@ -28,17 +28,17 @@ use crate::client::Client;
 use crate::client::target::DaemonTarget;
 
 pub use edit::get_cluster;
-pub use join_token::{join_command, join_token};
+pub use join_token::{create_token, join_command, join_token};
 use set_managers::SetManagersFlags;
 
 /// Cluster commands that are also available at the top level.
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
-    /// Initialize a cluster with this node as the first manager
+    /// Initialize a cluster with this node, or a host reached over SSH, as the first manager
     Init(Box<init::InitFlags>),
     /// Join a cluster as a worker or manager
     Join(join::JoinFlags),
-    /// Display or rotate join tokens
+    /// Display, create or rotate join tokens
     JoinToken(join_token::JoinTokenFlags),
     /// Leave the cluster
     Leave(leave::LeaveFlags),
@@ -81,7 +81,7 @@ impl ClusterGroupCommand {
     /// Runs the subcommand, connecting to `target` only if it requires a daemon.
     pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         match self {
-            Self::Cluster(command) => command.run(&Client::connect(target).await?).await,
+            Self::Cluster(command) => command.run(target).await,
             Self::SetManagers(flags) => flags.run(&Client::connect(target).await?).await,
             Self::Snapshot(command) => command.run(target).await,
             Self::Recover(flags) => flags.run(),
@@ -90,10 +90,14 @@ impl ClusterGroupCommand {
 }
 
 impl ClusterCommand {
-    /// Runs the subcommand.
-    pub async fn run(self, client: &Client) -> Result<()> {
+    /// Runs the subcommand. `init` connects to `target` only if it requires a daemon.
+    pub async fn run(self, target: &DaemonTarget) -> Result<()> {
+        if let Self::Init(flags) = self {
+            return flags.run(target).await;
+        }
+        let client = &Client::connect(target).await?;
         match self {
-            Self::Init(flags) => flags.run(client).await,
+            Self::Init(flags) => flags.run(target).await,
             Self::Join(flags) => flags.run(client).await,
             Self::JoinToken(flags) => flags.run(client).await,
             Self::Leave(flags) => flags.run(client).await,

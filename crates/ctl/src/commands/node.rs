@@ -1,5 +1,6 @@
 //! `swarmctl node`: manages nodes.
 
+mod add;
 mod drain;
 mod inspect;
 mod ls;
@@ -18,6 +19,8 @@ use crate::client::{Client, call};
 /// Subcommands of `node`.
 #[derive(Subcommand, Debug)]
 pub enum NodeCommand {
+    /// Install swarmd on hosts over SSH and join them to the cluster
+    Add(add::AddFlags),
     /// List nodes in the cluster
     #[command(alias = "list")]
     Ls(ls::LsFlags),
@@ -42,6 +45,7 @@ impl NodeCommand {
     /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
+            Self::Add(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Ps(flags) => flags.run(client).await,

@@ -1,5 +1,7 @@
 //! `swarmctl init`.
 
+mod remote;
+
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -8,6 +10,7 @@ use swarm_api::{InitRequest, NodeAvailability, data_path};
 use tokio::time::{Instant, sleep};
 
 use super::{Availability, Role, join_command, unlock_key, update};
+use crate::client::target::DaemonTarget;
 use crate::client::{Client, into_local_response};
 use crate::output;
 
@@ -47,6 +50,8 @@ pub struct InitFlags {
     force_new_cluster: bool,
     #[command(flatten)]
     spec: update::SpecFlags,
+    #[command(flatten)]
+    remote: remote::RemoteFlags,
 }
 
 impl InitFlags {
@@ -65,13 +70,30 @@ impl InitFlags {
         })
     }
 
-    /// Creates the cluster and prints instructions for joining it.
-    pub async fn run(self, client: &Client) -> Result<()> {
+    /// Creates the cluster on the specified host, or otherwise on the daemon selected by `target`.
+    pub async fn run(self, target: &DaemonTarget) -> Result<()> {
+        let Some(destination) = &self.remote.destination else {
+            self.remote.reject_unused()?;
+            return self.run_on_daemon(&Client::connect(target).await?).await;
+        };
+        if !target.to_args().is_empty() {
+            bail!("--host and --context cannot be combined with the USER@HOST argument");
+        }
+        remote::run(&self, destination).await
+    }
+
+    /// Creates the cluster. Returns the node ID and whether autolock was enabled.
+    async fn create_cluster(&self, client: &Client) -> Result<(String, bool)> {
         let response = into_local_response(client.node().init(self.build_request()?).await)?;
         wait_until_serving(client).await?;
         let autolock_enabled =
             self.spec.has_changes() && self.spec.apply_to_cluster(client).await?;
-        let node_id = response.node_id;
+        Ok((response.node_id, autolock_enabled))
+    }
+
+    /// Creates the cluster and prints instructions for joining it.
+    async fn run_on_daemon(&self, client: &Client) -> Result<()> {
+        let (node_id, autolock_enabled) = self.create_cluster(client).await?;
         output::line(format_args!(
             "Swarm initialized: current node ({node_id}) is now a manager.\n"
         ))?;

@@ -1,13 +1,25 @@
 //! `swarmctl join-token`.
 
+mod cloud_init;
+
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use clap::Args;
-use swarm_api::{Cluster, JoinTokens, UpdateClusterRequest};
+use swarm_api::time::to_proto;
+use swarm_api::{
+    Cluster, CreateJoinTokenRequest, JoinTokens, NodeRole, UpdateClusterRequest, duration,
+};
+use swarm_ca::JoinToken;
 
 use super::Role;
 use super::edit::{get_cluster, update_cluster};
-use crate::client::Client;
+use crate::client::{Client, call};
 use crate::output;
+use cloud_init::CloudInitFlags;
+
+/// Default lifetime of a temporary token.
+const DEFAULT_TTL: Duration = Duration::from_secs(3600);
 
 /// Options for `join-token`.
 #[derive(Args, Debug)]
@@ -15,17 +27,28 @@ pub struct JoinTokenFlags {
     /// Node role that the token grants
     #[arg(value_enum)]
     role: Role,
-    /// Rotate the join token, invalidating the previous token
+    /// Rotate the join token, invalidating the previous token and the temporary tokens for this role
     #[arg(long)]
     rotate: bool,
     /// Only display the token
     #[arg(short, long)]
     quiet: bool,
+    /// Create a temporary token that expires after this time (default with --single-use or --cloud-init: 1h)
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with = "rotate")]
+    ttl: Option<Duration>,
+    /// Create a temporary token that admits only one node
+    #[arg(long, conflicts_with = "rotate")]
+    single_use: bool,
+    #[command(flatten)]
+    user_data: CloudInitFlags,
 }
 
 impl JoinTokenFlags {
     /// Prints the token, rotating it first if requested.
     pub async fn run(self, client: &Client) -> Result<()> {
+        if self.ttl.is_some() || self.single_use || self.user_data.cloud_init {
+            return self.print_temporary(client).await;
+        }
         let role = self.role.name();
         if self.rotate {
             rotate_token(client, self.role).await?;
@@ -41,6 +64,46 @@ impl JoinTokenFlags {
         output::line(format_args!("To add a {role} to this swarm, run the following command:\n"))?;
         Ok(output::line(format_args!("    {command}\n"))?)
     }
+
+    async fn print_temporary(&self, client: &Client) -> Result<()> {
+        let install_commands = self.user_data.install_commands()?;
+        let ttl = self.ttl.unwrap_or(DEFAULT_TTL);
+        let token = create_token(client, self.role, ttl, self.single_use).await?.to_string();
+        if self.quiet {
+            return Ok(output::line(token)?);
+        }
+        let (info, ttl) = (client.info().await?, duration::format(ttl));
+        if self.user_data.cloud_init {
+            let mut managers = vec![info.addr.clone()];
+            managers.extend(info.managers.into_iter().filter(|addr| *addr != info.addr));
+            output::diagnostic(format_args!("The token in this user data expires in {ttl}."));
+            return Ok(output::line(cloud_init::user_data(&install_commands, &token, &managers)?)?);
+        }
+        let role = self.role.name();
+        output::line(format_args!(
+            "To add a {role} to this swarm, run the following command within {ttl}:\n"
+        ))?;
+        Ok(output::line(format_args!("    swarmctl join --token {token} {}\n", info.addr))?)
+    }
+}
+
+/// Creates a token that expires after `ttl`. The managers receive only its digest.
+pub async fn create_token(
+    client: &Client,
+    role: Role,
+    ttl: Duration,
+    single_use: bool,
+) -> Result<JoinToken> {
+    let root = get_cluster(client).await?.root_ca.context("manager response has no root CA")?;
+    let token = JoinToken::random(&root.digest);
+    let request = CreateJoinTokenRequest {
+        digest: token.digest(),
+        role: NodeRole::from(role).into(),
+        validity: Some(to_proto(ttl)),
+        single_use,
+    };
+    call!(client, create_join_token, request)?;
+    Ok(token)
 }
 
 /// Returns the command for joining the cluster as `role` through this node.

@@ -1,19 +1,28 @@
 //! `swarmctl node rm`.
 
-use anyhow::Result;
+mod uninstall;
+
+use anyhow::{Result, ensure};
 use clap::Args;
 use swarm_api::RemoveNodeRequest;
 
 use crate::batch;
 use crate::client::{Client, call};
+use crate::provision::login::{Login, LoginFlags};
+use uninstall::Uninstaller;
 
 /// Options for `node rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Remove a node even if it is not down
+    /// Remove a node even if it is not down. With --uninstall, skip draining and remove standalone containers
     #[arg(short, long)]
     force: bool,
-    /// Node names or IDs
+    /// Drain the node, make it leave the cluster, and remove swarmd from its host over SSH
+    #[arg(long)]
+    uninstall: bool,
+    #[command(flatten)]
+    login: LoginFlags,
+    /// Node names or IDs, or USER@HOST with --uninstall
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
 }
@@ -21,6 +30,13 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each node from the swarm.
     pub async fn run(self, client: &Client) -> Result<()> {
+        if self.uninstall {
+            let login = Login::new(&self.login).await?;
+            let uninstaller = Uninstaller { client, login, force: self.force };
+            return batch::apply(&self.nodes, async |name| uninstaller.remove(name).await).await;
+        }
+        let has_password = self.login.sudo_password_file.is_some();
+        ensure!(!has_password, "--sudo-password-file requires --uninstall");
         let request = |name: &str| RemoveNodeRequest { node: name.to_owned(), force: self.force };
         batch::apply(&self.nodes, async |name| call!(client, remove_node, request(name))).await
     }

@@ -1,13 +1,20 @@
 //! `swarmctl node promote` and `demote`.
 
-use anyhow::Result;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
 use clap::Args;
-use swarm_api::NodeRole;
+use swarm_api::{NodeRole, Reachability};
+use tokio::time::{Instant, sleep};
 
 use super::{find, update_spec};
 use crate::batch;
 use crate::client::Client;
 use swarm_docker_types::node::role;
+
+/// Timeout for a role change, which includes replicating the cluster state to a new manager.
+const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Options for `node promote`.
 #[derive(Args, Debug)]
@@ -57,4 +64,31 @@ async fn set_role(client: &Client, reference: &str, new_role: NodeRole) -> Resul
         NodeRole::Manager => format!("Node {reference} promoted to a manager in the swarm."),
         NodeRole::Worker => format!("Manager {reference} demoted in the swarm."),
     })
+}
+
+/// Sets the role of a node and waits until it has joined or left the Raft group.
+pub(super) async fn change_and_wait(client: &Client, id: &str, new_role: NodeRole) -> Result<()> {
+    let client = &client.with_leader_wait(None);
+    set_role(client, id, new_role).await?;
+    let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
+    loop {
+        let node = find(client, id).await?;
+        let is_raft_updated = match &node.manager_status {
+            Some(status) => {
+                new_role == NodeRole::Manager && status.reachability() == Reachability::Reachable
+            }
+            None => new_role == NodeRole::Worker,
+        };
+        if node.role() == new_role && is_raft_updated {
+            return Ok(());
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "node {} did not become a {} within {} s; the change continues in the background",
+            node.hostname(),
+            role(new_role),
+            ROLE_CHANGE_TIMEOUT.as_secs()
+        );
+        sleep(POLL_INTERVAL).await;
+    }
 }

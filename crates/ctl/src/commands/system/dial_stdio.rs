@@ -1,5 +1,10 @@
 //! `swarmctl system dial-stdio`: the remote end of an `ssh://` connection.
 
+use std::io::ErrorKind;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
 use anyhow::{Context, Result};
 use clap::Args;
 use tokio::io::{AsyncWriteExt, copy, stdin, stdout};
@@ -16,6 +21,9 @@ impl DialStdioFlags {
     pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         let path = target.local_socket()?;
         let daemon = UnixStream::connect(&path).await;
+        if daemon.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+            reexec_with_sudo(&path);
+        }
         let daemon = daemon.with_context(|| format!("failed to connect to {}", path.display()))?;
         let (mut reader, mut writer) = daemon.into_split();
         let upstream = async {
@@ -32,5 +40,16 @@ impl DialStdioFlags {
             }
         }
         Ok(())
+    }
+}
+
+/// Replaces the process with the same command under sudo, which succeeds if the user may run it without a password.
+/// Returns if sudo cannot be started, or if this process was already started by it.
+fn reexec_with_sudo(socket: &Path) {
+    let Ok(program) = std::env::current_exe() else { return };
+    if !nix::unistd::geteuid().is_root() {
+        let host = format!("unix://{}", socket.display());
+        let mut sudo = Command::new("sudo");
+        let _ = sudo.arg("-n").arg(program).args(["--host", &host, "system", "dial-stdio"]).exec();
     }
 }

@@ -1,0 +1,171 @@
+//! `swarmctl init USER@HOST`: installs swarmd on a host over SSH, creates a cluster on it, and saves a context for it.
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use clap::Args;
+use swarm_api::data_path;
+use swarm_client::config::ConfigError;
+use swarm_client::config::context::Context;
+use swarm_client::config::store::ContextStore;
+use swarm_client::ssh::Destination;
+
+use super::InitFlags;
+use crate::client::Client;
+use crate::client::target::DaemonTarget;
+use crate::commands::cluster::unlock_key;
+use crate::output;
+use crate::provision::facts::Facts;
+use crate::provision::host::{Host, warn_without_systemd};
+use crate::provision::login::{Login, LoginFlags};
+use crate::provision::package::{PackageFlags, Packages};
+use crate::provision::preflight::{MANAGEMENT_PORT, Ports};
+use crate::provision::progress::{Progress, Status};
+use crate::provision::{DESTINATION_LABEL, cancel_on_interrupt};
+
+/// Options of `init` for a remote host.
+#[derive(Args, Debug)]
+pub struct RemoteFlags {
+    /// Install swarmd on this host over SSH and create a context for it (format: [ssh://][USER@]HOST[:PORT])
+    #[arg(value_name = "USER@HOST", conflicts_with = "force_new_cluster")]
+    pub destination: Option<Destination>,
+    /// Name of the new context (default: the hostname)
+    #[arg(long, value_name = "NAME", requires = "destination")]
+    context_name: Option<String>,
+    /// Add a sudo rule that lets the SSH user connect to swarmd without a password, which is equivalent to root access
+    #[arg(long, requires = "destination")]
+    grant_access: bool,
+    #[command(flatten)]
+    package: PackageFlags,
+    #[command(flatten)]
+    login: LoginFlags,
+}
+
+impl RemoteFlags {
+    /// Rejects the shared options that have no effect on a local node.
+    pub fn reject_unused(&self) -> Result<()> {
+        if self.package.package.is_some() || self.login.sudo_password_file.is_some() {
+            bail!("--package and --sudo-password-file require the USER@HOST argument");
+        }
+        Ok(())
+    }
+}
+
+/// A cluster on a host whose changes are not yet committed.
+struct Prepared {
+    client: Client,
+    context: Context,
+    facts: Facts,
+    is_autolock_new: bool,
+}
+
+/// Creates the cluster on `destination` and makes its context the current one.
+pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
+    flags.build_request()?;
+    let (packages, store) = (Packages::find(&flags.remote.package)?, ContextStore::open()?);
+    let login = Login::new(&flags.remote.login).await?.connect(destination).await;
+    let mut host = login.with_context(|| destination.to_string())?;
+    let (cancel, progress) = (cancel_on_interrupt(), Progress::new());
+    let status = progress.status(destination);
+    let steps = prepare(flags, &mut host, &packages, &store, &status);
+    let result = cancel.run_until_cancelled(steps).await;
+    let prepared = match result.unwrap_or_else(|| Err(anyhow!("interrupted"))) {
+        Ok(prepared) => prepared,
+        Err(error) => return Err(host.revert(error).await.context(destination.to_string())),
+    };
+    host.commit().await.with_context(|| destination.to_string())?;
+    warn_without_systemd(&prepared.facts, &status);
+    drop(status);
+    match store.add(&prepared.context) {
+        Ok(()) | Err(ConfigError::AlreadyExists(_)) => store.set_current(&prepared.context.name)?,
+        Err(error) => return Err(error.into()),
+    }
+    print_summary(&prepared).await
+}
+
+async fn prepare(
+    flags: &InitFlags,
+    host: &mut Host,
+    packages: &Packages,
+    store: &ContextStore,
+    status: &Status<'_>,
+) -> Result<Prepared> {
+    let facts = host.inspect(status).await?;
+    let context = new_context(&flags.remote, &facts, &host.destination, store)?;
+    if host.needs_password && !flags.remote.grant_access {
+        bail!(
+            "a context cannot enter a sudo password: log in as root, or use --grant-access to let \
+             this user connect to swarmd without a password"
+        );
+    }
+    match &facts.membership {
+        Some(membership) if membership.is_manager => host.begin().await?,
+        Some(_) => bail!("the host is a worker of a cluster: run 'swarmctl leave' on it first"),
+        None => {
+            host.install(&facts, packages, ports(flags)?, status).await?;
+            host.call("create the cluster", &["expect_init"]).await?;
+        }
+    }
+    if flags.remote.grant_access && facts.uses_sudo {
+        host.call("add the sudo rule", &["grant_access"]).await?;
+    }
+    // ssh may prompt again, which would garble a status line.
+    status.clear();
+    let endpoint = host.destination.to_endpoint().to_string();
+    let client = Client::connect(&DaemonTarget::from_host(&endpoint)).await?;
+    let (node_id, is_autolock_new) = match &facts.membership {
+        Some(membership) => (membership.node_id.clone(), false),
+        None => {
+            status.set("creating the cluster");
+            flags.create_cluster(&client).await?
+        }
+    };
+    let update = client.update_node(&node_id, |spec| -> Result<()> {
+        let labels = &mut spec.annotations.get_or_insert_default().labels;
+        labels.insert(DESTINATION_LABEL.to_owned(), host.destination.to_string());
+        Ok(())
+    });
+    update.await.map_err(|error| client.convert_error(error))?;
+    Ok(Prepared { client, context, facts, is_autolock_new })
+}
+
+/// Returns the context for the host. Fails if its name is used by a context for another host.
+fn new_context(
+    flags: &RemoteFlags,
+    facts: &Facts,
+    destination: &Destination,
+    store: &ContextStore,
+) -> Result<Context> {
+    let name = flags.context_name.clone().unwrap_or_else(|| facts.hostname.clone());
+    let endpoint = destination.to_endpoint().to_string();
+    match store.get(&name) {
+        Ok(existing) if existing.hosts.contains(&endpoint) => Ok(existing),
+        Ok(_) => bail!("context {name} already exists: specify another name with --context-name"),
+        Err(ConfigError::NotFound(_)) => {
+            Ok(Context { name, description: String::new(), hosts: vec![endpoint], tls_files: None })
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn ports(flags: &InitFlags) -> Result<Ports> {
+    let listen_port = flags.listen_addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    Ok(Ports {
+        management: listen_port.unwrap_or(MANAGEMENT_PORT),
+        data_path: data_path::resolve_port(flags.data_path_port)?,
+    })
+}
+
+async fn print_summary(prepared: &Prepared) -> Result<()> {
+    let hostname = &prepared.facts.hostname;
+    output::line(match prepared.facts.membership {
+        Some(_) => format!("{hostname} is already a manager; its cluster was not changed."),
+        None => format!("Swarm initialized: {hostname} is now a manager."),
+    })?;
+    output::line(format_args!("Current context is now \"{}\".\n", prepared.context.name))?;
+    output::line("To add nodes to this swarm, run the following command:\n")?;
+    output::line("    swarmctl node add USER@HOST...")?;
+    if prepared.is_autolock_new {
+        output::line("")?;
+        unlock_key::print_key(&prepared.client).await?;
+    }
+    Ok(())
+}

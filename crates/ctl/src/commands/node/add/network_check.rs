@@ -1,0 +1,156 @@
+//! Verifies that a new node exchanges container traffic with the existing nodes, by probing the ingress network.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use swarm_api::{DiagnoseNetworksRequest, ListNetworksRequest, NetworkDiagnosis, Node};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::client::{Client, call};
+use crate::commands::cluster::Role;
+
+/// Time for the network state to reach all nodes and for their tunnels to connect.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
+
+/// Network verification for all new hosts.
+pub struct NetworkCheck {
+    client: Client,
+    /// `None` if the cluster has no ingress network.
+    network_id: Option<String>,
+    /// Hostnames of the nodes that were ready before the command started, by ID.
+    peers: BTreeMap<String, String>,
+    /// Start time and results of the latest probe. A probe involves every node, so concurrent hosts share it.
+    latest: Mutex<Option<(Instant, Vec<NetworkDiagnosis>)>>,
+}
+
+/// Connectivity of one node.
+#[derive(Debug, Default, PartialEq)]
+struct Connectivity {
+    /// Reason that the leader cannot run a probe on the node.
+    probe_error: Option<String>,
+    /// Hostnames of the peers that exchange no traffic with the node.
+    unreachable: Vec<String>,
+    /// Whether packets of the network's MTU are dropped on a path.
+    drops_large_packets: bool,
+}
+
+impl NetworkCheck {
+    /// Prepares a check against `nodes`.
+    pub async fn new(client: &Client, nodes: &[Node]) -> Result<Self> {
+        let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
+        let network_id = networks.into_iter().find(|n| n.is_ingress()).map(|network| network.id);
+        let ready = nodes.iter().filter(|node| node.is_ready());
+        let peers = ready.map(|node| (node.id.clone(), node.hostname().to_owned())).collect();
+        Ok(Self { client: client.clone(), network_id, peers, latest: Mutex::default() })
+    }
+
+    /// Fails if the node reaches no peer, or if a future manager is unreachable. Returns other problems as warnings,
+    /// because they can be caused by a peer or by NAT.
+    pub async fn verify(&self, node_id: &str, role: Role) -> Result<Vec<String>> {
+        let Some(network_id) = &self.network_id else {
+            return Ok(vec!["the network was not verified: there is no ingress network".into()]);
+        };
+        let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
+        let Connectivity { probe_error, unreachable, drops_large_packets } = loop {
+            let result = evaluate(&self.probe(network_id).await?, node_id, &self.peers);
+            if result == Connectivity::default() || Instant::now() >= deadline {
+                break result;
+            }
+            sleep(RETRY_DELAY).await;
+        };
+        let mut warnings = Vec::new();
+        if !unreachable.is_empty() {
+            let problem = format!(
+                "no container traffic passes between this host and {}: allow the UDP data path \
+                 ports (by default 4789 and 4790) between the nodes",
+                unreachable.join(", ")
+            );
+            if unreachable.len() == self.peers.len() {
+                bail!(problem);
+            }
+            warnings.push(problem);
+        }
+        if let Some(error) = probe_error {
+            let problem = format!("the managers cannot reach TCP port 2377 of this host: {error}");
+            if role == Role::Manager {
+                bail!(problem);
+            }
+            warnings.push(problem);
+        }
+        if drops_large_packets {
+            warnings.push("large packets are dropped: run 'swarmctl network verify'".into());
+        }
+        Ok(warnings)
+    }
+
+    /// Returns the results of a probe that started after this call.
+    async fn probe(&self, network_id: &str) -> Result<Vec<NetworkDiagnosis>> {
+        let requested_at = Instant::now();
+        let mut latest = self.latest.lock().await;
+        if let Some((_, results)) = latest.as_ref().filter(|(start, _)| *start >= requested_at) {
+            return Ok(results.clone());
+        }
+        let start = Instant::now();
+        let request = DiagnoseNetworksRequest { networks: vec![network_id.into()], refresh: true };
+        let results = match self.client.diagnostics().diagnose_networks(request).await {
+            Ok(response) => response.into_inner().diagnoses,
+            Err(status) => return Err(self.client.status_to_error(status).await),
+        };
+        *latest = Some((start, results.clone()));
+        Ok(results)
+    }
+}
+
+/// Evaluates the round trips between the node and each peer, which either of them may have measured.
+fn evaluate(
+    results: &[NetworkDiagnosis],
+    node_id: &str,
+    peers: &BTreeMap<String, String>,
+) -> Connectivity {
+    let result_of = |id: &str| results.iter().find(|result| result.node_id == id);
+    // Returns whether the path carries packets of the full size, or `None` if it carries none.
+    let round_trip = |from: &str, to: &str| {
+        let probe = result_of(from)?.probe_result.as_ref()?;
+        let path = probe.paths.iter().find(|path| path.node_id == to && path.rtt.is_some())?;
+        Some(path.path_mtu >= probe.mtu)
+    };
+    let probe_error = match result_of(node_id) {
+        Some(result) => result.probe_result.is_none().then(|| result.error.clone()),
+        None => Some("the node has no address in the ingress network".to_owned()),
+    };
+    let mut connectivity = Connectivity { probe_error, ..Connectivity::default() };
+    for (peer, hostname) in peers {
+        match round_trip(node_id, peer).max(round_trip(peer, node_id)) {
+            Some(is_full_size) => connectivity.drops_large_packets |= !is_full_size,
+            None => connectivity.unreachable.push(hostname.clone()),
+        }
+    }
+    connectivity
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{NetworkProbeResult, PeerPath};
+
+    use super::*;
+
+    fn reaches(from: &str, to: &str, path_mtu: u32) -> NetworkDiagnosis {
+        let rtt = Some(Default::default());
+        let paths = vec![PeerPath { node_id: to.into(), rtt, path_mtu, ..Default::default() }];
+        let probe_result = Some(NetworkProbeResult { mtu: 1400, paths, ..Default::default() });
+        NetworkDiagnosis { node_id: from.into(), probe_result, ..Default::default() }
+    }
+
+    #[test]
+    fn accepts_round_trip_from_either_side() {
+        let peers = [("a".into(), "m1".into()), ("b".into(), "w1".into())].into();
+        let results = [reaches("new", "a", 1400), reaches("b", "new", 1400)];
+        assert_eq!(evaluate(&results, "new", &peers), Connectivity::default());
+        assert_eq!(evaluate(&results[..1], "new", &peers).unreachable, ["w1"]);
+        let partial = evaluate(&[reaches("b", "new", 1280)], "new", &peers);
+        assert!(partial.probe_error.is_some() && partial.drops_large_packets);
+    }
+}

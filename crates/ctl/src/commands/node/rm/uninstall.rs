@@ -1,0 +1,167 @@
+//! `swarmctl node rm --uninstall`: takes a node out of the cluster and removes swarmd from its host over SSH.
+//!
+//! The node object is removed last, so that an interrupted command can be repeated with the same arguments.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use swarm_api::{
+    ListNodesRequest, ListVolumesRequest, Node, NodeAvailability, NodeRole, RemoveNodeRequest,
+    VolumeCondition,
+};
+use swarm_client::ssh::Destination;
+
+use crate::client::{Client, call};
+use crate::commands::cluster::get_cluster;
+use crate::commands::node::{drain, find, role, update_spec};
+use crate::output;
+use crate::provision::DESTINATION_LABEL;
+use crate::provision::facts::Facts;
+use crate::provision::host::Host;
+use crate::provision::login::Login;
+use crate::provision::progress::Progress;
+
+/// Timeout for the tasks to move to other nodes. The script on the host gives up after 150 s without a request.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Removes nodes together with their installation.
+pub struct Uninstaller<'c> {
+    pub client: &'c Client,
+    pub login: Login,
+    pub force: bool,
+}
+
+impl Uninstaller<'_> {
+    /// Removes the node `reference`, which is a name, an ID or an SSH destination.
+    pub async fn remove(&self, reference: &str) -> Result<()> {
+        let (destination, named) = self.resolve(reference).await?;
+        let login = self.login.connect(&destination).await;
+        let mut host = login.with_context(|| destination.to_string())?;
+        let result = self.remove_from(&mut host, named).await;
+        let result = result.and(host.commit().await);
+        result.with_context(|| destination.to_string())
+    }
+
+    async fn resolve(&self, reference: &str) -> Result<(Destination, Option<Node>)> {
+        if reference.contains('@') || reference.starts_with("ssh://") {
+            return Ok((reference.parse()?, None));
+        }
+        let node = find(self.client, reference).await?;
+        let destination = recorded_destination(&node).with_context(|| {
+            format!("node {reference} has no {DESTINATION_LABEL} label: specify it as USER@HOST")
+        })?;
+        Ok((destination.parse()?, Some(node)))
+    }
+
+    async fn remove_from(&self, host: &mut Host, named: Option<Node>) -> Result<()> {
+        let facts = inspect(host).await?;
+        let nodes = call!(self.client, list_nodes, ListNodesRequest::default())?.nodes;
+        let node = self.identify(&facts, &host.destination, named, &nodes).await?;
+        if facts.is_installed {
+            host.call("uninstall swarmd", &["installation_format"]).await?;
+            let containers = host.call("list the containers", &["list_containers"]).await?;
+            let message = "the host has standalone containers: remove them, or use --force";
+            ensure!(self.force || containers.is_empty(), message);
+        }
+        let is_last = nodes.len() == 1 && node.is_some();
+        if let Some(node) = &node {
+            self.release(node, is_last).await?;
+        }
+        if facts.membership.is_some() {
+            host.call("leave the cluster", &["ctl", "leave", "--force"]).await?;
+        }
+        if facts.is_installed && !host.call("uninstall swarmd", &["uninstall"]).await?.is_empty() {
+            output::diagnostic(format_args!(
+                "{}: /var/lib/swarmd contains volumes and was not deleted",
+                host.destination
+            ));
+        }
+        if let Some(node) = node.filter(|_| !is_last) {
+            call!(self.client, remove_node, RemoveNodeRequest { node: node.id, force: true })?;
+        }
+        Ok(())
+    }
+
+    /// Returns the node that runs on the host, or that last did. Fails if the host belongs to another node or cluster.
+    async fn identify(
+        &self,
+        facts: &Facts,
+        destination: &Destination,
+        named: Option<Node>,
+        nodes: &[Node],
+    ) -> Result<Option<Node>> {
+        let node = match &facts.membership {
+            Some(membership) => {
+                let is_member = membership.cluster_id == get_cluster(self.client).await?.id;
+                ensure!(is_member, "the host is a member of another cluster");
+                nodes.iter().find(|node| node.id == membership.node_id)
+            }
+            None => nodes.iter().find(|node| {
+                let is_at_destination =
+                    recorded_destination(node).is_some_and(|d| *d == destination.to_string());
+                let is_named = named.as_ref().is_none_or(|named| named.id == node.id);
+                is_at_destination && is_named && node.is_down() && node.hostname() == facts.hostname
+            }),
+        };
+        if let Some(named) = named.filter(|named| node.is_none_or(|node| node.id != named.id)) {
+            bail!("this host does not run node {}: specify it as USER@HOST", named.hostname());
+        }
+        Ok(node.cloned())
+    }
+
+    /// Moves the tasks and the manager role off the node.
+    async fn release(&self, node: &Node, is_last: bool) -> Result<()> {
+        let (client, name) = (self.client, node.hostname());
+        if is_last {
+            ensure!(self.force, "{name} is the last node: use --force to delete the cluster");
+            return Ok(());
+        }
+        if client.info().await?.node_id == node.id {
+            bail!("this command is connected to {name}: connect to another manager to remove it");
+        }
+        if !self.force {
+            let drain = update_spec(client, &node.id, |spec| {
+                spec.set_availability(NodeAvailability::Drain);
+                Ok(())
+            });
+            drain.await?;
+            drain::wait(client, &node.id, DRAIN_TIMEOUT).await?;
+            self.check_volumes(node).await?;
+        }
+        if node.role() == NodeRole::Manager || node.desired_role() == NodeRole::Manager {
+            role::change_and_wait(client, &node.id, NodeRole::Worker).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the node has the current copy of a managed volume.
+    async fn check_volumes(&self, node: &Node) -> Result<()> {
+        let summaries = call!(self.client, list_volumes, ListVolumesRequest::default())?.volumes;
+        for summary in summaries.iter().filter(|summary| summary.node_id == node.id) {
+            if summary.volume.as_ref().is_some_and(|v| v.condition() != VolumeCondition::Missing) {
+                bail!(
+                    "the drained node has the only current copy of volume {}: move it with \
+                     'swarmctl volume move', or use --force",
+                    summary.name
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the properties of the host. Starts an installed daemon first, because it is needed to leave the cluster.
+async fn inspect(host: &mut Host) -> Result<Facts> {
+    let progress = Progress::new();
+    let status = progress.status(&host.destination);
+    let facts = host.inspect(&status).await?;
+    if !facts.is_installed || facts.is_running {
+        return Ok(facts);
+    }
+    host.call("start swarmd", &["start_daemon"]).await?;
+    host.facts().await
+}
+
+fn recorded_destination(node: &Node) -> Option<&String> {
+    node.spec.as_ref()?.annotations.as_ref()?.labels.get(DESTINATION_LABEL)
+}

@@ -1,0 +1,177 @@
+//! Finds the available packages and selects one for a host, by the architecture and format in its file name.
+
+mod file;
+mod installation;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use tokio::sync::OnceCell;
+
+use super::facts::Facts;
+pub use file::{Format, PackageFile};
+
+/// Supported architectures: the kernel's name and Debian's name.
+const ARCHITECTURES: [[&str; 2]; 2] = [["x86_64", "amd64"], ["aarch64", "arm64"]];
+
+/// The `--package` option.
+#[derive(Args, Debug, Default)]
+pub struct PackageFlags {
+    /// Package to install (deb, rpm or tar), or a release directory from which one is selected for each host (default:
+    /// the binaries or packages next to swarmctl)
+    #[arg(long, value_name = "FILE|DIR")]
+    pub package: Option<PathBuf>,
+}
+
+/// The packages to select from.
+pub struct Packages {
+    candidates: Vec<Package>,
+    /// Location of the packages, for messages.
+    origin: String,
+}
+
+/// A package that has not necessarily been read yet.
+pub struct Package {
+    source: Source,
+    format: Format,
+    /// `None` if the file name does not include it. The installation then fails on a host with another architecture.
+    architecture: Option<&'static str>,
+    file: OnceCell<PackageFile>,
+}
+
+#[derive(Clone)]
+enum Source {
+    File(PathBuf),
+    /// Directory with the binaries of the local installation.
+    Installation(PathBuf),
+}
+
+impl Packages {
+    /// Lists the packages that `flags` refers to.
+    pub fn find(flags: &PackageFlags) -> Result<Self> {
+        let Some(path) = &flags.package else { return Self::next_to_executable() };
+        let origin = path.display().to_string();
+        let metadata = path.metadata().with_context(|| format!("invalid --package {origin}"))?;
+        let candidates = match metadata.is_dir() {
+            true => list_directory(path)?,
+            false => Package::from_path(path.clone()).into_iter().collect(),
+        };
+        if candidates.is_empty() {
+            bail!(
+                "invalid --package {origin}: expected a .deb, .rpm, .tar.gz or .tar package of \
+                 swarmd, or a directory that contains one"
+            );
+        }
+        Ok(Self { candidates, origin })
+    }
+
+    fn next_to_executable() -> Result<Self> {
+        let executable = std::env::current_exe().context("failed to locate swarmctl")?;
+        let dir = executable.parent().context("failed to locate swarmctl")?;
+        let mut candidates = list_directory(dir).unwrap_or_default();
+        if dir.join("swarmd").is_file() {
+            let architecture = Some(std::env::consts::ARCH);
+            candidates.retain(|package| package.architecture != architecture);
+            let source = Source::Installation(dir.to_owned());
+            let file = OnceCell::new();
+            candidates.push(Package { source, format: Format::Tar, architecture, file });
+        }
+        Ok(Self { candidates, origin: dir.display().to_string() })
+    }
+
+    /// Returns the package for the host. The distribution's format takes precedence over an archive.
+    pub fn select(&self, facts: &Facts) -> Result<&Package> {
+        let (architecture, origin) = (facts.architecture.as_str(), &self.origin);
+        if !ARCHITECTURES.iter().any(|[name, _]| *name == architecture) {
+            bail!("the architecture {architecture} is not supported: expected x86_64 or aarch64");
+        }
+        let fits = |p: &&Package| p.architecture.is_none_or(|name| name == architecture);
+        let matching: Vec<&Package> = self.candidates.iter().filter(fits).collect();
+        if matching.is_empty() {
+            bail!(
+                "the host's architecture is {architecture}, but {origin} provides no package for \
+                 it: specify a package or a release directory with --package"
+            );
+        }
+        let formats =
+            [(Format::Deb, facts.has_dpkg), (Format::Rpm, facts.has_rpm), (Format::Tar, true)];
+        for (format, _) in formats.into_iter().filter(|(_, is_supported)| *is_supported) {
+            let mut packages = matching.iter().copied().filter(|p| p.format == format);
+            match (packages.next(), packages.next()) {
+                (None, _) => {}
+                (Some(package), None) => return Ok(package),
+                _ => bail!("{origin} contains several versions: specify one with --package"),
+            }
+        }
+        bail!("the host's package manager cannot install {origin}: use the .tar.gz package")
+    }
+}
+
+impl Package {
+    fn from_path(path: PathBuf) -> Option<Self> {
+        let name = path.file_name()?.to_str()?;
+        let format = Format::from_name(name)?;
+        let names = ARCHITECTURES.iter().find(|names| names.iter().any(|n| name.contains(n)));
+        let architecture = names.map(|[name, _]| *name);
+        Some(Self { source: Source::File(path), format, architecture, file: OnceCell::new() })
+    }
+
+    /// Returns the file with its checksum. The work is done once for all hosts.
+    pub async fn open(&self) -> Result<&PackageFile> {
+        let (source, format) = (self.source.clone(), self.format);
+        let read = move || match source {
+            Source::File(path) => PackageFile::read(path, format),
+            Source::Installation(dir) => PackageFile::from_archive(installation::archive(&dir)?),
+        };
+        self.file.get_or_try_init(|| async { tokio::task::spawn_blocking(read).await? }).await
+    }
+}
+
+fn list_directory(dir: &Path) -> Result<Vec<Package>> {
+    let entries = dir.read_dir().with_context(|| format!("failed to read {}", dir.display()))?;
+    let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let packages = names.filter(|name| is_package_name(name));
+    Ok(packages.filter_map(|name| Package::from_path(dir.join(name))).collect())
+}
+
+/// Returns whether `name` is a product name followed by a version, and not an archive of debug symbols.
+fn is_package_name(name: &str) -> bool {
+    let rest = ["swarmd_", "swarmd-", "swarm-"].iter().find_map(|prefix| name.strip_prefix(prefix));
+    rest.is_some_and(|rest| rest.starts_with(char::is_numeric) && !rest.contains("-debug"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn select(names: &[&str], architecture: &str, has_dpkg: bool) -> Result<PathBuf> {
+        let dir = tempfile::tempdir().unwrap();
+        names.iter().for_each(|name| std::fs::write(dir.path().join(name), "").unwrap());
+        let packages = Packages::find(&PackageFlags { package: Some(dir.path().into()) })?;
+        let facts = Facts { architecture: architecture.into(), has_dpkg, ..Facts::default() };
+        let Source::File(path) = &packages.select(&facts)?.source else { panic!("not a file") };
+        Ok(path.strip_prefix(dir.path())?.to_owned())
+    }
+
+    #[test]
+    fn selects_by_architecture_and_package_manager() {
+        let names = [
+            "swarmd_1.0_amd64.deb",
+            "swarmd_1.0_arm64.deb",
+            "swarmd-1.0-1.x86_64.rpm",
+            "swarm-1.0-x86_64.tar.gz",
+            "swarm-1.0-x86_64-debug.tar.gz",
+        ];
+        assert_eq!(select(&names, "aarch64", true).unwrap(), Path::new(names[1]));
+        assert_eq!(select(&names, "x86_64", false).unwrap(), Path::new(names[3]));
+        let error = |names: &[&str], architecture, has_dpkg| {
+            select(names, architecture, has_dpkg).unwrap_err().to_string()
+        };
+        assert!(error(&names, "aarch64", false).contains("cannot install"));
+        assert!(error(&names, "riscv64", true).contains("not supported"));
+        assert!(error(&names[..1], "aarch64", true).contains("provides no package"));
+        assert!(error(&[names[0], "swarmd_2_amd64.deb"], "x86_64", true).contains("several"));
+        assert!(error(&["notes.txt"], "x86_64", true).starts_with("invalid --package"));
+    }
+}

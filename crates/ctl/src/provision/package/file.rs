@@ -1,0 +1,129 @@
+//! A package file and its checksum. All functions perform blocking I/O.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail};
+use aws_lc_rs::digest::{Context, SHA256};
+use tempfile::TempPath;
+
+/// File in a release directory that lists the checksums of the packages.
+const CHECKSUMS_FILE: &str = "SHA256SUMS";
+/// Upper bound for the ratio of the extracted size to the size of a compressed package.
+const COMPRESSION_RATIO: u64 = 4;
+const READ_BUFFER_SIZE: usize = 1 << 20;
+
+/// Format of a package.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    Deb,
+    Rpm,
+    Tar,
+}
+
+impl Format {
+    /// Returns the format that a file name or URL indicates.
+    pub fn from_name(name: &str) -> Option<Self> {
+        let suffixes =
+            [(".deb", Self::Deb), (".rpm", Self::Rpm), (".tar.gz", Self::Tar), (".tar", Self::Tar)];
+        suffixes.into_iter().find(|(suffix, _)| name.ends_with(suffix)).map(|(_, format)| format)
+    }
+
+    /// Returns the function of the script that installs this format.
+    pub fn install_function(self) -> &'static str {
+        match self {
+            Self::Deb => "install_deb",
+            Self::Rpm => "install_rpm",
+            Self::Tar => "install_tar",
+        }
+    }
+}
+
+/// A package that is ready to be uploaded.
+#[derive(Debug)]
+pub struct PackageFile {
+    pub path: PathBuf,
+    /// Name for messages.
+    pub name: String,
+    pub format: Format,
+    pub size: u64,
+    /// Bytes needed for the package, its extracted files and the installed files.
+    pub required_space: u64,
+    /// Hexadecimal SHA-256 checksum.
+    pub sha256: String,
+    /// Deletes a generated archive on drop.
+    _temporary: Option<TempPath>,
+}
+
+impl PackageFile {
+    /// Reads the file. Fails if its directory has a checksum list with another checksum for it.
+    pub(super) fn read(path: PathBuf, format: Format) -> Result<Self> {
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let package = Self::new(path, name, format, None)?;
+        let list_path = package.path.with_file_name(CHECKSUMS_FILE);
+        let list = match std::fs::read_to_string(&list_path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(package),
+            list => list.with_context(|| format!("failed to read {}", list_path.display()))?,
+        };
+        if listed_checksum(&list, &package.name).is_some_and(|sum| sum != package.sha256) {
+            bail!("{} does not match its checksum in {}", package.name, list_path.display());
+        }
+        Ok(package)
+    }
+
+    /// Reads an archive of the local installation.
+    pub(super) fn from_archive(archive: TempPath) -> Result<Self> {
+        let name = "the local installation".to_owned();
+        Self::new(archive.to_path_buf(), name, Format::Tar, Some(archive))
+    }
+
+    fn new(path: PathBuf, name: String, format: Format, temp: Option<TempPath>) -> Result<Self> {
+        let (size, sha256) =
+            checksum(&path).with_context(|| format!("failed to read {}", path.display()))?;
+        let is_compressed = path.extension().is_none_or(|extension| extension != "tar");
+        let extracted = if is_compressed { size * COMPRESSION_RATIO } else { size };
+        let required_space = size + 2 * extracted;
+        Ok(Self { path, name, format, size, required_space, sha256, _temporary: temp })
+    }
+}
+
+fn checksum(path: &Path) -> io::Result<(u64, String)> {
+    let (mut file, mut context) = (File::open(path)?, Context::new(&SHA256));
+    let (mut buffer, mut size) = (vec![0; READ_BUFFER_SIZE], 0);
+    loop {
+        let length = file.read(&mut buffer)?;
+        if length == 0 {
+            return Ok((size, hex::encode(context.finish())));
+        }
+        context.update(&buffer[..length]);
+        size += length as u64;
+    }
+}
+
+/// Returns the checksum of `name` in the output of `sha256sum`.
+fn listed_checksum<'l>(list: &'l str, name: &str) -> Option<&'l str> {
+    let mut entries = list.lines().filter_map(|line| line.split_once(' '));
+    let is_match =
+        |file: &str| file.trim_start_matches([' ', '*']).trim_start_matches("./") == name;
+    entries.find(|(_, file)| is_match(file)).map(|(checksum, _)| checksum)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verifies_listed_checksum() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.deb");
+        std::fs::write(&path, "abc").unwrap();
+        let package = PackageFile::read(path.clone(), Format::Deb).unwrap();
+        assert!(package.sha256.starts_with("ba7816bf") && package.size == 3);
+        let list = format!("00  b.deb\n{}  a.deb\n", package.sha256);
+        std::fs::write(dir.path().join(CHECKSUMS_FILE), list).unwrap();
+        assert!(PackageFile::read(path.clone(), Format::Deb).is_ok());
+        std::fs::write(&path, "abd").unwrap();
+        assert!(PackageFile::read(path, Format::Deb).is_err());
+    }
+}

@@ -1,0 +1,73 @@
+//! Builds an archive from the locally installed binaries, in the layout of a release archive but without documentation.
+
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use tar::{Builder, Header};
+use tempfile::TempPath;
+
+/// Top-level directory of the archive.
+const ROOT: &str = "swarm";
+const WRITE_BUFFER_SIZE: usize = 1 << 20;
+
+/// Path, mode and content of the files other than binaries.
+const FILES: &[(&str, u32, &str)] = &[
+    ("install.sh", 0o755, include_str!("../../../../../deploy/install.sh")),
+    ("share/swarm/docker-stub", 0o755, include_str!("../../../../../deploy/docker-stub")),
+    (
+        "lib/systemd/system/swarmd.service",
+        0o644,
+        include_str!("../../../../../deploy/systemd/swarmd.service"),
+    ),
+];
+
+/// Writes the archive for the binaries in `dir` to a temporary file. Performs blocking I/O.
+pub fn archive(dir: &Path) -> Result<TempPath> {
+    write_archive(dir)
+        .with_context(|| format!("failed to archive the binaries in {}", dir.display()))
+}
+
+fn write_archive(dir: &Path) -> io::Result<TempPath> {
+    let (file, path) = tempfile::Builder::new().suffix(".tar").tempfile()?.into_parts();
+    let mut archive = Builder::new(BufWriter::with_capacity(WRITE_BUFFER_SIZE, file));
+    for &(name, mode, content) in FILES {
+        let mut header = Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(mode);
+        archive.append_data(&mut header, format!("{ROOT}/{name}"), content.as_bytes())?;
+    }
+    for entry in dir.read_dir()? {
+        let entry = entry?;
+        if let Some(name) = entry.file_name().to_str().filter(|name| is_binary_name(name)) {
+            archive.append_path_with_name(entry.path(), format!("{ROOT}/bin/{name}"))?;
+        }
+    }
+    archive.into_inner()?.flush()?;
+    Ok(path)
+}
+
+fn is_binary_name(name: &str) -> bool {
+    let is_helper = |suffix: &str| suffix.bytes().all(|byte| byte.is_ascii_lowercase());
+    matches!(name, "swarmd" | "swarmctl") || name.strip_prefix("swarmd-").is_some_and(is_helper)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn includes_every_systemd_unit() {
+        let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/systemd");
+        for unit in units.read_dir().unwrap() {
+            let path = format!("lib/systemd/system/{}", unit.unwrap().file_name().display());
+            assert!(FILES.iter().any(|(name, ..)| *name == path), "{path} is missing");
+        }
+    }
+
+    #[test]
+    fn selects_only_binaries() {
+        assert!(["swarmd", "swarmctl", "swarmd-shim"].into_iter().all(is_binary_name));
+        assert!(!["swarmd.d", "swarmd-shim.d", "swarmd-1.rpm"].into_iter().any(is_binary_name));
+    }
+}

@@ -1,0 +1,122 @@
+//! Checks whether a host can become a node. Pure.
+
+use swarm_api::size::format_binary;
+
+use super::facts::Facts;
+
+/// Default TCP port for cluster management.
+pub const MANAGEMENT_PORT: u16 = 2377;
+/// Oldest supported kernel, as major and minor version.
+const MIN_KERNEL: (u32, u32) = (5, 12);
+/// Minimum free space for the state directory, in bytes.
+const MIN_STATE_SPACE: u64 = 512 << 20;
+/// Maximum difference between the clocks, in seconds.
+const MAX_CLOCK_OFFSET: u64 = 300;
+
+/// Ports that the node will bind.
+#[derive(Debug, Clone, Copy)]
+pub struct Ports {
+    pub management: u16,
+    /// UDP port for unencrypted traffic. Encrypted traffic uses the next port.
+    pub data_path: u16,
+}
+
+/// Returns the reasons that the host cannot become a node. `install_space` is the number of bytes that the package needs.
+pub fn find_problems(facts: &Facts, ports: Ports, install_space: u64) -> Vec<String> {
+    let mut problems = check_system(facts);
+    problems.extend(check_ports(facts, ports));
+    for (dir, free, required) in [
+        ("/usr/local", facts.free_install_space, install_space),
+        ("/var/lib", facts.free_state_space, MIN_STATE_SPACE),
+    ] {
+        if free < required {
+            let (free, required) = (format_binary(free), format_binary(required));
+            problems.push(format!("{dir} has {free} of free space, but {required} is required"));
+        }
+    }
+    if facts.has_cluster_state && facts.membership.is_none() {
+        problems.push(
+            "/var/lib/swarmd contains the state of a cluster member: start swarmd to resume that \
+             membership, and run 'swarmctl leave' on the host to end it"
+                .into(),
+        );
+    }
+    problems
+}
+
+fn check_system(facts: &Facts) -> Vec<String> {
+    let mut problems = Vec::new();
+    if kernel_version(&facts.kernel).is_none_or(|version| version < MIN_KERNEL) {
+        let ((major, minor), kernel) = (MIN_KERNEL, &facts.kernel);
+        problems.push(format!("the kernel is {kernel}, but {major}.{minor} or later is required"));
+    }
+    if !facts.has_cgroups {
+        problems.push("no cgroup hierarchy is mounted at /sys/fs/cgroup".into());
+    }
+    if !facts.is_installed && !facts.has_glibc {
+        problems.push("the packages require glibc, which this distribution does not use".into());
+    } else if !facts.is_installed && !facts.has_libseccomp {
+        problems.push("libseccomp is missing: install libseccomp2 or libseccomp".into());
+    }
+    let offset = facts.clock_offset.unsigned_abs();
+    if offset > MAX_CLOCK_OFFSET {
+        let direction = if facts.clock_offset > 0 { "ahead of" } else { "behind" };
+        problems.push(format!(
+            "the clock is {offset} s {direction} the clock of this machine, but at most \
+             {MAX_CLOCK_OFFSET} s is allowed: synchronize both with NTP"
+        ));
+    }
+    if let Err(error) = swarm_api::name::validate_node_hostname(&facts.hostname) {
+        problems.push(error.to_string());
+    }
+    problems
+}
+
+fn check_ports(facts: &Facts, ports: Ports) -> Vec<String> {
+    let tcp = facts.tcp_ports.get(&ports.management).map(|port| ("TCP", port));
+    // A running daemon can hold the UDP ports itself.
+    let udp = facts.udp_ports.range(ports.data_path..=ports.data_path.saturating_add(1));
+    let udp = udp.filter(|_| !facts.is_running).map(|port| ("UDP", port));
+    let in_use = tcp.into_iter().chain(udp);
+    in_use.map(|(protocol, port)| format!("{protocol} port {port} is already in use")).collect()
+}
+
+fn kernel_version(release: &str) -> Option<(u32, u32)> {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problems(change: fn(&mut Facts)) -> String {
+        let mut facts = Facts {
+            kernel: "5.12-rc1".into(),
+            hostname: "w1".into(),
+            free_install_space: 100,
+            free_state_space: MIN_STATE_SPACE,
+            has_cgroups: true,
+            has_glibc: true,
+            has_libseccomp: true,
+            ..Facts::default()
+        };
+        change(&mut facts);
+        find_problems(&facts, Ports { management: 2377, data_path: 4789 }, 100).join("\n")
+    }
+
+    #[test]
+    fn reports_each_unmet_requirement() {
+        assert_eq!(problems(|_| {}), "");
+        assert!(problems(|f| f.kernel = "5.9.100".into()).contains("5.12 or later"));
+        assert!(problems(|f| f.has_cgroups = false).contains("cgroup"));
+        assert!(problems(|f| f.has_glibc = false).contains("glibc"));
+        assert!(problems(|f| f.has_libseccomp = false).contains("libseccomp"));
+        assert!(problems(|f| f.clock_offset = -301).contains("301 s behind"));
+        assert!(problems(|f| f.tcp_ports = [2377].into()).contains("TCP port 2377"));
+        assert!(problems(|f| f.udp_ports = [4790].into()).contains("UDP port 4790"));
+        assert!(problems(|f| f.free_install_space = 99).contains("/usr/local"));
+        assert!(problems(|f| f.free_state_space = 0).contains("/var/lib"));
+        assert!(problems(|f| f.has_cluster_state = true).contains("cluster member"));
+    }
+}

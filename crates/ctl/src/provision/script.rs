@@ -1,0 +1,47 @@
+//! The POSIX shell scripts that run on a host, and the quoting of their arguments.
+
+use anyhow::{Result, ensure};
+
+/// Obtains root privileges and starts a new shell on the same input.
+pub const ELEVATE: &str = include_str!("script/elevate.sh");
+
+/// Functions that install swarmd, start it and join a cluster.
+pub const INSTALL: &str = include_str!("script/install.sh");
+
+/// The script that executes the requests of a session.
+pub const SERVER: &str = concat!(
+    include_str!("script/install.sh"),
+    include_str!("script/facts.sh"),
+    include_str!("script/remove.sh"),
+    include_str!("script/serve.sh"),
+);
+
+/// Formats a command and its arguments as one line of shell code.
+pub fn command_line(words: &[&str]) -> Result<String> {
+    let has_control = words.iter().any(|word| word.contains(char::is_control));
+    ensure!(!has_control, "invalid argument: control characters are not allowed");
+    Ok(shlex::try_join(words.iter().copied())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn scripts_have_valid_syntax() {
+        for script in [ELEVATE, SERVER] {
+            assert!(Command::new("sh").args(["-n", "-c", script]).status().unwrap().success());
+        }
+    }
+
+    #[test]
+    fn arguments_are_passed_verbatim() {
+        let argument = "a 'b' \"$(c)\"; \\d `e`";
+        let line = command_line(&["printf", "%s", argument]).unwrap();
+        let output = Command::new("sh").args(["-c", &line]).output().unwrap();
+        assert_eq!(output.stdout, argument.as_bytes());
+        assert!(command_line(&["a\nb"]).is_err());
+    }
+}

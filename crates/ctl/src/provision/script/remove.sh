@@ -1,0 +1,79 @@
+# Functions that stop and remove swarmd.
+
+# Prints the ID of the process that listens on the control socket.
+daemon_pid() {
+    for inode in $(awk -v path="$socket" '$8 == path { print $7 }' /proc/net/unix); do
+        for comm in $(grep -lsx swarmd /proc/[0-9]*/comm); do
+            if ls -l "${comm%/comm}/fd" 2>/dev/null | grep -qF "socket:[$inode]"; then
+                basename "${comm%/comm}"
+                return
+            fi
+        done
+    done
+}
+
+stop_daemon() {
+    if has_systemd && systemctl cat swarmd.service >/dev/null 2>&1; then
+        systemctl stop swarmd.service || return
+        systemctl reset-failed swarmd.service 2>/dev/null
+    fi
+    pid=$(daemon_pid)
+    [ -n "$pid" ] || return 0
+    kill "$pid"
+    for attempt in $(seq 600); do
+        [ -e "/proc/$pid/exe" ] || return 0
+        sleep 0.1
+    done
+    fail "swarmd (process $pid) did not exit within 60 seconds"
+}
+
+# Unmounts everything beneath each path and deletes it.
+remove_paths() {
+    for path in "$@"; do
+        for mount in $(awk -v dir="$path/" 'index($2, dir) == 1 { print $2 }' /proc/mounts | sort -r); do
+            umount -l "$mount" || return
+        done
+        if awk -v dir="$path" '$2 == dir { found = 1 } END { exit !found }' /proc/mounts; then
+            find "$path" -xdev -mindepth 1 -delete || return
+        else
+            rm -rf --one-file-system "$path" || return
+        fi
+    done
+}
+
+# Prints the IDs of the standalone containers.
+list_containers() {
+    ctl ps --all --quiet --filter is-task=false
+}
+
+# Prints how swarmd was installed.
+installation_format() {
+    if [ -f /usr/local/share/swarm/installed-files ]; then
+        echo tar
+    elif dpkg-query --listfiles swarmd >/dev/null 2>&1; then
+        echo deb
+    elif [ -d /var/lib/rpm ] && rpm --query swarmd >/dev/null 2>&1; then
+        echo rpm
+    else
+        fail "swarmd was not installed from a package or in /usr/local, and must be removed manually"
+    fi
+}
+
+# Removes the standalone containers, the package, and the state directory unless it contains volumes, which are printed.
+uninstall() {
+    format=$(installation_format) || fail "$format" || return
+    for container in $(list_containers); do
+        ctl rm --force "$container" >/dev/null || return
+    done
+    volumes=$(ctl volume ls --local --quiet) || return
+    stop_daemon || return
+    started='' enabled=''
+    case $format in
+    tar) output=$(sh /usr/local/share/swarm/install.sh --uninstall 2>&1) ;;
+    deb) output=$(dpkg --purge swarmd 2>&1) ;;
+    rpm) output=$(rpm --erase swarmd 2>&1) ;;
+    esac || fail "$output" || return
+    remove_paths /run/swarmd "$daemon_log" "$sudo_rule" || return
+    [ -n "$volumes" ] || remove_paths /var/lib/swarmd || return
+    echo "$volumes"
+}
