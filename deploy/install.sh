@@ -98,6 +98,7 @@ uninstall_all() {
     [ -f "$manifest" ] || fail "no installation found in $root$prefix; set PREFIX to the directory it was installed in"
     if has_systemd && [ -f /etc/systemd/system/swarmd.service ]; then
         systemctl disable --now swarmd.service
+        systemctl stop swarmd-shutdown.service
     fi
     remove_docker_stub
     # In reverse order, the contents of a directory precede it.

@@ -62,6 +62,7 @@ mod placement;
 mod platforms;
 mod port_forward;
 mod private_images;
+mod provision;
 mod proxy;
 mod prune;
 mod recovery;

@@ -9,6 +9,7 @@
 //! - [`report`]: output formatting.
 //! - [`store`]: `bench store`: the manager store.
 //! - [`net`]: `bench net`: the data plane and the DNS server.
+//! - [`node_add`]: `bench node-add`: installation of five hosts over SSH.
 //! - [`rolling`]: `bench rolling`: updates, a node drain and a node failure under load.
 //! - [`scheduler`]: `bench scheduler`: placement, and a single change among a million tasks.
 //! - [`fleet`]: `bench fleet`: mass task assignment to a thousand simulated agents.
@@ -26,6 +27,7 @@ mod images;
 mod measure;
 mod memory;
 mod net;
+mod node_add;
 mod peer;
 mod report;
 mod rolling;
@@ -48,7 +50,7 @@ const USAGE: &str =
     "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [NAME…] |
        net [NAME…] | dns | logs | api | web-ui | volumes |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
-       rolling [UPDATES] | flood [SECONDS]";
+       rolling [UPDATES] | flood [SECONDS] | node-add";
 
 /// Builds the release binaries and returns this project as a system under test.
 fn prepare_swarmd() -> Result<Swarmd> {
@@ -78,6 +80,7 @@ pub fn run(args: &[String]) -> Result<()> {
         [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {
             return flood::run(seconds);
         }
+        [command] if command == "node-add" => return node_add::run(),
         [command] if command == "api" => return bench_api(),
         [command] if command == "rolling" => return rolling::run(None),
         [command, updates] if command == "rolling" => return rolling::run(Some(updates)),

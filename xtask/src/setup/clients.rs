@@ -96,6 +96,7 @@ const CLIENTS: &[(&str, Source)] = &[
         "rsyslog/usr/sbin/rsyslogd",
         Source::Tree { current: &["rsyslog", "libestr0", "libfastjson4"], other: None },
     ),
+    ("sudo/usr/bin/sudo", Source::Tree { current: &["sudo"], other: None }),
     (
         "testcontainers/bin/python",
         Source::Virtualenv(&["testcontainers==4.15.0", "psycopg2-binary==2.9.13"]),

@@ -38,7 +38,7 @@ const DIAGNOSTICS_LENGTH: u64 = 2048;
 pub enum Marker {
     Ok,
     Failed,
-    /// sudo is waiting for a password.
+    /// The password prompt of sudo.
     Password,
     /// The script is waiting for the next chunk of the package.
     More,

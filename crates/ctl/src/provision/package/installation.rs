@@ -20,6 +20,11 @@ const FILES: &[(&str, u32, &str)] = &[
         0o644,
         include_str!("../../../../../deploy/systemd/swarmd.service"),
     ),
+    (
+        "lib/systemd/system/swarmd-shutdown.service",
+        0o644,
+        include_str!("../../../../../deploy/systemd/swarmd-shutdown.service"),
+    ),
 ];
 
 /// Writes the archive for the binaries in `dir` to a temporary file. Performs blocking I/O.

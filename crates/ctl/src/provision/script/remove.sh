@@ -15,6 +15,7 @@ daemon_pid() {
 stop_daemon() {
     if has_systemd && systemctl cat swarmd.service >/dev/null 2>&1; then
         systemctl stop swarmd.service || return
+        systemctl stop swarmd-shutdown.service 2>/dev/null
         systemctl reset-failed swarmd.service 2>/dev/null
     fi
     pid=$(daemon_pid)
