@@ -161,7 +161,8 @@ sorted_tar() {
 }
 
 # docker_archive ROOT OUT NAME CONFIG_JSON [TAR OPTION…]: creates a single-layer image. Files are
-# owned by root unless the tar options override the owner. OUT is written atomically.
+# owned by root unless the tar options override the owner. OUT is written atomically. The architecture
+# is $image_architecture if that is set.
 docker_archive() {
     archive_root=$1
     archive_out=$2
@@ -174,7 +175,7 @@ docker_archive() {
     layer=$(file_digest "$archive_work/layer.tar")
     mv "$archive_work/layer.tar" "$archive_work/$layer.tar"
     printf '{"architecture":"%s","os":"linux","created":"%s","config":%s,"rootfs":{"type":"layers","diff_ids":["sha256:%s"]},"history":[{"created":"%s","created_by":"made from Debian packages"}]}' \
-        "$(image_arch)" "$epoch" "$archive_config" "$layer" "$epoch" >"$archive_work/config.json"
+        "${image_architecture:-$(image_arch)}" "$epoch" "$archive_config" "$layer" "$epoch" >"$archive_work/config.json"
     config=$(file_digest "$archive_work/config.json")
     mv "$archive_work/config.json" "$archive_work/$config.json"
     printf '[{"Config":"%s.json","RepoTags":["%s"],"Layers":["%s.tar"]}]\n' \

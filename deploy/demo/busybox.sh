@@ -1,8 +1,9 @@
 #!/bin/sh
 # Builds busybox:latest as a Docker archive from Debian's busybox-static package.
 #
-#   deploy/demo/busybox.sh OUT.tar
+#   deploy/demo/busybox.sh OUT.tar [BUSYBOX ARCHITECTURE]
 #
+# BUSYBOX is a static busybox for another ARCHITECTURE, such as arm64.
 # The build is reproducible: the same busybox binary produces the same digest on every node.
 # Tests, benchmarks and examples use this image. The download is skipped if busybox-static is
 # already installed.
@@ -10,8 +11,9 @@ set -eu
 script_dir=$(cd "$(dirname "$0")" && pwd)
 . "$script_dir/archive.sh"
 
-[ $# -eq 1 ] || { echo "usage: busybox.sh OUT.tar" >&2; exit 2; }
+[ $# -eq 1 ] || [ $# -eq 3 ] || { echo "usage: busybox.sh OUT.tar [BUSYBOX ARCHITECTURE]" >&2; exit 2; }
 out=$1
+image_architecture=${3:-}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT INT TERM
 
@@ -21,7 +23,7 @@ mkdir -p "$root/bin" "$root/sbin" "$root/usr/bin" "$root/usr/sbin" "$root/etc" "
     "$root/sys" "$root/dev" "$root/tmp" "$root/root" "$root/var/run" "$root/home"
 chmod 1777 "$root/tmp"
 chmod 0700 "$root/root"
-install -m 0755 "$busybox" "$root/bin/busybox"
+install -m 0755 "${2:-$busybox}" "$root/bin/busybox"
 for applet in $("$busybox" --list); do
     [ "$applet" = busybox ] || ln -s busybox "$root/bin/$applet"
 done

@@ -79,6 +79,7 @@ mod ssh;
 mod stack;
 mod stack_atomicity;
 mod stack_logs;
+mod state_fixtures;
 mod teardown;
 mod testcontainers;
 mod top;

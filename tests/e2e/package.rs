@@ -1,4 +1,7 @@
-//! Installing the Debian package, upgrading it while containers run, and removing it.
+//! Installing each package format, upgrading while containers run, and removing the package.
+
+mod install_script;
+mod rpm;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -30,7 +33,7 @@ impl DpkgRoot {
         let mut dpkg = Command::new("dpkg");
         dpkg.arg("--root").arg(self.0.path());
         // The root directory has no installed system, so dpkg cannot chroot into it.
-        dpkg.arg("--force-script-chrootless").args(args);
+        dpkg.args(["--force-script-chrootless", "--force-unsafe-io"]).args(args);
         Outcome::run(&mut dpkg).ok()
     }
 
@@ -39,45 +42,60 @@ impl DpkgRoot {
     }
 }
 
-/// Copies the binaries under test without symbols, which would be slow to compress.
-fn copy_stripped(dir: &Path) {
-    for name in [
-        "swarmctl",
-        "swarmd",
-        "swarmd-dns",
-        "swarmd-shim",
-        "swarmd-sockets",
-        "swarmd-volume",
-        "swarmd-wireguard",
-    ] {
-        let mut strip = Command::new("strip");
-        Outcome::run(strip.arg("-o").arg(dir.join(name)).arg(binary(name))).ok();
+/// The installed binaries other than `swarmctl`.
+const DAEMON_BINARIES: [&str; 6] =
+    ["swarmd", "swarmd-dns", "swarmd-shim", "swarmd-sockets", "swarmd-volume", "swarmd-wireguard"];
+
+/// Packages the binaries in `bin_dir` with as little compression as possible.
+fn build_packages(bin_dir: &Path, output: &Path, formats: &[&str]) {
+    let mut package = Command::new(binary("xtask"));
+    package.args(["package", "--version", "1.2.3", "--compression", "0"]);
+    package.args(formats.iter().flat_map(|format| ["--format", *format]));
+    Outcome::run(package.arg("--bin-dir").arg(bin_dir).arg("--output").arg(output)).ok();
+}
+
+/// Creates a directory with `swarmctl`, and a small program in place of each of the other binaries.
+fn create_small_binaries(dir: &Path) {
+    std::fs::create_dir(dir).expect("failed to create directory");
+    let mut strip = Command::new("strip");
+    Outcome::run(strip.arg("-o").arg(dir.join("swarmctl")).arg(binary("swarmctl"))).ok();
+    for name in DAEMON_BINARIES {
+        std::fs::copy("/bin/true", dir.join(name)).expect("failed to copy /bin/true");
     }
+}
+
+/// Runs a shell script in the staging directory.
+fn run_script(staging: &TempDir, script: &str) -> Outcome {
+    Outcome::run(Command::new("sh").args(["-ec", script]).current_dir(staging.path()))
 }
 
 #[test]
 fn packages_can_be_installed() {
+    use install_script::{installs_archive_from_url, rejects_invalid_releases};
+    use rpm::rpm_installs_upgrades_and_uninstalls;
+
     let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
         .expect("failed to create temp directory");
-    copy_stripped(staging.path());
-    let mut package = Command::new(binary("xtask"));
-    package
-        .args(["package", "--version", "1.2.3", "--compression", "1", "--bin-dir"])
-        .arg(staging.path());
-    Outcome::run(package.arg("--output").arg(staging.path().join("out"))).ok();
+    // All formats contain the same tree, so only the package from which a cluster runs needs the real binaries.
+    let small = staging.path().join("small");
+    create_small_binaries(&small);
+    build_packages(&small, &staging.path().join("out"), &["rpm", "tar"]);
     cases!(
         staging,
-        [archive_installs_under_custom_prefix, package_upgrade_and_removal_keep_containers_running]
+        [
+            installs_archive_from_url,
+            rejects_invalid_releases,
+            rpm_installs_upgrades_and_uninstalls,
+            package_upgrade_and_removal_keep_containers_running,
+        ]
     );
 }
 
 fn package_upgrade_and_removal_keep_containers_running(staging: &TempDir) {
-    let files = std::fs::read_dir(staging.path().join("out"))
-        .expect("failed to read output directory")
-        .flatten();
-    let deb =
-        files.map(|file| file.path()).find(|path| path.extension().is_some_and(|e| e == "deb"));
-    let deb = deb.expect("a Debian package should have been built").display().to_string();
+    let swarmd = binary("swarmd");
+    let bin_dir = swarmd.parent().expect("binary should be in a directory");
+    build_packages(bin_dir, &staging.path().join("debian"), &["deb"]);
+    let deb = run_script(staging, "ls $PWD/debian/*.deb").ok();
 
     let root = DpkgRoot::new();
     root.dpkg(&["--install", &deb]);
@@ -123,14 +141,4 @@ fn check_docker_stub_yields_to_docker_package(root: &DpkgRoot, staging: &Path) {
     assert_eq!(docker(), "real\n");
     root.dpkg(&["--remove", "cli"]);
     assert!(docker().contains("dial-stdio"), "the stub should be restored");
-}
-
-fn archive_installs_under_custom_prefix(staging: &TempDir) {
-    let script = "tar -xzf out/swarm-1.2.3-$(uname -m).tar.gz \
-         && DESTDIR=$PWD/host PREFIX=/opt/swarm swarm-1.2.3-*/install.sh \
-         && test -x host/opt/swarm/bin/docker \
-         && host/opt/swarm/bin/swarmctl --version && cat host/etc/systemd/system/swarmd.service";
-    let output =
-        Outcome::run(Command::new("sh").args(["-c", script]).current_dir(staging.path())).ok();
-    assert!(output.contains("ExecStart=/opt/swarm/bin/swarmd"), "{output}");
 }

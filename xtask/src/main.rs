@@ -2,6 +2,7 @@
 //! the product only through its binaries.
 #![forbid(unsafe_code)]
 
+mod architecture;
 mod bench;
 mod chaos;
 mod compiler;
@@ -14,6 +15,7 @@ mod lab;
 mod package;
 mod process;
 mod quickstart;
+mod release;
 mod setup;
 mod sim;
 mod test;
@@ -35,7 +37,12 @@ usage: cargo xtask COMMAND
   verify             Check formatting, lints, repository rules and tests (as in CI)
   fix                Apply formatting and lint fixes; does not run tests
   tidy               Check only the repository rules
-  package            Build a Debian package and a tarball in target/package
+  package            Build deb, rpm and tar packages for this machine in target/package
+                     [--bin-dir DIR] [--format deb|rpm|tar] [--compression 0-9]
+                     [--output DIR] [--version VERSION]
+  release            Build packages and a static swarmctl for x86_64 and aarch64 in
+                     target/dist; takes the flags of package except --bin-dir, and
+                     [--arch ARCH] [--profile release|dev]
   bench [--peer SCRIPT]
                      Measure speed and memory; SCRIPT creates Docker hosts for comparison
   bench store [NAME…]
@@ -67,7 +74,7 @@ usage: cargo xtask COMMAND
   sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]
                      Run managers in the simulator
   vm [SUITE…]        Test the daemon and engine in a cgroup v2 VM (slow); suites:
-                     smoke, limits, delegation, security, engine";
+                     smoke, limits, delegation, security, engine, arm64";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -86,6 +93,7 @@ fn run(args: &[String]) -> Result<()> {
         command.as_str(),
         "test"
             | "package"
+            | "release"
             | "bench"
             | "chaos"
             | "conformance"
@@ -106,6 +114,7 @@ fn run(args: &[String]) -> Result<()> {
         "fix" => fix::run(),
         "tidy" => tidy::run(),
         "package" => package::run(rest),
+        "release" => release::run(rest),
         "bench" => bench::run(rest),
         "chaos" => chaos::run(rest),
         "conformance" => conformance::run(rest),

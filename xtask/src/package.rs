@@ -1,114 +1,105 @@
-//! `cargo xtask package`: builds the release artifacts in `target/package`: a Debian package, a tarball for other
-//! systems, and their debug symbols.
+//! `cargo xtask package`: builds the packages for this machine's architecture in `target/package`. `cargo xtask release`
+//! uses the same code for each architecture.
 //!
-//! - [`tree`]: the installation tree shared by both formats.
-//! - [`debian`]: the Debian package.
+//! - [`options`]: the flags of both commands.
+//! - [`tree`]: the installation tree shared by all formats.
+//! - [`debian`], [`rpm`] and [`archive`]: the formats.
+//! - [`glibc`]: the glibc version that the binaries require.
+//! - [`checksums`]: `SHA256SUMS` and the script that verifies and installs a package.
 
+mod archive;
+pub mod checksums;
 mod debian;
+pub mod glibc;
+pub mod options;
+mod rpm;
 mod tree;
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use crate::architecture::Architecture;
 use crate::{process, workspace};
+use options::{Format, Options};
 use tree::InstallTree;
 
-/// Default package version.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Default gzip level. Level 9 is several times slower for little gain.
-const COMPRESSION_LEVEL: u8 = 6;
-
-/// Command-line options.
-#[derive(Debug, PartialEq)]
-struct Options {
-    /// Directory of prebuilt binaries. If unset, the binaries are built.
-    bin_dir: Option<PathBuf>,
-    /// Output directory (default: `target/package`).
-    output: Option<PathBuf>,
-    version: String,
-    /// The gzip level, from 1 to 9.
-    compression: u8,
+/// The binaries to package.
+#[derive(Debug)]
+pub struct Binaries {
+    pub architecture: Architecture,
+    pub dir: PathBuf,
+    /// A `swarmctl` that runs on this machine. It generates the man pages and shell completions.
+    pub host_swarmctl: PathBuf,
 }
 
-/// Builds all packages and prints their paths.
+/// Builds the packages and prints their paths.
 pub fn run(args: &[String]) -> Result<()> {
-    let options = parse(args)?;
+    let mut bin_dir = None;
+    let mut options = Options::parse(args, &["--bin-dir"], |_, value| {
+        bin_dir = Some(PathBuf::from(value));
+        Ok(())
+    })?;
+    if options.formats.is_empty() {
+        options.formats = available_formats();
+    } else if let Some(format) = options.formats.iter().find(|f| !process::is_installed(f.tool())) {
+        bail!("{} is not installed: install the package {}", format.tool(), format.tool_package());
+    }
     let target = workspace::metadata()?.target_dir;
-    let bin_dir = match options.bin_dir {
+    let dir = match bin_dir {
         Some(dir) => dir,
         None => {
             workspace::build_release()?;
             target.join("release")
         }
     };
-    let output = options.output.unwrap_or_else(|| target.join("package"));
-    let name = format!("swarm-{}-{}", options.version, std::env::consts::ARCH);
-    let tree = InstallTree::create(&bin_dir, &output, &name)?;
-    let mut artifacts = Vec::new();
-    if process::is_installed("dpkg-deb") {
-        artifacts.push(debian::build(&tree, &output, &options.version, options.compression)?);
-    } else {
-        println!("dpkg-deb is not installed; skipping the Debian package");
-    }
-    for dir in [name.clone(), tree::symbols_dir_name(&name)] {
-        artifacts.push(archive_and_remove(&output, &dir, options.compression)?);
-    }
-    for path in artifacts {
-        let size = std::fs::metadata(&path)?.len() as f64 / 1e6;
-        println!("{size:8.1} MB  {}", path.display());
-    }
-    Ok(())
+    let binaries =
+        Binaries { architecture: Architecture::host()?, host_swarmctl: dir.join("swarmctl"), dir };
+    let output = options.create_output(&target.join("package"))?;
+    let artifacts = build(&binaries, &output, &options)?;
+    checksums::finish(&output, artifacts)
 }
 
-fn parse(args: &[String]) -> Result<Options> {
-    let mut options = Options {
-        bin_dir: None,
-        output: None,
-        version: VERSION.into(),
-        compression: COMPRESSION_LEVEL,
-    };
-    let mut args = args.iter();
-    while let Some(flag) = args.next() {
-        let mut value = || args.next().with_context(|| format!("{flag} requires a value"));
-        match flag.as_str() {
-            "--bin-dir" => options.bin_dir = Some(value()?.into()),
-            "--output" => options.output = Some(value()?.into()),
-            "--version" => options.version = value()?.clone(),
-            "--compression" => {
-                let level = value()?.parse().ok().filter(|level| (1..=9).contains(level));
-                options.compression = level.context("--compression must be a level from 1 to 9")?;
+/// Builds a package of each selected format in `output`, an absolute path, and returns the files.
+pub fn build(binaries: &Binaries, output: &Path, options: &Options) -> Result<Vec<PathBuf>> {
+    let staging = output.join(".staging");
+    if staging.exists() {
+        fs::remove_dir_all(&staging).context("failed to remove an interrupted build")?;
+    }
+    let artifacts = build_in(&staging, binaries, output, options);
+    let _ = fs::remove_dir_all(&staging);
+    artifacts
+}
+
+fn build_in(
+    staging: &Path,
+    binaries: &Binaries,
+    output: &Path,
+    options: &Options,
+) -> Result<Vec<PathBuf>> {
+    let tree = InstallTree::create(binaries, staging, options)?;
+    let mut artifacts = Vec::new();
+    for format in &options.formats {
+        match format {
+            Format::Deb => artifacts.push(debian::build(&tree, output, options)?),
+            Format::Rpm => artifacts.push(rpm::build(&tree, output, options)?),
+            Format::Tar => {
+                for dir in [&tree.root, &tree.symbols] {
+                    artifacts.push(archive::build(dir, output, options)?);
+                }
             }
-            _ => bail!("expected --bin-dir, --compression, --output or --version, but got {flag}"),
         }
     }
-    Ok(options)
+    Ok(artifacts)
 }
 
-/// Archives a subdirectory of `output` and removes it.
-fn archive_and_remove(output: &Path, dir: &str, compression: u8) -> Result<PathBuf> {
-    let name = format!("{dir}.tar.gz");
-    let mut tar = Command::new("tar");
-    tar.args(["--create", "--owner=0", "--group=0", "--sort=name", "--file", &name]);
-    tar.arg(format!("--use-compress-program=gzip -{compression}"));
-    process::capture(tar.arg(dir).current_dir(output))?;
-    std::fs::remove_dir_all(output.join(dir))?;
-    Ok(output.join(name))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_flags_and_rejects_unknown() {
-        let args = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let options = parse(&args("--bin-dir here --version 2.0")).unwrap();
-        assert_eq!((options.bin_dir, options.version), (Some("here".into()), "2.0".into()));
-        assert!(parse(&args("--version")).is_err());
-        assert_eq!(parse(&args("--compression 1")).unwrap().compression, 1);
-        assert!(parse(&args("--compression 10")).is_err());
-        assert!(parse(&args("--fast")).unwrap_err().to_string().contains("got --fast"));
+/// Returns the formats whose tool is installed.
+fn available_formats() -> Vec<Format> {
+    let (available, skipped): (Vec<Format>, Vec<Format>) =
+        Format::ALL.into_iter().partition(|format| process::is_installed(format.tool()));
+    for format in skipped {
+        println!("{} is not installed; skipping its package format", format.tool());
     }
+    available
 }

@@ -2,6 +2,8 @@
 //! present, it makes no changes and does not require root.
 //!
 //! - [`apt`]: the package manager.
+//! - [`foreign`]: packages of other architectures.
+//! - [`rust_std`]: the standard library for other targets.
 //! - [`policy`]: prevents packages from starting services.
 //! - [`python`]: Python virtual environments.
 //! - [`conda`]: programs from conda-forge.
@@ -12,8 +14,10 @@ pub mod apt;
 pub mod cargo_tools;
 pub mod clients;
 mod conda;
+pub mod foreign;
 mod policy;
 pub mod python;
+pub mod rust_std;
 
 use anyhow::{Context, Result, bail};
 
@@ -83,6 +87,7 @@ const REQUIREMENTS: &[Requirement] = &[
     require(Test, "skopeo", Binary("skopeo"), "third-party registry client"),
     require(Test, "umoci", Binary("umoci"), "OCI layout modification"),
     require(Test, "buildah", Binary("buildah"), "third-party image builder"),
+    require(Test, "rpm", Binary("rpmbuild"), "RPM package"),
     require(Test, "xfsprogs", File("/sbin/mkfs.xfs"), "filesystem with reflinks"),
     require(Bench, "rsync", Binary("rsync"), "volume move baseline"),
     require(Bench, "wireguard-go", Binary("wireguard-go"), "encryption baseline"),

@@ -5,9 +5,11 @@
 //! suites in `tests/vm/guest/suites` report on the serial console. Root is required only to install
 //! packages.
 //!
+//! - [`arm64`]: a separate suite that tests the aarch64 release.
 //! - [`kernel`]: downloads and unpacks the kernel.
 //! - [`machine`]: boots the VM and collects its results.
 
+mod arm64;
 mod kernel;
 mod machine;
 
@@ -30,6 +32,12 @@ const FULL_SUITES: [&str; 4] = ["limits", "delegation", "security", "engine"];
 /// Runs the named suites, or all except the smoke test if `names` is empty. Fails if a suite is unknown, the VM cannot
 /// be built or times out, or a check fails.
 pub fn run(names: &[String]) -> Result<()> {
+    if names.iter().any(|name| name == arm64::SUITE) {
+        if names.len() > 1 {
+            bail!("the {} suite uses a different VM and must be run alone", arm64::SUITE);
+        }
+        return arm64::run();
+    }
     if std::env::consts::ARCH != ARCHITECTURE {
         bail!("the test VM is supported only on {ARCHITECTURE}");
     }

@@ -1,4 +1,4 @@
-//! Installation tree, laid out as under a prefix such as `/usr/local`: stripped binaries, the systemd unit, man pages,
+//! Installation tree, laid out as under a prefix such as `/usr/local`: stripped binaries, the systemd units, man pages,
 //! shell completions and the install script. Debug symbols are written to a sibling directory.
 
 use std::fs;
@@ -7,6 +7,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use super::Binaries;
+use super::options::{Format, Options};
+use crate::architecture::Architecture;
 use crate::{process, workspace};
 
 /// Completion script path for each shell, relative to the prefix.
@@ -18,71 +21,86 @@ const COMPLETIONS: [(&str, &str); 3] = [
 const MAN_DIR: &str = "share/man/man1";
 /// Script that the installers copy to `bin/docker` if the host has no Docker CLI (ADR 64).
 const DOCKER_STUB_PATH: &str = "share/swarm/docker-stub";
-/// Path of the systemd unit, relative to the prefix.
-pub const UNIT_PATH: &str = "lib/systemd/system/swarmd.service";
+/// Directory of the systemd units, relative to the prefix.
+const UNIT_DIR: &str = "lib/systemd/system";
 /// Script that installs the tree. The script itself is not installed.
-pub const INSTALLER: &str = "install.sh";
+const INSTALLER: &str = "install.sh";
 
 /// Directory with the files to install.
 #[derive(Debug)]
 pub struct InstallTree {
+    pub architecture: Architecture,
     pub root: PathBuf,
-}
-
-/// Returns the name of the debug symbol directory for a tree.
-pub fn symbols_dir_name(name: &str) -> String {
-    format!("{name}-debug")
+    /// Directory of the debug symbols. It exists only if the tar format is selected.
+    pub symbols: PathBuf,
 }
 
 impl InstallTree {
-    /// Creates the tree `name` in `output` from the built binaries, replacing any existing tree.
-    pub fn create(bin_dir: &Path, output: &Path, name: &str) -> Result<InstallTree> {
-        let tree = InstallTree { root: output.join(name) };
-        let symbols = output.join(symbols_dir_name(name));
-        for dir in [&tree.root, &symbols] {
-            if dir.exists() {
-                fs::remove_dir_all(dir)?;
-            }
-            fs::create_dir_all(dir)?;
-        }
+    /// Creates the tree in the directory `staging`.
+    pub fn create(binaries: &Binaries, staging: &Path, options: &Options) -> Result<InstallTree> {
+        let architecture = binaries.architecture;
+        let name = format!("swarm-{}-{architecture}", options.version);
+        let symbols = staging.join(format!("{name}-debug"));
+        let tree = InstallTree { architecture, root: staging.join(name), symbols };
         for binary in workspace::metadata()?.binaries {
-            tree.add_binary(bin_dir, &binary, &symbols)?;
+            tree.add_binary(&binaries.dir, &binary, options.formats.contains(&Format::Tar))?;
         }
-        tree.add_docs()?;
+        tree.add_docs(&binaries.host_swarmctl)?;
         let deploy = workspace::root().join("deploy");
-        tree.copy(&deploy.join("systemd/swarmd.service"), UNIT_PATH)?;
+        for unit in fs::read_dir(deploy.join("systemd"))? {
+            let unit = unit?;
+            tree.copy(&unit.path(), &format!("{UNIT_DIR}/{}", unit.file_name().display()))?;
+        }
         tree.copy(&deploy.join("docker-stub"), DOCKER_STUB_PATH)?;
         tree.copy(&deploy.join(INSTALLER), INSTALLER)?;
         tree.copy(&workspace::root().join("LICENSE"), "share/doc/swarm/LICENSE")?;
+        // File modes must not depend on the caller's umask.
+        process::capture(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(&tree.root))?;
         Ok(tree)
     }
 
-    /// Adds a stripped binary and writes its debug symbols to `symbols`.
-    fn add_binary(&self, bin_dir: &Path, name: &str, symbols: &Path) -> Result<()> {
+    /// Creates a sibling directory that has the files under `usr`, as a package manager installs them.
+    pub fn create_system_root(&self, name: &str) -> Result<PathBuf> {
+        let root = self.root.with_file_name(name);
+        let usr = root.join("usr");
+        process::capture(Command::new("mkdir").args(["-m", "0755"]).arg(&root))?;
+        process::capture(Command::new("cp").args(["-a", "--link"]).args([&self.root, &usr]))?;
+        fs::remove_file(usr.join(INSTALLER))?;
+        for unit in fs::read_dir(usr.join(UNIT_DIR))? {
+            // sed replaces the hard link, so the file in the tree is not modified.
+            let mut sed = Command::new("sed");
+            process::capture(sed.args(["-i", "s|/usr/local/bin/|/usr/bin/|g"]).arg(unit?.path()))?;
+        }
+        Ok(root)
+    }
+
+    /// Adds a stripped binary, and optionally saves its debug symbols.
+    fn add_binary(&self, bin_dir: &Path, name: &str, save_symbols: bool) -> Result<()> {
         let built = bin_dir.join(name);
         if !built.is_file() {
             bail!("{} not found: run cargo build --release", built.display());
         }
         let installed = self.prepare_path(&format!("bin/{name}"))?;
-        let debug = symbols.join(format!("{name}.debug"));
-        let objcopy = || Command::new("objcopy");
-        process::capture(objcopy().arg("--only-keep-debug").args([&built, &debug]))?;
-        process::capture(objcopy().arg("--strip-all").args([&built, &installed]))?;
-        let mut link = objcopy();
-        link.arg(format!("--add-gnu-debuglink={}", debug.display())).arg(&installed);
-        process::capture(&mut link).map(drop)
+        let mut strip = self.architecture.tool("objcopy");
+        if save_symbols {
+            fs::create_dir_all(&self.symbols)?;
+            let debug = self.symbols.join(format!("{name}.debug"));
+            let mut extract = self.architecture.tool("objcopy");
+            process::capture(extract.arg("--only-keep-debug").args([&built, &debug]))?;
+            strip.arg(format!("--add-gnu-debuglink={}", debug.display()));
+        }
+        process::capture(strip.arg("--strip-all").args([&built, &installed])).map(drop)
     }
 
     /// Adds the man pages and shell completions generated by `swarmctl`.
-    fn add_docs(&self) -> Result<()> {
-        let swarmctl = || Command::new(self.root.join("bin/swarmctl"));
+    fn add_docs(&self, swarmctl: &Path) -> Result<()> {
         for (shell, path) in COMPLETIONS {
-            let script = process::capture(swarmctl().args(["completion", shell]))?;
+            let script = process::capture(Command::new(swarmctl).args(["completion", shell]))?;
             fs::write(self.prepare_path(path)?, script)?;
         }
         let pages = self.root.join(MAN_DIR);
         fs::create_dir_all(&pages)?;
-        process::capture(swarmctl().arg("manual").arg(&pages)).map(drop)
+        process::capture(Command::new(swarmctl).arg("manual").arg(&pages)).map(drop)
     }
 
     fn copy(&self, from: &Path, to: &str) -> Result<()> {

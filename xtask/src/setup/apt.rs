@@ -80,7 +80,7 @@ pub fn download_and_extract_from_release(
 }
 
 /// Extracts all packages in a directory.
-fn extract(dir: &Path) -> Result<()> {
+pub fn extract(dir: &Path) -> Result<()> {
     let files = dir.read_dir().with_context(|| format!("failed to read {}", dir.display()))?;
     let files = files.flatten().map(|file| file.path());
     let packages = files.filter(|path| path.extension().is_some_and(|ext| ext == "deb"));

@@ -43,7 +43,7 @@ fn unpack_current(directory: &Path) -> Result<PathBuf> {
 }
 
 /// Parses the output of `apt-cache depends`.
-fn package_name(depends: &str) -> Option<&str> {
+pub fn package_name(depends: &str) -> Option<&str> {
     let mut packages = depends.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
     packages.find(|package| package.starts_with("linux-image-"))
 }

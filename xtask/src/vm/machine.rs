@@ -20,22 +20,29 @@ const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Boots `vmlinuz` and `initramfs` from `directory`, runs the suites and prints their output. Fails if a check fails, no
 /// check runs, or the VM exits or times out before it finishes.
 pub fn run(directory: &Path, suites: &[&str]) -> Result<()> {
-    let results = collect_results(boot(directory, suites)?)?;
+    let mut command = Command::new(EMULATOR);
+    command.args(["-cpu", "max"]);
+    // The kernel passes unrecognized parameters to init as environment variables.
+    command.arg("-append").arg(format!("console=ttyS0 panic=-1 quiet SUITES={}", suites.join(",")));
+    add_boot_options(&mut command, directory);
+    run_emulator(command)
+}
+
+/// Like [`run`], with a complete emulator command.
+pub fn run_emulator(mut command: Command) -> Result<()> {
+    println!("$ {}", process::display(&command));
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let results = collect_results(command.spawn().context("failed to start the emulator")?)?;
     println!("\nvm: {} checks passed, {} failed", results.passed, results.failed);
     results.check()
 }
 
-fn boot(directory: &Path, suites: &[&str]) -> Result<Child> {
-    let mut command = Command::new(EMULATOR);
-    command.args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", "3072"]);
+/// Adds the emulator options that are the same for all architectures.
+pub fn add_boot_options(command: &mut Command, directory: &Path) {
+    command.args(["-accel", "tcg,thread=multi", "-smp", "2", "-m", "3072"]);
     command.args(["-nic", "none", "-display", "none", "-monitor", "none", "-serial", "stdio"]);
     command.arg("-no-reboot").arg("-kernel").arg(directory.join("vmlinuz"));
     command.arg("-initrd").arg(directory.join("initramfs"));
-    // The kernel passes unrecognized parameters to init as environment variables.
-    command.arg("-append").arg(format!("console=ttyS0 panic=-1 quiet SUITES={}", suites.join(",")));
-    println!("$ {}", process::display(&command));
-    command.stdin(Stdio::null()).stdout(Stdio::piped());
-    command.spawn().context("failed to start the emulator")
 }
 
 /// Prints the console output until the VM exits or times out.

@@ -1,4 +1,4 @@
-//! CPU variants of a platform, such as `v7` in `linux/arm/v7`. A CPU runs images of its own and of older variants.
+//! CPU variants of a platform, such as `v7` in `linux/arm/v7`. A CPU also runs images of older variants.
 
 use super::{Platform, canonical_architecture};
 

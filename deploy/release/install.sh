@@ -1,0 +1,184 @@
+#!/bin/sh
+# Installs swarmd from a release. Nothing is installed unless its checksum matches the release's SHA256SUMS.
+# All commands are in functions, so that a partial download of this script does nothing.
+set -eu
+
+usage() {
+    cat <<'USAGE'
+Usage: install.sh [--format FORMAT] [DIRECTORY|URL]
+
+Installs the release in DIRECTORY or at the base URL (default: the directory of this script).
+
+Formats (default: deb or rpm if the host has their package manager, otherwise tar):
+  deb, rpm   Install the package and start the daemon
+  tar        Install the archive under PREFIX (default: /usr/local)
+  client     Install only the static swarmctl under PREFIX
+
+For tar and client, DESTDIR sets an alternate root directory.
+USAGE
+}
+
+fail() {
+    echo "install.sh: $*" >&2
+    exit 1
+}
+
+has() {
+    command -v "$1" >/dev/null 2>&1
+}
+
+parse_arguments() {
+    format=
+    source=
+    while [ $# -gt 0 ]; do
+        case $1 in
+            -h | --help) usage; exit 0 ;;
+            --format) [ $# -gt 1 ] || fail "--format requires a value"; format=$2; shift ;;
+            --format=*) format=${1#*=} ;;
+            -*) fail "unknown option $1: expected --format or --help" ;;
+            *) [ -z "$source" ] || fail "expected one directory or URL, but also got $1"; source=$1 ;;
+        esac
+        shift
+    done
+    if [ -z "$source" ]; then
+        [ -f "$0" ] || fail "specify the directory or base URL of a release"
+        source=$(dirname "$0")
+    fi
+    case $source in
+        https://*) ;;
+        http://*) echo "install.sh: warning: over HTTP, checksums do not protect against tampering" >&2 ;;
+        *://*) fail "unsupported URL $source: expected https:// or http://" ;;
+        *) [ -d "$source" ] || fail "$source is not a directory" ;;
+    esac
+}
+
+detect_format() {
+    # An earlier installation from the archive would hide the binaries of a package.
+    if [ -n "${PREFIX:-}${DESTDIR:-}" ] || [ -e /usr/local/bin/swarmd ]; then
+        echo tar
+    elif has apt-get && has dpkg; then
+        echo deb
+    elif has dnf || has yum || has zypper; then
+        echo rpm
+    else
+        echo tar
+    fi
+}
+
+# Sets $pattern to a regular expression for the name of the file to install.
+select_pattern() {
+    [ "$(uname -s)" = Linux ] || fail "unsupported operating system $(uname -s): expected Linux"
+    architecture=$(uname -m)
+    case $architecture in
+        x86_64) debian_architecture=amd64 ;;
+        aarch64) debian_architecture=arm64 ;;
+        *) fail "unsupported architecture $architecture: expected x86_64 or aarch64" ;;
+    esac
+    version='[0-9][0-9A-Za-z.+~-]*'
+    case $format in
+        deb) pattern="swarmd_${version}_$debian_architecture\\.deb" ;;
+        rpm) pattern="swarmd-$version\\.$architecture\\.rpm" ;;
+        tar) pattern="swarm-$version-$architecture\\.tar\\.gz" ;;
+        client) pattern="swarmctl-$version-$architecture" ;;
+        *) fail "unknown format $format: expected deb, rpm, tar or client" ;;
+    esac
+}
+
+check_host() {
+    has sha256sum || fail "sha256sum is not installed"
+    case $format in
+        deb | rpm)
+            [ -z "${PREFIX:-}${DESTDIR:-}" ] || fail "PREFIX and DESTDIR require --format tar or client"
+            manager=rpm
+            [ "$format" = rpm ] || manager=apt-get
+            has $manager || fail "$manager is not installed: use --format tar"
+            ;;
+    esac
+    [ -n "${PREFIX:-}${DESTDIR:-}" ] || [ "$(id -u)" = 0 ] || fail "installation requires root: use sudo"
+}
+
+# fetch NAME: copies a file of the release to the work directory, where other users cannot replace it.
+fetch() {
+    from=${source%/}/$1
+    case $source in
+        *://*) download "$from" "$work/$1" || fail "failed to download $from" ;;
+        *) [ -f "$from" ] || fail "$from not found"; cp -- "$from" "$work/$1" ;;
+    esac
+}
+
+# download URL FILE
+download() {
+    if has curl; then
+        curl --fail --silent --show-error --location --proto-redir "=https,${1%%:*}" \
+            --connect-timeout 30 --speed-limit 1 --speed-time 60 --output "$2" "$1"
+    elif has wget; then
+        wget -q -T 60 -O "$2" "$1"
+    else
+        fail "downloading requires curl or wget"
+    fi
+}
+
+# Fetches and verifies the file that matches $pattern, and sets $file to its path.
+fetch_verified() {
+    fetch SHA256SUMS
+    entry=$(grep -E "^[0-9a-f]{64} [ *]$pattern\$" "$work/SHA256SUMS") ||
+        fail "the release in $source has no $format file for $architecture"
+    [ "$(echo "$entry" | wc -l)" -eq 1 ] ||
+        fail "SHA256SUMS in $source lists several $format files for $architecture"
+    name=${entry##*[ *]}
+    fetch "$name"
+    file=$work/$name
+    actual=$(sha256sum <"$file")
+    [ "${actual%% *}" = "${entry%% *}" ] ||
+        fail "checksum mismatch for $name: expected ${entry%% *}, got ${actual%% *}"
+    echo "verified $name"
+}
+
+install_deb() {
+    DEBIAN_FRONTEND=noninteractive apt-get install --yes -o APT::Sandbox::User=root "$file"
+}
+
+install_rpm() {
+    if has dnf; then
+        dnf install --assumeyes "$file"
+    elif has yum; then
+        yum install --assumeyes "$file"
+    elif has zypper; then
+        zypper --non-interactive install --allow-unsigned-rpm "$file"
+    else
+        rpm --upgrade --replacepkgs "$file"
+    fi
+}
+
+install_tar() {
+    tar -xzf "$file" -C "$work"
+    tree=${file%.tar.gz}
+    # No package manager checks the dependencies of the archive. The shim links all of the libraries.
+    if [ -z "${DESTDIR:-}" ] && has ldd && ldd "$tree/bin/swarmd-shim" 2>&1 | grep 'not found' >&2; then
+        fail "swarmd requires glibc 2.34 or later, libgcc and libseccomp"
+    fi
+    sh "$tree/install.sh"
+}
+
+install_client() {
+    directory=${DESTDIR:-}${PREFIX:-/usr/local}/bin
+    mkdir -p "$directory"
+    install -m 0755 "$file" "$directory/swarmctl.new"
+    mv -f "$directory/swarmctl.new" "$directory/swarmctl"
+    echo "installed $directory/swarmctl"
+}
+
+main() {
+    parse_arguments "$@"
+    [ -n "$format" ] || format=$(detect_format)
+    select_pattern
+    check_host
+    work=$(mktemp -d)
+    trap 'rm -rf "$work"' EXIT
+    trap 'exit 1' HUP INT TERM
+    fetch_verified
+    # Standard input may be the rest of this script.
+    "install_$format" </dev/null
+}
+
+main "$@"
