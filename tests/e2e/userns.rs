@@ -1,5 +1,7 @@
 //! Containers with private user namespaces.
 
+mod compatibility;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
