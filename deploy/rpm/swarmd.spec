@@ -54,6 +54,7 @@ fi
 %preun
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
     systemctl disable --now swarmd.service || :
+    systemctl stop swarmd-shutdown.service || :
 fi
 
 %postun

@@ -56,7 +56,9 @@ fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
             custom::build(&text, &host).map_err(io::Error::other)?
         }
         _ => {
-            prelude = NOTIFY_SOCKETCALL;
+            if needs_notifier(plan) {
+                prelude = NOTIFY_SOCKETCALL;
+            }
             build_default_filter(caps).map_err(io::Error::other)?
         }
     };
@@ -90,7 +92,6 @@ const SYS_SOCKET: u32 = 1;
 
 /// Filter prelude that forwards 32-bit `socketcall(SYS_SOCKET)` calls to the shim. The address family is passed by
 /// pointer, so the filter cannot inspect it. See `serve::seccomp_notifier`.
-#[cfg(target_arch = "x86_64")]
 const NOTIFY_SOCKETCALL: &[Instruction] = &[
     Instruction(LOAD, 0, 0, ARCH_OFFSET),
     Instruction(JUMP_IF_EQUAL, 0, 5, AUDIT_ARCH_I386),
@@ -100,8 +101,6 @@ const NOTIFY_SOCKETCALL: &[Instruction] = &[
     Instruction(JUMP_IF_EQUAL, 0, 1, SYS_SOCKET),
     Instruction(RETURN, 0, 0, libc::SECCOMP_RET_USER_NOTIF),
 ];
-#[cfg(not(target_arch = "x86_64"))]
-const NOTIFY_SOCKETCALL: &[Instruction] = &[];
 
 fn build_default_filter(
     capabilities: &[String],
