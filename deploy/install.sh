@@ -54,6 +54,13 @@ install_file() {
     mv -f "$root$3.new" "$root$3"
 }
 
+# Installs the definition $1 of the cluster ports as $2, if the firewall that reads it is installed.
+install_firewall_file() {
+    if [ -f "share/swarm/$1" ] && [ -d "$root$(dirname "$2")" ]; then
+        install_file 0644 "share/swarm/$1" "$2"
+    fi
+}
+
 remove_docker_stub() {
     if [ -f "$docker" ] && head -c 64 "$docker" | grep -q swarmd-docker-stub; then
         rm "$docker"
@@ -73,6 +80,8 @@ install_all() {
         [ ! -x "$file" ] || mode=0755
         install_file "$mode" "$file" "$prefix/$file"
     done
+    install_firewall_file ufw-profile /etc/ufw/applications.d/swarmd
+    install_firewall_file firewalld-service.xml /etc/firewalld/services/swarmd.xml
     # Serve `docker --host ssh://` on a host without the Docker CLI.
     remove_docker_stub
     if [ ! -e "$docker" ] && [ ! -L "$docker" ] && [ ! -e "$root/usr/bin/docker" ] &&

@@ -32,7 +32,7 @@ engine.
 
 %install
 mkdir -p "%{buildroot}"
-cp -a --link "%{swarm_root}/usr" "%{buildroot}/"
+cp -a --link "%{swarm_root}/etc" "%{swarm_root}/usr" "%{buildroot}/"
 
 # Starts the daemon on first installation and restarts it on upgrade. Containers keep running during the restart.
 %post
@@ -75,7 +75,9 @@ cat >/dev/null
 
 %files
 %defattr(-,root,root,-)
+%config(noreplace) /etc/ufw/applications.d/swarmd
 /usr/bin/*
+/usr/lib/firewalld/services/swarmd.xml
 /usr/lib/systemd/system/*
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*

@@ -402,8 +402,10 @@ impl Network {
         for subnet in self.record.subnets() {
             let Some(first_host) = subnet.hosts().next() else { continue };
             let route = host.links.lookup_route(first_host).await.ok();
-            if route.map(|route| route.link) != Some(link) {
+            // If only the reservation is left, the route has no gateway.
+            if route.is_none_or(|route| route.link != link || !route.has_gateway) {
                 host.links.set_route(subnet, Route::Via { gateway, link }).await?;
+                host.links.reserve_subnet(subnet, link).await?;
                 changes.record(ObjectKind::Route, subnet);
             }
         }

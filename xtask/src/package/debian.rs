@@ -9,7 +9,7 @@ use anyhow::Result;
 
 use super::glibc;
 use super::options::Options;
-use super::tree::InstallTree;
+use super::tree::{InstallTree, UFW_PROFILE_PATH};
 use crate::{process, workspace};
 
 /// Maintainer scripts run by dpkg.
@@ -23,6 +23,7 @@ pub fn build(tree: &InstallTree, output: &Path, options: &Options) -> Result<Pat
     let glibc = glibc::required(tree.architecture, &tree.root.join("bin"))?;
     let control = control_file(&options.package_version(), architecture, glibc);
     fs::write(root.join("DEBIAN/control"), control)?;
+    fs::write(root.join("DEBIAN/conffiles"), format!("/{UFW_PROFILE_PATH}\n"))?;
     for name in SCRIPTS {
         let to = root.join("DEBIAN").join(name);
         fs::copy(workspace::root().join("deploy/debian").join(name), &to)?;

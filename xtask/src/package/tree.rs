@@ -21,6 +21,13 @@ const COMPLETIONS: [(&str, &str); 3] = [
 const MAN_DIR: &str = "share/man/man1";
 /// Script that the installers copy to `bin/docker` if the host has no Docker CLI (ADR 64).
 const DOCKER_STUB_PATH: &str = "share/swarm/docker-stub";
+/// Definitions of the cluster ports: the file in `deploy/firewall` and `share/swarm`, and where the firewall reads it.
+const FIREWALL_FILES: [(&str, &str); 2] = [
+    ("ufw-profile", UFW_PROFILE_PATH),
+    ("firewalld-service.xml", "usr/lib/firewalld/services/swarmd.xml"),
+];
+/// Path of the ufw application profile, relative to the root directory.
+pub const UFW_PROFILE_PATH: &str = "etc/ufw/applications.d/swarmd";
 /// Directory of the systemd units, relative to the prefix.
 const UNIT_DIR: &str = "lib/systemd/system";
 /// Script that installs the tree. The script itself is not installed.
@@ -52,6 +59,9 @@ impl InstallTree {
             tree.copy(&unit.path(), &format!("{UNIT_DIR}/{}", unit.file_name().display()))?;
         }
         tree.copy(&deploy.join("docker-stub"), DOCKER_STUB_PATH)?;
+        for (name, _) in FIREWALL_FILES {
+            tree.copy(&deploy.join("firewall").join(name), &format!("share/swarm/{name}"))?;
+        }
         tree.copy(&deploy.join(INSTALLER), INSTALLER)?;
         tree.copy(&workspace::root().join("LICENSE"), "share/doc/swarm/LICENSE")?;
         // File modes must not depend on the caller's umask.
@@ -66,6 +76,10 @@ impl InstallTree {
         process::capture(Command::new("mkdir").args(["-m", "0755"]).arg(&root))?;
         process::capture(Command::new("cp").args(["-a", "--link"]).args([&self.root, &usr]))?;
         fs::remove_file(usr.join(INSTALLER))?;
+        for (name, path) in FIREWALL_FILES {
+            let paths = [usr.join("share/swarm").join(name), root.join(path)];
+            process::capture(Command::new("install").args(["-D", "-m", "0644"]).args(paths))?;
+        }
         for unit in fs::read_dir(usr.join(UNIT_DIR))? {
             // sed replaces the hard link, so the file in the tree is not modified.
             let mut sed = Command::new("sed");

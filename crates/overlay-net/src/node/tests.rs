@@ -5,6 +5,7 @@ mod balance;
 mod cost;
 mod encrypted;
 mod external;
+mod firewall;
 mod harness;
 mod host;
 mod ingress;

@@ -22,6 +22,8 @@ use crate::netlink::message::{Buffer, Socket, attributes};
 /// Sequence number of the last message in a system call.
 const LAST_SEQUENCE: u32 = 2;
 const TABLE_MAIN: u32 = libc::RT_TABLE_MAIN as u32;
+/// Metric of a route that only marks a subnet as used.
+const RESERVATION_METRIC: u32 = 65_535;
 
 // Size and field offsets of `struct rtmsg` (linux/rtnetlink.h).
 pub(super) const HEADER_LEN: usize = 12;
@@ -65,6 +67,13 @@ impl Links {
     /// Adds or replaces the route to a prefix.
     pub(crate) async fn set_route(&self, to: Ipv4Net, route: Route) -> Result<()> {
         self.send_route(to, route.message(to)).await
+    }
+
+    /// Adds an on-link route with the lowest priority. Docker considers only on-link routes when it selects a free subnet.
+    pub(crate) async fn reserve_subnet(&self, subnet: Ipv4Net, link: u32) -> Result<()> {
+        let mut message = Route::Link { link }.message(subnet);
+        message.attributes.push(RouteAttribute::Priority(RESERVATION_METRIC));
+        self.send_route(subnet, message).await
     }
 
     /// Adds or replaces routes in batches.

@@ -21,6 +21,7 @@ pub(crate) struct ResolvedRoute {
     pub link: u32,
     /// MTU in bytes, if the route sets one.
     pub mtu: Option<u32>,
+    pub has_gateway: bool,
 }
 
 impl Links {
@@ -52,6 +53,7 @@ fn parse_route(bytes: &[u8]) -> ResolvedRoute {
     for (kind, value) in attributes(bytes) {
         match kind {
             libc::RTA_OIF => route.link = parse_u32(value).unwrap_or_default(),
+            libc::RTA_GATEWAY => route.has_gateway = true,
             libc::RTA_METRICS => {
                 let mtu = attributes(value).find(|(kind, _)| *kind == RTAX_MTU);
                 route.mtu = mtu.and_then(|(_, value)| parse_u32(value));

@@ -160,3 +160,31 @@ async fn mss_is_clamped_to_route_mtu() {
     let segment = getsockopt(&stream, sockopt::TcpMaxSeg).unwrap();
     assert!((1390..=1410).contains(&segment), "{segment}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_containers_follow_egress_route() {
+    let cluster = TestCluster::new(1).await;
+    let host = &cluster.hosts[0];
+    cluster.apply(1, &[(0, 10)], |_| {}).await;
+    let container = cluster.create_container(0, 1, 10, vec![]).await;
+    run_command(&host.ns, "ip link add vpn mtu 1280 type bridge").await;
+    run_command(&host.ns, "ip link set vpn up").await;
+    run_command(&host.ns, "ip route add default dev vpn table 51820").await;
+    for (command, expected) in [
+        ("ip route add default via 192.0.2.100 mtu 1400", 1400),
+        ("ip rule add not fwmark 51820 table 51820", 1280),
+        ("ip rule del not fwmark 51820 table 51820", 1400),
+        ("ip route del default", 1450),
+    ] {
+        run_command(&host.ns, command).await;
+        host.net.repair().await;
+        assert_eq!(link_mtu(&container, "eth0").await, expected, "{command}");
+    }
+    // A narrow route to a single destination limits only the connections that use it.
+    run_command(&host.ns, "ip route add 192.0.2.100 dev eth0 mtu 1000 advmss 1460").await;
+    serve_echo(&cluster.client, 80).await;
+    let to = (underlay_address(99), 80);
+    let stream = container.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
+    let segment = getsockopt(&stream, sockopt::TcpMaxSeg).unwrap();
+    assert!(segment <= 960, "{segment}");
+}

@@ -1,0 +1,147 @@
+//! Tests for hosts with third-party firewall rules.
+
+use std::process::Command;
+
+use super::harness::*;
+use crate::firewall::FirewallBlock;
+use crate::kernel::netns::NetNs;
+use crate::node::{NetConfig, NodeNet};
+use crate::table::Protocol;
+
+const IPTABLES: [&str; 2] = ["iptables-nft", "iptables-legacy"];
+
+/// Runs a shell script in `ns` and returns its output.
+async fn shell(ns: &NetNs, script: &str) -> String {
+    let mut command = Command::new("sh");
+    command.args(["-ec", script]);
+    let output = ns.run(move || command.output().unwrap()).await.unwrap();
+    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+async fn blocks(net: &NodeNet) -> Vec<FirewallBlock> {
+    net.firewall_blocks(Some((underlay_address(0), 2377).into())).await.unwrap()
+}
+
+/// Creates a container with a TCP and a UDP host port, and an external server.
+async fn create_workload(cluster: &TestCluster) -> NetNs {
+    cluster.apply(1, &[(0, 10)], |_| {}).await;
+    let ports = vec![host_port(8080, 80, Protocol::Tcp), host_port(5353, 53, Protocol::Udp)];
+    let container = cluster.create_container(0, 1, 10, ports).await;
+    serve_tcp(&container, 80, "a").await;
+    serve_udp(&container, 53, "a").await;
+    serve_tcp(&cluster.client, 80, "world").await;
+    container
+}
+
+async fn assert_connectivity(cluster: &TestCluster, container: &NetNs) {
+    request_tcp(&cluster.client, (underlay_address(0), 8080)).await.unwrap();
+    request_udp(&cluster.client, (underlay_address(0), 5353)).await.unwrap();
+    request_tcp(container, (underlay_address(99), 80)).await.unwrap();
+    assert_eq!(blocks(&cluster.hosts[0].net).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn iptables_rules_are_added_after_docker_repaired_and_removed() {
+    for tool in IPTABLES {
+        let cluster = TestCluster::new(1).await;
+        let Host { ns, net, .. } = &cluster.hosts[0];
+        let iptables = async |args: &str| shell(ns, &format!("{tool} -w {args}")).await;
+        for args in ["-P FORWARD DROP", "-N DOCKER-USER", "-A FORWARD -j DOCKER-USER"] {
+            iptables(args).await;
+        }
+        let original = iptables("-S").await;
+        let container = create_workload(&cluster).await;
+        assert_connectivity(&cluster, &container).await;
+        let expected = "-A FORWARD -j DOCKER-USER\n\
+             -A FORWARD -j SWARMD-FORWARD\n\
+             -A SWARMD-FORWARD -i su+ -j SWARMD-USER\n\
+             -A SWARMD-FORWARD -o su+ -j SWARMD-USER\n\
+             -A SWARMD-FORWARD -i su+ -j ACCEPT\n\
+             -A SWARMD-FORWARD -o su+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT\n";
+        let installed = iptables("-S").await;
+        assert!(installed.ends_with(expected), "{installed}");
+        for damage in ["-D FORWARD 2", "-F SWARMD-FORWARD", "-D SWARMD-FORWARD 1"] {
+            iptables(damage).await;
+            assert!(!net.repair().await.is_empty(), "{tool} {damage}");
+            assert_eq!(iptables("-S").await, installed);
+        }
+        iptables("-A SWARMD-USER -p tcp -m conntrack --ctorigdstport 8080 -j REJECT").await;
+        assert!(net.repair().await.is_empty());
+        assert!(request_tcp(&cluster.client, (underlay_address(0), 8080)).await.is_err());
+        iptables("-F SWARMD-USER").await;
+        net.delete_sandbox("c10").await.unwrap();
+        net.remove_network("net1").await.unwrap();
+        assert_eq!(iptables("-S").await, original);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn native_chain_is_modified_only_if_it_drops_by_default() {
+    let cluster = TestCluster::new(1).await;
+    let Host { ns, net, .. } = &cluster.hosts[0];
+    let container = create_workload(&cluster).await;
+    let chain = "chain forward { type filter hook forward priority 0; ip saddr 10.9.0.0/16 drop; }";
+    shell(ns, &format!("nft 'table inet filter {{ {chain}; }}'")).await;
+    net.repair().await;
+    assert!(!shell(ns, "nft list table inet filter").await.contains("SWARMD"));
+    shell(ns, "nft 'add chain inet filter end; add rule inet filter end reject'").await;
+    shell(ns, "nft add rule inet filter forward jump end").await;
+    net.repair().await;
+    assert_connectivity(&cluster, &container).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unmanaged_firewall_is_reported_but_not_modified() {
+    let cluster = TestCluster::new(1).await;
+    let Host { ns, config, .. } = &cluster.hosts[0];
+    let net = NodeNet::open(NetConfig { manage_firewall: false, ..config.clone() }).await.unwrap();
+    shell(ns, "iptables-nft -P FORWARD DROP").await;
+    net.apply(cluster.table(1, 0, &[])).await.unwrap();
+    let (program, chain) = ("iptables", "FORWARD".to_owned());
+    let block = FirewallBlock { program, chain, forwarding: true, ..FirewallBlock::default() };
+    assert_eq!(blocks(&net).await, [block]);
+    assert_eq!(shell(ns, "iptables-nft -S FORWARD").await, "-P FORWARD DROP\n");
+    shell(ns, "for side in -i -o; do iptables-nft -I FORWARD $side su+ -j ACCEPT; done").await;
+    assert_eq!(blocks(&net).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reports_cluster_ports_that_no_rule_allows() {
+    let cluster = TestCluster::new(2).await;
+    let Host { ns, net, .. } = &cluster.hosts[0];
+    let blocked_ports = async || -> Vec<u16> {
+        blocks(net).await.into_iter().flat_map(|b| [b.tcp_ports, b.udp_ports].concat()).collect()
+    };
+    let iptables_cases: [(&str, &[u16]); 7] = [
+        ("-i lo", &[2377, 4790]),
+        ("-m conntrack --ctstate RELATED,ESTABLISHED", &[2377, 4790]),
+        ("-p udp --sport 67 --dport 68", &[2377, 4790]),
+        ("! -s 192.0.2.0/24", &[2377, 4790]),
+        ("-p tcp --dport 2377 -m comment --comment cluster", &[4790]),
+        ("-p udp -m multiport --dports 53,4789:4790", &[2377]),
+        ("-i eth+ -s 192.0.2.0/24", &[]),
+    ];
+    for tool in IPTABLES {
+        shell(ns, &format!("{tool} -P INPUT DROP; {tool} -N user; {tool} -A INPUT -j user")).await;
+        for (rule, expected) in iptables_cases {
+            shell(ns, &format!("{tool} -F user; {tool} -A user {rule} -j ACCEPT")).await;
+            assert_eq!(blocked_ports().await, expected, "{tool} {rule}");
+        }
+    }
+    let nft_cases: [(&str, &[u16]); 7] = [
+        ("iif lo accept", &[2377, 4790]),
+        ("ct state vmap { established : accept, invalid : drop }", &[2377, 4790]),
+        ("meta l4proto { icmp, ipv6-icmp } accept", &[2377, 4790]),
+        ("tcp dport { 22, 2377 } accept", &[4790]),
+        ("th dport { 22, 2000-2376, 4790-4800 } accept", &[2377]),
+        ("ip saddr { 10.0.0.0/8, 192.0.2.0/28 } accept", &[]),
+        ("meta mark 7 accept", &[]),
+    ];
+    shell(ns, "nft 'table inet t { chain c { type filter hook input priority 0; policy drop; }; }'")
+        .await;
+    for (rule, expected) in nft_cases {
+        shell(ns, &format!("nft 'flush chain inet t c; add rule inet t c {rule}'")).await;
+        assert_eq!(blocked_ports().await, expected, "{rule}");
+    }
+}
