@@ -39,6 +39,7 @@ mod engine;
 mod escapes;
 mod exec;
 mod failover;
+mod firewall;
 mod host_access;
 mod identity;
 mod image_tools;

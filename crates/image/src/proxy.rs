@@ -67,7 +67,30 @@ fn mask_credentials(url: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    #[tokio::test]
+    async fn only_loopback_bypasses_proxy() {
+        let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let registry = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (url, port) = (proxy.local_addr().unwrap(), registry.local_addr().unwrap().port());
+        let url = format!("http://{url}");
+        let settings = ProxySettings { http: url.clone(), https: url, no_proxy: String::new() };
+        let timeout = std::time::Duration::from_secs(10);
+        let client = settings.client_builder().timeout(timeout).build().unwrap();
+        for (origin, expected) in [
+            ("http://127.0.0.1", &registry),
+            ("https://localhost", &registry),
+            ("https://registry.invalid", &proxy),
+        ] {
+            tokio::select! {
+                accepted = expected.accept() => drop(accepted.unwrap()),
+                result = client.get(format!("{origin}:{port}")).send() => panic!("{result:?}"),
+            }
+        }
+    }
 
     #[test]
     fn masks_credentials() {

@@ -138,8 +138,11 @@ async fn reports_cluster_ports_that_no_rule_allows() {
         ("ip saddr { 10.0.0.0/8, 192.0.2.0/28 } accept", &[]),
         ("meta mark 7 accept", &[]),
     ];
-    shell(ns, "nft 'table inet t { chain c { type filter hook input priority 0; policy drop; }; }'")
-        .await;
+    shell(
+        ns,
+        "nft 'table inet t { chain c { type filter hook input priority 0; policy drop; }; }'",
+    )
+    .await;
     for (rule, expected) in nft_cases {
         shell(ns, &format!("nft 'flush chain inet t c; add rule inet t c {rule}'")).await;
         assert_eq!(blocked_ports().await, expected, "{rule}");
