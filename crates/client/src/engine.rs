@@ -8,6 +8,7 @@ mod image;
 mod json;
 mod network;
 mod plugin;
+mod support;
 mod system;
 mod tunnel;
 mod volume;
@@ -16,7 +17,7 @@ use std::io;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
-use http_body_util::{BodyExt, Empty, Full, StreamBody};
+use http_body_util::{BodyExt, Empty, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderValue, UPGRADE};
 use hyper::http::request::Builder;
@@ -42,6 +43,9 @@ pub type Query<'q> = [(&'q str, &'q str)];
 
 /// Characters to percent-encode: all except the unreserved set (RFC 3986, section 2.3).
 const ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// Maximum size of an error response in bytes. The response may come from a worker, which is not trusted.
+const MAX_ERROR_SIZE: usize = 1 << 20;
 
 /// Request body.
 pub type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, io::Error>;
@@ -98,7 +102,8 @@ impl Engine {
         if !status.is_client_error() && !status.is_server_error() {
             return Ok(response);
         }
-        let body = response.into_body().collect().await.unwrap_or_default().to_bytes();
+        let body = Limited::new(response.into_body(), MAX_ERROR_SIZE).collect().await;
+        let body = body.unwrap_or_default().to_bytes();
         let (message, exit_code) = match serde_json::from_slice(&body) {
             Ok(ErrorResponse { message, exit_code }) => (message, exit_code),
             // As in Docker, attach errors are plain text.

@@ -6,6 +6,7 @@
 pub mod format;
 pub mod json_progress;
 pub mod listing;
+pub mod partial_file;
 pub mod record;
 pub mod redraw;
 pub mod table;

@@ -104,6 +104,7 @@ fn system_info(dir: &Path) -> SystemInfo {
         describe_node: Box::new(NodeDescription::default),
         assignments: Box::new(NodeAssignments::default),
         references: swarm_docker_api::ClusterReferences::new(|| Ok(None)),
+        collect_support: Box::new(|_| Box::pin(async { Ok(Default::default()) })),
         record_audit: Box::new(drop),
     }
 }

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
+use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use swarm_api::{AuditEvent, Network, NodeDescription, Task};
 use swarm_builder::Builder;
 use swarm_builder::buildkit::Buildkit;
 use swarm_client::{Client, Control};
+use swarm_docker_types::support::{Report, Section};
 use swarm_engine::{ContainerState, Engine};
 use swarm_plugin::Plugins;
 use swarm_standalone::Containers;
@@ -25,6 +27,10 @@ use crate::user::User;
 
 /// Directory for build cache mounts, relative to the state directory.
 const BUILD_CACHE_DIR: &str = "build-caches";
+
+/// Callback that collects a section of a support bundle. The error is a user-facing message.
+pub type SupportCollector =
+    Box<dyn Fn(Section) -> BoxFuture<'static, std::result::Result<Report, String>> + Send + Sync>;
 
 /// Information about the daemon and its host.
 pub struct SystemInfo {
@@ -52,6 +58,7 @@ pub struct SystemInfo {
     pub describe_node: Box<dyn Fn() -> NodeDescription + Send + Sync>,
     /// Returns the node's current assignments.
     pub assignments: Box<dyn Fn() -> NodeAssignments + Send + Sync>,
+    pub collect_support: SupportCollector,
     /// Finds the volumes and images that services refer to.
     pub references: ClusterReferences,
     /// Records an audit event for an engine operation. An empty user indicates an unauthenticated local socket client.

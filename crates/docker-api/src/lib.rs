@@ -64,7 +64,7 @@ use tower::{ServiceExt, service_fn};
 
 pub use access::Access;
 use access::Routers;
-pub use api::{Api, NodeAssignments, SystemInfo};
+pub use api::{Api, NodeAssignments, SupportCollector, SystemInfo};
 use dispatch::Dispatcher;
 pub use listener::{ClientConn, Listener, TOO_MANY_CONNECTIONS_RESPONSE, UnixSocketListener};
 use node_proxy::{Forwarded, NodeProxy, READ_ONLY_HEADER};

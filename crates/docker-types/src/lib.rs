@@ -22,6 +22,7 @@ pub mod response;
 pub mod secret;
 pub mod service;
 pub mod spec;
+pub mod support;
 pub mod system;
 pub mod task;
 pub mod time;

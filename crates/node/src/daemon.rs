@@ -70,7 +70,9 @@ pub async fn run(
     spawn_maintenance(&host, &containers);
     spawn_certificate_renewer(&host);
     metrics::serve(&host, &membership).await?;
-    let docker = DockerApi::serve(&host, router.clone(), containers.clone(), plugins).await?;
+    let support = crate::support::collector(&membership);
+    let docker =
+        DockerApi::serve(&host, router.clone(), containers.clone(), plugins, support).await?;
     crate::reload::spawn(&host, hangups, docker.api.clone());
     ui::serve(&host, router.clone()).await?;
     // Serve the local socket last, so that a response implies that the Docker API sockets exist. Earlier connections

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use swarm_budget::Pool;
 use swarm_ca::Caller;
 use swarm_client::Client;
-use swarm_docker_api::{Api, ApiServer, ClientFactory, Listener, User};
+use swarm_docker_api::{Api, ApiServer, ClientFactory, Listener, SupportCollector, User};
 use swarm_plugin::Plugins;
 use swarm_standalone::Containers;
 use tokio::net::TcpListener;
@@ -53,9 +53,11 @@ impl DockerApi {
         router: Router,
         containers: Containers,
         plugins: Plugins,
+        support: SupportCollector,
     ) -> Result<Self> {
-        let system_info =
-            system_info::collect(host).await.context("failed to collect system information")?;
+        let system_info = system_info::collect(host, support)
+            .await
+            .context("failed to collect system information")?;
         let local = router.clone().map_request(|mut request: Request<Body>| {
             request.extensions_mut().insert(Caller::Local);
             request

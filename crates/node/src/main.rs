@@ -9,6 +9,7 @@
 //! - `server`: listeners. `node_service`: the node's local administration API.
 //! - `state`: the directory that stores the cluster membership. `recover`: disaster recovery from that state.
 //! - `shutdown`: stopping all containers with the host. `service_manager`: notifications to systemd.
+//! - `support`: diagnostic data for support bundles.
 //! - `repository_client`: cluster snapshots in backup targets.
 #![forbid(unsafe_code)]
 
@@ -37,6 +38,7 @@ mod server;
 mod service_manager;
 mod shutdown;
 mod state;
+mod support;
 mod traces;
 mod ui;
 mod validate;

@@ -47,6 +47,12 @@ pub async fn serve(host: &Arc<Host>, membership: &Arc<Membership>) -> Result<()>
     Ok(())
 }
 
+/// Collects the current metrics without an endpoint. Container events are counted only for the endpoint.
+pub async fn snapshot(membership: &Arc<Membership>) -> Result<String> {
+    let (host, membership) = (membership.host.clone(), membership.clone());
+    Exporter { host, membership, events: EventCounts::default() }.scrape().await
+}
+
 impl Exporter {
     /// Collects all metrics and encodes them as text.
     async fn scrape(&self) -> Result<String> {

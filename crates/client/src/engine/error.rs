@@ -21,6 +21,8 @@ pub enum EngineError {
         /// Shell-style exit code, if a command could not be executed.
         exit_code: Option<u8>,
     },
+    #[error("the response of the node exceeds {limit} bytes")]
+    TooLarge { limit: usize },
     #[error("invalid engine request")]
     InvalidRequest(#[from] hyper::http::Error),
     #[error("invalid JSON in engine message")]

@@ -6,6 +6,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("join", &["swarmctl join --token SWMTKN-1-... 192.0.2.10:2377"]),
     ("join-token", &["swarmctl join-token worker", "swarmctl join-token --rotate manager"]),
     ("doctor", &["swarmctl doctor"]),
+    ("support-bundle", &["swarmctl support-bundle", "swarmctl support-bundle -o w1.tar.gz w1"]),
     ("explain", &["swarmctl explain web", "swarmctl explain web.2"]),
     ("what-if", &["swarmctl what-if node-down worker1"]),
     (

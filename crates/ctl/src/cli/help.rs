@@ -11,7 +11,10 @@ use super::examples::EXAMPLES;
 pub const GROUPS: [(&str, &str); 8] = [
     ("Service Commands", "stack service network secret config volume backup-target"),
     ("Cluster Commands", "init join join-token leave update node cluster plugin rebalance"),
-    ("Monitoring Commands", "ui top info inspect events doctor explain what-if system"),
+    (
+        "Monitoring Commands",
+        "ui top info inspect events doctor support-bundle explain what-if system",
+    ),
     (
         "Container Commands",
         "run exec ps logs attach cp stats port-forward create start stop restart kill pause \

@@ -15,6 +15,7 @@ mod rebalance;
 mod recover;
 mod set_managers;
 mod snapshot;
+mod support_bundle;
 mod unlock;
 mod unlock_key;
 mod update;
@@ -48,6 +49,8 @@ pub enum ClusterCommand {
     Ca(ca::CaFlags),
     /// Run network diagnostics on all nodes and report problems
     Doctor(doctor::DoctorFlags),
+    /// Collect logs, state and kernel settings from the nodes into an archive
+    SupportBundle(support_bundle::SupportBundleFlags),
     /// Explain the placement of a task or service, node by node
     Explain(explain::ExplainFlags),
     /// Simulate the effect of a change on task placement
@@ -104,6 +107,7 @@ impl ClusterCommand {
             Self::Update(flags) => flags.run(client).await,
             Self::Ca(flags) => flags.run(client).await,
             Self::Doctor(flags) => flags.run(client).await,
+            Self::SupportBundle(flags) => flags.run(client).await,
             Self::Explain(flags) => flags.run(client).await,
             Self::WhatIf(command) => command.run(client).await,
             Self::Rebalance(flags) => flags.run(client).await,

@@ -2,6 +2,7 @@
 
 pub mod df;
 pub mod info;
+pub mod support;
 
 use axum::extract::State;
 use axum::http::{HeaderName, header};

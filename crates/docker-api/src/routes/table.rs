@@ -36,6 +36,10 @@ pub static ROUTES: &[Route] = routes! {
     GET "/version" => system::version, Viewer, ReadOnly, Local;
     GET "/info" => system::info::info, Viewer, ReadOnly, Local;
     GET "/system/df" => system::df::df, Viewer, ReadOnly, Local;
+    POST "/support-bundle/node" => system::support::node,
+        Admin, Audited("collect_support_bundle", Path("node")), Local;
+    POST "/support-bundle/cluster" => system::support::cluster,
+        Admin, Audited("collect_support_bundle", Path("cluster")), Local;
     GET "/events" => events::events, Viewer, ReadOnly, Local;
     POST "/auth" => auth::check_credentials, Operator(Managers), ReadOnly, Local;
     GET "/distribution/**/json" => distribution::inspect, Operator(Managers), ReadOnly, Local;

@@ -75,6 +75,16 @@ impl RunningConfig {
         self.0.labels.subscribe()
     }
 
+    /// Returns the values in effect, which can contain credentials.
+    pub fn values(&self) -> Values {
+        self.0.values.lock().clone()
+    }
+
+    /// Returns the most recent lines of the daemon's log.
+    pub fn recent_log(&self) -> String {
+        self.0.log.recent()
+    }
+
     /// Returns the results of the reloads.
     pub fn stats(&self) -> ReloadStats {
         *self.0.stats.lock()

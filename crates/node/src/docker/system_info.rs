@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use nix::sys::statfs::{self, FsType, statfs};
 use swarm_agent::{LocalState, NodeInfo};
-use swarm_docker_api::{NodeAssignments, SystemInfo};
+use swarm_docker_api::{NodeAssignments, SupportCollector, SystemInfo};
 
 use crate::host::Host;
 
@@ -16,7 +16,7 @@ const ID_FILE: &str = "engine-id";
 const OS_RELEASE: &str = "/etc/os-release";
 
 /// Collects the system information. Generates the daemon ID on first start.
-pub async fn collect(host: &Host) -> Result<SystemInfo> {
+pub async fn collect(host: &Host, collect_support: SupportCollector) -> Result<SystemInfo> {
     let root = host.args.state_dir.clone();
     let load = move || -> io::Result<_> {
         let release = std::fs::read_to_string(OS_RELEASE).unwrap_or_default();
@@ -55,6 +55,7 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         filesystem,
         describe_node: Box::new(move || node_info.describe()),
         assignments: Box::new(move || node_assignments(local_state.borrow().as_ref())),
+        collect_support,
         references: host.cluster_references(),
         record_audit: Box::new(move |event| audit.record(event)),
     })

@@ -3,6 +3,8 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::quota::Resource;
+use swarm_api::sanitize::escape_control;
+use swarm_api::volume_credentials::REDACTED;
 use swarm_api::{
     DiagnoseRequest, DiagnoseResponse, Finding, ListServicesRequest, ListServicesResponse,
     ListStackQuotasRequest, ListTasksRequest, NodeDiagnosis, RunState, StackQuotaStatus, TaskState,
@@ -29,36 +31,7 @@ impl DoctorFlags {
     /// Asks the connected node to run the diagnostics on all nodes and prints the report. Fails if any problem is found.
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
-        let info = client.info().await?;
-        let mut report = into_local_response(client.node().diagnose(DiagnoseRequest {}).await)?;
-        let services = if info.control_available {
-            let request = ListServicesRequest {
-                omit_history: true,
-                include_status: true,
-                ..Default::default()
-            };
-            call!(client, list_services, request).ok()
-        } else {
-            None
-        };
-        let notes =
-            if services.is_some() { userns_notes(client, &mut report).await } else { Vec::new() };
-        match services {
-            Some(response) => {
-                report.findings.extend(degraded_service_findings(&response));
-                match call!(client, list_stack_quotas, ListStackQuotasRequest {}) {
-                    Ok(response) => {
-                        report.findings.extend(response.quotas.iter().flat_map(quota_findings))
-                    }
-                    Err(error) => report.skipped_checks.push(format!("stack quotas: {error}")),
-                }
-            }
-            None => {
-                let message =
-                    "service replica counts: requires a manager in a cluster with a leader";
-                report.skipped_checks.push(message.into());
-            }
-        }
+        let (report, notes) = diagnose(client, true).await?;
         match format {
             Some(format) => {
                 let json = to_json(&report).set("Notes", &notes);
@@ -71,6 +44,53 @@ impl DoctorFlags {
         }
         if is_healthy(&report) { Ok(()) } else { Err(SilentExit(EXIT_UNHEALTHY).into()) }
     }
+}
+
+/// Returns the report as text, without the errors of tasks, which can contain commands and their output.
+pub async fn report_for_bundle(client: &Client) -> Result<String> {
+    let (report, notes) = diagnose(client, false).await?;
+    let mut lines = vec![format_report(&report)];
+    lines.extend(notes.iter().map(|note| format!("note: {note}")));
+    Ok(escape_control(&(lines.join("\n") + "\n")).into_owned())
+}
+
+/// Runs all checks, and returns the report and the notes.
+async fn diagnose(
+    client: &Client,
+    show_task_errors: bool,
+) -> Result<(DiagnoseResponse, Vec<String>)> {
+    let info = client.info().await?;
+    let mut report = into_local_response(client.node().diagnose(DiagnoseRequest {}).await)?;
+    let services = if info.control_available {
+        let request =
+            ListServicesRequest { omit_history: true, include_status: true, ..Default::default() };
+        call!(client, list_services, request).ok()
+    } else {
+        None
+    };
+    let notes =
+        if services.is_some() { userns_notes(client, &mut report).await } else { Vec::new() };
+    match services {
+        Some(mut response) => {
+            if !show_task_errors {
+                let jobs = response.services.iter_mut().flat_map(|s| &mut s.job_status);
+                let runs = jobs.flat_map(|status| &mut status.runs);
+                runs.for_each(|run| REDACTED.clone_into(&mut run.message));
+            }
+            report.findings.extend(degraded_service_findings(&response));
+            match call!(client, list_stack_quotas, ListStackQuotasRequest {}) {
+                Ok(response) => {
+                    report.findings.extend(response.quotas.iter().flat_map(quota_findings))
+                }
+                Err(error) => report.skipped_checks.push(format!("stack quotas: {error}")),
+            }
+        }
+        None => {
+            let message = "service replica counts: requires a manager in a cluster with a leader";
+            report.skipped_checks.push(message.into());
+        }
+    }
+    Ok((report, notes))
 }
 
 /// Returns a note for each service that fell back to the host user namespace. A fallback does not make the cluster unhealthy.

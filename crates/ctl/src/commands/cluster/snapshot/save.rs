@@ -1,8 +1,5 @@
 //! `swarmctl cluster snapshot save`.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -12,6 +9,7 @@ use swarm_api::{SaveSnapshotRequest, SnapshotInfo, UploadSnapshotRequest, id, si
 use super::key;
 use crate::client::Client;
 use crate::output;
+use crate::output::partial_file::PartialFile;
 
 /// Options for `cluster snapshot save`.
 #[derive(Args, Debug)]
@@ -92,71 +90,5 @@ async fn download_snapshot(client: &Client, partial: &mut PartialFile) -> Result
             }
             return Ok(info);
         }
-    }
-}
-
-/// Temporary file that is moved to its target when complete and deleted otherwise.
-struct PartialFile {
-    file: File,
-    path: PathBuf,
-    target: PathBuf,
-}
-
-impl PartialFile {
-    fn create(target: &Path) -> Result<Self> {
-        let mut name =
-            target.file_name().context("invalid output path: expected a file name")?.to_owned();
-        name.push(format!(".part-{}", std::process::id()));
-        let path = target.with_file_name(name);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let file = file.with_context(|| format!("failed to write {}", path.display()))?;
-        Ok(Self { file, path, target: target.to_owned() })
-    }
-
-    fn write(&mut self, data: &[u8]) -> Result<()> {
-        let result = self.file.write_all(data);
-        result.with_context(|| format!("failed to write {}", self.path.display()))
-    }
-
-    fn finish(self, overwrite: bool) -> io::Result<()> {
-        self.file.sync_all()?;
-        if overwrite {
-            fs::rename(&self.path, &self.target)?;
-        } else {
-            // Unlike a rename, a hard link fails if the target was created in the meantime.
-            fs::hard_link(&self.path, &self.target)?;
-        }
-        let dir = self.target.parent().filter(|p| !p.as_os_str().is_empty());
-        File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
-    }
-}
-
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn saves_atomically_and_overwrites_only_when_forced() {
-        let dir = std::env::temp_dir().join(format!("swarmctl-save-{}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
-        let target = dir.join("x");
-        let mut partial = PartialFile::create(&target).unwrap();
-        partial.write(b"one").unwrap();
-        assert!(!target.exists());
-        drop(partial);
-        assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "partial file should be removed");
-        for (replace, succeeds) in [(false, true), (false, false), (true, true)] {
-            let mut partial = PartialFile::create(&target).unwrap();
-            partial.write(b"two").unwrap();
-            assert_eq!(partial.finish(replace).is_ok(), succeeds);
-            assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
-        }
-        fs::remove_dir_all(&dir).unwrap();
     }
 }

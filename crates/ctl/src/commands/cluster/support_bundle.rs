@@ -1,0 +1,158 @@
+//! `swarmctl support-bundle`: collects diagnostic data from the nodes into one archive.
+
+mod archive;
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::Args;
+use futures::{StreamExt, stream};
+use swarm_api::sanitize::{error_message, escape_single_line};
+use swarm_client::engine::Engine;
+use swarm_docker_types::support::{Member, Report, Section};
+use tokio::time::timeout;
+
+use self::archive::{Archive, node_directory};
+use super::doctor;
+use crate::client::Client;
+use crate::output;
+use crate::output::partial_file::PartialFile;
+
+/// Timeout for the response of one node. Longer than the node's own timeout.
+const NODE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum wait for a leader, without which `doctor` skips some checks.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of nodes queried concurrently. Each response is held in memory.
+const MAX_CONCURRENCY: usize = 8;
+
+/// Options for `support-bundle`.
+#[derive(Args, Debug)]
+pub struct SupportBundleFlags {
+    /// Output file, or "-" for standard output (default: swarm-support-TIME.tar.gz)
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Overwrite the file if it exists
+    #[arg(short, long)]
+    force: bool,
+    /// Nodes to collect from (default: all nodes, or only this node if it is not a manager)
+    #[arg(value_name = "NODE")]
+    nodes: Vec<String>,
+}
+
+impl SupportBundleFlags {
+    /// Writes the archive. Nodes that do not respond are listed in it and do not fail the command.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let name = format!("swarm-support-{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
+        let path = self.output.unwrap_or_else(|| format!("{name}.tar.gz").into());
+        if path == Path::new("-") {
+            ensure!(!output::stdout_is_terminal(), "cannot write an archive to a terminal");
+            let archive = Archive::new(std::io::stdout(), name);
+            return collect(client, &self.nodes, archive).await.map(drop);
+        }
+        let file = path.display();
+        if path.exists() && !self.force {
+            bail!("{file} already exists: choose another name or use --force to overwrite it");
+        }
+        let partial = PartialFile::create(&path)?;
+        let counts = collect(client, &self.nodes, Archive::new(partial.file(), name)).await?;
+        partial.finish(self.force).with_context(|| format!("failed to write {file}"))?;
+        Ok(output::line(format_args!("Saved the support bundle ({counts}) to {file}."))?)
+    }
+}
+
+/// Fills the archive and returns a summary such as `2 of 3 nodes`.
+async fn collect(
+    client: &Client,
+    references: &[String],
+    mut archive: Archive<impl Write>,
+) -> Result<String> {
+    let info = client.info().await?;
+    let local = Member { id: info.node_id, hostname: info.hostname };
+    let mut cluster = fetch(client, None, Section::Cluster).await?;
+    let members = select(std::mem::take(&mut cluster.nodes), &local, references)?;
+    let (version, hostname) = (env!("CARGO_PKG_VERSION"), &local.hostname);
+    let mut summary = vec![format!("Collected by swarmctl {version} through {hostname}.")];
+    if cluster.files.is_empty() {
+        summary.push(warn("the cluster state and other nodes", &"this node is not a manager"));
+    }
+    archive.add_report("cluster", &cluster)?;
+    let requests = members.iter().map(|member| {
+        let node = (member.id != local.id).then_some(member.id.as_str());
+        async move { (member, fetch(client, node, Section::Node).await) }
+    });
+    let nodes = async {
+        let mut reports = stream::iter(requests).buffer_unordered(MAX_CONCURRENCY);
+        let mut collected = 0;
+        while let Some((member, report)) = reports.next().await {
+            let directory = node_directory(member);
+            match report {
+                Ok(report) => {
+                    archive.add_report(&directory, &report)?;
+                    summary.push(format!("{directory}: collected"));
+                    collected += 1;
+                }
+                Err(error) => summary.push(warn(&directory, &format!("{error:#}"))),
+            }
+        }
+        anyhow::Ok(collected)
+    };
+    let doctor_client = client.with_leader_wait(Some(LEADER_TIMEOUT));
+    let diagnosis = timeout(NODE_TIMEOUT, doctor::report_for_bundle(&doctor_client));
+    let (collected, diagnosis) = tokio::join!(nodes, diagnosis);
+    match diagnosis.unwrap_or_else(|_| Err(anyhow!("timed out"))) {
+        Ok(report) => archive.add("doctor.txt", &report)?,
+        Err(error) => summary.push(warn("doctor.txt", &format!("{error:#}"))),
+    }
+    let counts = format!("{} of {} nodes", collected?, members.len());
+    archive.add("summary.txt", &(summary.join("\n") + "\n"))?;
+    archive.finish()?;
+    Ok(counts)
+}
+
+/// Requests a report from `node`, or from the connected node.
+async fn fetch(client: &Client, node: Option<&str>, section: Section) -> Result<Report> {
+    let engine = Engine::new(client, node);
+    let response = timeout(NODE_TIMEOUT, engine.support_report(section)).await;
+    let report =
+        response.map_err(|_| anyhow!("no response within {} s", NODE_TIMEOUT.as_secs()))??;
+    archive::validate(&report)?;
+    Ok(report)
+}
+
+/// Prints a warning about a missing part and returns it as one line. The reason may come from a worker.
+fn warn(subject: &str, reason: &impl std::fmt::Display) -> String {
+    let line = format!("{subject}: not collected: {}", escape_single_line(&error_message(reason)));
+    output::diagnostic(format_args!("warning: {line}"));
+    line
+}
+
+/// Returns the nodes that `references` name by hostname, ID or ID prefix, or all nodes. `members` is empty unless `local`
+/// is a manager.
+fn select(members: Vec<Member>, local: &Member, references: &[String]) -> Result<Vec<Member>> {
+    let is_manager = !members.is_empty();
+    let members = if is_manager { members } else { vec![local.clone()] };
+    let mut selected: Vec<Member> = Vec::new();
+    for reference in references {
+        let matching = |is_match: &dyn Fn(&Member) -> bool| -> Vec<Member> {
+            members.iter().filter(|member| is_match(member)).cloned().collect()
+        };
+        // A worker chooses its hostname, so IDs take precedence. Nodes that share a hostname are all selected.
+        let mut found = matching(&|member| member.id == *reference);
+        if found.is_empty() {
+            found = matching(&|member| member.hostname == *reference);
+        }
+        if found.is_empty() {
+            found = matching(&|member| member.id.starts_with(reference.as_str()));
+            ensure!(found.len() <= 1, "node {reference:?} is ambiguous: use a longer ID");
+        }
+        match found.is_empty() || reference.is_empty() {
+            true if is_manager => bail!("node {reference} not found"),
+            true => bail!("cannot collect from {reference}: this node is not a manager"),
+            false => found.retain(|member| !selected.contains(member)),
+        }
+        selected.extend(found);
+    }
+    Ok(if references.is_empty() { members } else { selected })
+}

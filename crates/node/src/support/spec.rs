@@ -1,0 +1,199 @@
+//! Copies of cluster objects that contain only the fields known to hold no secrets. New fields are omitted by default.
+
+use std::collections::BTreeMap;
+
+use swarm_api::volume_credentials::REDACTED;
+use swarm_api::{
+    Annotations, ContainerSpec, HealthConfig, LogDriver, Mount, Network, NetworkAttachmentConfig,
+    NetworkSpec, Service, ServiceSpec, Task, TaskSpec, volume_credentials,
+};
+
+use super::scrub::Scrubber;
+
+/// Labels whose values are names and IDs.
+const PUBLIC_LABELS: [&str; 4] = [
+    "com.docker.stack.",
+    "com.docker.swarm.",
+    "com.docker.compose.project",
+    "com.docker.compose.service",
+];
+/// Log and network driver options whose values are not credentials.
+const PUBLIC_OPTIONS: [&str; 7] =
+    ["com.docker.network.", "encrypted", "parent", "ipvlan_", "macvlan_", "max-", "mode"];
+
+type Map = BTreeMap<String, String>;
+
+fn keep_values(map: &Map, prefixes: &[&str]) -> Map {
+    let redact = |(key, value): (&String, &String)| {
+        let is_public = prefixes.iter().any(|prefix| key.starts_with(prefix));
+        (key.clone(), if is_public { value.as_str() } else { REDACTED }.to_owned())
+    };
+    map.iter().map(redact).collect()
+}
+
+/// Redacts label values, which reverse proxies use for password hashes.
+pub fn labels(labels: &Map) -> Map {
+    keep_values(labels, &PUBLIC_LABELS)
+}
+
+/// Redacts the options of a log or network driver.
+pub fn options(options: &Map) -> Map {
+    keep_values(options, &PUBLIC_OPTIONS)
+}
+
+/// Redacts the values of environment variables.
+pub fn env(env: &[String]) -> Vec<String> {
+    let redact = |entry: &String| match entry.split_once('=') {
+        Some((name, _)) => format!("{name}={REDACTED}"),
+        None => REDACTED.to_owned(),
+    };
+    env.iter().map(redact).collect()
+}
+
+fn arguments(arguments: &[String]) -> Vec<String> {
+    vec![REDACTED.to_owned(); arguments.len().min(1)]
+}
+
+/// Copies a name and redacts the labels.
+pub fn annotations(annotations: &Annotations) -> Annotations {
+    Annotations { name: annotations.name.clone(), labels: labels(&annotations.labels) }
+}
+
+/// Redacts the options of a log driver.
+pub fn log_driver(driver: &LogDriver) -> LogDriver {
+    LogDriver { name: driver.name.clone(), options: options(&driver.options) }
+}
+
+/// Copies a service without its history and registry credentials.
+pub fn service(service: &Service, scrubber: &Scrubber) -> Service {
+    let (mut update_status, mut job_status) =
+        (service.update_status.clone(), service.job_status.clone());
+    let updates = update_status.iter_mut().flat_map(|s| [&mut s.message, &mut s.reason]);
+    let runs = job_status.iter_mut().flat_map(|status| &mut status.runs);
+    for message in updates.chain(runs.map(|run| &mut run.message)) {
+        *message = scrubber.scrub(message);
+    }
+    Service {
+        id: service.id.clone(),
+        meta: service.meta,
+        spec: service.spec.as_ref().map(service_spec),
+        previous_spec: service.previous_spec.as_ref().map(service_spec),
+        endpoint: service.endpoint.clone(),
+        scale_events: service.scale_events.clone(),
+        update_status,
+        job_status,
+        ..Service::default()
+    }
+}
+
+/// Copies a task and scrubs its error.
+pub fn task(task: &Task, scrubber: &Scrubber) -> Task {
+    let mut status = task.status.clone();
+    for message in status.iter_mut().flat_map(|status| [&mut status.message, &mut status.err]) {
+        *message = scrubber.scrub(message);
+    }
+    Task {
+        id: task.id.clone(),
+        meta: task.meta,
+        spec: task.spec.as_deref().map(|spec| task_spec(spec).into()),
+        service_id: task.service_id.clone(),
+        slot: task.slot,
+        node_id: task.node_id.clone(),
+        desired_state: task.desired_state,
+        networks: task.networks.clone(),
+        job_iteration: task.job_iteration,
+        assigned_generic_resources: task.assigned_generic_resources.clone(),
+        status,
+        ..Task::default()
+    }
+}
+
+/// Copies a network and redacts its labels and options.
+pub fn network(network: &Network) -> Network {
+    let redact = |spec: &NetworkSpec| NetworkSpec {
+        annotations: spec.annotations.as_ref().map(annotations),
+        driver: spec.driver.clone(),
+        driver_opts: options(&spec.driver_opts),
+        internal: spec.internal,
+        attachable: spec.attachable,
+        ingress: spec.ingress,
+        ipv6: spec.ipv6,
+        ipam: spec.ipam.clone(),
+        config_from: spec.config_from.clone(),
+        ..NetworkSpec::default()
+    };
+    Network { spec: network.spec.as_ref().map(redact), ..network.clone() }
+}
+
+fn service_spec(spec: &ServiceSpec) -> ServiceSpec {
+    ServiceSpec {
+        annotations: spec.annotations.as_ref().map(annotations),
+        task: spec.task.as_ref().map(task_spec),
+        mode: spec.mode,
+        update: spec.update,
+        rollback: spec.rollback,
+        endpoint: spec.endpoint.clone(),
+        schedule: spec.schedule.clone(),
+        depends_on: spec.depends_on.clone(),
+        autoscale: spec.autoscale,
+        priority: spec.priority,
+        ..ServiceSpec::default()
+    }
+}
+
+fn task_spec(spec: &TaskSpec) -> TaskSpec {
+    let attachment = |network: &NetworkAttachmentConfig| NetworkAttachmentConfig {
+        driver_opts: options(&network.driver_opts),
+        ..network.clone()
+    };
+    TaskSpec {
+        container: spec.container.as_ref().map(container_spec),
+        resources: spec.resources.clone(),
+        restart: spec.restart,
+        placement: spec.placement.clone(),
+        log_driver: spec.log_driver.as_ref().map(log_driver),
+        networks: spec.networks.iter().map(attachment).collect(),
+        singleton: spec.singleton,
+        ..TaskSpec::default()
+    }
+}
+
+fn container_spec(spec: &ContainerSpec) -> ContainerSpec {
+    let check =
+        |check: &HealthConfig| HealthConfig { test: arguments(&check.test), ..check.clone() };
+    ContainerSpec {
+        image: spec.image.clone(),
+        labels: labels(&spec.labels),
+        command: arguments(&spec.command),
+        args: arguments(&spec.args),
+        env: env(&spec.env),
+        healthcheck: spec.healthcheck.as_ref().map(check),
+        mounts: spec.mounts.iter().map(mount).collect(),
+        hostname: spec.hostname.clone(),
+        user: spec.user.clone(),
+        groups: spec.groups.clone(),
+        init: spec.init,
+        read_only: spec.read_only,
+        stop_signal: spec.stop_signal.clone(),
+        stop_grace_period: spec.stop_grace_period,
+        secrets: spec.secrets.clone(),
+        configs: spec.configs.clone(),
+        hosts: spec.hosts.clone(),
+        dns: spec.dns.clone(),
+        sysctls: spec.sysctls.clone(),
+        cap_add: spec.cap_add.clone(),
+        cap_drop: spec.cap_drop.clone(),
+        ulimits: spec.ulimits.clone(),
+        privileges: spec.privileges.clone(),
+        userns: spec.userns,
+        docker_socket: spec.docker_socket,
+        host_access: spec.host_access.clone(),
+        ..ContainerSpec::default()
+    }
+}
+
+fn mount(mount: &Mount) -> Mount {
+    let mut copy = Mount { volume_labels: labels(&mount.volume_labels), ..mount.clone() };
+    volume_credentials::redact_options(&mount.volume_driver, &mut copy.volume_driver_opts);
+    copy
+}
