@@ -3,6 +3,7 @@
 //! networks.
 
 pub(crate) mod assignment_cache;
+mod attachments;
 pub mod connections;
 pub(crate) mod dns;
 pub mod drain;
@@ -19,10 +20,9 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
-use swarm_api::{DnsConfig, Driver, NetworkAssignment, TunnelKey};
+use swarm_api::{DnsConfig, NetworkAssignment, TunnelKey};
 use swarm_overlay_net::{
-    Attachment, HostPort, MacvlanNetwork, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet,
-    Sandbox, UsernsConfig,
+    Attachment, HostPort, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox, UsernsConfig,
 };
 use swarm_sandbox::network::default_network_id;
 use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
@@ -34,6 +34,7 @@ pub use self::host_network::HostNetwork;
 use crate::assignment::Assignments;
 use crate::attachment_set::AttachmentSet;
 use crate::networks::assignment_cache::AssignmentCache;
+use crate::networks::attachments::OnDemandNetwork;
 use crate::networks::drain::AppliedVersion;
 use crate::networks::refcount::NetworkRefs;
 
@@ -64,8 +65,8 @@ struct Shared {
     /// This node's public keys for encrypted networks.
     tunnel_keys: watch::Sender<Vec<TunnelKey>>,
     host_network: watch::Sender<HostNetwork>,
-    /// Macvlan networks, which the data plane does not track.
-    macvlans: Mutex<BTreeMap<String, MacvlanNetwork>>,
+    /// Networks that have no table, so the data plane does not track them.
+    on_demand: Mutex<BTreeMap<String, OnDemandNetwork>>,
     internal_network_ids: Mutex<BTreeSet<String>>,
     ingress_network_id: Mutex<Option<String>>,
     attachments: AttachmentSet,
@@ -77,8 +78,8 @@ struct Shared {
 /// Configuration of a task's network namespace.
 #[derive(Debug, Clone, Default)]
 pub struct SandboxSpec {
-    /// Network IDs with the task's address in each network.
-    pub attachments: Vec<(String, Ipv4Addr)>,
+    /// Network IDs with the task's address in each network, or `None` if this node allocates it.
+    pub attachments: Vec<(String, Option<Ipv4Addr>)>,
     /// The container's private user namespace, which owns the sandbox.
     pub userns: Option<UsernsConfig>,
     /// The kind of address that the task needs on the `bridge` network, if any.
@@ -128,7 +129,7 @@ impl Networks {
             applied: watch::Sender::default(),
             tunnel_keys: watch::Sender::default(),
             host_network: watch::Sender::default(),
-            macvlans: Mutex::default(),
+            on_demand: Mutex::default(),
             internal_network_ids: Mutex::default(),
             ingress_network_id: Mutex::default(),
             attachments,
@@ -226,18 +227,7 @@ impl Networks {
             assignments.networks.values().find(|n| n.spec.as_ref().is_some_and(|s| s.ingress));
         *self.shared.ingress_network_id.lock() = ingress.map(|n| n.id.clone());
         for network in assignments.networks.values() {
-            let outcome = match plan::driver(network) {
-                Driver::Macvlan => self.record_macvlan(network),
-                Driver::Overlay | Driver::Bridge => {
-                    match plan::network_table(assignments, network, &self.shared.node_id) {
-                        Ok(table) if last_applied.tables.get(&network.id) == Some(&table) => {
-                            Ok(table.subnets().collect())
-                        }
-                        Ok(table) => self.apply_table(table, last_applied).await,
-                        Err(error) => Err(error.to_string()),
-                    }
-                }
-            };
+            let outcome = self.apply_network(assignments, network, last_applied).await;
             // Update DNS records after the routes to their addresses. The next repair retries on failure.
             if let Err(error) = self.apply_dns_records(assignments, network, last_applied).await {
                 tracing::warn!(
@@ -254,6 +244,9 @@ impl Networks {
 
     /// Removes networks that are no longer assigned. Must run before new networks are applied, because they may reuse a VNI.
     async fn remove_stale(&self, assignments: &Assignments, last_applied: &mut LastApplied) {
+        if let Err(error) = self.sandboxes().remove_unused_instances().await {
+            tracing::warn!(%error, "failed to remove unused network instances");
+        }
         let mut existing = self.shared.net.network_ids().await;
         existing.extend(self.sandboxes().dns().networks().await);
         existing.retain(|id| !id.starts_with(NODE_LOCAL_PREFIX));
@@ -265,7 +258,10 @@ impl Networks {
             }
             last_applied.dns_records.remove(&id);
             last_applied.tables.remove(&id);
-            self.shared.macvlans.lock().remove(&id);
+            let was_on_demand = self.shared.on_demand.lock().remove(&id).is_some();
+            if was_on_demand && let Err(error) = self.sandboxes().release_parents().await {
+                tracing::warn!(network = %id, %error, "failed to remove parent interface");
+            }
             if let Err(error) = self.sandboxes().dns().remove_zone(&id).await {
                 tracing::warn!(network = %id, %error, "failed to remove DNS records of network");
             }
@@ -275,11 +271,25 @@ impl Networks {
         }
     }
 
-    /// Records a macvlan network. It has no kernel state until a task is attached.
-    fn record_macvlan(&self, network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, String> {
-        let macvlan = plan::macvlan_config(network).map_err(|error| error.to_string())?;
-        self.shared.macvlans.lock().insert(network.id.clone(), macvlan);
-        Ok(Vec::new())
+    /// Applies a network's table, or records a network that has none. Returns its subnets.
+    async fn apply_network(
+        &self,
+        assignments: &Assignments,
+        network: &NetworkAssignment,
+        last_applied: &mut LastApplied,
+    ) -> Result<Vec<Ipv4Net>, String> {
+        if let Some(on_demand) = OnDemandNetwork::parse(network)? {
+            let subnets = on_demand.subnets();
+            self.shared.on_demand.lock().insert(network.id.clone(), on_demand);
+            return Ok(subnets);
+        }
+        match plan::network_table(assignments, network, &self.shared.node_id) {
+            Ok(table) if last_applied.tables.get(&network.id) == Some(&table) => {
+                Ok(table.subnets().collect())
+            }
+            Ok(table) => self.apply_table(table, last_applied).await,
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     async fn apply_table(
@@ -316,48 +326,30 @@ impl Networks {
         // Networks being detached remain referenced until the detach completes.
         self.shared.ref_counts.acquire(task_id, &ids);
         if !spec.resumed {
-            self.shared.ref_counts.wait_ready(&spec.attachments).await?;
+            // A network in which this node allocates the address has no subnets to wait for.
+            let target = |(id, address): &(String, Option<Ipv4Addr>)| {
+                (id.clone(), address.unwrap_or(Ipv4Addr::UNSPECIFIED))
+            };
+            let targets: Vec<_> = spec.attachments.iter().map(target).collect();
+            self.shared.ref_counts.wait_ready(&targets).await?;
         }
-        let existing = self.shared.net.network_ids().await;
-        let (non_macvlans, macvlans): (Vec<_>, Vec<_>) =
-            spec.attachments.iter().partition(|(id, _)| existing.contains(id));
-        let mut attachments: Vec<Attachment> =
-            non_macvlans.into_iter().map(|(id, address)| Attachment::new(id, *address)).collect();
+        let mut attachments = self.resolve_attachments(task_id, &spec).await?;
         if let Some(request) = spec.bridge_address {
             let bridge = self.sandboxes().default_network().await?;
             let address = self.sandboxes().allocate_address(&bridge.id, task_id, request).await?;
             attachments.push(Attachment::new(bridge.data_plane_id(), address));
         }
+        // Routed networks come first, because host ports require the default route to use one.
+        attachments.sort_by_key(|attachment| attachment.lan.is_some());
         let ports = spec.host_ports.iter().copied().map(PortRange::from).collect();
         let config = SandboxConfig { attachments, ports, userns: spec.userns.clone() };
         let sandbox = self.sandboxes().ensure(task_id, config).await?;
-        // A restored sandbox is already attached, and the managers may not have sent these networks yet.
-        if !spec.resumed {
-            self.attach_macvlans(task_id, &macvlans).await?;
-        }
         if self.shared.ref_counts.replace(task_id, ids) {
             self.shared.reapply.notify_one();
         }
         self.sandboxes().serve_dns(task_id, self.resolver_config(&spec)).await?;
         self.start_proxy_relays(task_id, &spec.attachments, &spec.proxy_protocol_ports).await?;
         Ok(sandbox)
-    }
-
-    /// Attaches a task to macvlan networks.
-    async fn attach_macvlans(
-        &self,
-        task_id: &str,
-        attachments: &[&(String, Ipv4Addr)],
-    ) -> Result<(), NetworksError> {
-        for (id, address) in attachments {
-            let macvlan = self.shared.macvlans.lock().get(id).cloned();
-            let not_found = || NetError::UnknownNetwork(id.clone());
-            self.shared
-                .net
-                .attach_macvlan(task_id, &macvlan.ok_or_else(not_found)?, *address)
-                .await?;
-        }
-        Ok(())
     }
 
     /// Forwards host ports to a task's existing sandbox. This is separate from creating the sandbox, because another

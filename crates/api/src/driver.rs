@@ -11,11 +11,13 @@ pub enum Driver {
     Bridge,
     /// The network of a host interface. Each task has its own address on that network.
     Macvlan,
+    /// Like macvlan, but all tasks share the MAC address of the host interface.
+    Ipvlan,
 }
 
 impl Driver {
     /// All supported drivers.
-    pub const ALL: [Driver; 3] = [Self::Overlay, Self::Bridge, Self::Macvlan];
+    pub const ALL: [Driver; 4] = [Self::Overlay, Self::Bridge, Self::Macvlan, Self::Ipvlan];
 
     /// Returns the user-facing driver name.
     pub fn name(self) -> &'static str {
@@ -23,7 +25,13 @@ impl Driver {
             Self::Overlay => "overlay",
             Self::Bridge => "bridge",
             Self::Macvlan => "macvlan",
+            Self::Ipvlan => "ipvlan",
         }
+    }
+
+    /// Returns whether containers are attached directly to the network of a host interface.
+    pub fn is_lan(self) -> bool {
+        matches!(self, Self::Macvlan | Self::Ipvlan)
     }
 
     /// Parses a driver name.

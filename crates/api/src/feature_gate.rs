@@ -52,6 +52,11 @@ pub const AUDIT: Feature = Feature { name: "audit", min_level: 1 };
 pub const PENDING_DELETE: Feature = Feature { name: "deferred network removal", min_level: 1 };
 /// IPAM options and the source configuration of a network.
 pub const NETWORK_ORIGIN: Feature = Feature { name: "ipam-opt and config-from", min_level: 3 };
+/// Network settings that an older node would misinterpret. All nodes must support them.
+pub const LAN_NETWORKS: Feature = Feature {
+    name: "ipvlan, per-node config-from, and macvlan with IPv6, passthru or no parent",
+    min_level: 4,
+};
 
 /// The cluster's default log driver and log export.
 pub const LOG_SETTINGS: Feature = Feature { name: "the cluster's log settings", min_level: 3 };

@@ -70,12 +70,13 @@ const TOP_LEVEL_KEYS: &[Key] = &[
     supported("networks.*.name"),
     supported_with_note(
         "networks.*.driver",
-        "overlay; `bridge` is treated as overlay, with a warning",
+        "`overlay`, `macvlan` or `ipvlan`; `bridge` is treated as overlay, with a warning",
     ),
     supported_with_note(
         "networks.*.driver_opts",
-        "`mtu` and `encrypted` (`false` disables encryption between nodes); other options are \
-         ignored with a warning",
+        "overlay: `mtu` and `encrypted` (`false` disables encryption between nodes), and other \
+         options are ignored with a warning; macvlan and ipvlan: `parent`, `macvlan_mode`, \
+         `ipvlan_mode` and `ipvlan_flag`",
     ),
     supported("networks.*.ipam"),
     supported_with_note("networks.*.ipam.driver", "default only"),

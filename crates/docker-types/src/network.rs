@@ -159,7 +159,7 @@ fn ipam_configs(network: &Network) -> Vec<IpamConfig> {
         IpamConfig {
             subnet: subnet.to_owned(),
             ip_range: config.ip_range,
-            gateway: gateway.to_owned(),
+            gateway: if gateway.is_empty() { config.gateway } else { gateway.to_owned() },
             auxiliary_addresses: config.reserved,
         }
     });

@@ -14,6 +14,17 @@ pub enum NetError {
     /// The request is valid, but not implemented.
     #[error("{0} is not supported")]
     Unsupported(String),
+    /// The kernel lacks a link type.
+    #[error(
+        "the kernel of this node does not support {module} interfaces: load the {module} module \
+         or use a kernel with CONFIG_{option}"
+    )]
+    KernelFeature {
+        /// Name of the kernel module.
+        module: &'static str,
+        /// Name of the kernel's build option, without its prefix.
+        option: String,
+    },
     /// The cluster secret is not available yet. Secrets are never stored on disk, so after a reboot encrypted networks
     /// must wait for the managers.
     #[error(

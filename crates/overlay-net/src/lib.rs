@@ -11,7 +11,7 @@
 //! Networks cannot conflict with each other or with host networks, even if their subnets overlap: the host namespace
 //! only contains the link-local uplink addresses, which are unique per node.
 //!
-//! - `node`: the entry point, [`NodeNet`]; `table`, `link_options`, `port_range`: the input types.
+//! - `node`: the entry point, [`NodeNet`]; `table`, `lan`, `link_options`, `port_range`: the input types.
 //! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and containers.
 //! - `firewall`: accept rules in the host's firewall.
 //! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
@@ -24,6 +24,7 @@ mod error;
 mod firewall;
 mod id_layout;
 pub mod kernel;
+mod lan;
 mod link_options;
 mod map_diff;
 mod naming;
@@ -47,6 +48,7 @@ pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::{NetError, PortHolder};
 pub use firewall::FirewallBlock;
 pub use id_layout::{HostIds, IdMappings, UsernsConfig};
+pub use lan::{IpvlanFlag, IpvlanMode, LanKind, LanNetwork, LanOptions, MacvlanMode};
 pub use link_options::{
     Egress, InterfaceName, InterfaceOptions, InterfaceSysctl, UplinkOptions, is_valid_link_name,
 };
@@ -58,7 +60,7 @@ pub use swarm_wireguard::keyring::Secret as TunnelSecret;
 pub use swarm_wireguard::protocol::Status as TunnelStatus;
 pub use table::{
     ApplyResult, Attachment, Balance, BalancePolicy, HostPort, IngressPort, Ipv6Subnet,
-    MAX_IDLE_SECS, MTU_RANGE, MacvlanMode, MacvlanNetwork, NODE_LOCAL_PREFIX, NetworkTable, Peer,
-    Protocol, RemoteEndpoint, Sandbox, Vip,
+    MAX_IDLE_SECS, MTU_RANGE, NODE_LOCAL_PREFIX, NetworkTable, Peer, Protocol, RemoteEndpoint,
+    Sandbox, Vip,
 };
 pub use tunnel::{Mesh, MeshPeer, TunnelKey, encrypted_port};

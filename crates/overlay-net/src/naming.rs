@@ -29,6 +29,11 @@ pub(crate) fn veth(network: &str, sandbox: &str) -> String {
     format!("{VETH_PREFIX}{}", short_hash(&[network, sandbox]))
 }
 
+/// Returns the name of the dummy link that is the parent of an isolated LAN network.
+pub(crate) fn dummy(network: &str) -> String {
+    format!("dm-{}", short_hash(&[network]))
+}
+
 /// Returns the name of a network's VXLAN device.
 pub(crate) fn vxlan(vni: u32) -> String {
     format!("vx{vni}")

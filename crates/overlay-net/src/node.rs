@@ -4,7 +4,7 @@
 //! - `restore`: opens the data plane and restores the state left by a previous daemon.
 //! - `sandbox`: container network namespaces.
 //! - `attach`: connects and disconnects running containers.
-//! - `macvlan`: attachments to macvlan networks.
+//! - `lan_link`: attachments to macvlan and ipvlan networks; `lan_parent`: their host interfaces.
 //! - `host_ports`: host ports that forward to a single container; `port_allocator`: their selection.
 //! - `host_rules`: the nftables rules of the host namespace.
 //! - `sockets`: sockets inside container namespaces.
@@ -17,7 +17,8 @@ mod host;
 mod host_firewall;
 mod host_ports;
 mod host_rules;
-mod macvlan;
+mod lan_link;
+mod lan_parent;
 mod mesh;
 mod port_allocator;
 mod port_reservation;

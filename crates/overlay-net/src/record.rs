@@ -1,6 +1,8 @@
 //! State that survives a daemon crash: one small file per network and sandbox, stored in the run directory next to the
 //! namespace pins. A reboot removes the records together with the resources that they describe.
 
+mod legacy;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
@@ -22,7 +24,7 @@ use crate::id_layout::{IdLayout, IdMappings};
 use crate::kernel::user_namespace::NewUserns;
 use crate::link_options::{InterfaceName, UplinkOptions};
 use crate::naming;
-use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, MacvlanNetwork, NetworkTable};
+use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, NetworkTable};
 use crate::uplink::Slot;
 
 const NETWORK_KIND: &str = "network";
@@ -67,7 +69,8 @@ pub(crate) struct SandboxRecord {
     #[serde(default)]
     pub names: BTreeMap<usize, String>,
     pub ports: Vec<BoundPort>,
-    pub macvlans: Vec<MacvlanAttachment>,
+    /// Written only by earlier versions, and moved to `links` when the record is loaded.
+    pub macvlans: Vec<legacy::MacvlanAttachment>,
     /// First ID of the range reserved for the container's user namespace, if it has one. This user owns the namespace.
     pub ids: Option<u32>,
     /// Layout of the user namespace. Records of earlier versions have none, and map only the range at `ids`.
@@ -87,15 +90,6 @@ impl SandboxRecord {
     }
 }
 
-/// A container's attachment to a macvlan network.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MacvlanAttachment {
-    pub network: MacvlanNetwork,
-    /// Position among the container's interfaces.
-    pub position: usize,
-    pub address: Ipv4Addr,
-}
-
 impl SandboxRecord {
     /// Returns the attachments in the order they were added.
     pub fn attachments(&self) -> impl Iterator<Item = &Attachment> + Clone {
@@ -106,12 +100,6 @@ impl SandboxRecord {
         self.attachments().any(|a| a.network_id == network)
     }
 
-    /// Returns the position for the next link. New links are appended so that the default route does not change.
-    pub fn next_position(&self) -> usize {
-        let macvlans = self.macvlans.iter().map(|attachment| attachment.position + 1);
-        macvlans.max().unwrap_or_default().max(self.links.len())
-    }
-
     /// Returns the interface name of the link at `position`.
     pub fn interface_name(&self, position: usize) -> String {
         self.names.get(&position).cloned().unwrap_or_else(|| naming::eth(position))
@@ -120,9 +108,9 @@ impl SandboxRecord {
     /// Adds an attachment at the next position. A generated interface name avoids the names in `reserved`. Fails if the
     /// requested name is in use.
     pub fn attach(&mut self, attachment: Attachment, reserved: &[String]) -> Result<()> {
-        let position = self.next_position();
-        let veths = self.links.iter().enumerate().filter(|(_, link)| link.is_some());
-        let positions = veths.map(|(at, _)| at).chain(self.macvlans.iter().map(|m| m.position));
+        // New links are appended so that the default route does not change.
+        let position = self.links.len();
+        let positions = (0..position).filter(|at| self.links[*at].is_some());
         let mut used: BTreeSet<String> = positions.map(|at| self.interface_name(at)).collect();
         used.insert("lo".to_owned());
         let generate = |prefix: &str, preferred: usize| {
@@ -138,7 +126,6 @@ impl SandboxRecord {
             }
             InterfaceName::Exact(name) => name.clone(),
         };
-        self.links.resize(position, None);
         self.links.push(Some(attachment));
         self.names.insert(position, name);
         Ok(())
@@ -259,7 +246,13 @@ impl RecordStore {
     }
 
     pub async fn load_sandboxes(&self) -> Result<Vec<SandboxRecord>> {
-        self.load_all(SANDBOX_KIND).await
+        let mut records: Vec<SandboxRecord> = self.load_all(SANDBOX_KIND).await?;
+        for record in &mut records {
+            for attachment in std::mem::take(&mut record.macvlans) {
+                attachment.migrate(&mut record.links);
+            }
+        }
+        Ok(records)
     }
 
     pub async fn load_ingress(&self) -> Result<Vec<IngressPort>> {

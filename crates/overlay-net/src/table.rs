@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{NetError, Result};
 use crate::id_layout::IdMappings;
+use crate::lan::LanNetwork;
 use crate::link_options::{InterfaceOptions, UplinkOptions};
 
 /// Maximum VXLAN network identifier.
@@ -154,7 +155,7 @@ pub struct ApplyResult {
 /// A container's attachment to a network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// ID of a network that has already been applied on this node.
+    /// ID of a network that has already been applied on this node, or of the network in `lan`.
     pub network_id: String,
     /// The container's address in the network.
     pub address: IpAddr,
@@ -167,6 +168,9 @@ pub struct Attachment {
     /// Settings of the interface inside the container.
     #[serde(default)]
     pub interface: InterfaceOptions,
+    /// Set for a macvlan or ipvlan network, which has no table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lan: Option<LanNetwork>,
 }
 
 impl Attachment {
@@ -179,33 +183,9 @@ impl Attachment {
             mac: None,
             extra: Vec::new(),
             interface: InterfaceOptions::default(),
+            lan: None,
         }
     }
-}
-
-/// A physical network that containers join through a macvlan device on a host link.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MacvlanNetwork {
-    /// Name of the parent link on this host.
-    pub parent: String,
-    /// Macvlan isolation mode.
-    pub mode: MacvlanMode,
-    /// The network's subnet.
-    pub subnet: Ipv4Net,
-    /// Default gateway, or `None` to disable external access.
-    pub gateway: Option<Ipv4Addr>,
-}
-
-/// Macvlan mode, which controls traffic between containers on the same parent link. See ip-link(8).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MacvlanMode {
-    /// Containers can reach the network and each other.
-    #[default]
-    Bridge,
-    /// Containers can reach the network but not each other.
-    Private,
-    /// Containers can reach each other only if the external switch reflects their packets.
-    Vepa,
 }
 
 /// A host port that forwards to a single container.

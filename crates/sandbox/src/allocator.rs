@@ -96,6 +96,8 @@ mod tests {
             subnet6: None,
             gateway6: None,
             bridge: Default::default(),
+            lan: None,
+            extra_subnets: Vec::new(),
             is_internal: false,
             is_reachable: true,
             request: Default::default(),
@@ -131,9 +133,25 @@ mod tests {
         let ranged = Network { range, ..network("ranged") };
         let reserved = Network { reserved: vec![host(2), host(5)], ..network("reserved") };
         let mut allocator = Allocator::default();
-        assert_eq!(exhaust(&mut allocator, &ranged, Dynamic), [2]);
+        assert_eq!(exhaust(&mut allocator, &ranged, Dynamic), [2, 3]);
         assert_eq!(allocator.allocate(&ranged, "a", Static(host(6))).unwrap(), host(6));
         assert_eq!(exhaust(&mut allocator, &reserved, Dynamic), [3, 4, 6]);
+    }
+
+    #[test]
+    fn extra_subnets_are_used_after_the_first() {
+        let extra = crate::network::ExtraSubnet {
+            subnet: "192.0.2.8/29".parse().unwrap(),
+            gateway: Some(host(14)),
+            range: None,
+            reserved: [("router".to_owned(), host(10))].into(),
+        };
+        let range = Some("192.0.2.0/30".parse().unwrap());
+        let lan = Network { range, extra_subnets: vec![extra], ..network("lan") };
+        let mut allocator = Allocator::default();
+        assert_eq!(allocator.allocate(&lan, "a", Static(host(12))).unwrap(), host(12));
+        assert_eq!(exhaust(&mut allocator, &lan, Dynamic), [2, 3, 9, 11, 13]);
+        assert_eq!(lan.subnet_of(host(12)).1, host(14));
     }
 
     #[test]

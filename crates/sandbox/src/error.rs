@@ -35,6 +35,11 @@ pub enum SandboxError {
     AddressesExhausted(String),
     #[error("network {0} not found")]
     NetworkNotFound(String),
+    #[error(
+        "configuration network \"{0}\" does not exist on this node: create it with 'docker \
+         network create --config-only'"
+    )]
+    ConfigNotFound(String),
     #[error("network with name {0} already exists")]
     NetworkExists(String),
     #[error("network {network} has active endpoints: {containers}")]

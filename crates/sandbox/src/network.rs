@@ -4,6 +4,7 @@
 
 mod bridge;
 mod defaults;
+mod lan;
 mod records;
 pub(crate) mod store;
 pub(crate) mod subnet;
@@ -11,13 +12,14 @@ pub(crate) mod subnet;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use ipnet::{Ipv4Net, Ipv6Net};
+use ipnet::{Ipv4AddrRange, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Deserializer, Serialize};
 pub use swarm_overlay_net::Ipv6Subnet;
-use swarm_overlay_net::{NODE_LOCAL_PREFIX, NetworkTable, UplinkOptions};
+use swarm_overlay_net::{LanOptions, NODE_LOCAL_PREFIX, NetworkTable, UplinkOptions};
 
 pub use self::bridge::BridgeOptions;
 pub use self::defaults::{AddressPool, NetworkDefaults};
+pub use self::lan::ExtraSubnet;
 use crate::error::{Result, SandboxError};
 
 /// Name of the default network.
@@ -49,6 +51,12 @@ pub struct Network {
     pub is_reachable: bool,
     #[serde(default)]
     pub bridge: BridgeOptions,
+    /// Set for a macvlan or ipvlan network.
+    #[serde(default)]
+    pub lan: Option<LanOptions>,
+    /// Only macvlan and ipvlan networks can have several IPv4 subnets.
+    #[serde(default)]
+    pub extra_subnets: Vec<ExtraSubnet>,
     #[serde(deserialize_with = "default_if_null")]
     pub request: NetworkRequest,
 }
@@ -88,10 +96,13 @@ pub struct NetworkConfig {
 #[serde(default)]
 pub struct NetworkOptions {
     pub name: String,
+    /// Driver name. Empty selects `bridge`.
+    pub driver: String,
     pub subnet: Option<Ipv4Net>,
     pub gateway: Option<Ipv4Addr>,
     pub range: Option<Ipv4Net>,
     pub reserved: Vec<Ipv4Addr>,
+    pub extra_subnets: Vec<ExtraSubnet>,
     /// Whether IPv6 is enabled, even if no IPv6 subnet is specified.
     pub has_ipv6: bool,
     pub subnet6: Option<Ipv6Net>,
@@ -122,20 +133,33 @@ impl Network {
     pub(crate) fn pool(&self, isolated: bool) -> impl Iterator<Item = Ipv4Addr> {
         let isolated_range = self.isolated_range();
         let range = if isolated { isolated_range } else { self.range.or(Some(self.subnet)) };
-        range.into_iter().flat_map(|range| range.hosts()).filter(move |address| {
+        // As in Docker, the first and last addresses of an allocation range are usable.
+        let addresses = move |range: Ipv4Net| {
+            if isolated {
+                range.hosts()
+            } else {
+                Ipv4AddrRange::new(range.network(), range.broadcast())
+            }
+        };
+        let extras = self.extra_subnets.iter().map(|extra| extra.range.unwrap_or(extra.subnet));
+        range.into_iter().chain(extras).flat_map(addresses).filter(move |address| {
             self.is_assignable(*address)
                 && isolated_range.is_some_and(|range| range.contains(address)) == isolated
         })
     }
 
     fn is_assignable(&self, address: Ipv4Addr) -> bool {
-        ![self.gateway, self.subnet.network(), self.subnet.broadcast()].contains(&address)
+        let (subnet, gateway) = self.subnet_of(address);
+        let mut extra_reserved =
+            self.extra_subnets.iter().flat_map(|extra| extra.reserved.values());
+        ![gateway, subnet.network(), subnet.broadcast()].contains(&address)
+            && !extra_reserved.any(|reserved| *reserved == address)
             && !self.reserved.contains(&address)
     }
 
     /// Validates that `address` can be assigned to a container on this network.
     pub fn validate_static_address(&self, address: Ipv4Addr) -> Result<()> {
-        if !self.subnet.contains(&address) {
+        if !self.subnet_of(address).0.contains(&address) {
             let message =
                 format!("no configured subnet or ip range contain the IP address {address}");
             return Err(SandboxError::Invalid(message));

@@ -1,6 +1,7 @@
 //! The node's sandboxes: shared state, creation and removal.
 
 mod dns;
+mod instances;
 mod networks;
 mod repair;
 
@@ -19,6 +20,7 @@ use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet, PortRange, Sandbox, SandboxC
 use tokio::sync::{Notify, OnceCell};
 
 pub use self::dns::ResolverConfig;
+pub use self::instances::InstanceSpec;
 use crate::allocator::Allocator;
 use crate::error::{Result, SandboxError};
 use crate::network::NetworkDefaults;
@@ -149,6 +151,8 @@ impl Sandboxes {
     /// Stops the DNS server and removes the kernel state of the default network, unless containers use them. Both are
     /// recreated on demand.
     pub async fn release_unused(&self) -> Result<()> {
+        self.remove_unused_instances().await?;
+        self.release_parents().await?;
         self.deactivate_default_network().await?;
         if self.net().await?.sandbox_ids().await.is_empty() {
             self.stop_dns_server().await?;

@@ -149,11 +149,10 @@ impl Containers {
         }
         self.sandboxes().ensure(&sandbox, self.sandbox_config(&settings, Vec::new())).await?;
         if moves_ports {
-            let ports = if settings.bound_ports.is_empty() || !self.has_external_access(&settings) {
-                self.ports_to_publish(container, &settings).await
-            } else {
-                bound_ranges(&settings)
-            };
+            let mut ports = self.ports_to_publish(container, &settings).await;
+            if !ports.is_empty() && !settings.bound_ports.is_empty() {
+                ports = bound_ranges(&settings);
+            }
             settings.bound_ports =
                 self.sandboxes().publish_ports(&sandbox, &ports).await?.host_ports;
         }

@@ -64,7 +64,10 @@ impl Containers {
 /// Builds the DNS zone for a network and its members.
 fn build_zone(network: &Network, members: &[(ContainerState, Endpoint)]) -> Zone {
     let mut zone = Zone::new(&network.name);
-    zone.insert_subnet(network.subnet.into());
+    // A LAN also contains hosts that are not containers.
+    if network.lan.is_none() {
+        zone.insert_subnet(network.subnet.into());
+    }
     let resolvable = if network.is_default() { &[] } else { members };
     for (container, endpoint) in resolvable {
         let addresses = endpoint.addresses(network);

@@ -67,6 +67,12 @@ impl Containers {
             if let Some(address) = endpoint.static_ipv4 {
                 network.validate_static_address(address)?;
             }
+            if endpoint.mac.is_some() && !network.has_own_macs() {
+                return Err(invalid(
+                    "ipvlan and macvlan passthru interfaces do not support custom mac address \
+                     assignment",
+                ));
+            }
             if network.is_default() && !endpoint.aliases.is_empty() {
                 return Err(invalid(
                     "network-scoped alias is supported only for containers in user defined \
@@ -102,6 +108,10 @@ impl Containers {
         settings: &ContainerSettings,
     ) -> Vec<PortRange> {
         let Some(gateway) = self.gateway_endpoint(settings) else { return Vec::new() };
+        // As in Docker, a container on a LAN exposes all of its ports at its own address instead.
+        if self.endpoint_network(gateway).is_some_and(|network| network.lan.is_some()) {
+            return Vec::new();
+        }
         let mut ports = settings.ports.clone();
         if settings.publish_all {
             let mut mapped: HashSet<_> =
@@ -125,7 +135,7 @@ impl Containers {
     ) -> Option<&'a Endpoint> {
         let is_external = |endpoint: &&Endpoint| match &endpoint.cluster {
             Some(network) => endpoint.address.is_some() && !network.is_internal,
-            None => self.network(&endpoint.network).is_ok_and(|network| !network.is_internal),
+            None => self.network(&endpoint.network).is_ok_and(|network| network.is_external()),
         };
         let external = settings.endpoints.iter().filter(is_external);
         external.min_by_key(|endpoint| Reverse(endpoint.interface.gateway_priority))
@@ -153,14 +163,16 @@ impl Containers {
                 None => format!("{NODE_LOCAL_PREFIX}{}", endpoint.network),
             };
             let mut interface = endpoint.interface.clone();
-            let prefix = self.endpoint_network(endpoint).and_then(|n| n.bridge.interface_prefix);
+            let (network, address) = (self.endpoint_network(endpoint), endpoint.address?);
+            let lan = network.as_ref().and_then(|network| network.lan_network(address));
+            let prefix = network.and_then(|network| network.bridge.interface_prefix);
             if let Some(prefix) = prefix.filter(|_| interface.name == InterfaceName::Default) {
                 interface.name = InterfaceName::Prefix(prefix);
             }
             let static_ipv6 = endpoint.static_ipv6.map(IpAddr::V6);
             let extra = endpoint.link_local.iter().copied().chain(static_ipv6).collect();
-            let (address, mac) = (IpAddr::V4(endpoint.address?), endpoint.mac);
-            Some(Attachment { network_id, address, mac, extra, interface })
+            let (address, mac) = (IpAddr::V4(address), endpoint.mac);
+            Some(Attachment { network_id, address, mac, extra, interface, lan })
         };
         settings.endpoints.iter().filter_map(attachment).collect()
     }

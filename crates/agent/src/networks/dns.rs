@@ -52,12 +52,13 @@ impl Networks {
     pub(super) async fn start_proxy_relays(
         &self,
         task_id: &str,
-        attachments: &[(String, Ipv4Addr)],
+        attachments: &[(String, Option<Ipv4Addr>)],
         published: &[(u16, SocketAddrV4)],
     ) -> Result<(), NetworksError> {
         let ingress = self.shared.ingress_network_id.lock().clone();
         // After a restart, the ingress network may not be assigned yet, but the relays are still running.
-        let Some((_, address)) = attachments.iter().find(|(id, _)| Some(id) == ingress.as_ref())
+        let Some((_, Some(address))) =
+            attachments.iter().find(|(id, _)| Some(id) == ingress.as_ref())
         else {
             return Ok(());
         };

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ipnet::Ipv4Net;
 use swarm_api::port::protocol_name;
 use swarm_api::subnet::{is_catch_all, subnets_overlap};
-use swarm_api::{Driver, FirewallBlock, NetworkAssignment, NetworkSpec, PortConfig, Protocol};
+use swarm_api::{FirewallBlock, NetworkAssignment, NetworkSpec, PortConfig, Protocol};
 use swarm_overlay_net::netlink::sock_diag;
 use swarm_overlay_net::{HostPort, TunnelStatus};
 use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
@@ -315,11 +315,9 @@ fn route_conflicts(assignments: &Assignments, routes: &[Ipv4Net]) -> BTreeSet<Co
         let all = std::iter::once(&network.subnet).chain(&network.extra_subnets);
         all.filter_map(|text| text.parse().ok()).collect()
     };
-    // A macvlan network intentionally shares the hosts' subnet.
-    let non_macvlan =
-        assignments.networks.values().filter(|network| plan::driver(network) != Driver::Macvlan);
-    let pairs =
-        non_macvlan.flat_map(|n| subnets(n).into_iter().map(|subnet| (n.name.as_str(), subnet)));
+    // A LAN network intentionally shares the hosts' subnet.
+    let routed = assignments.networks.values().filter(|network| !plan::driver(network).is_lan());
+    let pairs = routed.flat_map(|n| subnets(n).into_iter().map(|subnet| (n.name.as_str(), subnet)));
     pairs.flat_map(|(name, subnet)| overlapping_routes(name, subnet, routes)).collect()
 }
 

@@ -10,9 +10,9 @@ use swarm_api::{
     PortConfig, Protocol,
 };
 use swarm_overlay_net::{
-    Balance, BalancePolicy, IngressPort, Ipv6Subnet, MAX_IDLE_SECS, MacvlanMode, MacvlanNetwork,
-    Mesh, MeshPeer, NetworkTable, Peer, Protocol as NetProtocol, PublicKey, RemoteEndpoint,
-    TunnelKey, TunnelSecret, Vip,
+    Balance, BalancePolicy, IngressPort, Ipv6Subnet, LanNetwork, LanOptions, MAX_IDLE_SECS, Mesh,
+    MeshPeer, NetworkTable, Peer, Protocol as NetProtocol, PublicKey, RemoteEndpoint, TunnelKey,
+    TunnelSecret, Vip,
 };
 use zeroize::Zeroizing;
 
@@ -103,24 +103,17 @@ pub fn reachable_endpoints<'a>(
     all.map(local_only).collect()
 }
 
-/// Builds the data plane configuration of a macvlan network.
-pub fn macvlan_config(network: &NetworkAssignment) -> Result<MacvlanNetwork, PlanError> {
-    let spec = network.spec.clone().unwrap_or_default();
-    let option = |key: &str| spec.driver_opts.get(key).map_or("", String::as_str);
-    Ok(MacvlanNetwork {
-        parent: option("parent").to_owned(),
-        mode: match option("macvlan_mode") {
-            "private" => MacvlanMode::Private,
-            "vepa" => MacvlanMode::Vepa,
-            _ => MacvlanMode::Bridge,
-        },
-        subnet: parse_field(network, "subnet", &network.subnet)?,
-        gateway: if spec.internal {
-            None
-        } else {
-            Some(parse_field(network, "gateway", &network.gateway)?)
-        },
-    })
+/// Returns the data plane configuration of a macvlan or ipvlan network, and all of its IPv4 subnets.
+pub fn lan_network(
+    network: &NetworkAssignment,
+    options: LanOptions,
+) -> Result<(LanNetwork, Vec<Ipv4Net>), PlanError> {
+    let subnet = parse_field(network, "subnet", &network.subnet)?;
+    let (gateway, ipv6) =
+        (parse_field(network, "gateway", &network.gateway)?, ipv6_subnet(network)?);
+    let internal = network.spec.as_ref().is_some_and(|spec| spec.internal);
+    let subnets = [vec![subnet], extra_subnets(network)?].concat();
+    Ok((LanNetwork { options, subnet, gateway, ipv6, internal }, subnets))
 }
 
 /// Builds the WireGuard mesh for encrypted networks from the peers and the shared secrets.

@@ -14,7 +14,7 @@ use super::NetworksError;
 /// Timeout for a task's networks to come up, after which the task is rejected.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Result of the last attempt to apply a network: its subnets (none for macvlan) or an error message.
+/// Result of the last attempt to apply a network: its subnets (none if it is configured per node) or an error message.
 pub type ApplyResult = Result<Vec<Ipv4Net>, String>;
 
 /// Status of each network and the tasks that reference it. Networks are identified by ID.

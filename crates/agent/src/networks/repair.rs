@@ -22,7 +22,21 @@ impl Networks {
         let down = outcomes
             .into_iter()
             .filter_map(|(id, outcome)| Some((format!("network {}", name(&id)), outcome.err()?)));
-        down.chain(failed).collect()
+        let mut problems: Vec<_> = down.chain(failed).collect();
+        let on_demand = self.shared.on_demand.lock().clone();
+        for (id, network) in on_demand {
+            if let Err(error) = self.check_on_demand(&network).await {
+                problems.push((format!("network {}", name(&id)), error.to_string()));
+            }
+        }
+        for network in self.sandboxes().networks() {
+            if let Some(lan) = &network.lan
+                && let Err(error) = self.shared.net.check_lan(lan).await
+            {
+                problems.push((format!("network {}", network.name), error.to_string()));
+            }
+        }
+        problems
     }
 
     /// Runs `work` on a thread in a task's network namespace.

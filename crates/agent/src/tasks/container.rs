@@ -280,6 +280,14 @@ impl Controller for ContainerController {
         self.awaiting_volumes.load(Ordering::SeqCst)
     }
 
+    fn allocated_addresses(&self) -> Vec<(String, Ipv4Addr)> {
+        let allocated = |NetworkAttachment { network_id, .. }: NetworkAttachment| {
+            let address = self.node.networks.instance_address(&network_id, &self.task.id)?;
+            Some((network_id, address))
+        };
+        self.networks().into_iter().filter_map(allocated).collect()
+    }
+
     fn created_volumes(&self) -> Vec<String> {
         self.created_volumes.lock().iter().cloned().collect()
     }
@@ -414,11 +422,12 @@ impl ContainerController {
         self.networks.lock().clone()
     }
 
-    fn attachments(&self) -> Result<Vec<(String, Ipv4Addr)>, StepError> {
+    fn attachments(&self) -> Result<Vec<(String, Option<Ipv4Addr>)>, StepError> {
         self.networks()
             .iter()
             .map(|n| match n.address.parse() {
-                Ok(address) => Ok((n.network_id.clone(), address)),
+                Ok(address) => Ok((n.network_id.clone(), Some(address))),
+                Err(_) if n.address.is_empty() => Ok((n.network_id.clone(), None)),
                 Err(_) => Err(fatal(format!("invalid address \"{}\"", n.address))),
             })
             .collect()

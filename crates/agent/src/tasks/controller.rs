@@ -74,6 +74,10 @@ pub trait Controller: Send + Sync + 'static {
     fn is_awaiting_volumes(&self) -> bool {
         false
     }
+    /// Returns the addresses that this node has allocated for the task, each with its network ID.
+    fn allocated_addresses(&self) -> Vec<(String, std::net::Ipv4Addr)> {
+        Vec::new()
+    }
     /// Returns the named volumes that `prepare` created empty.
     fn created_volumes(&self) -> Vec<String> {
         Vec::new()

@@ -395,6 +395,8 @@ impl TaskActor {
         if state >= TaskState::Ready {
             self.status.container = self.controller.status().await.or(self.status.container.take());
             self.status.host_ports = self.controller.host_ports().await;
+            let allocated = self.controller.allocated_addresses().into_iter();
+            self.status.allocated_addresses.extend(allocated.map(|(id, ip)| (id, ip.to_string())));
         }
         if state > TaskState::Running
             && let Err(error) = self.controller.release_networks().await

@@ -24,6 +24,11 @@ impl Network {
         Driver::from_spec(self.spec.as_ref())
     }
 
+    /// See [`NetworkSpec::is_configured_per_node`].
+    pub fn is_configured_per_node(&self) -> bool {
+        self.spec.as_ref().is_some_and(NetworkSpec::is_configured_per_node)
+    }
+
     /// Returns whether this is the ingress network, which carries traffic for published ports.
     pub fn is_ingress(&self) -> bool {
         self.spec.as_ref().is_some_and(|s| s.ingress)
@@ -42,6 +47,22 @@ impl Network {
 }
 
 impl NetworkSpec {
+    /// Returns whether each node takes the subnet and options from its own config-only network and allocates the
+    /// addresses. Overlay networks, and networks created by earlier versions, contain a copy of one configuration instead.
+    pub fn is_configured_per_node(&self) -> bool {
+        !self.config_from.is_empty()
+            && self.ipam.is_empty()
+            && self.driver_opts.is_empty()
+            && Driver::from_spec(Some(self)) != Driver::Overlay
+    }
+
+    /// Returns whether tasks can reach only the tasks on their own node.
+    pub fn is_confined_to_node(&self) -> bool {
+        let driver = Driver::from_spec(Some(self));
+        let has_parent = self.driver_opts.contains_key("parent") || self.is_configured_per_node();
+        driver == Driver::Bridge || (driver.is_lan() && !has_parent)
+    }
+
     /// Returns the name of the encapsulation used between nodes and its per-packet overhead in bytes.
     pub fn encapsulation(&self) -> (&'static str, u32) {
         if self.is_encrypted() {

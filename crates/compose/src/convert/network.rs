@@ -68,7 +68,7 @@ impl<'a> Converter<'a> {
             return StackNetwork { key: entry.key.clone(), name: meta.name, external: true, spec };
         }
         let report = &mut *self.report;
-        report.parse_field(view, "driver", check_network_driver);
+        let driver = report.parse_field(view, "driver", network_driver).unwrap_or(Driver::Overlay);
         if let Some(driver) = view.get("driver").filter(|v| v.str() == Ok(Driver::Bridge.name())) {
             let message = "treated as overlay so that services can communicate across nodes";
             report.warn(&driver.node.position, &driver.path, message);
@@ -76,16 +76,17 @@ impl<'a> Converter<'a> {
         report.parse_field(view, "enable_ipv4", |v| v.require_boolean(true));
         let mut options =
             report.parse_field(view, "driver_opts", driver_options).unwrap_or_default();
-        if let Some(view) = view.get("driver_opts") {
+        // The managers validate the options of other drivers.
+        if let Some(view) = view.get("driver_opts").filter(|_| driver == Driver::Overlay) {
             for key in options.keys().filter(|key| !OVERLAY_OPTIONS.contains(&key.as_str())) {
                 let message = format!("{key} is ignored: expected encrypted or mtu");
                 report.warn(&view.node.position, &view.path, message);
             }
+            options.retain(|key, _| OVERLAY_OPTIONS.contains(&key.as_str()));
         }
-        options.retain(|key, _| OVERLAY_OPTIONS.contains(&key.as_str()));
         let spec = NetworkSpec {
             annotations: Some(meta.annotations()),
-            driver: Driver::Overlay.name().to_owned(),
+            driver: driver.name().to_owned(),
             driver_opts: options,
             internal: report.parse_field(view, "internal", View::boolean).unwrap_or(false),
             attachable: report.parse_field(view, "attachable", View::boolean).unwrap_or(false),
@@ -152,12 +153,13 @@ impl<'a> Converter<'a> {
     }
 }
 
-fn check_network_driver(view: &View<'_>) -> Result<(), Diagnostic> {
-    match view.str()? {
-        "overlay" | "bridge" => Ok(()),
-        other => Err(view.error(format!(
-            "stack networks must use the overlay driver, not \"{other}\": remove driver, or \
-             create the network with 'swarmctl network create' and set external: true"
+fn network_driver(view: &View<'_>) -> Result<Driver, Diagnostic> {
+    let name = view.str()?;
+    match Driver::parse(name) {
+        Some(Driver::Bridge) => Ok(Driver::Overlay),
+        Some(driver) => Ok(driver),
+        None => Err(view.error(format!(
+            "unsupported network driver \"{name}\": expected overlay, macvlan or ipvlan"
         ))),
     }
 }

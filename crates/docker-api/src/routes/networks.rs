@@ -84,7 +84,8 @@ pub async fn create(
     let request: NetworkCreate = body.decode()?;
     audit.set_object(format!("network {}", request.name));
     ensure_not_predefined(&api, &request.name).await?;
-    let config = source_config(&api, &request.config_from.network)?;
+    let config = api.containers().sandboxes().network_config(&request.config_from.network);
+    let config = config.ok().map(|config| local::to_spec(&config.options, ""));
     let created = match spec::parse(request, config)? {
         ScopedSpec::Swarm(spec) => {
             let name = spec.annotations.as_ref().map_or("", |annotations| &annotations.name);
@@ -105,13 +106,13 @@ pub async fn create(
         ScopedSpec::Local(config) => {
             check_local_create(&api, &config.name).await?;
             let network = api.containers().create_network(config).await?;
-            emit_event(&api, "create", &network.id, &network.name);
+            emit_event(&api, "create", &network.id, &network.name, network.driver());
             NetworkCreated { id: network.id, warning: String::new() }
         }
         ScopedSpec::ConfigOnly(config) => {
             check_local_create(&api, &config.name).await?;
             let config = api.containers().sandboxes().create_network_config(config).await?;
-            emit_event(&api, "create", &config.id, &config.options.name);
+            emit_event(&api, "create", &config.id, &config.options.name, local::CONFIG_DRIVER);
             NetworkCreated { id: config.id, warning: String::new() }
         }
     };
@@ -128,17 +129,6 @@ async fn ensure_not_predefined(api: &Api, name: &str) -> Result<()> {
     }
     let message = format!("operation is not permitted on predefined {name} network");
     Err(Error::new(StatusCode::FORBIDDEN, message))
-}
-
-/// Returns the config-only network of this node that `reference` names, or `None` if it is empty.
-fn source_config(api: &Api, reference: &str) -> Result<Option<NetworkSpec>> {
-    if reference.is_empty() {
-        return Ok(None);
-    }
-    let config = api.containers().sandboxes().network_config(reference).map_err(|_| {
-        Error::not_found(format!("configuration network \"{reference}\" does not exist"))
-    })?;
-    Ok(Some(local::to_spec(&config.options, "")))
 }
 
 /// Checks that the caller may create a local network, and that no swarm-scoped network has its name.
@@ -173,7 +163,8 @@ pub async fn remove(
     if network.scope() == "local" {
         api.deny_operator("managing a node-local network")?;
         local::remove(&api, &network).await?;
-        emit_event(&api, "destroy", &network.id, network.name());
+        let driver = network.spec.as_ref().map_or("", |spec| &spec.driver);
+        emit_event(&api, "destroy", &network.id, network.name(), driver);
         return Ok(StatusCode::NO_CONTENT);
     }
     audit.delegate_to_grpc();
@@ -216,7 +207,7 @@ pub async fn prune(
     for network in local::all(&api).into_iter().filter(is_selected) {
         // Fails if a container is attached or the network was removed concurrently. As in Docker, config-only networks remain.
         if let Ok(deleted) = api.containers().remove_network(&network.id).await {
-            emit_event(&api, "destroy", &deleted.id, &deleted.name);
+            emit_event(&api, "destroy", &deleted.id, &deleted.name, deleted.driver());
             removed.push(deleted.name);
         }
     }
@@ -245,9 +236,9 @@ fn may_remove(api: &Api, network: &Network) -> bool {
 }
 
 /// Emits an event for a local network.
-fn emit_event(api: &Api, action: &str, id: &str, name: &str) {
+fn emit_event(api: &Api, action: &str, id: &str, name: &str, driver: &str) {
     let event = Event::local("network", action, id);
-    api.events().emit(event.with("name", name).with("type", "bridge"));
+    api.events().emit(event.with("name", name).with("type", driver));
 }
 
 /// Returns whether `code` indicates that the network is in use or already removed.

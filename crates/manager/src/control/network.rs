@@ -45,6 +45,7 @@ pub fn create_one(tx: &mut Transaction, network: Network) -> Result<(), ApiError
     let has_origin =
         |spec: &&NetworkSpec| !spec.ipam_options.is_empty() || !spec.config_from.is_empty();
     require_support(tx.view(), network.spec.iter().filter(has_origin).map(|_| &NETWORK_ORIGIN))?;
+    local::check_node_support(tx.view(), &network)?;
     Ok(tx.create(network)?)
 }
 
@@ -89,6 +90,13 @@ pub fn apply_spec(
             "network {}: only label updates and subnet expansion are allowed; cannot change {}",
             network.name(),
             fields.collect::<Vec<_>>().join(" and ")
+        )));
+    }
+    if network.is_configured_per_node() != spec.is_configured_per_node() {
+        return Err(ApiError::Invalid(format!(
+            "network {}: its subnets come from configuration network {} and cannot be changed",
+            network.name(),
+            spec.config_from
         )));
     }
     ipam::check_not_shrinking(&network, &spec)?;
@@ -236,7 +244,7 @@ pub fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
     }
     match driver {
         Driver::Overlay => check_overlay_options(&name, &spec)?,
-        Driver::Bridge | Driver::Macvlan => local::check(&name, &spec, driver)?,
+        Driver::Bridge | Driver::Macvlan | Driver::Ipvlan => local::check(&name, &spec, driver)?,
     }
     ipam::check(&name, &spec)?;
     Ok(spec)

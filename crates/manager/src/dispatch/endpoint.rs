@@ -317,7 +317,8 @@ pub(super) fn service_networks(view: &View, service: &Service) -> BTreeSet<Strin
     let spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let targets = spec.map_or(&[][..], |t| &t.networks).iter().map(|c| &c.target);
     let targets = targets.filter(|id| {
-        view.get_including_deleted::<Network>(id).is_some_and(|n| !n.subnet.is_empty())
+        view.get_including_deleted::<Network>(id)
+            .is_some_and(|n| !n.subnet.is_empty() || n.is_configured_per_node())
     });
     let virtual_ips = service.endpoint.as_ref().map_or(&[][..], |e| &e.virtual_ips);
     let mut networks: BTreeSet<String> =

@@ -1,6 +1,7 @@
 //! Task status reports from agents. Reports are batched briefly, written in as few transactions as their size allows,
 //! and acknowledged after commit.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use prost::Message;
@@ -153,6 +154,11 @@ fn apply_update(
         task.running_since = timestamp;
     }
     task.networks.retain(|attachment| !is_detached(attachment, &status));
+    // The managers leave an address empty only in a network that is configured per node.
+    for attachment in task.networks.iter_mut().filter(|attachment| attachment.address.is_empty()) {
+        let reported = status.allocated_addresses.get(&attachment.network_id);
+        attachment.address = reported.cloned().unwrap_or_default();
+    }
     task.status = Some(TaskStatus { timestamp, ..status });
     Some(task)
 }
@@ -182,6 +188,16 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     status
         .connected_networks
         .retain(|id| task.networks.iter().any(|attachment| attachment.network_id == *id));
+    status.allocated_addresses.retain(|id, address| {
+        let is_unicast = |ip: Ipv4Addr| {
+            !(ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast())
+        };
+        let is_accepted = |attachment: &NetworkAttachment| {
+            attachment.network_id == *id
+                && (attachment.address.is_empty() || attachment.address == *address)
+        };
+        address.parse().is_ok_and(is_unicast) && task.networks.iter().any(is_accepted)
+    });
     status.awaiting_volumes &= !task.volumes.is_empty() && status.state() < TaskState::Running;
     let mount_count = task.spec.as_deref().map_or(0, |spec| claim::named_mounts(spec).count());
     status.created_volumes.truncate(mount_count);

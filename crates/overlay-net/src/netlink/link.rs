@@ -3,6 +3,7 @@
 
 mod batch;
 mod ipv6;
+mod lan;
 mod namespace;
 mod neighbor;
 mod policy_route;
@@ -18,13 +19,11 @@ use netlink_packet_core::{
 };
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::{AddressAttribute, AddressFlags};
-pub(crate) use netlink_packet_route::link::MacVlanMode;
 use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage, State,
 };
 use rtnetlink::{
-    AddressMessageBuilder, Handle, LinkBridge, LinkMacVlan, LinkMessageBuilder, LinkUnspec,
-    LinkVeth, LinkVxlan,
+    AddressMessageBuilder, Handle, LinkBridge, LinkMessageBuilder, LinkUnspec, LinkVeth, LinkVxlan,
 };
 
 pub(crate) use self::batch::Batch;
@@ -43,6 +42,9 @@ pub const NAME_MAX: usize = 15;
 /// be delayed under heavy load.
 const READY_MAX_ATTEMPTS: u32 = 2000;
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Alias of the parent interfaces that this crate creates.
+const MANAGED_ALIAS: &str = "managed by swarmd";
 
 /// A MAC address.
 pub type Mac = [u8; 6];
@@ -72,6 +74,8 @@ pub struct Link {
     /// VXLAN configuration, if the link is a VXLAN device.
     pub(crate) vxlan: Option<Vxlan>,
     pub(crate) is_tap: bool,
+    /// Whether this crate created the link as the parent of a LAN network.
+    pub(crate) is_managed: bool,
 }
 
 /// Configuration of a veth pair. The local end is created in the [`Links`] namespace and the peer in `peer_ns`.
@@ -227,20 +231,6 @@ impl Links {
         self.add(message.build(), operation).await
     }
 
-    /// Creates a macvlan device on `parent` in the `target` namespace. The device is left down.
-    pub(crate) async fn add_macvlan(
-        &self,
-        name: &str,
-        (parent, mode): (&str, MacVlanMode),
-        mac: Mac,
-        target: &NetNs,
-    ) -> Result<()> {
-        let index = self.index(parent).await?;
-        let message = LinkMacVlan::new(name, index, mode).address(mac.to_vec());
-        let operation = || format!("add link {name} on {parent}");
-        self.add(message.setns_by_fd(target.raw_fd()).build(), operation).await
-    }
-
     /// Deletes a link if it exists. Deleting a veth takes about 40 ms.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let Some(link) = self.find(name).await? else { return Ok(()) };
@@ -358,6 +348,7 @@ impl Link {
         for attribute in message.attributes {
             match attribute {
                 LinkAttribute::IfName(name) => link.name = name,
+                LinkAttribute::IfAlias(alias) => link.is_managed = alias == MANAGED_ALIAS,
                 LinkAttribute::Mtu(mtu) => link.mtu = mtu,
                 LinkAttribute::OperState(state) => link.ready = state == State::Up,
                 LinkAttribute::Address(mac) => link.mac = mac.try_into().ok(),

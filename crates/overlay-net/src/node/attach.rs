@@ -17,6 +17,13 @@ impl NodeNet {
         attachments.collect()
     }
 
+    /// Returns the attachments of a sandbox to LAN networks.
+    pub async fn lan_attachments(&self, id: &str) -> Vec<Attachment> {
+        let state = self.inner.state.lock().await;
+        let all = state.sandboxes.get(id).into_iter().flat_map(|s| s.record.attachments());
+        all.filter(|attachment| attachment.lan.is_some()).cloned().collect()
+    }
+
     /// Detaches a sandbox from the networks that are not in `desired` and records the new attachments. The new links are
     /// created later, when the sandbox is built.
     pub(super) async fn update_attachments(
@@ -62,6 +69,10 @@ impl NodeNet {
             flows.delete(move |flow| flow.involves(address)).await?;
             links.delete(&naming::veth(&attachment.network_id, id)).await?;
         }
+        if let Some(sandbox) = state.sandboxes.get(id) {
+            let owner = (&*state, &sandbox.record);
+            Self::delete_lan_links(owner, sandbox.ns.as_ref(), Some(attachment)).await?;
+        }
         let sandbox = state.sandbox_mut(id)?;
         sandbox.ready = false;
         sandbox.record.detach(attachment);
@@ -77,8 +88,12 @@ impl NodeNet {
     async fn restore_default_route(&self, state: &State, id: &str) -> Result<()> {
         let Some(sandbox) = state.sandboxes.get(id) else { return Ok(()) };
         let (Some(ns), veths) = (&sandbox.ns, state.veths(id)?) else { return Ok(()) };
+        let container = Links::open(ns).await?;
+        for link in state.lan_links(&sandbox.record) {
+            link.set_default_route(&container).await?;
+        }
         match veths.iter().find(|veth| veth.has_default_route) {
-            Some(veth) => veth.set_routes(&Links::open(ns).await?).await,
+            Some(veth) => veth.set_routes(&container).await,
             None => Ok(()),
         }
     }

@@ -97,6 +97,12 @@ impl NodeNet {
                 "cannot publish host ports for sandbox {id}: all of its networks are internal"
             )));
         };
+        if let Some(lan) = &attachment.lan {
+            return Err(NetError::Invalid(format!(
+                "cannot publish host ports for sandbox {id}: its default route uses a {} network",
+                lan.options.kind.driver()
+            )));
+        }
         let target = (attachment.network_id.as_str(), require_ipv4("address", attachment.address)?);
         let mut allocator = PortAllocator::new(id, target, state.gateway_aliases(false));
         for (port, uplink_port) in assign_uplink_ports(&state.ingress_ports) {

@@ -85,7 +85,6 @@ impl NodeNet {
             changes.record(ObjectKind::Namespace, id);
         }
         let observed = Links::read_namespace(ns).await?;
-        self.repair_macvlans(&state, id, (ns, &observed), &mut changes).await?;
         let veths = state.veths(id)?;
         let damaged: Vec<_> =
             veths.iter().filter_map(|veth| Some((veth, veth.find_missing(&observed)?))).collect();
@@ -100,6 +99,7 @@ impl NodeNet {
                 veth.restore(&container, missing, &mut changes).await?;
             }
         }
+        self.repair_lan_links((&*state, &sandbox.record), (ns, &observed), &mut changes).await?;
         Ok(changes)
     }
 

@@ -58,13 +58,18 @@ impl NodeNet {
         self.wait_for_deletion(id).await;
         let mut state = self.inner.state.lock().await;
         let is_new = !state.sandboxes.contains_key(id);
+        let added_lans = state.added_lans(id, &config.attachments);
         if is_new {
             self.register_sandbox(&mut state, id, config).await?;
         } else {
             self.update_attachments(&mut state, id, config.attachments).await?;
         }
         if !state.sandbox_mut(id)?.ready {
-            if let Err(error) = self.build_sandbox(&mut state, id).await {
+            let mut result = self.build_sandbox(&mut state, id).await;
+            if result.is_ok() {
+                result = self.connect_lan_links(&state, id, &added_lans).await;
+            }
+            if let Err(error) = result {
                 if is_new {
                     self.tear_down_sandbox(&mut state, id).await;
                 }
@@ -234,6 +239,11 @@ impl NodeNet {
     async fn tear_down_sandbox(&self, state: &mut State, id: &str) {
         let Some(sandbox) = state.sandboxes.remove(id) else { return };
         let record = sandbox.record;
+        let deleted = Self::delete_lan_links((&*state, &record), sandbox.ns.as_ref(), None).await;
+        if let Err(error) = deleted {
+            // The links disappear together with the namespace.
+            tracing::warn!(sandbox = id, %error, "failed to delete LAN links of sandbox");
+        }
         if !record.ports.is_empty() {
             let mut changes = Changes::default();
             let mut result = self.set_host_rules(state, &mut changes).await;
@@ -339,6 +349,9 @@ impl State {
                 "sandbox {id} is already attached to network {network}"
             )));
         }
+        if attachment.lan.is_some() {
+            return sandbox.record.attach(attachment, reserved);
+        }
         let subnets = self.network(&network)?.record.subnets().collect();
         sandbox.record.attach(attachment, reserved)?;
         sandbox.routed_subnets.insert(network, subnets);
@@ -346,8 +359,11 @@ impl State {
     }
 
     fn check_attachment(&self, id: &str, attachment: &Attachment) -> Result<()> {
-        let network = &self.network(&attachment.network_id)?.record;
         let address = require_ipv4("container address", attachment.address)?;
+        if attachment.lan.is_some() {
+            return Ok(());
+        }
+        let network = &self.network(&attachment.network_id)?.record;
         if !network.subnets().any(|subnet| subnet.contains(&address)) {
             let (name, subnet) = (&network.name, network.subnet);
             return Err(NetError::Invalid(format!(
@@ -373,19 +389,21 @@ impl State {
 
     /// Returns the attachment that carries the default route and host ports. The ingress network takes precedence,
     /// because replies must leave through the link that received the request, regardless of their source address.
-    /// Returns `None` if an earlier macvlan link provides the default route.
     pub(super) fn default_attachment<'a>(
         &self,
         sandbox: &'a SandboxRecord,
     ) -> Option<&'a Attachment> {
         let network_record = |a: &&Attachment| self.networks.get(&a.network_id).map(|n| &n.record);
         let ingress = sandbox.attachments().find(|a| network_record(a).is_some_and(|n| n.ingress));
-        let macvlans = sandbox.macvlans.iter().filter(|macvlan| macvlan.network.gateway.is_some());
-        let first_macvlan_position =
-            macvlans.map(|macvlan| macvlan.position).min().unwrap_or(usize::MAX);
-        let earlier = sandbox.links.iter().take(first_macvlan_position).flatten();
-        let external = earlier.filter(|a| network_record(a).is_some_and(|n| !n.internal));
+        let external = sandbox.attachments().filter(|a| self.is_external(a));
         ingress.or_else(|| external.min_by_key(|a| Reverse(a.interface.gateway_priority)))
+    }
+
+    fn is_external(&self, attachment: &Attachment) -> bool {
+        match &attachment.lan {
+            Some(lan) => lan.is_external(),
+            None => self.networks.get(&attachment.network_id).is_some_and(|n| !n.record.internal),
+        }
     }
 
     /// Returns the ingress addresses of the containers whose other networks are all internal. These containers may not
@@ -402,7 +420,7 @@ impl State {
             let attachments = sandbox.record.attachments();
             let (ingress, others): (Vec<_>, Vec<_>) =
                 attachments.partition(|a| network_matches(a, |n| n.ingress));
-            if !others.is_empty() && others.iter().all(|a| network_matches(a, |n| n.internal)) {
+            if !others.is_empty() && !others.iter().any(|a| self.is_external(a)) {
                 internal
                     .extend(ingress.iter().filter_map(|a| require_ipv4("address", a.address).ok()));
             }
@@ -417,7 +435,9 @@ impl State {
         let default = self.default_attachment(record);
         let mut veths = Vec::new();
         for (position, attachment) in record.links.iter().enumerate() {
-            let Some(attachment) = attachment else { continue };
+            let Some(attachment) = attachment.as_ref().filter(|a| a.lan.is_none()) else {
+                continue;
+            };
             veths.push(VethLink {
                 network: &self.network(&attachment.network_id)?.record,
                 sandbox_id: &record.id,

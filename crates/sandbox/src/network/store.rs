@@ -3,21 +3,25 @@
 use std::path::PathBuf;
 
 use ipnet::Ipv4Net;
+use swarm_overlay_net::LanOptions;
 
 use super::records::{Record, Records};
 use super::{
     BridgeOptions, DEFAULT_NETWORK_NAME, Network, NetworkConfig, NetworkDefaults, NetworkOptions,
-    default_network_id, subnet,
+    default_network_id, lan, subnet,
 };
 use crate::error::{Result, SandboxError};
 
 /// Subdirectory of the config-only networks.
 const CONFIGS_DIR: &str = "configs";
+/// Subdirectory of the instances of swarm-scoped networks.
+const INSTANCES_DIR: &str = "instances";
 
 /// The networks of this node. Callers must serialize modifications.
 pub(crate) struct NetworkStore {
     pub networks: Records<Network>,
     pub configs: Records<NetworkConfig>,
+    pub instances: Records<Network>,
     pub defaults: NetworkDefaults,
 }
 
@@ -53,14 +57,22 @@ impl NetworkStore {
     /// Loads the records in `dir`.
     pub async fn open(dir: PathBuf, defaults: NetworkDefaults) -> Result<Self> {
         let configs = Records::open(dir.join(CONFIGS_DIR)).await?;
-        Ok(Self { networks: Records::open(dir).await?, configs, defaults })
+        let instances = Records::open(dir.join(INSTANCES_DIR)).await?;
+        Ok(Self { networks: Records::open(dir).await?, configs, instances, defaults })
+    }
+
+    /// Returns the local networks and the instances of swarm-scoped networks.
+    pub fn all(&self) -> Vec<Network> {
+        [self.networks.list(), self.instances.list()].concat()
     }
 
     /// Creates a network. `routes` are the host's routes, which the subnet should not overlap.
     pub async fn create(&self, mut options: NetworkOptions, routes: &[Ipv4Net]) -> Result<Network> {
         self.check_name(&options.name)?;
-        for (key, value) in &self.defaults.driver_options {
-            options.request.options.entry(key.clone()).or_insert_with(|| value.clone());
+        if matches!(options.driver.as_str(), "" | "bridge") {
+            for (key, value) in &self.defaults.driver_options {
+                options.request.options.entry(key.clone()).or_insert_with(|| value.clone());
+            }
         }
         self.create_or_replace(options, routes).await
     }
@@ -88,11 +100,22 @@ impl NetworkStore {
         options: NetworkOptions,
         routes: &[Ipv4Net],
     ) -> Result<Network> {
-        let mut others = self.networks.list();
-        others.retain(|network| network.name != options.name);
-        let bridge = BridgeOptions::parse(&options.request.options)?;
-        check_bridge_name(&bridge, &others)?;
-        let taken: Vec<_> = others.iter().map(|network| network.subnet).collect();
+        let network = self.build(generate_id(&options.name), options, routes)?;
+        self.networks.save(network).await
+    }
+
+    /// Validates the options and returns a network, without storing it.
+    pub fn build(
+        &self,
+        id: String,
+        options: NetworkOptions,
+        routes: &[Ipv4Net],
+    ) -> Result<Network> {
+        let mut others = self.all();
+        others.retain(|network| network.id != id);
+        let (bridge, lan_options) = parse_driver_options(&options, &others)?;
+        let extras = others.iter().flat_map(|n| n.extra_subnets.iter().map(|extra| extra.subnet));
+        let mut taken: Vec<_> = others.iter().map(|network| network.subnet).chain(extras).collect();
         let taken6: Vec<_> = others.iter().filter_map(|network| network.subnet6).collect();
         let subnet = match subnet::choose_subnet(options.subnet, &taken, routes, &self.defaults) {
             // Tasks depend on the default network, so it must exist even if host routes cover all pools.
@@ -110,8 +133,10 @@ impl NetworkStore {
         subnet::validate_ranges(subnet, options.range, &options.reserved)?;
         let subnet6 = subnet::choose_subnet6(options.subnet6, options.has_ipv6, &taken6)?;
         let gateway6 = subnet6.map(|subnet6| subnet::choose_gateway6(subnet6, options.gateway6));
-        let network = Network {
-            id: generate_id(&options.name),
+        taken.push(subnet);
+        let has_host_route = !options.is_internal && lan_options.is_none();
+        Ok(Network {
+            id,
             name: options.name,
             created_at: now_nanos(),
             subnet,
@@ -121,12 +146,32 @@ impl NetworkStore {
             subnet6,
             gateway6: gateway6.transpose()?,
             bridge,
+            lan: lan_options,
+            extra_subnets: lan::resolve_extra_subnets(options.extra_subnets, taken)?,
             is_internal: options.is_internal,
-            is_reachable: !options.is_internal && !subnet::overlaps_route(&subnet, routes),
+            is_reachable: has_host_route && !subnet::overlaps_route(&subnet, routes),
             request: options.request,
-        };
-        self.networks.save(network).await
+        })
     }
+}
+
+/// Parses the driver options and checks them against the other networks.
+fn parse_driver_options(
+    options: &NetworkOptions,
+    others: &[Network],
+) -> Result<(BridgeOptions, Option<LanOptions>)> {
+    let parsed = LanOptions::parse(&options.driver, &options.request.options);
+    if let Some(parsed) = parsed.map_err(|error| SandboxError::Invalid(error.to_string()))? {
+        lan::check_parent(&parsed, others)?;
+        return Ok((BridgeOptions::default(), Some(parsed)));
+    }
+    if !options.extra_subnets.is_empty() {
+        let message = "bridge driver doesn't support multiple subnets";
+        return Err(SandboxError::Forbidden(message.to_owned()));
+    }
+    let bridge = BridgeOptions::parse(&options.request.options)?;
+    check_bridge_name(&bridge, others)?;
+    Ok((bridge, None))
 }
 
 /// Rejects an interface name that another network uses.

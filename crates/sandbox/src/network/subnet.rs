@@ -31,6 +31,11 @@ pub fn choose_subnet(
             .find(is_free)
             .ok_or_else(|| SandboxError::Invalid(message.to_owned()));
     };
+    validate_subnet(subnet, taken)
+}
+
+/// Returns `subnet` if it is large enough and overlaps none of `taken`.
+pub fn validate_subnet(subnet: Ipv4Net, taken: &[Ipv4Net]) -> Result<Ipv4Net> {
     if let Some(other) = taken.iter().find(|other| overlaps(&subnet, other)) {
         return Err(overlap_error(subnet, other));
     }

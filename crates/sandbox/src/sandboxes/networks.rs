@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
-use swarm_overlay_net::{NodeNet, PortRange, read_host_routes};
+use swarm_overlay_net::{NetError, NodeNet, PortRange, read_host_routes};
 
 use super::Sandboxes;
 use crate::allocator::AddressRequest;
@@ -67,7 +67,7 @@ impl Sandboxes {
         let _guard = self.inner.network_lock.lock().await;
         let NetworkConfig { id, options: NetworkOptions { name, .. }, .. } =
             self.network_config(reference)?;
-        if self.networks().iter().any(|network| network.request.config_from == name) {
+        if self.inner.store.all().iter().any(|network| network.request.config_from == name) {
             let message = format!("configuration network \"{name}\" is in use");
             return Err(SandboxError::Forbidden(message));
         }
@@ -89,7 +89,14 @@ impl Sandboxes {
 
     /// Sets up a network in the kernel. The default network accompanies it, because applications use that network's
     /// gateway as the address of the host. The caller must hold the network lock.
-    async fn activate(&self, net: &NodeNet, network: &Network) -> Result<()> {
+    pub(super) async fn activate(&self, net: &NodeNet, network: &Network) -> Result<()> {
+        if let Some(lan) = &network.lan {
+            let result = net.ensure_parent(&network.data_plane_id(), lan).await;
+            return result.map_err(|error| match error {
+                NetError::Invalid(message) => SandboxError::Invalid(message),
+                error => error.into(),
+            });
+        }
         net.apply(network.table()).await?;
         if let Ok(default) = self.network(DEFAULT_NETWORK_NAME)
             && !network.is_default()
@@ -110,7 +117,7 @@ impl Sandboxes {
         let net = self.net().await?;
         let _guard = self.inner.network_lock.lock().await;
         for network in self.networks() {
-            if addresses.contains(&IpAddr::V4(network.gateway)) {
+            if network.lan.is_none() && addresses.contains(&IpAddr::V4(network.gateway)) {
                 net.apply(network.table()).await?;
             }
         }
@@ -134,6 +141,9 @@ impl Sandboxes {
         let id = network.data_plane_id();
         net.remove_network(&id).await?;
         self.dns().remove_zone(&id).await.map_err(SandboxError::Dns)?;
+        if network.lan.is_some() {
+            self.release_parents().await?;
+        }
         Ok(network)
     }
 
@@ -160,7 +170,10 @@ impl Sandboxes {
         let _guard = self.inner.network_lock.lock().await;
         self.update_inactive_default_network(net).await?;
         let network = self.network(network_id)?;
-        self.activate(net, &network).await?;
+        // The parent of a LAN network is checked when the link is created, so running containers can be restored without it.
+        if network.lan.is_none() {
+            self.activate(net, &network).await?;
+        }
         let mut preferred = network.clone();
         preferred.reserved.extend(avoid);
         let mut allocator = self.inner.allocator.lock();

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use swarm_api::{Backend, Driver, EndpointAssignment, NetworkAssignment, PortConfig, port};
+use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, PortConfig, port};
 use swarm_dns::FALLBACK_STACK;
 use swarm_dns::{Claim, SrvRecord, Zone, ZoneChange, normalize_name};
 use swarm_overlay_net::Ipv6Subnet;
@@ -89,8 +89,8 @@ impl NetworkRecords {
             entries: HashMap::new(),
         };
         let mut zone = Zone::new(&network.name);
-        // The zone is not authoritative for macvlan subnets, which contain hosts outside the cluster.
-        if plan::driver(network) != Driver::Macvlan {
+        // The zone is not authoritative for the subnets of a LAN, which contain hosts outside the cluster.
+        if !plan::driver(network).is_lan() {
             let subnets = std::iter::once(&network.subnet).chain(&network.extra_subnets);
             let subnets = subnets.chain([&network.subnet6]);
             subnets.filter_map(|s| s.parse().ok()).for_each(|subnet| zone.insert_subnet(subnet));
@@ -340,14 +340,14 @@ impl NetworkRecords {
         records
     }
 
-    /// Returns the tasks with running containers. On a bridge network, only local tasks are included.
+    /// Returns the tasks with running containers. If the network does not span nodes, only local tasks are included.
     fn running_backends<'e>(
         &self,
         endpoint: &'e EndpointAssignment,
         local_id: &str,
     ) -> impl Iterator<Item = (&'e Backend, IpAddr)> {
-        let is_bridge = plan::driver(&self.network) == Driver::Bridge;
-        let is_reachable = move |b: &&Backend| !is_bridge || b.node_id == local_id;
+        let is_local = self.network.spec.as_ref().is_some_and(|spec| spec.is_confined_to_node());
+        let is_reachable = move |b: &&Backend| !is_local || b.node_id == local_id;
         let has_container = |b: &&Backend| b.ready || b.starting || !b.names.is_empty();
         let running = endpoint.backends.iter().filter(has_container).filter(is_reachable);
         running.filter_map(|b| Some((b, b.address.parse().ok()?)))

@@ -146,7 +146,10 @@ impl ContainerController {
 
     /// Returns the address for the container's hostname in its hosts file. Many applications resolve their hostname at startup.
     fn hostname_address(&self, network: &NetworkMode) -> Option<IpAddr> {
-        let first = self.networks().first().and_then(|n| n.address.parse().ok());
+        let first = self.networks().first().and_then(|n| {
+            let allocated = || self.node.networks.instance_address(&n.network_id, &self.task.id);
+            n.address.parse().ok().or_else(allocated).map(IpAddr::V4)
+        });
         match network {
             _ if first.is_some() => first,
             NetworkMode::Namespace(_) => self.node.networks.default_bridge_address(&self.task.id),

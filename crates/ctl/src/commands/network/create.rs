@@ -14,12 +14,13 @@ use crate::output;
 
 const OVERLAY: &str = "overlay";
 const MACVLAN: &str = "macvlan";
+const IPVLAN: &str = "ipvlan";
 
 /// Options for `network create`.
 #[derive(Args, Debug, Default)]
 pub struct CreateFlags {
-    /// Network driver: "overlay" (spans all nodes), "bridge" (local to a node) or "macvlan" (uses the host interface from
-    /// --opt parent=LINK)
+    /// Network driver: "overlay" (spans all nodes), "bridge" (local to a node), or "macvlan" or "ipvlan" (use the host
+    /// interface from --opt parent=LINK)
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
     /// Set a driver-specific option (e.g., mtu=1400; encrypted=false disables encryption between nodes; repeatable)
@@ -64,7 +65,7 @@ pub struct CreateFlags {
     /// Create a configuration on one node for use with --config-from
     #[arg(long)]
     config_only: bool,
-    /// Copy the addresses, options and labels of a config-only network
+    /// Take the addresses and options from a config-only network; in swarm scope, each node uses its own
     #[arg(long, value_name = "NETWORK")]
     config_from: Option<String>,
     #[arg(long, hide = true)]
@@ -89,8 +90,9 @@ impl CreateFlags {
     /// Builds the request from the flags.
     fn to_request(&self) -> Result<NetworkCreate> {
         self.validate()?;
-        // Docker's default for macvlan is local scope, which the daemon does not support.
-        let default_scope = if self.driver == MACVLAN && !self.config_only { "swarm" } else { "" };
+        // Docker's default for these drivers is local scope, which services cannot use.
+        let is_lan = [MACVLAN, IPVLAN].contains(&self.driver.as_str());
+        let default_scope = if is_lan && !self.config_only { "swarm" } else { "" };
         Ok(NetworkCreate {
             name: self.name.clone(),
             driver: self.driver.clone(),

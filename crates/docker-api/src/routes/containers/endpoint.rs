@@ -53,6 +53,14 @@ impl Endpoint {
         self
     }
 
+    /// Clears the MAC address if the interface uses that of its parent.
+    pub fn with_own_mac(mut self, has_own_mac: bool) -> Self {
+        if !has_own_mac {
+            self.0.mac_address.clear();
+        }
+        self
+    }
+
     pub fn with_gateway(mut self, gateway: Option<Ipv4Addr>) -> Self {
         self.0.gateway = gateway.map(|gateway| gateway.to_string()).unwrap_or_default();
         self

@@ -32,6 +32,8 @@ pub struct NetworkState {
     swarm_networks: HashMap<String, Network>,
     /// Node-local networks.
     local_networks: HashMap<String, LocalNetwork>,
+    /// Instances of the networks that are configured per node, keyed by the ID of the swarm-scoped network.
+    instances: HashMap<String, LocalNetwork>,
     /// Endpoints of tasks on the `bridge` network, keyed by container ID.
     task_endpoints: HashMap<String, EndpointConfig>,
     /// Exposed ports, such as `80/tcp`, keyed by image ID.
@@ -69,7 +71,10 @@ impl NetworkState {
         let bridge_id = default_network_id();
         let task_endpoint =
             |c: &ContainerState| Some((c.id.clone(), api.task_endpoint(c, &bridge_id)?));
+        let instance =
+            |n: &Network| Some((n.id.clone(), api.containers().sandboxes().instance(&n.id)?));
         Self {
+            instances: networks.iter().filter_map(instance).collect(),
             task_endpoints: containers.iter().filter_map(task_endpoint).collect(),
             tasks: tasks.into_iter().map(|task| (task.id.clone(), task)).collect(),
             swarm_networks: networks.into_iter().map(|n| (n.id.clone(), n)).collect(),
@@ -118,10 +123,13 @@ impl NetworkState {
         let endpoints = task.networks.iter().filter_map(|attachment| {
             let network = self.swarm_networks.get(&attachment.network_id)?;
             let address = attachment.address.parse::<Ipv4Addr>().ok();
-            let subnets = network.subnets();
+            let instance = self.instances.get(&network.id);
+            let mut subnets = network.subnets();
+            subnets.extend(instance.zip(address).map(|(instance, ip)| instance.subnet_of(ip).0));
             let subnet = subnets.iter().find(|net| address.is_some_and(|ip| net.contains(&ip)));
             let endpoint = Endpoint::new(&network.id, &container.id)
                 .with_ipv4(address, subnet.map(|subnet| subnet.prefix_len()))
+                .with_own_mac(network.driver() != swarm_api::Driver::Ipvlan)
                 .with_static_ip(address)
                 .with_names(&attachment.aliases, &attachment.aliases);
             Some((network.spec_name().to_owned(), endpoint))
@@ -268,10 +276,12 @@ fn local_endpoint(
     config: &EndpointConfig,
     names: &[String],
 ) -> Endpoint {
+    let (subnet, gateway) = config.address.map(|address| network.subnet_of(address)).unzip();
     Endpoint::new(&network.id, &container.id)
-        .with_ipv4(config.address, config.address.map(|_| network.subnet.prefix_len()))
+        .with_ipv4(config.address, subnet.map(|subnet| subnet.prefix_len()))
+        .with_own_mac(network.has_own_macs())
         .with_ipv6(config.ipv6_address(network), network.ipv6())
-        .with_gateway(config.address.map(|_| network.gateway))
+        .with_gateway(gateway.filter(|_| network.has_gateway()))
         .with_config(config)
         .with_names(&config.aliases, names)
 }

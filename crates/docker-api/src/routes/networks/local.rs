@@ -15,7 +15,7 @@ use crate::routes::containers::mac_from_ip;
 use crate::task_endpoint::mode_network;
 
 /// Driver that Docker reports for config-only networks.
-const CONFIG_DRIVER: &str = "null";
+pub const CONFIG_DRIVER: &str = "null";
 
 /// Returns all local networks.
 pub fn all(api: &Api) -> Vec<Network> {
@@ -54,6 +54,8 @@ pub async fn remove(api: &Api, network: &Network) -> crate::error::Result<()> {
 fn to_api_network(local: &LocalNetwork) -> Network {
     let options = NetworkOptions {
         name: local.name.clone(),
+        driver: local.driver().to_owned(),
+        extra_subnets: local.extra_subnets.clone(),
         subnet: Some(local.subnet),
         gateway: Some(local.gateway),
         range: local.range,
@@ -64,7 +66,7 @@ fn to_api_network(local: &LocalNetwork) -> Network {
         is_internal: local.is_internal,
         request: local.request.clone(),
     };
-    describe(&local.id, local.created_at, to_spec(&options, "bridge"), &options)
+    describe(&local.id, local.created_at, to_spec(&options, local.driver()), &options)
 }
 
 fn config_to_api_network(NetworkConfig { id, created_at, options }: &NetworkConfig) -> Network {
@@ -79,6 +81,7 @@ fn describe(id: &str, created_at: u64, spec: NetworkSpec, options: &NetworkOptio
         spec: Some(spec),
         subnet: text(options.subnet),
         gateway: text(options.gateway),
+        extra_subnets: options.extra_subnets.iter().map(|extra| extra.subnet.to_string()).collect(),
         subnet6: text(options.subnet6),
         gateway6: text(options.gateway6),
         ..Network::default()
@@ -94,6 +97,12 @@ pub fn to_spec(options: &NetworkOptions, driver: &str) -> NetworkSpec {
         gateway: text(options.gateway),
         reserved: request.reserved,
     });
+    let extras = options.extra_subnets.iter().map(|extra| IpamConfig {
+        subnet: extra.subnet.to_string(),
+        ip_range: text(extra.range),
+        gateway: text(extra.gateway),
+        reserved: extra.reserved.iter().map(|(name, ip)| (name.clone(), ip.to_string())).collect(),
+    });
     let ipv6 = options.subnet6.map(|subnet| IpamConfig {
         subnet: subnet.to_string(),
         gateway: text(options.gateway6),
@@ -107,7 +116,7 @@ pub fn to_spec(options: &NetworkOptions, driver: &str) -> NetworkSpec {
         attachable: request.attachable,
         ingress: false,
         ipv6: options.has_ipv6,
-        ipam: ipv4.into_iter().chain(ipv6).collect(),
+        ipam: ipv4.into_iter().chain(extras).chain(ipv6).collect(),
         ipam_options: request.ipam_options,
         config_from: request.config_from,
     }
@@ -120,11 +129,14 @@ fn text(value: Option<impl ToString>) -> String {
 /// Returns the network's `Containers` entries for standalone containers and for tasks on a local network, keyed by ID.
 pub fn standalone_containers(api: &Api, network: &Network) -> BTreeMap<String, NetworkEndpoint> {
     let mut members = BTreeMap::new();
+    let has_own_mac = api.containers().network(&network.id).ok().is_none_or(|n| n.has_own_macs());
     for (container, endpoint) in api.network_members(&network.id) {
         let Some(address) = endpoint.address.filter(|_| api.can_see(&container)) else { continue };
         let mac = endpoint.mac.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":"));
         let member = NetworkEndpoint {
-            mac_address: mac.unwrap_or_else(|| mac_from_ip(address)),
+            mac_address: mac
+                .or_else(|| has_own_mac.then(|| mac_from_ip(address)))
+                .unwrap_or_default(),
             ..NetworkEndpoint::new(network, container.name, &container.id, &address.to_string())
         };
         members.insert(container.id, member);

@@ -4,10 +4,10 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 use axum::http::StatusCode;
-use ipnet::Ipv6Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use swarm_api::{Annotations, IpamConfig, NetworkSpec};
 use swarm_docker_types::network::{self, Ipam, NetworkCreate};
-use swarm_sandbox::network::{NetworkOptions as LocalConfig, NetworkRequest};
+use swarm_sandbox::network::{ExtraSubnet, NetworkOptions as LocalConfig, NetworkRequest};
 
 use crate::error::{Error, Result};
 
@@ -21,7 +21,8 @@ pub enum ScopedSpec {
     ConfigOnly(LocalConfig),
 }
 
-/// Validates a request and determines its scope. `config` is the config-only network that the request refers to.
+/// Validates a request and determines its scope. `config` is the config-only network that the request refers to, if this
+/// node has it.
 pub fn parse(request: NetworkCreate, config: Option<NetworkSpec>) -> Result<ScopedSpec> {
     let driver = if request.driver.is_empty() { "bridge".to_owned() } else { request.driver };
     let is_local = request.config_only || is_local_scope(&driver, &request.scope)?;
@@ -42,10 +43,10 @@ pub fn parse(request: NetworkCreate, config: Option<NetworkSpec>) -> Result<Scop
         ipv6: request.enable_ipv6,
         ipam_options: request.ipam.options.clone().unwrap_or_default(),
         ipam: parse_ipam(request.ipam)?,
-        config_from: String::new(),
+        config_from: request.config_from.network,
     };
     if request.config_only {
-        if config.is_some() {
+        if !spec.config_from.is_empty() {
             return Err(forbidden(
                 "a configuration network cannot depend on another configuration network",
             ));
@@ -58,8 +59,17 @@ pub fn parse(request: NetworkCreate, config: Option<NetworkSpec>) -> Result<Scop
         }
         return local_config(spec).map(ScopedSpec::ConfigOnly);
     }
-    if let Some(config) = config {
-        spec = apply_config(spec, config)?;
+    if !spec.config_from.is_empty() {
+        reject_own_config(&spec)?;
+        if is_local || !spec.is_configured_per_node() {
+            let name = &spec.config_from;
+            let missing =
+                Error::not_found(format!("configuration network \"{name}\" does not exist"));
+            spec = apply_config(spec, config.ok_or(missing)?);
+        } else if let Some(annotations) = config.and_then(|config| config.annotations) {
+            // Other nodes know their configuration only by name.
+            spec.config_from = annotations.name;
+        }
     }
     if is_local { local_config(spec).map(ScopedSpec::Local) } else { Ok(ScopedSpec::Swarm(spec)) }
 }
@@ -71,11 +81,11 @@ fn forbidden(message: impl Into<String>) -> Error {
 /// Returns whether the network is node-local. Fails if the driver does not support the scope.
 fn is_local_scope(driver: &str, scope: &str) -> Result<bool> {
     match (driver, scope) {
-        ("overlay", "" | "swarm") | ("bridge" | "macvlan", "swarm") => Ok(false),
+        ("overlay", "" | "swarm") | ("bridge" | "macvlan" | "ipvlan", "swarm") => Ok(false),
         ("overlay", _) => Err(forbidden("cannot downgrade network scope for overlay networks")),
-        ("bridge", "" | "local") => Ok(true),
+        ("bridge" | "macvlan" | "ipvlan", "" | "local") => Ok(true),
         ("bridge" | "macvlan" | "ipvlan", _) => {
-            Err(Error::unsupported(&format!("a node-local {driver} network")))
+            Err(Error::invalid(format!("invalid scope {scope}: expected local or swarm")))
         }
         ("host" | "null", _) => {
             Err(forbidden(format!("only one instance of \"{driver}\" network is allowed")))
@@ -84,8 +94,8 @@ fn is_local_scope(driver: &str, scope: &str) -> Result<bool> {
     }
 }
 
-/// Copies the addresses, options and labels of a config-only network into `spec`.
-fn apply_config(spec: NetworkSpec, config: NetworkSpec) -> Result<NetworkSpec> {
+/// Rejects the settings that a config-only network provides.
+fn reject_own_config(spec: &NetworkSpec) -> Result<()> {
     let suffix = "not supported if the network depends on a configuration network";
     if spec.ipv6 || !spec.ipam.is_empty() || !spec.ipam_options.is_empty() {
         return Err(forbidden(format!("user specified configurations are {suffix}")));
@@ -93,10 +103,15 @@ fn apply_config(spec: NetworkSpec, config: NetworkSpec) -> Result<NetworkSpec> {
     if !spec.driver_opts.is_empty() {
         return Err(forbidden(format!("network driver options are {suffix}")));
     }
+    Ok(())
+}
+
+/// Copies the addresses, options and labels of a config-only network into `spec`.
+fn apply_config(spec: NetworkSpec, config: NetworkSpec) -> NetworkSpec {
     let Annotations { name: config_from, mut labels } = config.annotations.unwrap_or_default();
     let own = spec.annotations.unwrap_or_default();
     labels.extend(own.labels);
-    Ok(NetworkSpec {
+    NetworkSpec {
         annotations: Some(Annotations { name: own.name, labels }),
         driver_opts: config.driver_opts,
         ipv6: config.ipv6,
@@ -104,7 +119,7 @@ fn apply_config(spec: NetworkSpec, config: NetworkSpec) -> Result<NetworkSpec> {
         ipam_options: config.ipam_options,
         config_from,
         ..spec
-    })
+    }
 }
 
 /// Converts a spec to the options of a node-local network.
@@ -115,6 +130,7 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     let annotations = spec.annotations.unwrap_or_default();
     let mut local = LocalConfig {
         name: annotations.name,
+        driver: spec.driver,
         is_internal: spec.internal,
         has_ipv6: spec.ipv6,
         request: NetworkRequest {
@@ -129,20 +145,17 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     };
     for config in spec.ipam {
         if let Ok(subnet) = config.subnet.parse::<Ipv6Net>() {
-            local.subnet6 = Some(subnet);
+            if local.subnet6.replace(subnet).is_some() {
+                return Err(Error::unsupported("a second IPv6 subnet"));
+            }
             local.gateway6 = parse_address(&config.gateway, "gateway")?;
             continue;
         }
         if local.subnet.is_some() {
-            return Err(Error::unsupported("a second IPv4 subnet"));
+            local.extra_subnets.push(extra_subnet(&config)?);
+            continue;
         }
-        local.subnet = parse_address(&config.subnet, "subnet")?;
-        if let Some(subnet) = local.subnet.filter(|subnet| *subnet != subnet.trunc()) {
-            let expected = subnet.trunc();
-            return Err(Error::invalid(format!(
-                "invalid subnet {subnet}: it should be {expected}"
-            )));
-        }
+        local.subnet = parse_subnet(&config.subnet)?;
         local.gateway = parse_address(&config.gateway, "gateway")?;
         local.range = parse_address(&config.ip_range, "ip range")?;
         for text in config.reserved.values() {
@@ -151,6 +164,31 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
         local.request.reserved = config.reserved;
     }
     Ok(local)
+}
+
+fn extra_subnet(config: &IpamConfig) -> Result<ExtraSubnet> {
+    let missing = || Error::invalid("every ip-range or gateway must have a corresponding subnet");
+    let mut extra = ExtraSubnet {
+        subnet: parse_subnet(&config.subnet)?.ok_or_else(missing)?,
+        gateway: parse_address(&config.gateway, "gateway")?,
+        range: parse_address(&config.ip_range, "ip range")?,
+        reserved: Default::default(),
+    };
+    for (name, text) in &config.reserved {
+        let address = parse_address::<Ipv4Addr>(text, "auxiliary address")?;
+        extra.reserved.extend(address.map(|address| (name.clone(), address)));
+    }
+    Ok(extra)
+}
+
+fn parse_subnet(text: &str) -> Result<Option<Ipv4Net>> {
+    match parse_address::<Ipv4Net>(text, "subnet")? {
+        Some(subnet) if subnet != subnet.trunc() => {
+            let expected = subnet.trunc();
+            Err(Error::invalid(format!("invalid subnet {subnet}: it should be {expected}")))
+        }
+        subnet => Ok(subnet),
+    }
 }
 
 /// Parses an address or subnet. An empty string means unset.
@@ -216,7 +254,8 @@ mod tests {
     #[test]
     fn rejects_unsupported_and_invalid_networks() {
         for (body, status) in [
-            (r#"{"Name":"net","Driver":"macvlan","Scope":"local"}"#, 501),
+            (r#"{"Name":"net","Driver":"macvlan","Scope":"global"}"#, 400),
+            (r#"{"Name":"net","Driver":"ipvlan","ConfigFrom":{"Network":"absent"}}"#, 404),
             (r#"{"Name":"net","Driver":"overlay","Scope":"local"}"#, 403),
             (r#"{"Name":"net","Driver":"host"}"#, 403),
             (r#"{"Name":"net","Driver":"weave"}"#, 404),

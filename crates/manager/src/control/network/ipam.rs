@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use swarm_api::object::Stored;
 use swarm_api::subnet::{MAX_IPV6_PREFIX_LEN, subnets_overlap};
-use swarm_api::{Driver, IpamConfig, Network, NetworkSpec, Node, Service, name};
+use swarm_api::{IpamConfig, Network, NetworkSpec, Node, Service, name};
 use swarm_raft_store::View;
 
 use crate::control::in_use;
@@ -276,9 +276,9 @@ pub fn warnings(view: &View, network: &Network) -> Vec<String> {
     overlaps.chain(host_route_warnings(view, network)).collect()
 }
 
-/// Returns warnings for host routes that overlap with the network. Macvlan networks intentionally share the hosts' subnet.
+/// Returns warnings for host routes that overlap with the network. LAN networks intentionally share the hosts' subnet.
 fn host_route_warnings(view: &View, network: &Network) -> Vec<String> {
-    if network.driver() == Driver::Macvlan {
+    if network.driver().is_lan() {
         return Vec::new();
     }
     let mut warnings = Vec::new();

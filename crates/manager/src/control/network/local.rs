@@ -1,17 +1,22 @@
-//! Validation of networks without inter-node tunnels: node-local bridges and macvlan networks on the hosts' LAN.
+//! Validation of networks without inter-node tunnels: node-local bridges and macvlan and ipvlan networks on the hosts' LAN.
 
-use swarm_api::{Driver, NetworkSpec};
+use ipnet::Ipv6Net;
+use swarm_api::feature_gate::LAN_NETWORKS;
+use swarm_api::{Driver, Network, NetworkSpec, Node};
+use swarm_raft_store::View;
 
 use super::{DOCKER_MTU_OPTION, check_mtu};
 use crate::error::ApiError;
+use crate::feature_gate::unsupported_error;
 
 /// Driver option that specifies the host interface.
 const PARENT_OPTION: &str = "parent";
-const MODE_OPTION: &str = "macvlan_mode";
+const MACVLAN_MODE_OPTION: &str = "macvlan_mode";
+const IPVLAN_MODE_OPTION: &str = "ipvlan_mode";
 /// Maximum length of a Linux interface name.
 const MAX_LINK_NAME_LEN: usize = 15;
 
-/// Rejects options that the bridge or macvlan driver does not support.
+/// Rejects options that the driver does not support.
 pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiError> {
     let kind = driver.name();
     if spec.ingress {
@@ -21,8 +26,16 @@ pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiEr
     for (key, value) in &spec.driver_opts {
         match (driver, key.as_str(), value.as_str()) {
             (Driver::Bridge, "mtu" | DOCKER_MTU_OPTION, value) => check_mtu(name, spec, value)?,
-            (Driver::Macvlan, PARENT_OPTION, value) => check_parent_interface(name, value)?,
-            (Driver::Macvlan, MODE_OPTION, "bridge" | "private" | "vepa") => {}
+            (_, PARENT_OPTION, value) if driver.is_lan() => check_parent_interface(name, value)?,
+            (Driver::Macvlan, MACVLAN_MODE_OPTION, value) => {
+                check_choice(name, (key, value), &["bridge", "private", "vepa", "passthru"])?;
+            }
+            (Driver::Ipvlan, IPVLAN_MODE_OPTION, value) => {
+                check_choice(name, (key, value), &["l2", "l3", "l3s"])?;
+            }
+            (Driver::Ipvlan, "ipvlan_flag", value) => {
+                check_choice(name, (key, value), &["bridge", "private", "vepa"])?;
+            }
             _ => {
                 let message =
                     format!("driver option {key}={value} is not supported by driver {kind}");
@@ -30,15 +43,27 @@ pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiEr
             }
         }
     }
-    match driver {
-        Driver::Macvlan => check_macvlan(name, spec),
-        _ => Ok(()),
+    if driver.is_lan() { check_lan(name, spec) } else { Ok(()) }
+}
+
+fn check_choice(
+    name: &str,
+    (key, value): (&String, &str),
+    choices: &[&str],
+) -> Result<(), ApiError> {
+    if choices.contains(&value) {
+        return Ok(());
     }
+    let choices = choices.join(", ");
+    Err(ApiError::Invalid(format!(
+        "network {name}: invalid option {key}={value}: expected {choices}"
+    )))
 }
 
 fn check_parent_interface(name: &str, link: &str) -> Result<(), ApiError> {
-    let is_valid = |c: char| c.is_ascii_graphic() && c != '/' && c != ':';
-    if (1..=MAX_LINK_NAME_LEN).contains(&link.len()) && link.chars().all(is_valid) {
+    let is_valid = |c: char| c.is_ascii_graphic() && !matches!(c, '/' | ':' | '%');
+    let is_reserved = matches!(link, "lo" | "." | "..");
+    if (1..=MAX_LINK_NAME_LEN).contains(&link.len()) && link.chars().all(is_valid) && !is_reserved {
         Ok(())
     } else {
         Err(ApiError::Invalid(format!(
@@ -47,22 +72,37 @@ fn check_parent_interface(name: &str, link: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Validates a macvlan spec. The user must specify the subnet and range because free addresses on the host network
-/// cannot be detected.
-fn check_macvlan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
+/// Validates a macvlan or ipvlan spec. With a parent, the user must specify the subnet and range because free addresses
+/// on the host network cannot be detected.
+fn check_lan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     let missing = |requirement: &str| {
-        Err(ApiError::Invalid(format!("network {name}: macvlan requires {requirement}")))
+        Err(ApiError::Invalid(format!("network {name}: {} requires {requirement}", spec.driver)))
     };
-    if !spec.driver_opts.contains_key(PARENT_OPTION) {
-        return missing("a parent interface on the hosts: --opt parent=LINK");
+    // Without a gateway, a network can have several subnets.
+    let is_routed = spec.driver_opts.get(IPVLAN_MODE_OPTION).is_some_and(|mode| mode != "l2");
+    let ipv4_subnets = spec.ipam.iter().filter(|config| config.subnet.parse::<Ipv6Net>().is_err());
+    match ipv4_subnets.count() {
+        0 if spec.driver_opts.contains_key(PARENT_OPTION) => {
+            missing("--subnet, and --ip-range if other devices share the subnet")
+        }
+        2.. if !is_routed => missing("exactly one IPv4 --subnet in swarm scope"),
+        _ => Ok(()),
     }
-    if spec.ipv6 {
-        let message = format!("network {name}: IPv6 is not supported on macvlan networks");
-        return Err(ApiError::Unsupported(message));
-    }
-    match spec.ipam.len() {
-        1 => Ok(()),
-        0 => missing("--subnet, and --ip-range if other devices share the subnet"),
-        _ => missing("exactly one --subnet"),
+}
+
+/// Rejects a network that an older node would configure differently.
+pub fn check_node_support(view: &View, network: &Network) -> Result<(), ApiError> {
+    let Some(spec) = &network.spec else { return Ok(()) };
+    let is_extended_macvlan = spec.ipv6
+        || !spec.driver_opts.contains_key(PARENT_OPTION)
+        || spec.driver_opts.get(MACVLAN_MODE_OPTION).is_some_and(|mode| mode == "passthru");
+    let is_gated = match network.driver() {
+        Driver::Overlay | Driver::Bridge => spec.is_configured_per_node(),
+        Driver::Macvlan => is_extended_macvlan,
+        Driver::Ipvlan => true,
+    };
+    match view.all::<Node>().find(|node| is_gated && !node.supports(&LAN_NETWORKS)) {
+        Some(node) => Err(unsupported_error(&LAN_NETWORKS, node)),
+        None => Ok(()),
     }
 }

@@ -2,8 +2,8 @@
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    Config, Driver, Network, NetworkAttachmentConfig, PortConfig, Secret, Service, ServiceSpec,
-    limits, name, volume_credentials,
+    Config, Network, NetworkAttachmentConfig, PortConfig, Secret, Service, ServiceSpec, limits,
+    name, volume_credentials,
 };
 use swarm_raft_store::{ResolveError, View};
 
@@ -113,17 +113,17 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
         }
     }
     task.networks = merge_duplicates(std::mem::take(&mut task.networks));
-    let is_macvlan = |network: &&Network| network.driver() == Driver::Macvlan;
-    match attached.iter().find(|network| is_macvlan(network)) {
-        Some(macvlan)
+    let is_lan = |network: &&Network| network.driver().is_lan();
+    match attached.iter().find(|network| is_lan(network)) {
+        Some(lan)
             if has_host_port
-                && attached.iter().all(is_macvlan)
+                && attached.iter().all(is_lan)
                 && task.networks.len() == attached.len() =>
         {
             Err(ApiError::Invalid(format!(
                 "ports cannot be published in host mode from network {}: tasks on this network \
                  have their own addresses with all ports exposed",
-                macvlan.name()
+                lan.name()
             )))
         }
         _ => Ok(()),

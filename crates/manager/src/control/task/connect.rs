@@ -125,7 +125,7 @@ fn resolve_attachable<'v>(
     let network = view.resolve::<Network>(reference)?;
     let name = network.name();
     let is_attachable = network.spec.as_ref().is_some_and(|spec| spec.attachable);
-    if network.is_ingress() || network.driver() == Driver::Macvlan {
+    if network.is_ingress() || network.driver().is_lan() || network.is_configured_per_node() {
         return conflict(format!(
             "only services can attach to network {name}, not individual tasks"
         ));

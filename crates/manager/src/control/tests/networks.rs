@@ -96,15 +96,17 @@ async fn rejects_invalid_macvlan_settings() {
     };
     type Change = fn(&mut NetworkSpec);
     let cases: [(&str, Change); 7] = [
-        ("--opt parent=LINK", |s| s.driver_opts.clear()),
+        ("expected bridge, private", |s| {
+            drop(s.driver_opts.insert("macvlan_mode".into(), "x".into()))
+        }),
         ("requires --subnet", |s| s.ipam.clear()),
         ("parent \"a/b\"", |s| drop(s.driver_opts.insert("parent".into(), "a/b".into()))),
-        ("IPv6 is not supported on macvlan networks", |s| s.ipv6 = true),
+        ("exactly one IPv4 --subnet", |s| s.ipam.push(subnet("198.51.100.0/24"))),
         ("option mtu=1400 is not supported by driver macvlan", |s| {
             s.driver_opts.insert("mtu".into(), "1400".into());
         }),
         ("the ingress network must be overlay", |s| s.ingress = true),
-        ("supported drivers: overlay, bridge, macvlan", |s| s.driver = "ipvlan".into()),
+        ("supported drivers: overlay, bridge, macvlan, ipvlan", |s| s.driver = "weave".into()),
     ];
     for (expected, change) in cases {
         let error = create_error(&context, |s| {

@@ -55,6 +55,9 @@ fn needs_vni(network: &Network) -> bool {
 }
 
 fn needs_allocation(network: &Network) -> bool {
+    if network.is_configured_per_node() {
+        return false;
+    }
     let requested = network.configured_subnets();
     let needs_ipv6 = network.spec.as_ref().is_some_and(|s| s.ipv6) && network.subnet6.is_empty();
     needs_vni(network)

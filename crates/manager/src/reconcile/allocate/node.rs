@@ -65,7 +65,7 @@ pub(crate) fn add_node_attachment(
 ) -> Result<(), String> {
     let Some(mut node) = pass.node(node_id).cloned() else { return Ok(()) };
     let address = match pass.network(network_id).map(|network| network.driver()) {
-        Some(Driver::Bridge | Driver::Macvlan) => String::new(),
+        Some(Driver::Bridge | Driver::Macvlan | Driver::Ipvlan) => String::new(),
         _ => pools.allocate(pass, network_id)?,
     };
     node.attachments.push(NodeAttachment { network_id: network_id.to_owned(), address });

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use swarm_api::{Driver, IpamConfig, Network, Node, Service, Task, subnet};
+use swarm_api::{IpamConfig, Network, Node, Service, Task, subnet};
 
 use super::address_pool::host_addresses;
 use super::subnet::{can_expand, expand_network, no_subnet_message};
@@ -125,8 +125,8 @@ impl IpPools {
         let pool = pool.or_insert_with(|| {
             let network = pass.network(network_id)?;
             let mut pool = IpPool::new(network, self.addresses.get(network_id))?;
-            if network.driver() == Driver::Macvlan {
-                // The nodes' own addresses can be inside a macvlan subnet and must not be allocated.
+            if network.driver().is_lan() {
+                // The nodes' own addresses can be inside the subnet of a LAN and must not be allocated.
                 pool.reserved.extend(host_addresses(pass).map(u32::from));
             }
             Some(pool)

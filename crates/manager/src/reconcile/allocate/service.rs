@@ -1,6 +1,6 @@
 //! Allocation of service virtual IPs and published ports.
 
-use swarm_api::{Driver, Endpoint, EndpointMode, Service, VirtualIp, name};
+use swarm_api::{Endpoint, EndpointMode, Service, VirtualIp, name};
 
 use super::pool::IpPools;
 use super::port::allocate_ports;
@@ -21,8 +21,10 @@ pub(crate) fn allocate_service(
         EndpointMode::Vip => service_networks(pass, &service)?,
         EndpointMode::Dnsrr => Vec::new(),
     };
-    // Macvlan traffic bypasses the load balancing rules.
-    network_ids.retain(|id| pass.network(id).is_none_or(|n| n.driver() != Driver::Macvlan));
+    // LAN traffic bypasses the load balancing rules, and a network that is configured per node has no common subnet.
+    network_ids.retain(|id| {
+        pass.network(id).is_none_or(|n| !n.driver().is_lan() && !n.is_configured_per_node())
+    });
     let mut endpoint = service.endpoint.take().unwrap_or_default();
     endpoint.virtual_ips.retain(|vip| network_ids.contains(&vip.network_id));
     let mut vip_error = None;

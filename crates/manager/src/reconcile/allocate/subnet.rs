@@ -2,7 +2,7 @@
 
 use ipnet::Ipv4Net;
 use swarm_api::object::Stored;
-use swarm_api::{Driver, Network, Node};
+use swarm_api::{Network, Node};
 
 use super::address_pool::ipv4_pools;
 use super::free_subnet::{UsedRanges, describe_overlapping_routes};
@@ -51,9 +51,9 @@ fn select_subnet(
     })
 }
 
-/// Returns whether the network can be expanded automatically. Macvlan networks and networks with explicit subnets cannot.
+/// Returns whether the network can be expanded automatically. LAN networks and networks with explicit subnets cannot.
 pub(crate) fn can_expand(network: &Network) -> bool {
-    network.driver() != Driver::Macvlan && network.configured_subnets().is_empty()
+    !network.driver().is_lan() && network.configured_subnets().is_empty()
 }
 
 /// Adds a subnet to the network. If possible, the new subnet doubles the network's size, which keeps the number of

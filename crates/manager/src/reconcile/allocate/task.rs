@@ -42,6 +42,10 @@ pub(crate) fn allocate_address(
     if node_address(pass, node_id, network_id).is_none() {
         add_node_attachment(pass, pools, node_id, network_id)?;
     }
+    // The node allocates the address and reports it with the task's status.
+    if pass.network(network_id).is_some_and(|network| network.is_configured_per_node()) {
+        return Ok(String::new());
+    }
     pools.allocate(pass, network_id)
 }
 

@@ -5,9 +5,10 @@ use std::net::TcpStream;
 use super::harness::*;
 use crate::error::NetError;
 use crate::kernel::netns::NetNs;
+use crate::lan::{LanKind, LanNetwork, LanOptions, MacvlanMode};
 use crate::netlink::link::Links;
 use crate::node::NodeNet;
-use crate::table::{MacvlanMode, MacvlanNetwork, Protocol};
+use crate::table::Protocol;
 
 async fn eth_link_names(ns: &NetNs) -> Vec<String> {
     let links = Links::open(ns).await.unwrap().list().await.unwrap();
@@ -92,21 +93,26 @@ async fn macvlan_keeps_default_route() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(2, &[], |_| {}).await;
     let net = &cluster.hosts[0].net;
-    let sandbox = net.create_sandbox("c10", vec![], vec![]).await.unwrap();
-    let lan = MacvlanNetwork {
-        parent: "eth0".into(),
-        mode: MacvlanMode::Bridge,
+    let kind = LanKind::Macvlan(MacvlanMode::Bridge);
+    let lan = LanNetwork {
+        options: LanOptions { kind, parent: Some("eth0".into()) },
         subnet: "192.0.2.0/24".parse().unwrap(),
-        gateway: Some(underlay_address(99)),
+        gateway: underlay_address(99),
+        ipv6: None,
+        internal: false,
     };
-    net.attach_macvlan("c10", &lan, underlay_address(49)).await.unwrap();
-    let a = cluster.create_container(0, 2, 10, vec![]).await;
+    let lan =
+        crate::Attachment { lan: Some(lan), ..crate::Attachment::new("lan", underlay_address(49)) };
+    let sandbox = net.create_sandbox("c10", vec![lan.clone()], vec![]).await.unwrap();
+    let both = vec![lan, crate::Attachment::new("net2", address(2, 10))];
+    net.create_sandbox("c10", both.clone(), vec![]).await.unwrap();
+    let a = NetNs::open(&sandbox.netns).unwrap();
     assert_eq!(eth_link_names(&a).await, ["eth0", "eth1"]);
     let show = || std::process::Command::new("ip").args(["route", "show", "default"]).output();
     let output = NetNs::open(&sandbox.netns).unwrap().run(show).await.unwrap().unwrap();
     let output = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.lines().count() == 1 && output.contains("192.0.2.100 dev eth0 "), "{output}");
-    net.attach_macvlan("c10", &lan, underlay_address(49)).await.unwrap();
+    net.create_sandbox("c10", both, vec![]).await.unwrap();
     assert_eq!(eth_link_names(&a).await.len(), 2);
     assert!(net.repair().await.is_empty());
 }

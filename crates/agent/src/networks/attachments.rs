@@ -1,0 +1,131 @@
+//! Resolves a task's networks to data plane attachments, including the networks that have no table: macvlan and ipvlan
+//! networks, and networks that each node configures from its own config-only network.
+
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use swarm_api::NetworkAssignment;
+use swarm_overlay_net::{Attachment, LanNetwork, LanOptions, NetError};
+use swarm_sandbox::{AddressRequest, InstanceSpec, SandboxError};
+
+use super::{Networks, NetworksError, SandboxSpec, plan};
+
+/// A network that has no kernel state until a task is attached.
+#[derive(Debug, Clone)]
+pub(super) enum OnDemandNetwork {
+    /// A macvlan or ipvlan network whose addresses the managers allocate, with all of its subnets.
+    Lan(LanNetwork, Vec<Ipv4Net>),
+    /// A network whose settings and addresses come from this node's config-only network.
+    Instance(InstanceSpec),
+}
+
+impl OnDemandNetwork {
+    /// Returns `None` for a network that has a table.
+    pub(super) fn parse(network: &NetworkAssignment) -> Result<Option<Self>, String> {
+        let Some(spec) = &network.spec else { return Ok(None) };
+        if spec.is_configured_per_node() {
+            return Ok(Some(Self::Instance(InstanceSpec {
+                name: network.name.clone(),
+                driver: spec.driver.clone(),
+                config_from: spec.config_from.clone(),
+                is_internal: spec.internal,
+            })));
+        }
+        let options = LanOptions::parse(&spec.driver, &spec.driver_opts);
+        let Some(options) = options.map_err(|error| error.to_string())? else { return Ok(None) };
+        let (lan, subnets) =
+            plan::lan_network(network, options).map_err(|error| error.to_string())?;
+        Ok(Some(Self::Lan(lan, subnets)))
+    }
+
+    /// Returns the subnets, or nothing if only the node knows them.
+    pub(super) fn subnets(&self) -> Vec<Ipv4Net> {
+        match self {
+            Self::Lan(_, subnets) => subnets.clone(),
+            Self::Instance(_) => Vec::new(),
+        }
+    }
+}
+
+impl Networks {
+    /// Returns the address that this node has allocated for a task in a network that is configured per node.
+    pub fn instance_address(&self, network_id: &str, task_id: &str) -> Option<Ipv4Addr> {
+        self.sandboxes().address(&self.sandboxes().instance(network_id)?.id, task_id)
+    }
+
+    /// Returns the attachments of a task to its swarm-scoped networks.
+    pub(super) async fn resolve_attachments(
+        &self,
+        task_id: &str,
+        spec: &SandboxSpec,
+    ) -> Result<Vec<Attachment>, NetworksError> {
+        let routed = self.shared.net.network_ids().await;
+        let existing = self.shared.net.lan_attachments(task_id).await;
+        let mut attachments = Vec::new();
+        for (id, address) in &spec.attachments {
+            let network = self.shared.on_demand.lock().get(id).cloned();
+            let is_instance = matches!(network, Some(OnDemandNetwork::Instance(_)))
+                || self.sandboxes().instance(id).is_some();
+            let Some(address) = address.filter(|_| !is_instance) else {
+                attachments.push(self.attach_instance((id, network), task_id, *address).await?);
+                continue;
+            };
+            // Earlier versions did not record the network's ID.
+            let current = existing.iter().find(|a| a.network_id == *id);
+            let current = current.or_else(|| existing.iter().find(|a| a.address == address));
+            let attachment = Attachment::new(id, address);
+            match (current, network) {
+                _ if routed.contains(id) => attachments.push(attachment),
+                (Some(current), _) => attachments.push(current.clone()),
+                (None, Some(OnDemandNetwork::Lan(mut lan, subnets))) => {
+                    let subnet = subnets.into_iter().find(|subnet| subnet.contains(&address));
+                    lan.subnet = subnet.unwrap_or(lan.subnet);
+                    attachments.push(Attachment { lan: Some(lan), ..attachment });
+                }
+                // The managers may not have sent the network yet.
+                _ if spec.resumed => {}
+                _ => return Err(NetError::UnknownNetwork(id.clone()).into()),
+            }
+        }
+        Ok(attachments)
+    }
+
+    async fn attach_instance(
+        &self,
+        (id, network): (&String, Option<OnDemandNetwork>),
+        task_id: &str,
+        address: Option<Ipv4Addr>,
+    ) -> Result<Attachment, NetworksError> {
+        let spec = match &network {
+            Some(OnDemandNetwork::Instance(spec)) => Some(spec),
+            _ => None,
+        };
+        let request = address.map_or(AddressRequest::Dynamic, AddressRequest::Static);
+        let allocated =
+            self.sandboxes().allocate_in_instance((id.as_str(), spec), task_id, request).await;
+        let (instance, address) = allocated.map_err(|error| NetworksError::NotReady {
+            network: spec.map_or(id, |spec| &spec.name).clone(),
+            reason: error.to_string(),
+        })?;
+        let attachment = Attachment::new(instance.data_plane_id(), address);
+        Ok(Attachment { lan: instance.lan_network(address), ..attachment })
+    }
+
+    /// Checks that this node can attach tasks to a network that has no table.
+    pub(super) async fn check_on_demand(
+        &self,
+        network: &OnDemandNetwork,
+    ) -> Result<(), SandboxError> {
+        let options = match network {
+            OnDemandNetwork::Lan(lan, _) => Some(lan.options.clone()),
+            OnDemandNetwork::Instance(spec) => {
+                let options = self.sandboxes().instance_options(spec)?;
+                LanOptions::parse(&options.driver, &options.request.options)?
+            }
+        };
+        match options {
+            Some(options) => Ok(self.shared.net.check_lan(&options).await?),
+            None => Ok(()),
+        }
+    }
+}
