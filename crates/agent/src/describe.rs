@@ -128,6 +128,7 @@ impl NodeInfo {
             host_ports: Vec::new(),
             host_udp_ports: Vec::new(),
             firewall_blocks: Vec::new(),
+            shutting_down: false,
             feature_level: feature_gate::CURRENT_LEVEL,
             client_addrs: self.client_addrs.clone(),
             client_ports: self.client_ports.clone(),
