@@ -14,7 +14,7 @@ if [ -f /usr/bin/docker ] && head -c 64 /usr/bin/docker | grep -q swarmd-docker-
 fi}
 %global install_docker_stub %{expand:
 if [ ! -e /usr/bin/docker ] && [ ! -L /usr/bin/docker ] && [ ! -e /etc/swarmd/no-docker-stub ]; then
-    install -m 0755 /usr/share/swarm/docker-stub /usr/bin/docker
+    cp -p /usr/share/swarm/docker-stub /usr/bin/docker
 fi}
 
 Name: swarmd

@@ -8,7 +8,7 @@ use super::run_script;
 const SETUP: &str = r#"
     mkdir -p rpm-root/bin rpm-root/dev rpm-root/var/lib/swarmd
     cp /bin/busybox rpm-root/bin/
-    for name in sh cat grep head install rm; do ln -s busybox rpm-root/bin/$name; done
+    for name in sh cat cp grep head rm; do ln -s busybox rpm-root/bin/$name; done
     printf '%s\n' 'Name: cli' 'Version: 1' 'Release: 1' 'Summary: a' 'License: b' '%description' \
         '%install' 'install -D /etc/passwd %{buildroot}/usr/bin/docker' \
         '%files' /usr/bin/docker > cli.spec

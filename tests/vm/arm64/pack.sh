@@ -4,7 +4,7 @@
 #   tests/vm/arm64/pack.sh RELEASE SYSTEM ARMHF OUT
 #
 # All arguments are absolute paths. RELEASE is a release directory. SYSTEM contains the unpacked arm64 packages of the
-# kernel, busybox and the libraries, and ARMHF the 32-bit busybox. `initramfs` and `vmlinuz` are created in OUT.
+# kernel, the programs and the libraries, and ARMHF the 32-bit busybox. `initramfs` and `vmlinuz` are created in OUT.
 set -eu
 script_dir=$(cd "$(dirname "$0")" && pwd)
 [ $# -eq 4 ] || { echo "usage: pack.sh RELEASE SYSTEM ARMHF OUT" >&2; exit 2; }
@@ -25,6 +25,7 @@ cp "$script_dir/suite.sh" vm/suites/arm64.sh
 for directory in "$2/lib" "$2/usr/lib"; do
     find "$directory/aarch64-linux-gnu" -maxdepth 1 -name '*.so*' -exec cp -P -t lib {} +
 done
+cp "$2/usr/bin/install" bin/
 mkdir vm/release
 find "$1" -type f ! -name '*-debug.tar.gz' -exec cp -t vm/release {} +
 sh "$demo/busybox.sh" vm/busybox-arm.tar "$3/bin/busybox" arm

@@ -20,6 +20,9 @@ const EMULATOR: &str = "qemu-system-aarch64";
 const KERNEL_METAPACKAGE: &str = "linux-image-cloud-arm64";
 /// The guest's programs, and the libraries on which the packages depend.
 const SYSTEM_PACKAGES: [&str; 4] = ["busybox-static", "libc6", "libgcc-s1", "libseccomp2"];
+/// `install`, which busybox lacks, and its libraries.
+const INSTALL_PACKAGES: [&str; 5] =
+    ["coreutils", "libacl1", "libattr1", "libpcre2-8-0", "libselinux1"];
 /// The scripts that the guest runs. The first one installs the release.
 const GUEST_SUITES: &str = "arm64,smoke";
 
@@ -53,7 +56,7 @@ fn fetch_system(dir: &Path) -> Result<()> {
     let packages = ForeignPackages::fetch_lists("arm64")?;
     let depends = packages.dependencies(KERNEL_METAPACKAGE)?;
     let kernel = kernel::package_name(&depends).context("the package lists contain no kernel")?;
-    packages.extract(&[&SYSTEM_PACKAGES[..], &[kernel]].concat(), dir)
+    packages.extract(&[&SYSTEM_PACKAGES[..], &INSTALL_PACKAGES, &[kernel]].concat(), dir)
 }
 
 fn emulator(directory: &Path) -> Command {
