@@ -1,15 +1,11 @@
 //! LAN networks: macvlan and ipvlan networks, whose containers are attached directly to a host interface.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 
-use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{NetError, Result};
 use crate::link_options::is_valid_link_name;
-use crate::naming;
-use crate::table::Ipv6Subnet;
 
 const PARENT_OPTION: &str = "parent";
 
@@ -126,11 +122,6 @@ impl LanOptions {
         }
         Ok(Some(Self { kind, parent }))
     }
-
-    /// Returns the name of the parent interface of the network with the data plane ID `network_id`.
-    pub fn parent_name(&self, network_id: &str) -> String {
-        self.parent.clone().unwrap_or_else(|| naming::dummy(network_id))
-    }
 }
 
 /// Returns the value of an option. The first choice is the default.
@@ -145,25 +136,6 @@ fn choose<T: Copy>(
         let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
         NetError::Invalid(format!("invalid option {key}={value}: expected {}", names.join(", ")))
     })
-}
-
-/// The settings of a LAN network that apply to one container.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LanNetwork {
-    pub options: LanOptions,
-    /// The subnet that contains the container's address.
-    pub subnet: Ipv4Net,
-    pub gateway: Ipv4Addr,
-    pub ipv6: Option<Ipv6Subnet>,
-    /// Whether the network provides no default route.
-    pub internal: bool,
-}
-
-impl LanNetwork {
-    /// Returns whether the network can carry a container's default route.
-    pub fn is_external(&self) -> bool {
-        !self.internal && self.options.parent.is_some()
-    }
 }
 
 /// Splits the name of an 802.1Q subinterface, such as `eth0.10`, into its base interface and VLAN ID.

@@ -48,7 +48,7 @@ pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::{NetError, PortHolder};
 pub use firewall::FirewallBlock;
 pub use id_layout::{HostIds, IdMappings, UsernsConfig};
-pub use lan::{IpvlanFlag, IpvlanMode, LanKind, LanNetwork, LanOptions, MacvlanMode};
+pub use lan::{IpvlanFlag, IpvlanMode, LanKind, LanOptions, MacvlanMode};
 pub use link_options::{
     Egress, InterfaceName, InterfaceOptions, InterfaceSysctl, UplinkOptions, is_valid_link_name,
 };
@@ -59,7 +59,7 @@ pub use swarm_wireguard::key::PublicKey;
 pub use swarm_wireguard::keyring::Secret as TunnelSecret;
 pub use swarm_wireguard::protocol::Status as TunnelStatus;
 pub use table::{
-    ApplyResult, Attachment, Balance, BalancePolicy, HostPort, IngressPort, Ipv6Subnet,
+    ApplyResult, Attachment, Balance, BalancePolicy, HostPort, IngressPort, Ipv6Subnet, LanNetwork,
     MAX_IDLE_SECS, MTU_RANGE, NODE_LOCAL_PREFIX, NetworkTable, Peer, Protocol, RemoteEndpoint,
     Sandbox, Vip,
 };

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 
 use fnv::FnvHasher;
 
+use crate::lan::LanOptions;
 use crate::netlink::link::Mac;
 
 /// Name prefix of the host side of every uplink. The host's rules match on this prefix.
@@ -29,9 +30,11 @@ pub(crate) fn veth(network: &str, sandbox: &str) -> String {
     format!("{VETH_PREFIX}{}", short_hash(&[network, sandbox]))
 }
 
-/// Returns the name of the dummy link that is the parent of an isolated LAN network.
-pub(crate) fn dummy(network: &str) -> String {
-    format!("dm-{}", short_hash(&[network]))
+impl LanOptions {
+    /// Returns the name of the parent interface of the network with the data plane ID `network_id`.
+    pub fn parent_name(&self, network_id: &str) -> String {
+        self.parent.clone().unwrap_or_else(|| format!("dm-{}", short_hash(&[network_id])))
+    }
 }
 
 /// Returns the name of a network's VXLAN device.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{NetError, Result};
 use crate::id_layout::IdMappings;
-use crate::lan::LanNetwork;
+use crate::lan::LanOptions;
 use crate::link_options::{InterfaceOptions, UplinkOptions};
 
 /// Maximum VXLAN network identifier.
@@ -185,6 +185,25 @@ impl Attachment {
             interface: InterfaceOptions::default(),
             lan: None,
         }
+    }
+}
+
+/// The settings of a LAN network that apply to one container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LanNetwork {
+    pub options: LanOptions,
+    /// The subnet that contains the container's address.
+    pub subnet: Ipv4Net,
+    pub gateway: Ipv4Addr,
+    pub ipv6: Option<Ipv6Subnet>,
+    /// Whether the network provides no default route.
+    pub internal: bool,
+}
+
+impl LanNetwork {
+    /// Returns whether the network can carry a container's default route.
+    pub fn is_external(&self) -> bool {
+        !self.internal && self.options.parent.is_some()
     }
 }
 

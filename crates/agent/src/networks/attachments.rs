@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use swarm_api::NetworkAssignment;
+use swarm_api::{NetworkAssignment, NetworkAttachment, Task};
 use swarm_overlay_net::{Attachment, LanNetwork, LanOptions, NetError};
 use swarm_sandbox::{AddressRequest, InstanceSpec, SandboxError};
 
@@ -51,6 +51,14 @@ impl Networks {
     /// Returns the address that this node has allocated for a task in a network that is configured per node.
     pub fn instance_address(&self, network_id: &str, task_id: &str) -> Option<Ipv4Addr> {
         self.sandboxes().address(&self.sandboxes().instance(network_id)?.id, task_id)
+    }
+
+    /// Returns all addresses that this node has allocated for a task, each with its network ID.
+    pub fn instance_addresses(&self, task: &Task) -> Vec<(String, Ipv4Addr)> {
+        let allocated = |NetworkAttachment { network_id, .. }: &NetworkAttachment| {
+            Some((network_id.clone(), self.instance_address(network_id, &task.id)?))
+        };
+        task.networks.iter().filter_map(allocated).collect()
     }
 
     /// Returns the attachments of a task to its swarm-scoped networks.

@@ -281,11 +281,7 @@ impl Controller for ContainerController {
     }
 
     fn allocated_addresses(&self) -> Vec<(String, Ipv4Addr)> {
-        let allocated = |NetworkAttachment { network_id, .. }: NetworkAttachment| {
-            let address = self.node.networks.instance_address(&network_id, &self.task.id)?;
-            Some((network_id, address))
-        };
-        self.networks().into_iter().filter_map(allocated).collect()
+        self.node.networks.instance_addresses(&self.task)
     }
 
     fn created_volumes(&self) -> Vec<String> {

@@ -9,11 +9,10 @@ use crate::change::{Changes, ObjectKind};
 use crate::error::Result;
 use crate::kernel::netns::NetNs;
 use crate::kernel::sysctl;
-use crate::lan::LanNetwork;
 use crate::naming;
 use crate::netlink::link::{Links, NamespaceState, Route, Route6};
 use crate::record::SandboxRecord;
-use crate::table::{Attachment, Ipv6Subnet};
+use crate::table::{Attachment, Ipv6Subnet, LanNetwork};
 
 /// Prefix lengths of link-local addresses.
 const LINK_LOCAL_PREFIX_LEN: u8 = 16;

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use crate::lan::{LanKind, LanNetwork, LanOptions, MacvlanMode};
-use crate::table::Attachment;
+use crate::lan::{LanKind, LanOptions, MacvlanMode};
+use crate::table::{Attachment, LanNetwork};
 
 /// A macvlan attachment that was recorded separately from the other links.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,10 +5,10 @@ use std::net::TcpStream;
 use super::harness::*;
 use crate::error::NetError;
 use crate::kernel::netns::NetNs;
-use crate::lan::{LanKind, LanNetwork, LanOptions, MacvlanMode};
+use crate::lan::{LanKind, LanOptions, MacvlanMode};
 use crate::netlink::link::Links;
 use crate::node::NodeNet;
-use crate::table::Protocol;
+use crate::table::{Attachment, LanNetwork, Protocol};
 
 async fn eth_link_names(ns: &NetNs) -> Vec<String> {
     let links = Links::open(ns).await.unwrap().list().await.unwrap();
@@ -101,10 +101,9 @@ async fn macvlan_keeps_default_route() {
         ipv6: None,
         internal: false,
     };
-    let lan =
-        crate::Attachment { lan: Some(lan), ..crate::Attachment::new("lan", underlay_address(49)) };
+    let lan = Attachment { lan: Some(lan), ..Attachment::new("lan", underlay_address(49)) };
     let sandbox = net.create_sandbox("c10", vec![lan.clone()], vec![]).await.unwrap();
-    let both = vec![lan, crate::Attachment::new("net2", address(2, 10))];
+    let both = vec![lan, Attachment::new("net2", address(2, 10))];
     net.create_sandbox("c10", both.clone(), vec![]).await.unwrap();
     let a = NetNs::open(&sandbox.netns).unwrap();
     assert_eq!(eth_link_names(&a).await, ["eth0", "eth1"]);
