@@ -175,9 +175,9 @@ impl From<ContainersError> for Error {
 impl From<SandboxError> for Error {
     fn from(error: SandboxError) -> Self {
         use SandboxError::{
-            AddressInUse, AddressesExhausted, Dns, Forbidden, Invalid, Net, NetUnavailable,
-            NetworkExists, NetworkInUse, NetworkNotFound, NetworkStore, PortAllocated, PortInUse,
-            PredefinedNetwork,
+            AddressInUse, AddressesExhausted, ConfigNotFound, Dns, Forbidden, Invalid, Net,
+            NetUnavailable, NetworkExists, NetworkInUse, NetworkNotFound, NetworkStore,
+            PortAllocated, PortInUse, PredefinedNetwork,
         };
         let status = match error {
             // Capitalize the message to match Docker.
@@ -187,7 +187,7 @@ impl From<SandboxError> for Error {
             }
             AddressInUse => return Self::new(StatusCode::BAD_REQUEST, "Address already in use"),
             Invalid(_) | AddressesExhausted(_) => StatusCode::BAD_REQUEST,
-            NetworkNotFound(_) => StatusCode::NOT_FOUND,
+            ConfigNotFound(_) | NetworkNotFound(_) => StatusCode::NOT_FOUND,
             Forbidden(_) | NetworkInUse { .. } | PredefinedNetwork(_) => StatusCode::FORBIDDEN,
             NetworkExists(_) => StatusCode::CONFLICT,
             Dns(_) | Net(_) | NetUnavailable(_) | NetworkStore(_) | PortInUse { .. } => {

@@ -81,6 +81,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         dns_scoped,
         image_access,
         volumes,
+        depends_on,
     } = new;
     *id == old.id
         && *desired_state == old.desired_state
@@ -94,6 +95,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && (*userns, *docker_socket) == (old.userns, old.docker_socket)
         && *dns_scoped == old.dns_scoped
         && *volumes == old.volumes
+        && *depends_on == old.depends_on
         && *networks == old.networks
         && *endpoint == old.endpoint
         && *assigned_generic_resources == old.assigned_generic_resources
