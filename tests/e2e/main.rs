@@ -41,6 +41,7 @@ mod exec;
 mod failover;
 mod firewall;
 mod host_access;
+mod host_shutdown;
 mod identity;
 mod image_tools;
 mod image_trust;

@@ -119,6 +119,11 @@ impl Lab {
         Ok(self.layout.docker_socket_path(&self.record.host(host)?.name))
     }
 
+    /// Returns the parent cgroup of a host's containers.
+    pub fn host_cgroup(&self, host: &str) -> String {
+        self.layout.host_cgroup(host)
+    }
+
     /// Returns the path to a host's daemon log.
     pub fn log_path(&self, host: &str) -> Result<PathBuf, LabError> {
         Ok(self.layout.log_path(&self.record.host(host)?.name))

@@ -130,7 +130,18 @@ impl NodeControl for NodeService {
         &self,
         _: Request<DiagnoseRequest>,
     ) -> Result<Response<DiagnoseResponse>, Status> {
-        Ok(Response::new(self.member().await?.doctor().diagnose_cluster().await))
+        let not_a_member = match self.member().await {
+            Ok(member) => return Ok(Response::new(member.doctor().diagnose_cluster().await)),
+            Err(status) => status,
+        };
+        // Standalone containers also run on a host that is not in a cluster.
+        let containers = self.membership.host.containers.get();
+        let findings = containers.map(|containers| containers.findings()).unwrap_or_default();
+        if findings.is_empty() {
+            return Err(not_a_member);
+        }
+        let skipped_checks = vec![format!("cluster checks: {}", not_a_member.message())];
+        Ok(Response::new(DiagnoseResponse { findings, skipped_checks, ..Default::default() }))
     }
 
     async fn set_managers(

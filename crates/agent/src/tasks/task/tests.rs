@@ -1,4 +1,4 @@
-//! Tests for network changes of a running task, using a fake controller that records its calls.
+//! Tests for network changes and host shutdowns, using a fake controller that records its calls.
 
 use parking_lot::Mutex;
 use swarm_api::{ContainerStatus, PortConfig};
@@ -151,4 +151,29 @@ async fn exit_on_node_restart_completes_only_jobs() {
         cancel.cancel();
         actor.await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn host_shutdown_reports_stopping_before_stop_and_is_not_a_failure() {
+    let dir = tempfile::tempdir().unwrap();
+    let status_queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+    let (fake, gate) = (Arc::new(FakeController::default()), ShutdownGate::default());
+    let (_commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task(&[]))));
+    let cancel = CancellationToken::new();
+    let actor =
+        TaskActor::new(task(&[]), fake.clone(), receiver, status_queue.clone(), cancel.clone());
+    let actor = tokio::spawn(actor.with_shutdown_gate(gate.clone()).run());
+    assert!(!wait_for_status(&status_queue, &[]).await.stopping);
+    gate.begin(["t1".to_owned()].into());
+    assert!(!gate.is_released("t1") && gate.is_released("t2"));
+    gate.release("t1");
+    let status = wait_for_status(&status_queue, &[]).await;
+    assert!(status.stopping && status.state() == TaskState::Running, "{status:?}");
+    fake.exit.notify_one();
+    status_queue.wait_terminated("t1").await;
+    let status = wait_for_status(&status_queue, &[]).await;
+    assert!(status.state() == TaskState::Shutdown && status.err.is_empty(), "{status:?}");
+    status_queue.wait_delivered("t1").await;
+    cancel.cancel();
+    actor.await.unwrap();
 }
