@@ -11,19 +11,24 @@ use tempfile::TempPath;
 const ROOT: &str = "swarm";
 const WRITE_BUFFER_SIZE: usize = 1 << 20;
 
+/// Embeds a file of the `deploy` directory.
+macro_rules! deployed {
+    ($name:literal) => {
+        include_str!(concat!("../../../../../deploy/", $name))
+    };
+}
+
 /// Path, mode and content of the files other than binaries.
 const FILES: &[(&str, u32, &str)] = &[
-    ("install.sh", 0o755, include_str!("../../../../../deploy/install.sh")),
-    ("share/swarm/docker-stub", 0o755, include_str!("../../../../../deploy/docker-stub")),
-    (
-        "lib/systemd/system/swarmd.service",
-        0o644,
-        include_str!("../../../../../deploy/systemd/swarmd.service"),
-    ),
+    ("install.sh", 0o755, deployed!("install.sh")),
+    ("share/swarm/docker-stub", 0o755, deployed!("docker-stub")),
+    ("share/swarm/ufw-profile", 0o644, deployed!("firewall/ufw-profile")),
+    ("share/swarm/firewalld-service.xml", 0o644, deployed!("firewall/firewalld-service.xml")),
+    ("lib/systemd/system/swarmd.service", 0o644, deployed!("systemd/swarmd.service")),
     (
         "lib/systemd/system/swarmd-shutdown.service",
         0o644,
-        include_str!("../../../../../deploy/systemd/swarmd-shutdown.service"),
+        deployed!("systemd/swarmd-shutdown.service"),
     ),
 ];
 
