@@ -7,7 +7,7 @@ socket=/run/swarmd/swarmd.sock
 daemon_log=/var/log/swarmd.log
 # Unlike the temporary directories, this location permits running the extracted binaries.
 staging=/usr/local/.swarmd-install
-installed='' enabled='' started='' joined=''
+installed='' enabled='' started='' started_pid='' joined=''
 
 fail() {
     echo "$*"
@@ -76,21 +76,24 @@ start_daemon() {
     ! is_running || return 0
     started=1
     if has_systemd; then
-        systemctl start swarmd.service || fail "$(journalctl --unit swarmd --lines 8 --output cat)" || return
+        # The unit reports readiness, so this returns when the daemon responds.
+        systemctl start swarmd.service || fail "$(journalctl --unit swarmd --lines 8 --output cat)"
     else
-        (
-            ulimit -n 1048576 2>/dev/null
-            umask 077
-            exec >>"$daemon_log" 2>&1 </dev/null 3>&- 4>&- 9>&-
-            umask 022
-            exec env -i PATH="$PATH" setsid -f swarmd
-        ) || return
+        start_in_background
     fi
+}
+
+start_in_background() {
+    (umask 077 && : >>"$daemon_log") || return
+    started_pid=$(
+        ulimit -n 1048576 2>/dev/null
+        env -i PATH="$PATH" setsid -f sh -c 'echo $$; exec "$@" >>"$0" 2>&1' "$daemon_log" \
+            swarmd --default-docker-api-socket /run/docker.sock </dev/null 3>&- 4>&- 9>&-
+    ) || return
     deadline=$(($(date +%s) + 60))
     until is_running; do
-        if [ "$(date +%s)" -ge "$deadline" ]; then
-            if has_systemd; then journalctl --unit swarmd --lines 8 --output cat; else tail -n 8 "$daemon_log"; fi
-            fail "swarmd did not respond within 60 seconds"
+        if [ ! -e "/proc/$started_pid/exe" ] || [ "$(date +%s)" -ge "$deadline" ]; then
+            fail "the daemon exited or does not respond: $(tail -n 8 "$daemon_log")"
             return
         fi
         sleep 0.2

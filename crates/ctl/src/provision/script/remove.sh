@@ -19,6 +19,7 @@ stop_daemon() {
         systemctl reset-failed swarmd.service 2>/dev/null
     fi
     pid=$(daemon_pid)
+    [ -n "$pid" ] || ! grep -qsx swarmd "/proc/${started_pid:-0}/comm" || pid=$started_pid
     [ -n "$pid" ] || return 0
     kill "$pid"
     for attempt in $(seq 600); do
