@@ -47,7 +47,7 @@ fn macvlan_tasks_are_reachable_on_host_network() {
     let (prefix, _) = machine_address.rsplit_once('.').unwrap();
     let create =
         |args: &str| cluster.shell("m1", &format!("swarmctl network create -d macvlan {args}"));
-    for (flags, missing) in [("", "parent=LINK"), ("-o parent=eth0", "--subnet")] {
+    for (flags, missing) in [("-o macvlan_mode=x", "expected bridge"), ("-o parent=eth0", "--subnet")] {
         let error = create(&format!("{flags} lan")).failure();
         assert!(error.contains(missing), "{error}");
     }
@@ -83,8 +83,79 @@ fn macvlan_tasks_are_reachable_on_host_network() {
 }
 
 #[test]
-fn missing_parent_link_is_reported_on_task() {
+fn each_node_resolves_its_own_config_only_network() {
+    let cluster = Cluster::with_busybox(1, 1);
+    let configure = |node: &str, range: &str| {
+        let flags = format!("-o parent=eth0 --subnet 203.0.113.0/24 --ip-range {range}");
+        cluster.shell(node, &format!("swarmctl network create --config-only {flags} base")).ok();
+    };
+    cluster.shell("m1", "swarmctl network create -d macvlan --config-from base lan").ok();
+    configure("m1", "203.0.113.16/28");
+    let flags = "--network lan --restart-delay 200ms --constraint";
+    cluster.create_idle("client", &format!("{flags} node.hostname==m1"));
+    cluster.create_web("web", &format!("{flags} node.hostname==w1"));
+    cluster.wait_task_error("m1", "web", "does not exist on this node");
+    configure("w1", "203.0.113.32/28");
+    cluster.wait_running("m1", "web", 1);
+    cluster.wait_running("m1", "client", 1);
+    let (web, client) =
+        (cluster.wait_container("web", "w1"), cluster.wait_container("client", "m1"));
+    assert_eq!([client.address(), web.address()], ["203.0.113.16", "203.0.113.32"]);
+    eventually("the task is reachable by name", || fetch_page(&client, "web"));
+    assert!(cluster.shell("w1", "swarmctl network rm base").failure().contains("is in use"));
+
+    cluster.lab().stop("w1").unwrap();
+    cluster.lab().start("w1").unwrap();
+    web.in_netns(|| std::process::Command::new("ip").args(["link", "del", "eth0"]).status())
+        .unwrap();
+    eventually("the link is restored", || fetch_page(&client, "web"));
+    cluster.shell("m1", "swarmctl service rm web").ok();
+    eventually("the configuration is released", || {
+        let outcome = cluster.shell("w1", "swarmctl network rm base");
+        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+    });
+}
+
+#[test]
+fn standalone_containers_use_local_macvlan_network() {
     let cluster = Cluster::with_busybox(1, 0);
+    let ctl = |args: &str| cluster.shell("m1", &format!("swarmctl {args}"));
+    let create = "network create --scope local -d macvlan";
+    for (option, expected) in [("parent=eth9", "eth9 does not exist"), ("macvlan_mode=x", "vepa")] {
+        let error = ctl(&format!("{create} -o {option} lan")).failure();
+        assert!(error.contains(expected), "{error}");
+    }
+    ctl(&format!(
+        "{create} -o parent=eth0 --subnet 203.0.113.0/24 --ip-range 203.0.113.16/28 \
+         --aux-address nas=203.0.113.16 --subnet 198.51.100.0/24 --ipv6 --subnet 2001:db8::/64 lan"
+    ))
+    .ok();
+    let server = "busybox nc -ll -p 80 -e echo up";
+    let addresses = "--ip 203.0.113.99 --ip6 2001:db8::99 --mac-address 02:00:00:00:00:99";
+    ctl(&format!("run -d --name a --network lan {addresses} {server}")).ok();
+    ctl(&format!("run -d --name b --network lan {server}")).ok();
+    let format = "'{{with .NetworkSettings.Networks.lan}}{{.IPAddress}} {{.Gateway}}{{end}}'";
+    assert_eq!(ctl(&format!("inspect -f {format} b")).ok(), "203.0.113.17 203.0.113.1");
+    // The addresses are free again as soon as the container has stopped.
+    ctl("container restart --timeout 0 a").ok();
+    assert_eq!(ctl("exec a cat /sys/class/net/eth0/address").ok(), "02:00:00:00:00:99");
+    for target in ["a", "203.0.113.99", "2001:db8::99"] {
+        eventually("the container is reachable", || {
+            let outcome = ctl(&format!("exec b nc -w 2 {target} 80"));
+            if outcome.stdout.trim() == "up" { Ok(()) } else { Err(outcome.stderr) }
+        });
+    }
+
+    // The default route follows the remaining network.
+    ctl("network connect bridge b").ok();
+    assert!(ctl("exec b ip route").ok().contains("default via 203.0.113.1 dev eth0"));
+    ctl("network disconnect lan b").ok();
+    assert!(!ctl("exec b ip route").ok().contains("203.0.113."));
+    ctl("network connect --ip 198.51.100.9 lan b").ok();
+    ctl("network disconnect bridge b").ok();
+    assert!(ctl("exec b ip route").ok().contains("default via 198.51.100.1 "));
+    assert!(ctl("network rm lan").failure().contains("active endpoints"));
+
     let create = "swarmctl network create -d macvlan -o parent=eth9 --subnet 192.0.2.0/24 lan";
     cluster.shell("m1", create).ok();
     cluster.create_idle("web", "--network lan");

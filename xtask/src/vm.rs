@@ -27,7 +27,7 @@ use crate::{setup, workspace};
 const ARCHITECTURE: &str = "x86_64";
 /// The short suite that `cargo xtask verify` runs. The other suites cover all of its checks.
 const SMOKE_SUITE: &str = "smoke";
-const FULL_SUITES: [&str; 4] = ["limits", "delegation", "security", "engine"];
+const FULL_SUITES: [&str; 5] = ["limits", "delegation", "security", "lan", "engine"];
 
 /// Runs the named suites, or all except the smoke test if `names` is empty. Fails if a suite is unknown, the VM cannot
 /// be built or times out, or a check fails.
