@@ -47,7 +47,9 @@ fn macvlan_tasks_are_reachable_on_host_network() {
     let (prefix, _) = machine_address.rsplit_once('.').unwrap();
     let create =
         |args: &str| cluster.shell("m1", &format!("swarmctl network create -d macvlan {args}"));
-    for (flags, missing) in [("-o macvlan_mode=x", "expected bridge"), ("-o parent=eth0", "--subnet")] {
+    for (flags, missing) in
+        [("-o macvlan_mode=x", "expected bridge"), ("-o parent=eth0", "--subnet")]
+    {
         let error = create(&format!("{flags} lan")).failure();
         assert!(error.contains(missing), "{error}");
     }

@@ -14,7 +14,7 @@ use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
 use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
-use swarm_api::{CreateNetworkRequest, Network, NetworkSpec, RemoveNetworkRequest};
+use swarm_api::{CreateNetworkRequest, Network, RemoveNetworkRequest};
 use swarm_client::{CallError, call};
 use swarm_docker_types::network::{NetworkCreate, NetworkCreated, NetworkInspect, NetworksPruned};
 use swarm_docker_types::non_empty;
