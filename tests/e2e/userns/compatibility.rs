@@ -2,7 +2,8 @@
 
 use std::os::unix::net::UnixListener;
 
-use support::{Cluster, Container, DockerCli, cases, eventually, postgres};
+use support::docker::DockerCli;
+use support::{Cluster, Container, cases, eventually, postgres};
 
 use super::host_uid;
 
