@@ -149,7 +149,9 @@ impl HostFirewall {
             // Read first, so that the next call detects a transaction that is committed during the dump.
             let generation = read_generation(&socket)?;
             let is_outdated = known != Some(generation);
-            let tables = is_outdated.then(|| filter::nftables::read_tables(&socket)).transpose()?;
+            let tables = is_outdated
+                .then(|| filter::nftables::read_tables(&socket, USER_CHAIN))
+                .transpose()?;
             Ok((generation, tables, filter::legacy::read_table()?))
         };
         let (generation, tables, legacy_table) =

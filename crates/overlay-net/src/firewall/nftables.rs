@@ -21,6 +21,9 @@ pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
                 batch.add_rule(FORWARD_CHAIN, Position::Last, &rule);
             }
             for jump in jumps {
+                if jump.adds_chain {
+                    batch.add_forward_chain(&jump.chain);
+                }
                 let position = jump.after.map_or(Position::First, Position::After);
                 batch.add_rule(&jump.chain, position, &Rule::new().counter().jump(FORWARD_CHAIN));
             }

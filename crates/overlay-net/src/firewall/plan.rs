@@ -59,6 +59,8 @@ pub(super) struct Jump {
     pub chain: String,
     /// Handle of the preceding rule, or `None` for the start of the chain.
     pub after: Option<u64>,
+    /// Whether the base chain must be created.
+    pub adds_chain: bool,
 }
 
 impl Action {
@@ -120,7 +122,11 @@ pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
         let is_installed = is_complete && table.rules(chain).iter().any(is_own_jump);
         (has_user_chain && !is_installed) || packets.iter().any(|packet| drops(chain, packet))
     };
-    let chains: Vec<&str> = base_chains().filter(needs_jump).collect();
+    let mut chains: Vec<&str> = base_chains().filter(needs_jump).collect();
+    // `iptables-nft` creates a built-in chain only when it is first used.
+    if has_user_chain && base_chains().next().is_none() {
+        chains.push("FORWARD");
+    }
     if chains.is_empty() {
         return None;
     }
@@ -148,7 +154,8 @@ pub(super) fn remove(table: &Table, is_in_zone: bool) -> Option<Action> {
 pub(super) fn is_iptables(table: &Table) -> bool {
     table.backend != Backend::Inet
         && matches!(table.name.as_str(), "filter" | "mangle" | "security")
-        && ["INPUT", "FORWARD"].iter().any(|chain| table.chains.contains_key(*chain))
+        && (["INPUT", "FORWARD", "OUTPUT"].iter().any(|chain| table.chains.contains_key(*chain))
+            || table.chains.values().all(|chain| chain.hook.is_none()))
 }
 
 fn edit(table: &Table, chains: &[&str], goal: Goal) -> Action {
@@ -168,7 +175,7 @@ fn new_jump(table: &Table, chain: &str) -> Jump {
         rule.jump_target().is_some_and(|target| target.starts_with(DOCKER_CHAIN_PREFIX))
     };
     let after = table.rules(chain).iter().rfind(is_docker_jump).map(|rule| rule.handle);
-    Jump { chain: chain.to_owned(), after }
+    Jump { chain: chain.to_owned(), after, adds_chain: !table.chains.contains_key(chain) }
 }
 
 fn is_own_jump(rule: &Rule) -> bool {

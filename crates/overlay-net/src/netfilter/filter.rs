@@ -16,7 +16,7 @@ use libc::c_int;
 
 pub(crate) use self::extension::{XT_STATE_DNAT, conntrack_match_info};
 
-/// A table with at least one chain on the input or forward hook.
+/// A table and its rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Table {
     pub backend: Backend,

@@ -33,6 +33,20 @@ impl<'a> ThirdPartyBatch<'a> {
         self.push_chain(NEW_CHAIN, NLM_F_CREATE, name);
     }
 
+    /// Adds a base chain on the forward hook. Its policy is to accept.
+    pub fn add_forward_chain(&mut self, name: &str) {
+        let table = self.table;
+        self.batch.push(NEW_CHAIN, NLM_F_CREATE, |body| {
+            body.string(NFTA_CHAIN_TABLE, table);
+            body.string(NFTA_CHAIN_NAME, name);
+            body.nested(NFTA_CHAIN_HOOK, |hook| {
+                hook.be32(NFTA_HOOK_HOOKNUM, libc::NF_INET_FORWARD as u32);
+                hook.be32(NFTA_HOOK_PRIORITY, libc::NF_IP_PRI_FILTER as u32);
+            });
+            body.string(NFTA_CHAIN_TYPE, "filter");
+        });
+    }
+
     pub fn delete_chain(&mut self, name: &str) {
         self.push_chain(DELETE_CHAIN, 0, name);
     }

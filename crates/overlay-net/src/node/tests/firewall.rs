@@ -77,6 +77,19 @@ async fn iptables_rules_are_added_after_docker_repaired_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn user_chain_applies_on_host_without_firewall() {
+    for tool in IPTABLES {
+        let cluster = TestCluster::new(1).await;
+        let Host { ns, net, .. } = &cluster.hosts[0];
+        create_workload(&cluster).await;
+        shell(ns, &format!("{tool} -N SWARMD-USER; {tool} -A SWARMD-USER -p tcp -j REJECT")).await;
+        net.repair().await;
+        assert!(request_tcp(&cluster.client, (underlay_address(0), 8080)).await.is_err(), "{tool}");
+        assert!(shell(ns, &format!("{tool} -S")).await.contains("-A FORWARD -j SWARMD-FORWARD"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn native_chain_is_modified_only_if_it_drops_by_default() {
     let cluster = TestCluster::new(1).await;
     let Host { ns, net, .. } = &cluster.hosts[0];
