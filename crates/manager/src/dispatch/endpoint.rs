@@ -295,7 +295,7 @@ pub(super) fn is_ready(view: &View, task: &Task) -> bool {
     let is_stopping = || task.desired_state() >= TaskState::Shutdown;
     task.state() == TaskState::Running
         && !(is_stopping() && view.get::<Service>(&task.service_id).is_some())
-        && !task.status.as_ref().is_some_and(|status| status.stopping)
+        && task.status.as_ref().is_none_or(|status| !status.stopping)
         && !is_node_down(view, task)
 }
 

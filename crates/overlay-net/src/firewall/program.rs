@@ -62,7 +62,7 @@ fn restore_script(edit: &Edit) -> String {
 async fn run(ns: &NetNs, program: &str, args: &[&str], input: &str) -> Result<()> {
     let operation = || format!("run {program}");
     let mut command = Command::new(program);
-    command.args(args).kill_on_drop(true);
+    command.args(args).env_remove("NOTIFY_SOCKET").kill_on_drop(true);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let runtime = Handle::current();
     let spawn = move || {

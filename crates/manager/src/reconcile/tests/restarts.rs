@@ -122,6 +122,23 @@ fn node_restart_does_not_count_as_attempt() {
 }
 
 #[test]
+fn host_shutdown_defers_replacement_until_node_returns() {
+    let mut world = world_with_one_replica(Some(RestartPolicy { max_attempts: 1, ..ON_FAILURE }));
+    let set_shutting_down = |world: &World, value: bool| {
+        world.edit::<Node>("a", |n| n.description.get_or_insert_default().shutting_down = value);
+    };
+    for _ in 0..3 {
+        set_shutting_down(&world, true);
+        terminate_task(&mut world, TaskState::Shutdown);
+        let next = world.active_tasks("web").remove(0);
+        assert_eq!((next.state(), next.restart_count), (TaskState::Pending, 0));
+        set_shutting_down(&world, false);
+        world.converge();
+        assert_eq!(world.running_count("web"), 1);
+    }
+}
+
+#[test]
 fn ignores_attempts_outside_window() {
     let policy = RestartPolicy { max_attempts: 1, window: seconds(20), ..ON_FAILURE };
     let mut world = world_with_one_replica(Some(policy));
