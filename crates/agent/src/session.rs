@@ -200,6 +200,7 @@ async fn send_heartbeats(
     labels.mark_unchanged();
     let mut usage = config.usage.latest.clone();
     let mut described_at = Instant::now();
+    let mut is_repeat_due = false;
     loop {
         let mut host_changed = false;
         tokio::select! {
@@ -212,7 +213,9 @@ async fn send_heartbeats(
             () = config.announcement_due() => host_changed = true,
         }
         let mut description = None;
-        if host_changed || described_at.elapsed() >= DESCRIPTION_INTERVAL {
+        // The leader stores at most one change per second and discards the others, so each change is sent twice.
+        let is_repeat = std::mem::replace(&mut is_repeat_due, host_changed);
+        if host_changed || is_repeat || described_at.elapsed() >= DESCRIPTION_INTERVAL {
             description = Some(config.describe().await);
             described_at = Instant::now();
             host.mark_unchanged();

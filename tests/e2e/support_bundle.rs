@@ -1,0 +1,104 @@
+//! `swarmctl support-bundle`: contents, redaction, authorization and partial failures.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use support::{Cluster, Outcome, binary, eventually};
+use tempfile::TempDir;
+
+/// Part of every planted secret.
+const CANARY: &str = "canary";
+const DAEMON_FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376 --debug \
+    --https-proxy http://user:canary-proxy@127.0.0.1:1 --log-opt tag=canary-default-log";
+/// Plants secrets, including some that appear in the errors of tasks and log drivers.
+const PLANT: &str = r#"set -e
+printf canary-secret | swarmctl secret create key -
+printf canary-config | swarmctl config create file -
+swarmctl update --log-export http://127.0.0.1:1 --log-export-header Authorization=canary-header
+create() { swarmctl service create -d --stop-signal KILL --restart-condition none "$@"; }
+create --name app --mode global --secret key --config file -e PASSWORD=canary-env \
+    --label auth=canary-label --container-label auth=canary-container-label \
+    --log-driver loki --log-opt loki-url=http://user:canary-loki@127.0.0.1:1/push \
+    busybox sh -c 'echo $PASSWORD canary-output; sleep 1000'
+create --name sick --health-cmd 'echo can""ary-health; exit 1' --health-interval 100ms \
+    --health-retries 1 busybox sleep 1000
+create --name job --mode replicated-job busybox canary-command
+share=volume-opt=type=cifs,volume-opt=device=//user:canary-device@127.0.0.1/share
+create --name cifs --mount dst=/v,$share,volume-opt=o=password=canary-volume busybox true
+swarmctl run -d --stop-signal KILL -e TOKEN=canary-run busybox sh -c 'sleep 1000 # canary-arg'
+echo canary-backup > password
+swarmctl backup-target create --password-file password local "$PWD/backups"
+swarmctl client create --role admin admin
+swarmctl client create --role viewer viewer
+for name in admin viewer; do swarmctl context import $name $name.dockercontext; done
+"#;
+
+/// Returns the names and the concatenated contents of the files in an archive.
+fn read_archive(path: &Path) -> (String, String) {
+    let tar = |mode: &str| Outcome::run(Command::new("tar").arg(mode).arg(path)).ok();
+    (tar("-tzf"), tar("-xzOf"))
+}
+
+/// Returns the secret parts of the join tokens and of m1's private key, and the prefixes of the cluster's keys.
+fn generated_secrets(cluster: &Cluster) -> Vec<String> {
+    let token = |role: &str| {
+        let token = cluster.ctl("m1", &["join-token", "-q", role]).ok();
+        token.rsplit('-').next().expect("token should have a secret").to_owned()
+    };
+    let pem = cluster.state_dir("m1").join("cluster/certificates/swarm-node.pem");
+    let pem = std::fs::read_to_string(pem).expect("failed to read node key");
+    let key = pem.lines().skip_while(|line| !line.contains("PRIVATE KEY")).nth(2);
+    let key = key.expect("file should contain a private key").to_owned();
+    vec![token("worker"), token("manager"), key, "SWMSNAP-".into(), "SWMKEY-".into()]
+}
+
+#[test]
+fn support_bundle_contains_no_secrets_and_lists_unreachable_nodes() {
+    let (cluster, home) = (Cluster::with_flags(2, 1, DAEMON_FLAGS), TempDir::new().unwrap());
+    let run = |command: &mut Command| {
+        let config = home.path().join("config");
+        Outcome::run(command.current_dir(home.path()).env("SWARM_CONFIG", config))
+    };
+    let shell = |node: &str, line: &str| run(&mut cluster.shell_command(node, line));
+    let remote = |context: &str, line: &str| {
+        run(Command::new(binary("swarmctl")).args(["-c", context]).args(line.split(' ')))
+    };
+    shell("m1", PLANT).ok();
+    cluster.wait_running("m1", "app", 3);
+    cluster.wait_task_error("m1", "sick", "canary-health");
+    cluster.wait_task_error("m1", "job", "canary-command");
+
+    remote("admin", "support-bundle -o all.tar.gz").ok();
+    let path = home.path().join("all.tar.gz");
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let (names, text) = read_archive(&path);
+    for secret in generated_secrets(&cluster).into_iter().chain([CANARY.to_owned()]) {
+        assert_eq!(text.lines().find(|line| line.contains(&secret)), None, "{secret}");
+    }
+    for (name, count) in [("/swarmd.log", 3), ("/nftables.txt", 3), ("/raft.txt", 2)] {
+        assert_eq!(names.matches(name).count(), count, "{name}: {names}");
+    }
+    let expected =
+        ["PASSWORD=<redacted>", "swarmd started", "net.ipv4.ip_forward", "swarm_node_info", "w1: "];
+    expected.iter().for_each(|part| assert!(text.contains(part), "{part}"));
+
+    assert!(remote("viewer", "support-bundle -o denied.tar.gz").code != Some(0));
+    assert!(!home.path().join("denied.tar.gz").exists());
+    assert!(shell("m1", "swarmctl support-bundle -o all.tar.gz").failure().contains("exists"));
+    assert!(shell("m1", "swarmctl support-bundle w9").failure().contains("node w9 not found"));
+    assert!(shell("w1", "swarmctl support-bundle -o w1.tar.gz").ok().contains("1 of 1 nodes"));
+    eventually("the collection is audited", || {
+        let log = shell("m1", "swarmctl audit").stdout;
+        if log.contains("collect_support_bundle") { Ok(()) } else { Err(log) }
+    });
+
+    // The cluster has no quorum without m2.
+    cluster.lab().kill("m2").unwrap();
+    assert!(shell("m1", "swarmctl support-bundle -o rest.tar.gz").ok().contains("2 of 3 nodes"));
+    let (names, text) = read_archive(&home.path().join("rest.tar.gz"));
+    assert!(names.contains("/cluster/services.json") && !names.contains("/nodes/m2_"), "{names}");
+    assert!(
+        text.lines().any(|line| line.starts_with("nodes/m2_") && line.contains("not collected"))
+    );
+}
