@@ -5,6 +5,7 @@ use swarm_api::time::to_nanos;
 use swarm_api::{ContainerStatus, GetUsageRequest, PortConfig, TaskUsage, UsageSample};
 
 use super::*;
+use crate::reconcile::tests::on_network;
 
 fn get_task(world: &World, id: &str) -> Task {
     world.store.view().get::<Task>(id).cloned().unwrap()
@@ -153,4 +154,32 @@ async fn rejects_report_from_stale_session() {
     let _new = leader.open_session("a").await;
     let status = leader.report_states(&old, &[("t0001", TaskState::Running)]).await.unwrap_err();
     assert_eq!(status.message(), "session invalid");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_reports_address_once_and_only_in_per_node_network() {
+    let mut world = World::new(&["a"]);
+    world.create_network("app", |_| {});
+    world.create_network("lan", |s| (s.driver, s.config_from) = ("macvlan".into(), "base".into()));
+    world.create_service("web", 1, |spec| {
+        on_network(spec, "app");
+        on_network(spec, "lan");
+    });
+    world.run_passes();
+    let allocated = get_task(&world, "t0001").networks[0].address.clone();
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
+    for (reported, expected) in
+        [("127.0.0.1", ""), ("x", ""), ("192.0.2.9", "192.0.2.9"), ("192.0.2.8", "192.0.2.9")]
+    {
+        let status = TaskStatus {
+            state: TaskState::Running.into(),
+            allocated_addresses: ["app", "lan"].map(|id| (id.into(), reported.into())).into(),
+            ..TaskStatus::default()
+        };
+        let update = TaskStatusUpdate { task_id: "t0001".into(), status: Some(status) };
+        leader.send_updates(&agent, vec![update]).await.unwrap();
+        let networks = get_task(&world, "t0001").networks;
+        assert_eq!([&*networks[0].address, &*networks[1].address], [&*allocated, expected]);
+    }
 }
