@@ -134,29 +134,31 @@ fn standalone_containers_use_local_macvlan_network() {
     .ok();
     let server = "busybox nc -ll -p 80 -e echo up";
     let addresses = "--ip 203.0.113.99 --ip6 2001:db8::99 --mac-address 02:00:00:00:00:99";
-    ctl(&format!("run -d --name a --network lan {addresses} {server}")).ok();
-    ctl(&format!("run -d --name b --network lan {server}")).ok();
+    ctl(&format!("run -d --name one --network lan {addresses} {server}")).ok();
+    ctl(&format!("run -d --name two --network lan {server}")).ok();
     let format = "'{{with .NetworkSettings.Networks.lan}}{{.IPAddress}} {{.Gateway}}{{end}}'";
-    assert_eq!(ctl(&format!("inspect -f {format} b")).ok(), "203.0.113.17 203.0.113.1");
+    assert_eq!(ctl(&format!("inspect -f {format} two")).ok(), "203.0.113.17 203.0.113.1");
     // The addresses are free again as soon as the container has stopped.
-    ctl("container restart --timeout 0 a").ok();
-    assert_eq!(ctl("exec a cat /sys/class/net/eth0/address").ok(), "02:00:00:00:00:99");
-    for target in ["a", "203.0.113.99", "2001:db8::99"] {
+    ctl("container restart --timeout 0 one").ok();
+    assert_eq!(ctl("exec one cat /sys/class/net/eth0/address").ok(), "02:00:00:00:00:99");
+    for target in ["one", "203.0.113.99", "2001:db8::99"] {
         eventually("the container is reachable", || {
-            let outcome = ctl(&format!("exec b nc -w 2 {target} 80"));
+            let outcome = ctl(&format!("exec two nc -w 2 {target} 80"));
             if outcome.stdout.trim() == "up" { Ok(()) } else { Err(outcome.stderr) }
         });
     }
 
     // The default route follows the remaining network.
-    ctl("network connect bridge b").ok();
-    assert!(ctl("exec b ip route").ok().contains("default via 203.0.113.1 dev eth0"));
-    ctl("network disconnect lan b").ok();
-    assert!(!ctl("exec b ip route").ok().contains("203.0.113."));
-    ctl("network connect --ip 198.51.100.9 lan b").ok();
-    ctl("network disconnect bridge b").ok();
-    assert!(ctl("exec b ip route").ok().contains("default via 198.51.100.1 "));
+    ctl("network connect bridge two").ok();
+    assert!(ctl("exec two ip route").ok().contains("default via 203.0.113.1 dev eth0"));
+    ctl("network disconnect lan two").ok();
+    assert!(!ctl("exec two ip route").ok().contains("203.0.113."));
+    ctl("network connect --ip 198.51.100.9 lan two").ok();
+    ctl("network disconnect bridge two").ok();
+    assert!(ctl("exec two ip route").ok().contains("default via 198.51.100.1 "));
     assert!(ctl("network rm lan").failure().contains("active endpoints"));
+    ctl("container rm -f one two").ok();
+    ctl("network rm lan").ok();
 
     let create = "swarmctl network create -d macvlan -o parent=eth9 --subnet 192.0.2.0/24 lan";
     cluster.shell("m1", create).ok();

@@ -37,18 +37,18 @@ init_cluster
 
 require "an L2 network is created" network -d ipvlan -o parent=eth0 --subnet 192.0.2.0/24 \
     --ip-range 192.0.2.64/28 --ipv6 --subnet 2001:db8::/64 lan
-require "a container starts" start a --network lan
+require "a container starts" start one --network lan
 require "a container starts with static addresses" \
-    start b --network lan --ip 192.0.2.99 --ip6 2001:db8::99
-check "the MAC address is the parent's" prints "$(cat /sys/class/net/eth0/address)" inside a "ip link"
-check "containers resolve and reach each other" resolves_and_reaches a b
-check "the LAN reaches a container" outside ping -c 1 -W 5 192.0.2.64
-check "the LAN reaches a container over IPv6" within 20 outside ping -c 1 -W 5 2001:db8::99
-check "the default route uses the gateway" reaches a 198.51.100.1
-check "the IPv6 default route uses the gateway" within 20 reaches a 2001:db8:f::1
+    start two --network lan --ip 192.0.2.99 --ip6 2001:db8::99
+check "the MAC address is the parent's" prints "$(cat /sys/class/net/eth0/address)" inside one "ip link"
+check "containers resolve and reach each other" resolves_and_reaches one two
+check "the LAN reaches one container" outside ping -c 1 -W 5 192.0.2.64
+check "the LAN reaches one container over IPv6" within 20 outside ping -c 1 -W 5 2001:db8::99
+check "the default route uses the gateway" reaches one 198.51.100.1
+check "the IPv6 default route uses the gateway" within 20 reaches one 2001:db8:f::1
 check "a restarted container reuses its address" swarmctl container restart --timeout 0 b
 check "a MAC address is rejected" \
-    fails_with "custom mac address" start c --network lan --mac-address 02:00:00:00:00:01
+    fails_with "custom mac address" start three --network lan --mac-address 02:00:00:00:00:01
 check "another mode on the same parent is rejected" \
     fails_with "already using parent" network -d ipvlan -o parent=eth0 -o ipvlan_mode=l3 other
 check "the network is removed" remove
@@ -56,32 +56,32 @@ check "the network is removed" remove
 for mode in l3 l3s; do
     require "an $mode network is created" network -d ipvlan -o parent=eth0 -o ipvlan_mode=$mode \
         --subnet 10.1.0.0/24 --subnet 10.2.0.0/24 lan
-    require "a container starts" start a --network lan
-    require "a container starts in the second subnet" start b --network lan --ip 10.2.0.9
-    check "$mode: the default route has no gateway" prints "default dev eth0" inside a "ip route"
-    check "$mode: the subnets reach each other" reaches a 10.2.0.9
-    check "$mode: the host routes external traffic" reaches b 198.51.100.1
+    require "a container starts" start one --network lan
+    require "a container starts in the second subnet" start two --network lan --ip 10.2.0.9
+    check "$mode: the default route has no gateway" prints "default dev eth0" inside one "ip route"
+    check "$mode: the subnets reach each other" reaches one 10.2.0.9
+    check "$mode: the host routes external traffic" reaches two 198.51.100.1
     check "the network is removed" remove
 done
 
 require "a private network is created on a VLAN" \
     network -d ipvlan -o parent=eth0.10 -o ipvlan_flag=private --subnet 203.0.113.0/24 lan
-require "a container starts" start a --network lan
-require "a container starts" start b --network lan
-check "traffic is tagged" reaches a 203.0.113.1
-check "private containers are isolated" fails_with "100% packet loss" reaches a 203.0.113.3
+require "a container starts" start one --network lan
+require "a container starts" start two --network lan
+check "traffic is tagged" reaches one 203.0.113.1
+check "private containers are isolated" fails_with "100% packet loss" reaches one 203.0.113.3
 stop_daemon KILL
 ip link delete eth0.10
 start_daemon $UNIT
-check "the subinterface and the links are restored" within 60 reaches b 203.0.113.1
+check "the subinterface and the links are restored" within 60 reaches two 203.0.113.1
 check "the network is removed" remove
 check "the subinterface is removed" has_no_link eth0.10
 
 require "a network without a parent is created" network -d macvlan lan
-require "a container starts" start a --network lan
-require "a container starts" start b --network lan
-check "isolated containers reach each other" resolves_and_reaches a b
-check "isolated containers have no default route" fails_with unreachable reaches a 198.51.100.1
+require "a container starts" start one --network lan
+require "a container starts" start two --network lan
+check "isolated containers reach each other" resolves_and_reaches one two
+check "isolated containers have no default route" fails_with unreachable reaches one 198.51.100.1
 check "the network is removed" remove
 check "the dummy link is removed" has_no_link dm-
 
