@@ -8,7 +8,7 @@ use support::{Outcome, SshHosts, binary, eventually, workspace};
 /// Lists everything that an installation can leave on a host.
 const SNAPSHOT: &str = "find /usr/local /etc/systemd/system /etc/sudoers.d /var/log/swarm* \
      /var/lib/swarm* /usr/bin/swarm* /run/swarmd 2>/dev/null | sort; dpkg-query --show swarmd; \
-     ip -brief link | cut -d' ' -f1; nft list tables; ip rule; ip netns; \
+     ls /proc/sys/net/ipv4/conf; nft list tables; ip rule; ip netns; \
      for pid in $(pgrep --ns $$ --nslist net ^swarm); do readlink /proc/$pid/exe; done; true";
 
 /// Runs after each `swarmctl` command on a host. Once the host has joined, it kills the sshd process of the session.
