@@ -48,6 +48,8 @@ fn response_shapes_match_docker_engine() {
             })
         };
         diffs.retain(|difference| !is_intended(difference));
+        // The proxy settings come from the environment of the test.
+        diffs.retain(|difference| !(request == "/info" && difference.contains("Proxy")));
         mismatches.extend(diffs.into_iter().map(|difference| format!("{request}: {difference}")));
     }
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));

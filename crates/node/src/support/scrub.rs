@@ -15,7 +15,7 @@ const PATTERNS: [&str; 7] = [
     // The user information and the query of a URL.
     r#"//([^ \n"]*)@"#,
     r#"://[^ \n"?]*\?([^ \n"]+)"#,
-    r#"(?i-u:pass|secret|token|credential|[_-]key|apikey)[A-Za-z_-]*=("[^"\n]*"|[^ \n,"]+)"#,
+    r#"(?i-u:pass|secret|token|credential|[_-]key|apikey)[A-Za-z_-]*=(\\?"[^"\n]*"|[^ \n,"]+)"#,
     r"(?:Bearer|Basic) ([0-9A-Za-z+/=._~-]{8,})",
     // The error of an unhealthy task ends with output of the container.
     r"unhealthy container: (?:exit code -?[0-9]+|timed out): (.+)",
@@ -91,6 +91,7 @@ mod tests {
             ("GET https://user:p/w@host/path?sig=1 failed", "GET https://#@host/path?# failed"),
             ("mount //user:pw@server/share", "mount //#@server/share"),
             ("o=addr=a,password=pw,ro", "o=addr=a,#=#,ro"),
+            (r#"{"m":"token=\"a b\""}"#, "{\"m\":\"token=#\"}"),
             ("API_TOKEN=\"a b\" next", "API_TOKEN=# next"),
             ("-----BEGIN EC PRIVATE KEY-----\nabc\n-----END EC PRIVATE KEY-----\nx", "#\nx"),
             ("Authorization: Bearer abcdefghij", "Authorization: Bearer #"),

@@ -135,6 +135,7 @@ fn select(members: Vec<Member>, local: &Member, references: &[String]) -> Result
     let members = if is_manager { members } else { vec![local.clone()] };
     let mut selected: Vec<Member> = Vec::new();
     for reference in references {
+        ensure!(!reference.is_empty(), "invalid node: expected a hostname or an ID");
         let matching = |is_match: &dyn Fn(&Member) -> bool| -> Vec<Member> {
             members.iter().filter(|member| is_match(member)).cloned().collect()
         };
@@ -147,7 +148,7 @@ fn select(members: Vec<Member>, local: &Member, references: &[String]) -> Result
             found = matching(&|member| member.id.starts_with(reference.as_str()));
             ensure!(found.len() <= 1, "node {reference:?} is ambiguous: use a longer ID");
         }
-        match found.is_empty() || reference.is_empty() {
+        match found.is_empty() {
             true if is_manager => bail!("node {reference} not found"),
             true => bail!("cannot collect from {reference}: this node is not a manager"),
             false => found.retain(|member| !selected.contains(member)),
