@@ -103,6 +103,10 @@ impl NetworkEntry {
     /// Appends the prefix length of the subnet that contains `address`.
     fn to_cidr(&self, address: &str) -> Option<String> {
         let address: std::net::Ipv4Addr = address.parse().ok()?;
+        // Only the node knows the subnet of a network that is configured per node.
+        if self.subnets.is_empty() {
+            return Some(Ipv4Net::from(address).to_string());
+        }
         let subnet = self.subnets.iter().find(|subnet| subnet.contains(&address))?;
         Some(format!("{address}/{}", subnet.prefix_len()))
     }

@@ -30,7 +30,7 @@ inside() { nsenter -t "$(swarmctl inspect --format '{{.State.Pid}}' "$1")" -n sh
 reaches() { inside "$1" "ping -c 1 -W 5 $2"; }
 resolves_and_reaches() { swarmctl exec "$1" ping -c 1 -W 5 "$2"; }
 has_no_link() { ! ip link show | grep -- "$1"; }
-remove() { swarmctl container rm -f a b && swarmctl network rm lan; }
+remove() { swarmctl container rm -f one two && swarmctl network rm lan; }
 
 start_daemon $UNIT
 init_cluster
@@ -42,11 +42,11 @@ require "a container starts with static addresses" \
     start two --network lan --ip 192.0.2.99 --ip6 2001:db8::99
 check "the MAC address is the parent's" prints "$(cat /sys/class/net/eth0/address)" inside one "ip link"
 check "containers resolve and reach each other" resolves_and_reaches one two
-check "the LAN reaches one container" outside ping -c 1 -W 5 192.0.2.64
-check "the LAN reaches one container over IPv6" within 20 outside ping -c 1 -W 5 2001:db8::99
+check "the LAN reaches a container" outside ping -c 1 -W 5 192.0.2.64
+check "the LAN reaches a container over IPv6" within 20 outside ping -c 1 -W 5 2001:db8::99
 check "the default route uses the gateway" reaches one 198.51.100.1
 check "the IPv6 default route uses the gateway" within 20 reaches one 2001:db8:f::1
-check "a restarted container reuses its address" swarmctl container restart --timeout 0 b
+check "a restarted container reuses its address" swarmctl container restart --timeout 0 two
 check "a MAC address is rejected" \
     fails_with "custom mac address" start three --network lan --mac-address 02:00:00:00:00:01
 check "another mode on the same parent is rejected" \

@@ -29,7 +29,7 @@ pub async fn inspect(
     if scope == "swarm" && is_predefined_network(&reference) {
         return Ok(Json(predefined::swarm_scoped(&reference)));
     }
-    let network = find(&api, &reference, scope).await?;
+    let network = local::with_instance(&api, find(&api, &reference, scope).await?);
     let mut details = match network.scope() {
         "local" => NetworkInspect::from(&network),
         _ => inspect_swarm_scoped(&api, &network, query.flag("verbose")).await?,

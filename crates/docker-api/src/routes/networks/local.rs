@@ -51,6 +51,16 @@ pub async fn remove(api: &Api, network: &Network) -> crate::error::Result<()> {
     Ok(())
 }
 
+/// Adds this node's subnets and options to a swarm-scoped network that is configured per node, if tasks use it here.
+pub fn with_instance(api: &Api, network: Network) -> Network {
+    let Some(instance) = api.containers().sandboxes().instance(&network.id) else { return network };
+    let (mut local, own) = (to_api_network(&instance), network.spec.unwrap_or_default());
+    if let Some(spec) = &mut local.spec {
+        (spec.annotations, spec.attachable) = (own.annotations, own.attachable);
+    }
+    Network { id: network.id, meta: network.meta, ..local }
+}
+
 fn to_api_network(local: &LocalNetwork) -> Network {
     let options = NetworkOptions {
         name: local.name.clone(),
