@@ -98,9 +98,6 @@ fn host_info(system: &SystemInfo, cgroups: &cgroup::driver::Layout) -> Info {
         driver_status: vec![["Backing Filesystem".into(), system.filesystem.clone()]],
         logging_driver: system.log_driver.clone(),
         plugins: plugins(&description),
-        http_proxy: mask_credentials(&proxy_variable("HTTP_PROXY")),
-        https_proxy: mask_credentials(&proxy_variable("HTTPS_PROXY")),
-        no_proxy: proxy_variable("NO_PROXY"),
         debug: tracing::enabled!(tracing::Level::DEBUG),
         swap_limit: cgroup::supports_swap_limit(&cgroups.probe_cgroup()),
         pids_limit: cgroup::supports_pids_limit(&cgroups.probe_cgroup()),
@@ -131,17 +128,6 @@ fn static_info() -> Info {
         security_options: vec!["name=seccomp,profile=builtin".into()],
         ..Info::default()
     }
-}
-
-fn proxy_variable(name: &str) -> String {
-    std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).unwrap_or_default()
-}
-
-/// Replaces the user and password in the address of a proxy, as Docker does.
-fn mask_credentials(url: &str) -> String {
-    let Some((prefix, host)) = url.rsplit_once('@') else { return url.to_owned() };
-    let scheme = ["http://", "https://"].into_iter().find(|scheme| prefix.starts_with(scheme));
-    format!("{}xxxxx:xxxxx@{host}", scheme.unwrap_or_default())
 }
 
 fn engine_labels(description: &NodeDescription) -> Vec<String> {
@@ -238,13 +224,6 @@ mod tests {
     use swarm_api::{EngineDescription, Plugin};
 
     use super::*;
-
-    #[test]
-    fn masks_proxy_credentials() {
-        assert_eq!(mask_credentials("http://u:p@ss@proxy:3128"), "http://xxxxx:xxxxx@proxy:3128");
-        assert_eq!(mask_credentials("u:p@proxy"), "xxxxx:xxxxx@proxy");
-        assert_eq!(mask_credentials("http://proxy"), "http://proxy");
-    }
 
     #[test]
     fn strips_port_and_ipv6_brackets() {
