@@ -34,6 +34,8 @@ const FORWARD_CHAIN: &str = "SWARMD-FORWARD";
 const USER_CHAIN: &str = "SWARMD-USER";
 /// Name of firewalld's table, and prefix of the tables that it uses while reloading or in panic mode.
 const FIREWALLD_TABLE: &str = "firewalld";
+/// The firewalld zone of the uplinks.
+const FIREWALLD_ZONE: &str = "swarmd";
 /// Delay before a change that failed or had no effect is attempted again.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
@@ -46,6 +48,8 @@ pub(crate) struct HostFirewall {
     is_managed: bool,
     /// File that exists while the uplinks are in a firewalld zone that this crate added them to.
     zone_marker: PathBuf,
+    /// Whether the node has had a network since the daemon started.
+    was_needed: bool,
     /// The nftables ruleset generation of `nftables_tables`.
     generation: Option<u32>,
     nftables_tables: Vec<Table>,
@@ -63,6 +67,7 @@ impl HostFirewall {
             socket: Arc::new(Mutex::new(Socket::open_netfilter(ns).await?)),
             is_managed,
             zone_marker,
+            was_needed: false,
             generation: None,
             nftables_tables: Vec::new(),
             legacy_table: None,
@@ -79,6 +84,7 @@ impl HostFirewall {
     /// Adds, repairs or removes the accept rules. A change that fails is logged, and [`blocks`] reports its effect.
     pub async fn reconcile(&mut self, forwarding: &Forwarding) -> Result<Changes> {
         let mut changes = Changes::default();
+        self.was_needed |= forwarding.is_needed;
         self.refresh().await?;
         if self.planned_for.as_ref() == Some(forwarding) && self.unresolved.is_none() {
             return Ok(changes);
@@ -111,7 +117,10 @@ impl HostFirewall {
         if self.is_managed && forwarding.is_needed {
             return self.tables().filter_map(|table| plan::allow(table, forwarding)).collect();
         }
-        let is_in_zone = tokio::fs::try_exists(&self.zone_marker).await.unwrap_or(false);
+        let has_marker = tokio::fs::try_exists(&self.zone_marker).await.unwrap_or(false);
+        // After a boot, the permanent zone is kept for the networks that are about to be restored.
+        let is_starting = self.is_managed && !self.was_needed;
+        let is_in_zone = has_marker || (!is_starting && self.tables().any(plan::uses_own_zone));
         self.tables().filter_map(|table| plan::remove(table, is_in_zone)).collect()
     }
 
@@ -121,13 +130,15 @@ impl HostFirewall {
         match action {
             Action::Edit(edit) => self.edit(edit).await,
             Action::JoinZone => {
-                program::firewall_cmd(&self.ns, "--add-interface").await?;
-                tokio::fs::write(marker, "").await.context(operation)
+                program::trust_uplinks(&self.ns).await?;
+                tokio::fs::write(marker, "").await.context(operation)?;
+                program::create_zone(&self.ns).await
             }
             Action::LeaveZone => {
-                // Removed first, because the command fails if the administrator has already changed the zone.
-                tokio::fs::remove_file(marker).await.context(operation)?;
-                program::firewall_cmd(&self.ns, "--remove-interface").await
+                // Removed first, because the commands fail if the administrator has already changed the zones.
+                // The marker does not exist if the zone predates the last boot.
+                let _ = tokio::fs::remove_file(marker).await;
+                program::leave_zones(&self.ns).await
             }
         }
     }

@@ -2,10 +2,10 @@
 
 use std::net::Ipv4Addr;
 
-use super::{FIREWALLD_TABLE, FORWARD_CHAIN, USER_CHAIN};
+use super::{FIREWALLD_TABLE, FIREWALLD_ZONE, FORWARD_CHAIN, USER_CHAIN};
 use crate::naming;
 use crate::netfilter::filter::verdict::{Connection, Interface, Packet, Uncertain};
-use crate::netfilter::filter::{Backend, Rule, Table};
+use crate::netfilter::filter::{Backend, Rule, Table, Verdict};
 use crate::table::Protocol;
 use crate::uplink;
 
@@ -148,6 +148,16 @@ pub(super) fn remove(table: &Table, is_in_zone: bool) -> Option<Action> {
         && !other_rules.any(|rule| rule.jump_target() == Some(USER_CHAIN));
     let chains: Vec<&str> = table.base_chains(libc::NF_INET_FORWARD).collect();
     Some(edit(table, &chains, Goal::Remove { deletes_user_chain }))
+}
+
+/// Returns whether `table` is firewalld's and passes forwarded packets to the chain of [`FIREWALLD_ZONE`].
+pub(super) fn uses_own_zone(table: &Table) -> bool {
+    let zone_chain = format!("filter_FWD_{FIREWALLD_ZONE}");
+    let enters_zone = |rule: &Rule| match &rule.verdict {
+        Some(Verdict::Jump(chain) | Verdict::Goto(chain)) => *chain == zone_chain,
+        _ => false,
+    };
+    table.name == FIREWALLD_TABLE && table.chains.values().flat_map(|c| &c.rules).any(enters_zone)
 }
 
 /// Returns whether `iptables` manages the table, judging by the names of its tables and built-in chains.

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::plan::{Edit, Goal};
-use super::{FORWARD_CHAIN, USER_CHAIN};
+use super::{FIREWALLD_ZONE, FORWARD_CHAIN, USER_CHAIN};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::naming::UPLINK_PREFIX;
@@ -19,9 +19,30 @@ use crate::naming::UPLINK_PREFIX;
 /// Maximum run time of a program.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Adds the uplinks to or removes them from the `trusted` zone. The permanent configuration is not modified.
-pub(super) async fn firewall_cmd(ns: &NetNs, option: &str) -> Result<()> {
-    run(ns, "firewall-cmd", &["--zone=trusted", &format!("{option}={UPLINK_PREFIX}+")], "").await
+/// Adds the uplinks to the `trusted` zone, which takes effect immediately. A reload discards that setting and activates
+/// the zone that [`create_zone`] defines.
+pub(super) async fn trust_uplinks(ns: &NetNs) -> Result<()> {
+    firewall_cmd(ns, &["--zone=trusted", &format!("--add-interface={UPLINK_PREFIX}+")]).await
+}
+
+/// Defines a permanent zone for the uplinks that accepts their traffic.
+pub(super) async fn create_zone(ns: &NetNs) -> Result<()> {
+    // The zone may exist already. Any other failure also affects the next commands.
+    let _ = firewall_cmd(ns, &["--permanent", &format!("--new-zone={FIREWALLD_ZONE}")]).await;
+    let zone = format!("--zone={FIREWALLD_ZONE}");
+    firewall_cmd(ns, &["--permanent", &zone, "--set-target=ACCEPT"]).await?;
+    firewall_cmd(ns, &["--permanent", &zone, &format!("--add-interface={UPLINK_PREFIX}+")]).await
+}
+
+/// Undoes [`trust_uplinks`] and [`create_zone`].
+pub(super) async fn leave_zones(ns: &NetNs) -> Result<()> {
+    let runtime = firewall_cmd(ns, &[&format!("--remove-interface={UPLINK_PREFIX}+")]).await;
+    firewall_cmd(ns, &["--permanent", &format!("--delete-zone={FIREWALLD_ZONE}")]).await?;
+    runtime
+}
+
+async fn firewall_cmd(ns: &NetNs, args: &[&str]) -> Result<()> {
+    run(ns, "firewall-cmd", args, "").await
 }
 
 pub(super) async fn edit_legacy_table(ns: &NetNs, edit: &Edit) -> Result<()> {
