@@ -63,7 +63,9 @@ fn high_ids_work_at_run_time_and_in_mounts(cluster: &Cluster) {
 
 fn high_ids_work_in_images(cluster: &Cluster) {
     let docker = DockerCli::for_node(cluster, "m1");
-    for (image, owner, user) in [("high", 369_884_941, 1_000_680_000), ("reserved", RESERVED_ID, 0)]
+    let reserved = format!("{RESERVED_ID}:3000000000");
+    for (image, owner, user) in
+        [("high", "369884941", 1_000_680_000), ("reserved", reserved.as_str(), 0)]
     {
         let files = format!("mkdir -m 750 /app && echo data > /app/f && chown -R {owner} /app");
         docker.shell(&format!("docker run --name {image} busybox sh -c '{files}'")).ok();
@@ -91,7 +93,7 @@ fn high_ids_work_in_images(cluster: &Cluster) {
     let create =
         "swarmctl service create -d --name strict --userns private --restart-condition none";
     cluster.shell("m1", &format!("{create} reserved true")).ok();
-    cluster.wait_task_error("m1", "strict", &reason);
+    cluster.wait_task_error("m1", "strict", "ID 3000000000 of a file in the image is not mapped");
 }
 
 fn peer_authentication_works_over_shared_socket(cluster: &Cluster) {
@@ -169,6 +171,9 @@ fn stdout_can_be_reopened_after_dropping_root(cluster: &Cluster) {
                   su app -c \"echo out > /dev/stdout && echo reopened > /dev/stderr\"; sleep 1000";
     for (name, flags) in [("pipe", ""), ("terminal", "--tty"), ("host", "--userns host")] {
         start(cluster, name, &format!("{flags} busybox sh -c '{script}'"));
-        cluster.wait_logged("m1", name, "reopened");
+        eventually(&format!("{name} writes to its streams"), || {
+            let logs = cluster.shell("m1", &format!("swarmctl service logs --raw {name} 2>&1"));
+            if logs.stdout.contains("reopened") { Ok(()) } else { Err(logs.stdout) }
+        });
     }
 }
