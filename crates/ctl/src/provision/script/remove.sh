@@ -1,14 +1,11 @@
 # Functions that stop and remove swarmd.
 
-# Prints the ID of the process that listens on the control socket.
-daemon_pid() {
-    for inode in $(awk -v path="$socket" '$8 == path { print $7 }' /proc/net/unix); do
-        for comm in $(grep -lsx swarmd /proc/[0-9]*/comm); do
-            if ls -l "${comm%/comm}/fd" 2>/dev/null | grep -qF "socket:[$inode]"; then
-                basename "${comm%/comm}"
-                return
-            fi
-        done
+# Arguments: a pattern for the process name. Prints the IDs of such processes that listen on a socket in /run/swarmd.
+listener_pids() {
+    sockets=$(awk 'index($8, "/run/swarmd/") == 1 { print "socket:[" $7 "]" }' /proc/net/unix)
+    [ -n "$sockets" ] || return 0
+    for comm in $(grep -lsx "$1" /proc/[0-9]*/comm); do
+        ! ls -l "${comm%/comm}/fd" 2>/dev/null | grep -qF "$sockets" || basename "${comm%/comm}"
     done
 }
 
@@ -18,7 +15,7 @@ stop_daemon() {
         systemctl stop swarmd-shutdown.service 2>/dev/null
         systemctl reset-failed swarmd.service 2>/dev/null
     fi
-    pid=$(daemon_pid)
+    pid=$(listener_pids swarmd | head -n 1)
     [ -n "$pid" ] || ! grep -qsx swarmd "/proc/${started_pid:-0}/comm" || pid=$started_pid
     [ -n "$pid" ] || return 0
     kill "$pid"
@@ -48,6 +45,12 @@ list_containers() {
     ctl ps --all --quiet --filter is-task=false
 }
 
+remove_containers() {
+    for container in $(list_containers); do
+        ctl rm --force "$container" >/dev/null || return
+    done
+}
+
 # Prints how swarmd was installed.
 installation_format() {
     if [ -f /usr/local/share/swarm/installed-files ]; then
@@ -61,15 +64,16 @@ installation_format() {
     fi
 }
 
-# Removes the standalone containers, the package, and the state directory unless it contains volumes, which are printed.
+# Removes the package, and the state directory unless it contains volumes, which are printed.
 uninstall() {
     format=$(installation_format) || fail "$format" || return
-    for container in $(list_containers); do
-        ctl rm --force "$container" >/dev/null || return
-    done
     volumes=$(ctl volume ls --local --quiet) || return
     stop_daemon || return
     started='' enabled=''
+    # Helper processes outlive the daemon.
+    for pid in $(listener_pids 'swarmd-.*'); do
+        kill "$pid"
+    done
     case $format in
     tar) output=$(sh /usr/local/share/swarm/install.sh --uninstall 2>&1) ;;
     deb) output=$(dpkg --purge swarmd 2>&1) ;;

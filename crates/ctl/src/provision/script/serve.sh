@@ -7,6 +7,8 @@ sudo_rule=/etc/sudoers.d/swarmd
 # Paths that did not exist before the first change.
 created=''
 package_was_known=''
+forwarding_setting=/proc/sys/net/ipv4/ip_forward
+forwarding=''
 
 # Records the initial state. Must precede the first change.
 begin() {
@@ -14,6 +16,7 @@ begin() {
         [ -e "$path" ] || [ -L "$path" ] || created="$created $path"
     done
     ! dpkg-query --listfiles swarmd >/dev/null 2>&1 || package_was_known=1
+    forwarding=$(cat "$forwarding_setting")
 }
 
 # Arguments: the size of the package, the size of a chunk, and the SHA-256 checksum.
@@ -64,6 +67,8 @@ revert() {
     [ -z "$joined" ] || timeout 90 swarmctl --host "unix://$socket" leave --force >/dev/null 2>&1
     result=0
     [ -z "$started$installed" ] || stop_daemon || return
+    # The daemon enables forwarding.
+    [ -z "$started$installed" ] || [ "$forwarding" != 0 ] || echo 0 >"$forwarding_setting"
     [ -z "$enabled" ] || systemctl --quiet disable swarmd.service || result=1
     case $installed in
     deb) if [ -n "$package_was_known" ]; then dpkg --remove swarmd; else dpkg --purge swarmd; fi ;;

@@ -67,6 +67,10 @@ impl Uninstaller<'_> {
         if let Some(node) = &node {
             self.release(node, is_last).await?;
         }
+        if facts.is_installed {
+            // Leaving releases the default network only if no container uses it.
+            host.call("remove the containers", &["remove_containers"]).await?;
+        }
         if facts.membership.is_some() {
             host.call("leave the cluster", &["ctl", "leave", "--force"]).await?;
         }
