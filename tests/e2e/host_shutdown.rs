@@ -117,6 +117,8 @@ fn standalone_containers_stop_and_start_in_order() {
     ctl(&format!("run -d --name once {idle}"));
     take_events(&cluster, "m1", 2);
 
+    // A shell cannot trap a stop signal that it inherits as ignored.
+    assert!(ctl("exec once cat /proc/1/status").contains("SigIgn:\t0000000000000000"));
     ctl("restart vpn");
     assert!(ctl("exec app ip addr").contains("172.30.0.2"));
     take_events(&cluster, "m1", 4);

@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
-use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal};
+use nix::sys::signal::{SigSet, SigmaskHow};
 use swarm_image::excerpt;
 
 use super::pipe::send_descriptors;
@@ -226,10 +226,18 @@ pub fn execute(path: &Path, args: &[String]) -> Failure {
     }
 }
 
-/// Restores the default SIGPIPE handler, which the Rust runtime overrides, and unblocks all signals.
+/// Restores the default disposition of all signals and unblocks them. An ignored signal stays ignored across `exec`: the
+/// Rust runtime ignores SIGPIPE, and a shell that starts the daemon in the background ignores SIGINT and SIGQUIT.
 pub fn reset_signals() {
-    let default = SigAction::new(SigHandler::SigDfl, SaFlags::empty(), SigSet::empty());
-    // SAFETY: the default disposition does not run a handler in this process.
-    let _ = unsafe { nix::sys::signal::sigaction(Signal::SIGPIPE, &default) };
+    // The kernel's `struct sigaction` with `SIG_DFL`, no flags and an empty mask. The C library's wrapper would skip the
+    // signals that it reserves.
+    let default = [0_u64; 4];
+    let (previous, mask_size) = (std::ptr::null_mut::<u64>(), size_of::<u64>());
+    for signal in 1..=libc::SIGRTMAX() {
+        // SAFETY: `default` is at least as large as the structure, and the default disposition runs no handler.
+        unsafe {
+            libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), previous, mask_size)
+        };
+    }
     let _ = nix::sys::signal::sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
 }
