@@ -25,15 +25,16 @@ outside sh -c '
 ip route add 198.51.100.1 via 192.0.2.1
 
 network() { swarmctl network create --scope local "$@"; }
-start() { swarmctl run -d --name "$@" busybox sleep 1000; }
-inside() { nsenter -t "$(swarmctl inspect --format '{{.State.Pid}}' "$1")" -n sh -c "$2"; }
+start() { swarmctl run -d --name "$@" busybox sleep 1000 >"/tmp/$1.id"; }
+pid_of() { head -n 1 "$CGROUPS/swarmd/docker/$(cat "/tmp/$1.id")/cgroup.procs"; }
+inside() { nsenter -t "$(pid_of "$1")" -n sh -c "$2"; }
 reaches() { inside "$1" "ping -c 1 -W 5 $2"; }
 resolves_and_reaches() { swarmctl exec "$1" ping -c 1 -W 5 "$2"; }
 has_no_link() { ! ip link show | grep -- "$1"; }
 remove() { swarmctl container rm -f one two && swarmctl network rm lan; }
 
 start_daemon $UNIT
-init_cluster
+require "an image is loaded" swarmctl image load -i /vm/busybox.tar
 
 require "an L2 network is created" network -d ipvlan -o parent=eth0 --subnet 192.0.2.0/24 \
     --ip-range 192.0.2.64/28 --ipv6 --subnet 2001:db8::/64 lan
@@ -85,6 +86,7 @@ check "isolated containers have no default route" fails_with unreachable reaches
 check "the network is removed" remove
 check "the dummy link is removed" has_no_link dm-
 
+init_cluster
 require "a swarm-scoped network is created" swarmctl network create -d ipvlan -o parent=eth0 \
     --subnet 192.0.2.0/24 --ip-range 192.0.2.128/30 shared
 require "a configuration is created" \
