@@ -2,6 +2,8 @@
 # because the command that should have produced the value failed.
 
 FAILED_MARKER=/tmp/suite-failed
+# A slower machine sets this on the kernel command line.
+TIMEOUT_FACTOR=${TIMEOUT_FACTOR:-1}
 
 # fail NAME DETAILS: reports a failed check.
 fail() {
@@ -76,7 +78,7 @@ process_exists() {
 
 # within SECONDS COMMAND...: retries the command until it succeeds or the timeout expires.
 within() {
-    timeout=$1
+    timeout=$(($1 * TIMEOUT_FACTOR))
     shift
     deadline=$(($(cut -d. -f1 /proc/uptime) + timeout))
     until last_output=$("$@" 2>&1); do

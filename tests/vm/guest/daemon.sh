@@ -20,7 +20,7 @@ start_daemon() {
 }
 
 daemon_responds() {
-    process_exists $swarmd && timeout 20 swarmctl info
+    process_exists $swarmd && timeout $((20 * TIMEOUT_FACTOR)) swarmctl info
 }
 
 # stop_daemon SIGNAL

@@ -63,7 +63,8 @@ fn emulator(directory: &Path) -> Command {
     let mut command = Command::new(EMULATOR);
     // This CPU also runs 32-bit programs, and has no pointer authentication, which is slow to emulate.
     command.args(["-machine", "virt", "-cpu", "cortex-a72"]);
-    command.arg("-append").arg(format!("console=ttyAMA0 panic=-1 quiet SUITES={GUEST_SUITES}"));
+    let parameters = "console=ttyAMA0 panic=-1 quiet TIMEOUT_FACTOR=4";
+    command.arg("-append").arg(format!("{parameters} SUITES={GUEST_SUITES}"));
     machine::add_boot_options(&mut command, directory);
     command
 }
