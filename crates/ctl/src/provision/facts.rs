@@ -12,6 +12,8 @@ pub struct Facts {
     pub kernel: String,
     /// Machine name of the kernel, such as `x86_64`.
     pub architecture: String,
+    /// Version of glibc. Empty if the host uses another C library.
+    pub glibc: String,
     pub hostname: String,
     /// Whether root privileges were obtained with sudo.
     pub uses_sudo: bool,
@@ -26,7 +28,6 @@ pub struct Facts {
     /// Seconds by which the host's clock is ahead of the local clock.
     pub clock_offset: i64,
     pub has_cgroups: bool,
-    pub has_glibc: bool,
     pub has_libseccomp: bool,
     pub has_systemd: bool,
     pub has_dpkg: bool,
@@ -76,7 +77,7 @@ impl Facts {
             free_state_space: number("free_state_kib")?.saturating_mul(1024),
             clock_offset: i64::try_from(number("time")?)?.saturating_sub(local_time),
             has_cgroups: flag("cgroups"),
-            has_glibc: flag("glibc"),
+            glibc: string("glibc"),
             has_libseccomp: flag("libseccomp"),
             has_systemd: flag("systemd"),
             has_dpkg: flag("dpkg"),

@@ -8,6 +8,8 @@ use super::facts::Facts;
 pub const MANAGEMENT_PORT: u16 = 2377;
 /// Oldest supported kernel, as major and minor version.
 const MIN_KERNEL: (u32, u32) = (5, 12);
+/// Oldest glibc that the packages support.
+const MIN_GLIBC: (u32, u32) = (2, 34);
 /// Minimum free space for the state directory, in bytes.
 const MIN_STATE_SPACE: u64 = 512 << 20;
 /// Maximum difference between the clocks, in seconds.
@@ -46,15 +48,17 @@ pub fn find_problems(facts: &Facts, ports: Ports, install_space: u64) -> Vec<Str
 
 fn check_system(facts: &Facts) -> Vec<String> {
     let mut problems = Vec::new();
-    if kernel_version(&facts.kernel).is_none_or(|version| version < MIN_KERNEL) {
+    if parse_version(&facts.kernel).is_none_or(|version| version < MIN_KERNEL) {
         let ((major, minor), kernel) = (MIN_KERNEL, &facts.kernel);
         problems.push(format!("the kernel is {kernel}, but {major}.{minor} or later is required"));
     }
     if !facts.has_cgroups {
         problems.push("no cgroup hierarchy is mounted at /sys/fs/cgroup".into());
     }
-    if !facts.is_installed && !facts.has_glibc {
-        problems.push("the packages require glibc, which this distribution does not use".into());
+    if !facts.is_installed && parse_version(&facts.glibc).is_none_or(|found| found < MIN_GLIBC) {
+        let (major, minor) = MIN_GLIBC;
+        let found = if facts.glibc.is_empty() { "another C library" } else { &facts.glibc };
+        problems.push(format!("glibc {major}.{minor} or later is required, but found {found}"));
     } else if !facts.is_installed && !facts.has_libseccomp {
         problems.push("libseccomp is missing: install libseccomp2 or libseccomp".into());
     }
@@ -81,7 +85,7 @@ fn check_ports(facts: &Facts, ports: Ports) -> Vec<String> {
     in_use.map(|(protocol, port)| format!("{protocol} port {port} is already in use")).collect()
 }
 
-fn kernel_version(release: &str) -> Option<(u32, u32)> {
+fn parse_version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
@@ -97,7 +101,7 @@ mod tests {
             free_install_space: 100,
             free_state_space: MIN_STATE_SPACE,
             has_cgroups: true,
-            has_glibc: true,
+            glibc: "2.36".into(),
             has_libseccomp: true,
             ..Facts::default()
         };
@@ -110,7 +114,8 @@ mod tests {
         assert_eq!(problems(|_| {}), "");
         assert!(problems(|f| f.kernel = "5.9.100".into()).contains("5.12 or later"));
         assert!(problems(|f| f.has_cgroups = false).contains("cgroup"));
-        assert!(problems(|f| f.has_glibc = false).contains("glibc"));
+        assert!(problems(|f| f.glibc.clear()).contains("another C library"));
+        assert!(problems(|f| f.glibc = "2.31".into()).contains("found 2.31"));
         assert!(problems(|f| f.has_libseccomp = false).contains("libseccomp"));
         assert!(problems(|f| f.clock_offset = -301).contains("301 s behind"));
         assert!(problems(|f| f.tcp_ports = [2377].into()).contains("TCP port 2377"));

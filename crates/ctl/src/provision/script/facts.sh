@@ -36,7 +36,7 @@ facts() {
     if [ -f /sys/fs/cgroup/cgroup.controllers ] || [ -f /sys/fs/cgroup/devices/cgroup.procs ]; then
         echo cgroups=
     fi
-    getconf GNU_LIBC_VERSION >/dev/null 2>&1 && echo glibc=
+    echo "glibc=$(getconf GNU_LIBC_VERSION 2>/dev/null | sed 's/^glibc //')"
     ldconfig -p 2>/dev/null | grep -q 'libseccomp\.so\.2' && echo libseccomp=
     has_systemd && echo systemd=
     # Either tool can also be installed on a distribution that does not use it.
