@@ -13,8 +13,8 @@ use crate::uplink;
 const EXTERNAL_HOST: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 /// Name prefix of Docker's chains.
 const DOCKER_CHAIN_PREFIX: &str = "DOCKER";
-/// Number of rules in a complete [`FORWARD_CHAIN`]: two jumps to [`USER_CHAIN`] and at least two accept rules.
-const MIN_RULES: usize = 4;
+/// Number of jumps to [`USER_CHAIN`] in a complete [`FORWARD_CHAIN`], one per direction.
+const USER_JUMPS: usize = 2;
 
 /// The traffic that the host forwards for containers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,7 +117,9 @@ pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
         return (is_blocked && table.name == FIREWALLD_TABLE).then_some(Action::JoinZone);
     }
     let has_user_chain = table.chains.contains_key(USER_CHAIN);
-    let is_complete = table.rules(FORWARD_CHAIN).len() >= MIN_RULES;
+    // A missing accept rule is detected by its effect.
+    let targets = table.rules(FORWARD_CHAIN).iter().filter_map(Rule::jump_target);
+    let is_complete = targets.filter(|target| *target == USER_CHAIN).count() == USER_JUMPS;
     let needs_jump = |chain: &&str| {
         let is_installed = is_complete && table.rules(chain).iter().any(is_own_jump);
         (has_user_chain && !is_installed) || packets.iter().any(|packet| drops(chain, packet))
