@@ -4,7 +4,7 @@
 #   tests/images/postgres.sh OUT.tar
 #
 # As in the official image, POSTGRES_USER, POSTGRES_PASSWORD and POSTGRES_DB configure the user and
-# database that are created on first start.
+# database that are created on first start. The arguments of `start` are passed to the server.
 set -eu
 repository=$(cd "$(dirname "$0")/../.." && pwd)
 . "$repository/deploy/demo/archive.sh"
@@ -47,7 +47,7 @@ if [ ! -e /data/PG_VERSION ]; then
     [ "$POSTGRES_DB" = postgres ] ||
         echo "CREATE DATABASE \"$POSTGRES_DB\"" | postgres --single -D /data postgres
 fi
-exec postgres -D /data -h '*' -c fsync=off
+exec postgres -D /data -h '*' -c fsync=off "$@"
 START
 chmod 0755 "$root/bin/start"
 chmod 0700 "$root/data"

@@ -74,7 +74,10 @@ usage: cargo xtask COMMAND
   sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]
                      Run managers in the simulator
   vm [SUITE…]        Test the daemon and engine in a cgroup v2 VM (slow); suites:
-                     smoke, limits, delegation, security, engine, arm64";
+                     smoke, limits, delegation, security, engine, arm64
+  vm hosts [--bin-dir DIR] [--pause]
+                     Test installation, ufw, reboots and power failures on two VMs with
+                     systemd (slow; requires root); --pause waits after a failed check";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();

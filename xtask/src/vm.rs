@@ -6,10 +6,12 @@
 //! packages.
 //!
 //! - [`arm64`]: a separate suite that tests the aarch64 release.
+//! - [`hosts`]: a separate suite on two complete Debian systems, which always requires root.
 //! - [`kernel`]: downloads and unpacks the kernel.
 //! - [`machine`]: boots the VM and collects its results.
 
 mod arm64;
+mod hosts;
 mod kernel;
 mod machine;
 
@@ -29,7 +31,7 @@ const ARCHITECTURE: &str = "x86_64";
 const SMOKE_SUITE: &str = "smoke";
 const FULL_SUITES: [&str; 5] = ["limits", "delegation", "security", "lan", "engine"];
 
-/// Runs the named suites, or all except the smoke test if `names` is empty. Fails if a suite is unknown, the VM cannot
+/// Runs the named suites, or [`FULL_SUITES`] if `names` is empty. Fails if a suite is unknown, the VM cannot
 /// be built or times out, or a check fails.
 pub fn run(names: &[String]) -> Result<()> {
     if names.iter().any(|name| name == arm64::SUITE) {
@@ -40,6 +42,10 @@ pub fn run(names: &[String]) -> Result<()> {
     }
     if std::env::consts::ARCH != ARCHITECTURE {
         bail!("the test VM is supported only on {ARCHITECTURE}");
+    }
+    if let Some((_, options)) = names.split_first().filter(|(name, _)| *name == hosts::SUITE) {
+        install()?;
+        return hosts::run(options);
     }
     let suites = select_suites(names)?;
     setup::run(setup::Purpose::Build)?;
@@ -74,7 +80,8 @@ fn select_suites(names: &[String]) -> Result<Vec<&str>> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let is_known = |name: &str| name == SMOKE_SUITE || FULL_SUITES.contains(&name);
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
-        bail!("unknown suite {name:?}: expected one of {SMOKE_SUITE}, {}", FULL_SUITES.join(", "));
+        let (full, hosts) = (FULL_SUITES.join(", "), hosts::SUITE);
+        bail!("unknown suite {name:?}: expected any of {SMOKE_SUITE}, {full}, or only {hosts}");
     }
     Ok(names)
 }

@@ -49,6 +49,15 @@ pub fn build_release() -> Result<()> {
     process::run(cargo().args(["build", "--release", "--locked"]))
 }
 
+/// Creates a directory for build output, and removes any previous content.
+pub fn create_empty_dir(path: &Path) -> Result<()> {
+    if path.exists() {
+        std::fs::remove_dir_all(path)
+            .with_context(|| format!("failed to remove {}", path.display()))?;
+    }
+    std::fs::create_dir_all(path).with_context(|| format!("failed to create {}", path.display()))
+}
+
 /// A workspace package.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Package {

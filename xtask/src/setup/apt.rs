@@ -42,15 +42,7 @@ pub fn download_and_extract_from_release(
     packages: &[&str],
     dir: &Path,
 ) -> Result<()> {
-    let format = "$(CODENAME) $(REPO_URI)";
-    let repositories =
-        apt().args(["indextargets", "--format", format, "Identifier: Packages"]).output();
-    let repositories = repositories.context("failed to query apt repositories")?.stdout;
-    let repositories = String::from_utf8_lossy(&repositories).into_owned();
-    // Skip update suites such as `bookworm-updates`.
-    let mut repositories = repositories.lines().filter_map(|line| line.split_once(' '));
-    let repository = repositories.find(|(name, _)| !name.contains('-')).map(|(_, uri)| uri);
-    let repository = repository.context("no apt repository is configured")?;
+    let (_, repository) = debian_repository()?;
     // apt-get runs in `dir`, so it needs absolute paths.
     let apt_dir =
         dir.canonicalize().with_context(|| format!("failed to resolve {}", dir.display()))?;
@@ -77,6 +69,18 @@ pub fn download_and_extract_from_release(
         .context("failed to fetch package lists of the newer release")?;
     process::run(release_apt().arg("download").args(packages))?;
     extract(dir)
+}
+
+/// Returns the name of this machine's Debian release and the URI of its repository.
+pub fn debian_repository() -> Result<(String, String)> {
+    let args = ["indextargets", "--format", "$(CODENAME) $(REPO_URI)", "Identifier: Packages"];
+    let repositories =
+        process::capture(apt().args(args)).context("failed to query apt repositories")?;
+    // Skip update suites such as `bookworm-updates`.
+    let mut repositories = repositories.lines().filter_map(|line| line.split_once(' '));
+    let repository = repositories.find(|(name, _)| !name.contains('-'));
+    let (release, uri) = repository.context("no apt repository is configured")?;
+    Ok((release.to_owned(), uri.to_owned()))
 }
 
 /// Extracts all packages in a directory.

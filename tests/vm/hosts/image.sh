@@ -1,0 +1,61 @@
+#!/bin/sh
+# Builds the disk image of a minimal Debian server with systemd, sshd, ufw and an NFS server.
+# Called by `cargo xtask vm hosts`, which caches the result until this script or the kernel changes.
+#
+#   tests/vm/hosts/image.sh KERNEL MIRROR RELEASE OUT
+#
+# KERNEL is an unpacked kernel package. The directory OUT receives `disk`, `vmlinuz` and `key`, the
+# SSH key of root and of the sudo user `admin`.
+set -eu
+[ $# -eq 4 ] || { echo "usage: image.sh KERNEL MIRROR RELEASE OUT" >&2; exit 2; }
+kernel=$1 mirror=$2 release=$3 out=$4
+root=$out/root
+umask 022
+
+packages=systemd-sysv,udev,dbus,kmod,sudo,openssh-server,iproute2,procps,busybox,libseccomp2
+packages=$packages,ufw,nftables,nfs-kernel-server
+# The mount namespace keeps the mounts of an interrupted build out of this machine's mount table.
+unshare --mount mmdebstrap --mode=root --variant=apt --include="$packages" \
+    --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
+    "$release" "$root" "$mirror"
+
+# The kernel has built-in NVMe and ext4 drivers, so it boots without an initramfs.
+version=$(ls "$kernel/lib/modules")
+cp "$kernel/boot/vmlinuz-$version" "$out/vmlinuz"
+mkdir -p "$root/usr/lib/modules"
+cp -r "$kernel/lib/modules/$version" "$root/usr/lib/modules/"
+chroot "$root" depmod "$version"
+
+ssh-keygen -q -t ed25519 -N '' -C test -f "$out/key"
+chroot "$root" useradd --create-home --shell /bin/bash admin
+echo 'admin ALL=(ALL) NOPASSWD: ALL' >"$root/etc/sudoers.d/admin"
+for home in root home/admin; do
+    install -D -m 0644 "$out/key.pub" "$root/$home/.ssh/authorized_keys"
+done
+
+# The hostname is a kernel parameter, the address depends on the MAC address, and each machine
+# generates its ID on first boot.
+rm -f "$root/etc/hostname" "$root/var/lib/dbus/machine-id"
+: >"$root/etc/machine-id"
+: >"$root/etc/resolv.conf"
+printf '127.0.0.1 localhost\n' >"$root/etc/hosts"
+for number in 1 2; do
+    printf '192.0.2.1%s vm%s\n' "$number" "$number" >>"$root/etc/hosts"
+    cat >"$root/etc/systemd/network/10-vm$number.network" <<NETWORK
+[Match]
+PermanentMACAddress=52:54:00:00:00:0$number
+
+[Network]
+Address=192.0.2.1$number/24
+Gateway=192.0.2.1
+LinkLocalAddressing=no
+NETWORK
+done
+systemctl --quiet --root "$root" enable systemd-networkd systemd-networkd-wait-online
+systemctl --quiet --root "$root" disable nfs-server rpcbind.service rpcbind.socket
+# These units only cost time under emulation.
+systemctl --quiet --root "$root" mask timers.target getty.target e2scrub_reap.service \
+    nfs-blkmap.service
+
+mke2fs -q -t ext4 -E lazy_itable_init=0 -d "$root" "$out/disk" 6G
+rm -rf "$root"

@@ -1,0 +1,158 @@
+//! The operator's steps: creating the cluster from a workstation, deploying to it, and removing a node.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+
+use super::network::Network;
+use super::report::{TIMEOUT, eventually};
+use super::server::Server;
+use crate::{process, workspace};
+
+/// Exports `/srv/share`. The short grace period lets clients write soon after the server has booted.
+const START_NFS_SERVER: &str = r"
+    mkdir /srv/share
+    echo '/srv/share 192.0.2.0/24(rw,no_root_squash,no_subtree_check)' >/etc/exports
+    printf '[nfsd]\ngrace-time=10\nlease-time=10\n' >/etc/nfs.conf
+    systemctl enable --now nfs-server";
+/// Opens the cluster ports with the packaged profile, and NFS for the two machines. Published ports get no rule.
+const ENABLE_UFW: &str = "
+    ufw allow 22/tcp
+    ufw allow from 192.0.2.0/24 to any app swarmd
+    ufw allow proto tcp from 192.0.2.8/29 to any port 2049
+    ufw --force enable
+    iptables -S FORWARD | grep -qx -- '-P FORWARD DROP'";
+/// Prints whatever remains of an installation, other than the state directory, which holds volumes.
+const LIST_REMAINS: &str = "
+    dpkg-query -W -f '${db:Status-Status} ${Package}\\n' | grep 'installed swarmd' || :
+    ls -d /usr/bin/swarm* /usr/bin/docker 2>/dev/null || :
+    pgrep -l 'swarmd|httpd|postgres' || :
+    systemctl list-units --no-legend --state=active 'swarm*.service' 'swarm*.scope'
+    ip -brief link | grep -Ev '^(lo|eth0) ' || :
+    nft list ruleset 2>/dev/null | grep -i swarm || :
+    grep swarmd /proc/mounts || :";
+
+/// The two machines and the software to install on them.
+pub struct Cluster {
+    pub network: Arc<Network>,
+    /// The manager and the worker.
+    pub servers: [Server; 2],
+    pub bin_dir: PathBuf,
+    pub package: PathBuf,
+}
+
+impl Cluster {
+    /// Returns the manager.
+    pub fn manager(&self) -> &Server {
+        &self.servers[0]
+    }
+
+    /// Returns the worker, which runs the database.
+    pub fn worker(&self) -> &Server {
+        &self.servers[1]
+    }
+
+    /// Returns the machine other than `server`.
+    pub fn peer(&self, server: &Server) -> &Server {
+        &self.servers[usize::from(server.number == 1)]
+    }
+
+    /// Runs `action` for both machines in parallel.
+    pub fn on_both(&self, action: impl Fn(&Server) -> Result<()> + Sync) -> Result<()> {
+        std::thread::scope(|scope| {
+            let worker = scope.spawn(|| action(self.worker()));
+            let manager = action(self.manager());
+            manager.and(worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        })
+    }
+
+    /// Boots both machines and starts their NFS servers.
+    pub fn boot(&self) -> Result<()> {
+        self.servers.iter().try_for_each(Server::power_on)?;
+        self.servers.iter().try_for_each(Server::wait_for_boot)?;
+        self.on_both(|server| server.run(START_NFS_SERVER).map(drop))
+    }
+
+    /// Creates the cluster and the workstation's context.
+    pub fn init(&self) -> Result<()> {
+        process::run(self.swarmctl("init admin@vm1 --package").arg(&self.package))
+    }
+
+    /// Adds the second machine as a worker.
+    pub fn add_worker(&self) -> Result<()> {
+        process::run(self.swarmctl("node add admin@vm2 --package").arg(&self.package))?;
+        self.wait_until_ready()
+    }
+
+    /// Waits until both nodes accept tasks.
+    pub fn wait_until_ready(&self) -> Result<()> {
+        self.wait_for_nodes(&["vm1 Ready Active", "vm2 Ready Active"])
+    }
+
+    /// Loads the images and deploys `tests/vm/hosts/stack.yaml`.
+    pub fn deploy_stack(&self) -> Result<()> {
+        let root = workspace::root();
+        self.load_image("deploy/demo/busybox.sh", &[self.manager(), self.worker()])?;
+        self.load_image("tests/images/postgres.sh", &[self.worker()])?;
+        let probe = root.join("tests/vm/hosts/probe.sh");
+        self.servers.iter().try_for_each(|server| server.upload(&probe))?;
+        let stack = root.join("tests/vm/hosts/stack.yaml");
+        process::run(self.swarmctl("stack deploy shop -c").arg(stack))
+    }
+
+    /// Enables ufw with its default policies, and checks that it filters.
+    pub fn enable_firewall(&self) -> Result<()> {
+        self.on_both(|server| {
+            let reaches_nfs = || {
+                let mut connect = self.network.command_with_timeout(5, "bash");
+                process::succeeds(
+                    connect.arg("-c").arg(format!(":</dev/tcp/{}/2049", server.address)),
+                )
+            };
+            ensure!(reaches_nfs(), "the NFS port of {} is closed without ufw", server.name);
+            server.run(ENABLE_UFW)?;
+            ensure!(!reaches_nfs(), "the NFS port of {} is open under ufw", server.name);
+            Ok(())
+        })
+    }
+
+    /// Uninstalls the worker while it runs containers, and checks that only its data remains.
+    pub fn remove_worker(&self) -> Result<()> {
+        process::run(&mut self.swarmctl("node rm --force --uninstall vm2"))?;
+        self.wait_for_nodes(&["vm1 Ready Active"])?;
+        let remains = self.worker().run(LIST_REMAINS)?;
+        ensure!(remains.is_empty(), "the worker still has:\n{remains}");
+        let data = self.worker().run("find /var/lib/swarmd -name PG_VERSION")?;
+        ensure!(!data.is_empty(), "the volume of the database was deleted");
+        Ok(())
+    }
+
+    /// Returns a `swarmctl` command for the workstation. `args` is split at spaces.
+    pub fn swarmctl(&self, args: &str) -> Command {
+        let program = self.bin_dir.join("swarmctl");
+        let mut command = self.network.command_with_timeout(TIMEOUT.as_secs(), program);
+        command.args(args.split(' '));
+        command
+    }
+
+    /// Runs a script that builds an image archive, and loads the archive on the machines.
+    fn load_image(&self, script: &str, servers: &[&Server]) -> Result<()> {
+        let archive = self.network.directory.join("image.tar");
+        process::capture(Command::new("sh").arg(workspace::root().join(script)).arg(&archive))?;
+        servers.iter().try_for_each(|server| {
+            server.upload(&archive)?;
+            server.run("swarmctl image load -i /srv/image.tar; rm /srv/image.tar").map(drop)
+        })
+    }
+
+    fn wait_for_nodes(&self, expected: &[&str]) -> Result<()> {
+        eventually(|| {
+            let format = "{{.Hostname}} {{.Status}} {{.Availability}}";
+            let nodes = process::capture(self.swarmctl("node ls --format").arg(format))?;
+            ensure!(nodes.lines().eq(expected.iter().copied()), "the nodes are:\n{nodes}");
+            Ok(())
+        })
+    }
+}

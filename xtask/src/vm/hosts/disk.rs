@@ -1,0 +1,58 @@
+//! The machines' disk image, which `tests/vm/hosts/image.sh` builds from this machine's Debian mirror.
+
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::setup::apt;
+use crate::vm::kernel;
+use crate::{process, setup, workspace};
+
+const SCRIPT: &str = "tests/vm/hosts/image.sh";
+/// File that identifies the inputs of a complete image. It is written last.
+const STAMP: &str = "stamp";
+
+/// Directory with a disk image and the files that belong to it.
+pub struct Image(PathBuf);
+
+impl Image {
+    /// Returns the path of the root filesystem.
+    pub fn disk(&self) -> PathBuf {
+        self.0.join("disk")
+    }
+
+    /// Returns the path of the kernel.
+    pub fn kernel(&self) -> PathBuf {
+        self.0.join("vmlinuz")
+    }
+
+    /// Returns the path of the private SSH key that the image accepts.
+    pub fn key(&self) -> PathBuf {
+        self.0.join("key")
+    }
+}
+
+/// Returns the image in `cache`, and builds it first if the script or the kernel has changed.
+pub fn fetch(cache: &Path) -> Result<Image> {
+    let kernel = kernel::fetch(cache)?;
+    let script = workspace::root().join(SCRIPT);
+    let mut hasher = DefaultHasher::new();
+    (fs::read(&script).context("failed to read the image script")?, &kernel).hash(&mut hasher);
+    let stamp = format!("{:016x}", hasher.finish());
+    let directory = cache.join("image");
+    if fs::read_to_string(directory.join(STAMP)).is_ok_and(|stored| stored == stamp) {
+        return Ok(Image(directory));
+    }
+    if !process::is_installed("mmdebstrap") || !process::is_installed("mke2fs") {
+        setup::install(&["mmdebstrap", "e2fsprogs"])?;
+    }
+    workspace::create_empty_dir(&directory)?;
+    let (release, mirror) = apt::debian_repository()?;
+    let mut build = Command::new("sh");
+    process::run(build.arg(script).arg(kernel).args([mirror, release]).arg(&directory))?;
+    fs::write(directory.join(STAMP), stamp).context("failed to mark the image as complete")?;
+    Ok(Image(directory))
+}

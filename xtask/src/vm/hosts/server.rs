@@ -1,0 +1,149 @@
+//! An emulated Debian server. It is controlled over SSH as root, independently of the product's own connections.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
+
+use super::disk::Image;
+use super::network::{Background, Network};
+use super::report::{TIMEOUT, eventually};
+use crate::process;
+use crate::vm::machine::EMULATOR;
+
+/// Kernel parameters. The second line only allows for the slowness of emulation.
+const KERNEL_PARAMETERS: &str = "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=-1 net.ifnames=0 \
+    mitigations=off cryptomgr.notests systemd.default_timeout_start_sec=600";
+
+/// A machine and its disk, which is deleted on drop.
+pub struct Server {
+    network: Arc<Network>,
+    kernel: PathBuf,
+    emulator: Mutex<Option<Background>>,
+    /// 1 or 2, which determines the name and the addresses.
+    pub number: u8,
+    pub name: String,
+    pub address: String,
+}
+
+impl Server {
+    /// Creates a machine that is powered off.
+    pub fn create(network: &Arc<Network>, image: &Image, number: u8) -> Result<Self> {
+        let (name, address) = (format!("vm{number}"), format!("192.0.2.1{number}"));
+        let (network, kernel) = (Arc::clone(network), image.kernel());
+        let server = Self { network, kernel, emulator: Mutex::default(), number, name, address };
+        let mut copy = Command::new("cp");
+        process::capture(copy.arg("--sparse=always").arg(image.disk()).arg(server.file("disk")))?;
+        Ok(server)
+    }
+
+    /// Starts the emulator. It does not use KVM, which is missing or unreliable inside other virtual machines.
+    pub fn power_on(&self) -> Result<()> {
+        let Self { name, number, .. } = self;
+        let mut command = self.network.command(EMULATOR);
+        command.args(["-accel", "tcg", "-m", "2048", "-nodefaults", "-display", "none"]);
+        command.args(["-no-reboot", "-serial", "stdio", "-device", "virtio-rng-pci"]);
+        command.arg("-kernel").arg(&self.kernel);
+        command.arg("-append").arg(format!("{KERNEL_PARAMETERS} systemd.hostname={name}"));
+        // This machine's page cache survives the emulator, so it can serve as the disk without being flushed.
+        let disk = format!("file={},format=raw,cache=unsafe", self.file("disk").display());
+        command.args(["-drive", &format!("{disk},if=none,id=disk")]);
+        command.args(["-device", "nvme,drive=disk,serial=1"]);
+        command.args(["-netdev", &format!("tap,id=lan,ifname={name},script=no,downscript=no")]);
+        let mac = format!("52:54:00:00:00:0{number}");
+        command.args(["-device", &format!("virtio-net-pci,netdev=lan,mac={mac},romfile=")]);
+        let console = File::options().create(true).append(true).open(self.file("console"))?;
+        command.stdout(console.try_clone()?).stderr(console);
+        let emulator = command.spawn().context("failed to start the emulator")?;
+        *self.emulator.lock() = Some(Background(emulator));
+        Ok(())
+    }
+
+    /// Waits until systemd has finished booting. Fails if a unit has failed.
+    pub fn wait_for_boot(&self) -> Result<()> {
+        let is_running = eventually(|| if self.is_off() { Ok(false) } else { self.login() })?;
+        ensure!(is_running, "the emulator exited: see {}", self.file("console").display());
+        self.run("systemctl is-system-running --wait || { systemctl --failed >&2; false; }")?;
+        Ok(())
+    }
+
+    /// Runs `systemctl reboot` and waits until the machine resets, which makes the emulator exit.
+    pub fn shut_down(&self) -> Result<()> {
+        // The shutdown may close the connection before the exit status arrives.
+        let request = self.run("systemctl reboot");
+        eventually(|| {
+            ensure!(self.is_off(), "still running after systemctl reboot returned {request:?}");
+            Ok(())
+        })?;
+        self.close_connection();
+        Ok(())
+    }
+
+    /// Kills the emulator, which discards everything that the machine has not written to its disk.
+    pub fn cut_power(&self) {
+        *self.emulator.lock() = None;
+        self.close_connection();
+    }
+
+    /// Runs a shell script that stops at the first error, and returns its trimmed output.
+    pub fn run(&self, script: &str) -> Result<String> {
+        let Output { status, stdout, stderr } =
+            self.ssh().arg(format!("set -e; {script}")).output()?;
+        let errors = String::from_utf8_lossy(&stderr);
+        ensure!(status.success(), "{}: {script} failed ({status}): {}", self.name, errors.trim());
+        Ok(String::from_utf8_lossy(&stdout).trim().to_owned())
+    }
+
+    /// Copies a file to `/srv` on the machine.
+    pub fn upload(&self, file: &Path) -> Result<()> {
+        let name = file.file_name().context("the path has no file name")?.to_string_lossy();
+        let input = File::open(file).with_context(|| format!("failed to open {name}"))?;
+        let status = self.ssh().arg(format!("cat >/srv/{name}")).stdin(input).status()?;
+        ensure!(status.success(), "failed to copy {name} to {}", self.name);
+        Ok(())
+    }
+
+    /// Saves the journal of all boots, if the machine is reachable.
+    pub fn save_journal(&self) {
+        if let Ok(journal) = self.run("journalctl --no-pager") {
+            let _ = fs::write(self.file("journal"), journal);
+        }
+    }
+
+    fn login(&self) -> Result<bool> {
+        self.run("true").map(|_| true)
+    }
+
+    fn is_off(&self) -> bool {
+        let mut emulator = self.emulator.lock();
+        emulator.as_mut().is_none_or(|emulator| !matches!(emulator.0.try_wait(), Ok(None)))
+    }
+
+    fn close_connection(&self) {
+        process::succeeds(self.ssh().args(["-O", "exit"]));
+    }
+
+    /// Returns an `ssh` command. The commands share one connection, because a login takes seconds under emulation.
+    fn ssh(&self) -> Command {
+        let mut command = self.network.command_with_timeout(TIMEOUT.as_secs(), "ssh");
+        // The path of the socket is relative, because its length is limited.
+        command.current_dir(&self.network.directory).args(["-S", &format!("{}.ssh", self.name)]);
+        command.args(["-oControlMaster=auto", "-oControlPersist=5m", "-oServerAliveInterval=30"]);
+        command.arg(format!("root@{}", self.name));
+        command
+    }
+
+    fn file(&self, extension: &str) -> PathBuf {
+        self.network.directory.join(&self.name).with_extension(extension)
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.cut_power();
+        let _ = fs::remove_file(self.file("disk"));
+    }
+}
