@@ -18,7 +18,7 @@ const UPPER_HALF: u32 = 1 << 31;
 /// The container IDs that are equal to the host's IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HostIds {
-    /// None. IDs from 65,536 to 2^31 - 1 map to the upper half of the ID space, and larger IDs are not mapped.
+    /// None. IDs from 65,536 to 2^31 - 1 map to the upper half of the ID space. Reserved and larger IDs are not mapped.
     None,
     /// All user and group IDs above 65,535, except for the reserved ones.
     High,
@@ -71,10 +71,15 @@ impl IdLayout {
     pub fn mappings(&self) -> IdMappings {
         let identity = |ids: Range<u32>| [ids.start, ids.start, ids.end - ids.start];
         let low = [0, self.base, RANGE_SIZE];
+        let shifted =
+            |ids: Range<u32>| [ids.start, UPPER_HALF + ids.start - RANGE_SIZE, ids.end - ids.start];
         // `u32::MAX` is not a valid ID.
         let above_pool = identity(POOL.end..u32::MAX);
         let gids = match self.config.host_ids {
-            HostIds::None => vec![low, [RANGE_SIZE, UPPER_HALF, UPPER_HALF - RANGE_SIZE]],
+            // A container that could give a volume a reserved owner would force its other users into the host user namespace.
+            HostIds::None => {
+                vec![low, shifted(RANGE_SIZE..POOL.start), shifted(POOL.end..UPPER_HALF)]
+            }
             HostIds::High | HostIds::HighAndUsers => {
                 vec![low, identity(RANGE_SIZE..POOL.start), above_pool]
             }
@@ -122,6 +127,17 @@ mod tests {
             assert_eq!(reaches(&uids, 1000), host_ids == HostIds::HighAndUsers);
             for id in [RANGE_SIZE, 1_958_801_112, UPPER_HALF - 1, u32::MAX - 1] {
                 assert_eq!(reaches(&uids, id), host_ids != HostIds::None, "{id}");
+            }
+        }
+    }
+
+    #[test]
+    fn no_layout_can_create_files_with_reserved_owners() {
+        for host_ids in [HostIds::None, HostIds::High, HostIds::HighAndUsers] {
+            let IdMappings { uids, gids } =
+                IdLayout { config: config(host_ids, None), base: POOL.start }.mappings();
+            for [first, _, count] in uids.into_iter().chain(gids) {
+                assert!(first + count <= POOL.start || first >= POOL.end, "{host_ids:?}");
             }
         }
     }

@@ -93,7 +93,7 @@ fn high_ids_work_in_images(cluster: &Cluster) {
     let create =
         "swarmctl service create -d --name strict --userns private --restart-condition none";
     cluster.shell("m1", &format!("{create} reserved true")).ok();
-    cluster.wait_task_error("m1", "strict", "ID 3000000000 of a file in the image is not mapped");
+    cluster.wait_task_error("m1", "strict", &reason);
 }
 
 fn peer_authentication_works_over_shared_socket(cluster: &Cluster) {
@@ -159,6 +159,13 @@ fn host_socket_falls_back_only_for_root(cluster: &Cluster) {
     let pid = cluster.find_pid("m1", "swarmd").unwrap().unsigned_abs();
     let host = Container { node: "m1".into(), task: String::new(), pid };
     let _listener = host.in_netns(|| UnixListener::bind(dir.path().join("bus")).unwrap());
+    // The kernel still lists this socket, like one in another mount namespace.
+    let empty = tempfile::tempdir().unwrap();
+    let _unlinked = host.in_netns(|| UnixListener::bind(empty.path().join("bus")).unwrap());
+    std::fs::remove_file(empty.path().join("bus")).unwrap();
+    let bind = format!("--mount type=bind,src={},dst=/bus", empty.path().display());
+    assert_ne!(host_uid(&start(cluster, "no-socket", &format!("{bind} busybox sleep 1000"))), 0);
+
     let bind = format!("--mount type=bind,src={},dst=/bus", dir.path().display());
     start(cluster, "as-root", &format!("{bind} busybox sleep 1000"));
     assert!(mode(cluster, "as-root").starts_with("host connecting to the host socket"));
@@ -176,4 +183,9 @@ fn stdout_can_be_reopened_after_dropping_root(cluster: &Cluster) {
             if logs.stdout.contains("reopened") { Ok(()) } else { Err(logs.stdout) }
         });
     }
+    let reopen =
+        |script: &str| format!("echo data | swarmctl exec -i pipe sh -c 'su app -c \"{script}\"'");
+    assert_eq!(cluster.shell("m1", &reopen("head -n 1 /dev/stdin")).ok(), "data");
+    let error = cluster.shell("m1", &reopen("echo id > /dev/stdin")).failure();
+    assert!(error.contains("Permission denied"), "{error}");
 }

@@ -15,11 +15,22 @@ pub fn pipe() -> Result<(OwnedFd, OwnedFd), String> {
     nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|e| format!("pipe: {e}"))
 }
 
-/// Creates a pipe for a standard stream. Any user may reopen it, so that `/dev/stdout` still works after a process has
+/// Creates a pipe for stdout or stderr. Any user may reopen it, so that `/dev/stdout` still works after a process has
 /// changed its user. The only path to the pipe is `/proc/PID/fd`, which requires permission to trace that process.
-pub fn stream_pipe() -> Result<(OwnedFd, OwnedFd), String> {
+pub fn output_pipe() -> Result<(OwnedFd, OwnedFd), String> {
+    // Many programs open their log file for both reading and writing.
+    pipe_with_mode(0o666)
+}
+
+/// Creates a pipe for stdin. Other users may reopen it only for reading. Otherwise, an unprivileged child process could
+/// send commands to a shell that runs as root.
+pub fn input_pipe() -> Result<(OwnedFd, OwnedFd), String> {
+    pipe_with_mode(0o644)
+}
+
+fn pipe_with_mode(mode: libc::mode_t) -> Result<(OwnedFd, OwnedFd), String> {
     let (read, write) = pipe()?;
-    fchmod(&write, Mode::from_bits_truncate(0o666))
+    fchmod(&write, Mode::from_bits_truncate(mode))
         .map_err(|e| format!("failed to change mode of pipe: {e}"))?;
     Ok((read, write))
 }

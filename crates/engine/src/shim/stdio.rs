@@ -4,7 +4,7 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 
-use crate::shim::pipe::{receive_descriptors, stream_pipe};
+use crate::shim::pipe::{input_pipe, output_pipe, receive_descriptors};
 
 /// The child's stdin, stdout and stderr.
 pub type ChildStdio = [OwnedFd; 3];
@@ -27,10 +27,10 @@ impl ParentStdio {
 /// Creates the pipes for a command. Stdout and stderr share a pipe unless `separate_stderr` is set.
 pub fn pipes(with_input: bool, separate_stderr: bool) -> Result<(ChildStdio, ParentStdio), String> {
     // Use a pipe even without input: the host's /dev/null must not leak into a container, and the container's is untrusted.
-    let (stdin, input) = stream_pipe()?;
-    let (output, stdout) = stream_pipe()?;
+    let (stdin, input) = input_pipe()?;
+    let (output, stdout) = output_pipe()?;
     let (errors, stderr) = if separate_stderr {
-        let (errors, stderr) = stream_pipe()?;
+        let (errors, stderr) = output_pipe()?;
         (Some(errors), stderr)
     } else {
         (None, stdout.try_clone().map_err(|e| format!("failed to duplicate pipe: {e}"))?)

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::fd::OwnedFd;
 
-use super::pipe::{receive_descriptors, stream_pipe};
+use super::pipe::{input_pipe, output_pipe, receive_descriptors};
 use super::stdio::{ChildStdio, terminal_socket};
 use crate::plan::StandardStreams;
 
@@ -30,7 +30,7 @@ impl Streams {
             return Ok((child, PendingStreams::Terminal(socket)));
         }
         let (stdin, input) = if kind == StandardStreams::InputAndOutput {
-            let (stdin, input) = stream_pipe()?;
+            let (stdin, input) = input_pipe()?;
             (stdin, Some(input))
         } else {
             // The main process replaces this with the container's /dev/null.
@@ -38,8 +38,8 @@ impl Streams {
                 File::open("/dev/null").map_err(|e| format!("failed to open /dev/null: {e}"))?;
             (null.into(), None)
         };
-        let (output, stdout) = stream_pipe()?;
-        let (errors, stderr) = stream_pipe()?;
+        let (output, stdout) = output_pipe()?;
+        let (errors, stderr) = output_pipe()?;
         let streams = Streams { input, outputs: [Some(output), Some(errors)] };
         Ok(([stdin, stdout, stderr], PendingStreams::Pipes(streams)))
     }

@@ -2,6 +2,7 @@
 //! obstacles when it creates the container.
 
 use std::fs;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use swarm_api::{Task, Userns, stack, userns};
@@ -56,10 +57,16 @@ impl MountFacts {
                 .iter()
                 .any(|source| source == socket || socket.parent() == Some(source.as_path()))
         };
-        let host_socket =
-            listening_sockets(&table).find(|socket| is_mounted(socket) && !daemon.contains(socket));
+        let host_socket = listening_sockets(&table)
+            .find(|socket| is_mounted(socket) && !daemon.contains(socket) && is_socket(socket));
         Self { may_share_sockets: true, host_socket }
     }
+}
+
+/// Returns whether a socket exists at `path`. The socket table is not sufficient: it also lists paths in other mount
+/// namespaces, and any user can forge an entry with a name that contains a newline.
+fn is_socket(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|meta| meta.file_type().is_socket())
 }
 
 /// Returns the paths of the listening sockets in `table`. Symlinks are not resolved, because any user can choose these paths.
