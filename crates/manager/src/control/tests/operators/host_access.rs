@@ -26,9 +26,12 @@ async fn operator_services_use_private_user_namespace() {
         let stored = create_service(&ci, spec).await.ok().map(|service| service_userns(&service));
         assert_eq!(stored, (userns != Userns::Host).then_some(Userns::Private), "{userns:?}");
     }
-    let error =
+    let high_id =
         edit_service(&ci, "shop_auto", |spec| container_mut(spec).user = "70000".into()).await;
-    assert!(error.unwrap_err().contains("user or group 70000"));
+    assert_eq!(service_userns(&high_id.unwrap()), Userns::Private);
+    let add_capability = |spec: &mut ServiceSpec| container_mut(spec).cap_add = vec!["BPF".into()];
+    let error = edit_service(&ci, "shop_auto", add_capability).await.unwrap_err();
+    assert!(error.contains("BPF requires the host user namespace"), "{error}");
 
     // Scaling does not replace an admin's tasks, but a new image or a rollback does.
     create_service(&root, stack_service("shop_db", "shop")).await.unwrap();
