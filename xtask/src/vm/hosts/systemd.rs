@@ -8,6 +8,8 @@ use super::report::{Report, eventually};
 use super::server::Server;
 use crate::process;
 
+/// Exercises the cgroup driver with a container in a custom slice.
+const CGROUP_CHECKS: &str = include_str!("../../../../tests/vm/hosts/cgroups.sh");
 /// Shortens the watchdog interval of the installed unit until the next boot.
 const SHORTEN_WATCHDOG: &str = r"
     mkdir -p /run/systemd/system/swarmd.service.d
@@ -28,6 +30,7 @@ pub fn check(cluster: &Cluster, report: &Report) {
         });
     };
     let run = |script| server.run(script).map(drop);
+    report.check("update, pause, cp and OOM kills work in scopes", || run(CGROUP_CHECKS));
     check_harmless("systemd reloads", &|| run("systemctl daemon-reload; systemctl daemon-reexec"));
     check_harmless("ufw reloads", &|| run("ufw reload"));
     check_harmless("systemctl reload applies a label", &|| reload(cluster, server));
@@ -43,7 +46,7 @@ fn check_scope(server: &Server) -> Result<()> {
     let properties = server.run(&format!(
         "pid=$(swarmctl inspect --format '{{{{.State.Pid}}}}' {})
         unit=$(ps -ww -o unit= $pid)
-        echo $unit; systemctl show --value --property MemoryMax $unit",
+        echo $unit; cat /sys/fs/cgroup$(cut -d: -f3 /proc/$pid/cgroup)/memory.max",
         Probe::Bridge.name(server)
     ))?;
     let is_expected = properties.ends_with(&format!(".scope\n{MEMORY_LIMIT}"));
