@@ -79,6 +79,7 @@ async fn stop_containers(
     }
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     loop {
+        service_manager::extend_timeout(TIMEOUT_EXTENSION);
         if let Some(last) = stop_through_daemon(&args.host).await? {
             return Ok(last);
         }
