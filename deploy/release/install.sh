@@ -112,7 +112,7 @@ download() {
         curl --fail --silent --show-error --location --proto-redir "=https,${1%%:*}" \
             --connect-timeout 30 --speed-limit 1 --speed-time 60 --output "$2" "$1"
     elif has wget; then
-        wget -q -T 60 -O "$2" "$1"
+        wget -q -O "$2" "$1"
     else
         fail "downloading requires curl or wget"
     fi

@@ -26,7 +26,7 @@ require "an overlay network is created" swarmctl network create --driver overlay
 create_service site --network backend --publish 8080:80 --mount source=pages,target=/pages busybox \
     sh -c 'echo hello >/pages/index.html; exec httpd -f -h /pages'
 require "the service runs" within 180 is_running site
-check "its published port responds" within 90 prints hello wget -q -T 10 -O - http://198.18.0.1:8080/
+check "its published port responds" within 90 prints hello timeout 20 wget -q -O - http://198.18.0.1:8080/
 check "its name resolves" prints hello swarmctl run --rm --network backend busybox wget -q -O - http://site/
 check "exec works" prints hello swarmctl exec site cat /pages/index.html
 
