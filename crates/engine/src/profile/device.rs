@@ -259,7 +259,8 @@ mod tests {
             let spec = ContainerSpec { users, ..ContainerSpec::default() };
             rules(&from_spec(&spec, &[capability.to_owned()])).contains(&char_device(10, Some(200)))
         };
-        assert!(allows_tun(None, "CAP_NET_ADMIN") && allows_tun(Some(1 << 20), "CAP_NET_ADMIN"));
+        let users = Some(crate::spec::IdMap::single_range(1 << 20));
+        assert!(allows_tun(None, "CAP_NET_ADMIN") && allows_tun(users, "CAP_NET_ADMIN"));
         assert!(!allows_tun(None, "CAP_MKNOD"));
     }
 
