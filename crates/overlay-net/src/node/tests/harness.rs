@@ -340,11 +340,6 @@ pub async fn run_command(ns: &NetNs, command: &str) {
     assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Returns whether `tool` is installed.
-pub fn is_installed(tool: &str) -> bool {
-    std::process::Command::new(tool).arg("--version").output().is_ok()
-}
-
 /// Returns the output of `nft list ruleset`, or an empty string if `nft` is not installed.
 pub async fn dump_ruleset(ns: &NetNs) -> String {
     ns.run(|| {
