@@ -149,4 +149,5 @@ fn standalone_containers_stop_and_start_in_order() {
     assert_eq!(take_events(&cluster, "m1", 2), ["-app", "-vpn"]);
     let error = cluster.shell("m1", "swarmctl start once").failure();
     assert!(error.contains("the host is shutting down"), "{error}");
+    wait_for_output(&cluster, "m1", "swarmctl doctor", "'swarmd shutdown' was run");
 }

@@ -32,6 +32,14 @@ impl NodeService {
         Self { membership, shutdown }
     }
 
+    /// Rejects calls that start an agent during a host shutdown, because nothing would stop its tasks.
+    fn ensure_host_is_running(&self) -> Result<(), Status> {
+        if self.shutdown.has_started() {
+            return Err(Status::failed_precondition("the host is shutting down"));
+        }
+        Ok(())
+    }
+
     /// Returns the audit object name for calls that start before the node has a session.
     fn audit_object_name(&self) -> String {
         format!("node {}", self.membership.host.args.node_name())
@@ -69,6 +77,7 @@ impl NodeControl for NodeService {
 
     async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitResponse>, Status> {
         audit::set_object(&request, |_| self.audit_object_name());
+        self.ensure_host_is_running()?;
         // Spawn a task so that a client disconnect cannot leave a partially initialized cluster.
         let (membership, request) = (self.membership.clone(), request.into_inner());
         let task = tokio::spawn(async move { membership.init(request).await });
@@ -78,6 +87,7 @@ impl NodeControl for NodeService {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         audit::set_object(&request, |_| self.audit_object_name());
+        self.ensure_host_is_running()?;
         let (membership, request) = (self.membership.clone(), request.into_inner());
         let task = tokio::spawn(async move { membership.join(request).await });
         let (node_id, role) = task.await.map_err(task_join_error)??;
@@ -99,6 +109,7 @@ impl NodeControl for NodeService {
         request: Request<UnlockRequest>,
     ) -> Result<Response<UnlockResponse>, Status> {
         audit::set_object(&request, |_| self.audit_object_name());
+        self.ensure_host_is_running()?;
         let (membership, key) = (self.membership.clone(), request.into_inner().key);
         let task = tokio::spawn(async move { membership.unlock(&key).await });
         task.await.map_err(task_join_error)??;

@@ -61,6 +61,11 @@ impl Shutdown {
         reports.boxed()
     }
 
+    /// Returns whether the shutdown has started.
+    pub fn has_started(&self) -> bool {
+        self.started.is_completed()
+    }
+
     async fn run(self, member: Option<Member>) {
         let _finished = self.finished.clone().drop_guard();
         tracing::info!("the host is shutting down; stopping all containers");

@@ -60,8 +60,16 @@ impl Containers {
         self.spawn_start(id, start, token);
     }
 
-    /// Returns a `doctor` finding for each container that its restart policy fails to start.
+    /// Returns a `doctor` finding for each container that its restart policy fails to start, or for a host shutdown,
+    /// which prevents all starts.
     pub fn findings(&self) -> Vec<Finding> {
+        if self.inner.host_shutdown.is_cancelled() {
+            return vec![Finding {
+                subject: "host".to_owned(),
+                problem: "'swarmd shutdown' was run, so no container can start".to_owned(),
+                remedy: "unless the host is shutting down, restart swarmd on that node".to_owned(),
+            }];
+        }
         let finding = |container: ContainerState| {
             let attempts = self.entry(&container.id).state.lock().failed_starts;
             let is_retried = self.has_pending_start(&container.id);

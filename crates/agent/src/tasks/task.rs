@@ -261,11 +261,12 @@ impl TaskActor {
     }
 
     /// Returns whether the exit is a successful completion. Many processes exit with code 0 when their node shuts down,
-    /// so such an exit counts as a completion only for jobs.
+    /// so an exit before a reboot counts as a completion only for jobs. A job that the host shutdown stops may not have
+    /// finished its work, so it is not complete, as in a drain.
     fn is_successful_exit(&self, exit: &Exit) -> bool {
         let is_job = self.task.desired_state() == TaskState::Complete;
-        let was_interrupted = exit.node_restarted || self.gate.has_begun();
-        exit.code == 0 && exit.detail.is_none() && (is_job || !was_interrupted)
+        let was_interrupted = self.gate.has_begun() || (exit.node_restarted && !is_job);
+        exit.code == 0 && exit.detail.is_none() && !was_interrupted
     }
 
     /// Returns the desired networks, or `None` if the container is already attached to them.

@@ -61,6 +61,11 @@ impl Layout {
         })
     }
 
+    /// Checks that the settings are compatible with each other, regardless of the host.
+    pub fn validate(requested: Option<Driver>, parent: &str) -> Result<(), DriverError> {
+        Self::select(requested, parent, || Ok(())).map(drop)
+    }
+
     /// Without a requested driver, a parent that is a path selects cgroupfs, because only that driver can use it.
     fn select(
         requested: Option<Driver>,

@@ -29,6 +29,10 @@ impl FromStr for Mirror {
 
     /// Parses `https://HOST[:PORT]`, which mirrors Docker Hub, or `REGISTRY=https://HOST[:PORT]`.
     fn from_str(text: &str) -> Result<Self, String> {
+        // The error omits the value, which contains a password.
+        if text.contains('@') {
+            return Err("expected [REGISTRY=]https://HOST[:PORT] without credentials".to_owned());
+        }
         let (registry, url) = text.split_once('=').unwrap_or((DOCKER_HUB.0, text));
         let (scheme, host) = url.split_once("://").unwrap_or_default();
         let host = host.trim_end_matches('/');

@@ -1,6 +1,7 @@
 //! Validation of settings that the flag parser accepts as plain text, or that depend on each other. Pure.
 
 use swarm_api::{name, resource};
+use swarm_engine::cgroup::driver::Layout;
 use swarm_log_forwarder::DefaultDriver;
 
 use crate::address::{self, AddressError};
@@ -23,6 +24,8 @@ pub fn check(args: &Args) -> Result<(), Violation> {
     rule("log-opt", DefaultDriver::new(&args.log_driver, args.log_opt.iter().cloned().collect()))?;
     rule("node-generic-resource", resource::parse_advertised(&args.node_generic_resource))?;
     rule("label", check_label_size(&args.labels))?;
+    let cgroup_driver = args.runtime.to_config().cgroup_driver;
+    rule("cgroup-parent", Layout::validate(cgroup_driver, &args.cgroup_parent))?;
     if let Some(hostname) = &args.hostname {
         rule("hostname", name::validate_node_hostname(hostname))?;
     }

@@ -79,6 +79,8 @@ fn errors_name_the_file_and_line() {
         ("listen-addr = '0.0.0.0:99999'", "c.toml:2: invalid listen-addr: invalid port"),
         ("metrics-token-file = '/t'", "c.toml:2: invalid metrics-token-file: "),
         ("default-ulimit = ['nofile=2:1']", "c.toml:2: invalid default-ulimit: "),
+        ("registry-mirror = ['https://u:secret@a']", "c.toml:2: invalid registry-mirror: "),
+        ("cgroup-parent = '/a'\ncgroup-driver = 'systemd'", "c.toml:2: invalid cgroup-parent: "),
         ("dns-search = ['a b']", "c.toml:2: invalid dns-search: "),
         ("https-proxy = 'ftp://u:secret@a'", "c.toml:2: invalid https-proxy: expected http"),
     ];
@@ -125,4 +127,11 @@ https-proxy = "http://proxy:3128"
     for invalid in ["[]", "{", r#"{"labels": "a=b"}"#] {
         docker::convert(invalid).unwrap_err();
     }
+}
+
+#[test]
+fn import_warns_about_proxy_credentials() {
+    let json = r#"{"proxies": {"https-proxy": "http://u:secret@proxy:3128"}}"#;
+    let warnings = docker::convert(json).unwrap().warnings.concat();
+    assert!(warnings.contains("0600") && !warnings.contains("secret"), "{warnings}");
 }

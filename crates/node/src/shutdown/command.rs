@@ -84,7 +84,9 @@ async fn stop_containers(
             return Ok(last);
         }
         if !args.run_dir.exists() {
-            // No daemon has run since the host booted.
+            // No daemon has run since the host booted, or it uses another directory.
+            let run_dir = args.run_dir.display();
+            tracing::warn!(%run_dir, "found no containers: the run directory does not exist");
             return Ok(ShutdownProgress::default());
         }
         // A daemon that is starting or exiting holds the lock but does not listen.

@@ -177,3 +177,18 @@ async fn host_shutdown_reports_stopping_before_stop_and_is_not_a_failure() {
     cancel.cancel();
     actor.await.unwrap();
 }
+
+#[tokio::test]
+async fn job_stopped_by_host_shutdown_is_not_complete() {
+    let dir = tempfile::tempdir().unwrap();
+    let status_queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+    let (fake, gate) = (Arc::new(FakeController::default()), ShutdownGate::default());
+    let job = Task { desired_state: TaskState::Complete.into(), ..task(&[]) };
+    let (_commands, receiver) = watch::channel(TaskCommand::Run(Box::new(job.clone())));
+    let actor = TaskActor::new(job, fake, receiver, status_queue, CancellationToken::new());
+    let actor = actor.with_shutdown_gate(gate.clone());
+    let exit = Exit { code: 0, detail: None, node_restarted: false };
+    assert!(actor.is_successful_exit(&exit));
+    gate.begin(std::collections::BTreeSet::new());
+    assert!(!actor.is_successful_exit(&exit));
+}

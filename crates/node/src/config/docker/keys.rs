@@ -114,7 +114,7 @@ pub fn convert(name: &str, value: Value) -> Result<Vec<Outcome>> {
         "default-network-opts" => vec![network_options(from_value(value)?)],
         "default-ulimits" => vec![ulimits(from_value(value)?)],
         "host-gateway-ips" => host_gateways(from_value(value)?),
-        "proxies" => from_value::<Map<String>>(value)?.into_iter().map(proxy).collect(),
+        "proxies" => from_value::<Map<String>>(value)?.into_iter().flat_map(proxy).collect(),
         "exec-opts" => from_value::<Strings>(value)?.iter().map(|o| exec_option(o)).collect(),
         "hosts" => hosts(&from_value::<Strings>(value)?),
         "metrics-addr" => metrics_address(&from_value::<String>(value)?),
@@ -181,12 +181,15 @@ fn host_gateways(addresses: Strings) -> Vec<Outcome> {
     addresses.into_iter().enumerate().map(convert).collect()
 }
 
-fn proxy((key, value): (String, String)) -> Outcome {
-    match key.as_str() {
+fn proxy((key, value): (String, String)) -> Vec<Outcome> {
+    let has_credentials = value.contains('@');
+    let outcome = match key.as_str() {
         _ if value.is_empty() => Outcome::Skipped(format!("{key}: the value selects the default")),
         "http-proxy" | "https-proxy" | "no-proxy" => setting(&key, value),
         _ => Outcome::Skipped(format!("{key}: {NO_EQUIVALENT}")),
-    }
+    };
+    let note = format!("{key} contains credentials; set the mode of the file to 0600");
+    std::iter::once(outcome).chain(has_credentials.then_some(Outcome::Note(note))).collect()
 }
 
 fn exec_option(option: &str) -> Outcome {
