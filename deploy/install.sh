@@ -9,6 +9,8 @@
 #
 # --uninstall stops the systemd service and removes the installed files. It does not stop containers or delete data.
 set -eu
+# The created directories must be accessible to all users.
+umask 022
 script_dir=$(cd "$(dirname "$0")" && pwd)
 root=${DESTDIR:-}
 prefix=/usr/local
@@ -68,7 +70,7 @@ remove_docker_stub() {
 }
 
 install_all() {
-    [ -x "$script_dir/bin/swarmd" ] ||
+    [ -f "$script_dir/bin/swarmd" ] ||
         fail "$script_dir/bin/swarmd not found; extract an archive built by 'cargo xtask package' and run its install.sh"
     cd "$script_dir"
     created=$(missing_directories "$prefix/share/swarm")
@@ -77,7 +79,8 @@ install_all() {
     install_file 0755 install.sh "$prefix/share/swarm/install.sh"
     find bin share -type f | while read -r file; do
         mode=0644
-        [ ! -x "$file" ] || mode=0755
+        # `test -x` is always false on a noexec mount, such as /tmp on a hardened host.
+        [ -z "$(find "$file" -perm -100)" ] || mode=0755
         install_file "$mode" "$file" "$prefix/$file"
     done
     install_firewall_file ufw-profile /etc/ufw/applications.d/swarmd

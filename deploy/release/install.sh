@@ -135,7 +135,8 @@ fetch_verified() {
 }
 
 install_deb() {
-    DEBIAN_FRONTEND=noninteractive apt-get install --yes -o APT::Sandbox::User=root "$file"
+    DEBIAN_FRONTEND=noninteractive apt-get install --yes -o APT::Sandbox::User=root \
+        -o DPkg::Lock::Timeout=120 "$file"
 }
 
 install_rpm() {
@@ -169,6 +170,7 @@ install_client() {
 }
 
 main() {
+    umask 022
     parse_arguments "$@"
     [ -n "$format" ] || format=$(detect_format)
     select_pattern

@@ -4,15 +4,19 @@ use tempfile::TempDir;
 
 use super::run_script;
 
-/// Serves the release in a private network namespace, and pipes the script into a shell.
+/// Serves the release in a private network namespace, and pipes the script into a shell on a hardened host.
 pub fn installs_archive_from_url(staging: &TempDir) {
     let script = r#"
-        unshare --net --pid --fork sh -ec '
+        unshare --net --mount --pid --fork sh -ec '
             ip link set lo up
             busybox httpd -p 127.0.0.1:80 -h out
+            mkdir noexec && mount -n -t tmpfs -o noexec tmp noexec
+            export TMPDIR=$PWD/noexec
+            umask 077
             export no_proxy=127.0.0.1 DESTDIR=$PWD/host PREFIX=/opt/swarm
             cat out/install.sh | sh -s http://127.0.0.1/'
         test -x host/opt/swarm/bin/docker
+        test "$(stat -c %a host/opt/swarm/bin)" = 755
         host/opt/swarm/bin/swarmctl --version
         cat host/etc/systemd/system/swarmd.service"#;
     let output = run_script(staging, script).ok();

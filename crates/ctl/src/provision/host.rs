@@ -142,6 +142,11 @@ impl Host {
         result.map(drop).map_err(|error| anyhow!("{error:#}; run the command again"))
     }
 
+    /// Closes the connection, and waits until the script has reverted its uncommitted changes.
+    pub async fn close(mut self) {
+        self.session.close().await;
+    }
+
     /// Reverts the changes and returns `error`, extended with the resulting state of the host.
     pub async fn revert(mut self, error: Error) -> Error {
         let outcome = match self.session.close().await {

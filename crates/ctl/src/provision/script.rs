@@ -37,6 +37,16 @@ mod tests {
     }
 
     #[test]
+    fn existing_membership_is_not_marked_for_revert() {
+        for (state, expected) in [("inactive", "joined=1\n"), ("active", "joined=\n")] {
+            let steps = "join_cluster token >/dev/null; echo \"joined=$joined\"";
+            let script = format!("{INSTALL}\nctl() {{ echo {state}; }}\n{steps}");
+            let output = Command::new("sh").args(["-c", &script]).output().unwrap();
+            assert_eq!(output.stdout, expected.as_bytes(), "{state}");
+        }
+    }
+
+    #[test]
     fn arguments_are_passed_verbatim() {
         let argument = "a 'b' \"$(c)\"; \\d `e`";
         let line = command_line(&["printf", "%s", argument]).unwrap();

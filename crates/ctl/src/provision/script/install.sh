@@ -40,16 +40,20 @@ verify_package() {
     [ "${actual%% *}" = "$1" ] || fail "the package has the SHA-256 checksum ${actual%% *}, expected $1"
 }
 
-install_deb() {
-    installed=deb
-    # Exit code 2 includes a locked database, which is common while a new machine runs its automatic updates.
+# Runs dpkg, and prints its output only if it fails.
+run_dpkg() {
+    # Exit code 2 includes a locked database, which is common while a machine runs its automatic updates.
     for attempt in $(seq 60); do
-        DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install "$staging/package" >"$staging/output" 2>&1
-        code=$?
-        [ "$code" = 2 ] || break
+        dpkg_output=$(DEBIAN_FRONTEND=noninteractive dpkg "$@" 2>&1) && return
+        [ "$?" = 2 ] || break
         sleep 2
     done
-    [ "$code" = 0 ] || fail "$(cat "$staging/output")"
+    fail "$dpkg_output"
+}
+
+install_deb() {
+    installed=deb
+    run_dpkg --force-confold --install "$staging/package"
 }
 
 install_rpm() {
@@ -100,10 +104,18 @@ start_in_background() {
     done
 }
 
+# Must precede joining or creating a cluster. A daemon that was just started can resume a membership from a configured
+# state directory, and `revert` must never end that membership.
+expect_membership() {
+    state=$(ctl info --format '{{.State}}') || return
+    [ "$state" = inactive ] || fail "swarmd on this host is already a member of a cluster (state: $state)" || return
+    joined=1
+}
+
 # Arguments: the token, followed by the arguments of `swarmctl join`. printf is a shell builtin, so the token does not
 # appear in the arguments of any process.
 join_cluster() {
-    joined=1
+    expect_membership || return
     token=$1
     shift
     printf '%s\n' "$token" | ctl join --token-file - "$@"

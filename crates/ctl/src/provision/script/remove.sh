@@ -64,10 +64,11 @@ installation_format() {
     fi
 }
 
-# Removes the package, and the state directory unless it contains volumes, which are printed.
+# Removes the package, and the default state directory if the daemon uses it and has no volumes. Prints what is kept.
 uninstall() {
     format=$(installation_format) || fail "$format" || return
     volumes=$(ctl volume ls --local --quiet) || return
+    state_dir=$(ctl info --format '{{.DockerRootDir}}') || return
     stop_daemon || return
     started='' enabled=''
     # Helper processes outlive the daemon.
@@ -76,10 +77,15 @@ uninstall() {
     done
     case $format in
     tar) output=$(sh /usr/local/share/swarm/install.sh --uninstall 2>&1) ;;
-    deb) output=$(dpkg --purge swarmd 2>&1) ;;
+    deb) output=$(run_dpkg --purge swarmd) ;;
     rpm) output=$(rpm --erase swarmd 2>&1) ;;
     esac || fail "$output" || return
     remove_paths /run/swarmd "$daemon_log" "$sudo_rule" || return
-    [ -n "$volumes" ] || remove_paths /var/lib/swarmd || return
-    echo "$volumes"
+    if [ -n "$volumes" ]; then
+        echo "$state_dir contains volumes and was not deleted"
+    elif [ "$state_dir" != /var/lib/swarmd ]; then
+        echo "$state_dir is not the default state directory and was not deleted"
+    else
+        remove_paths /var/lib/swarmd
+    fi
 }

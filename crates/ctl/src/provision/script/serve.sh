@@ -38,11 +38,6 @@ receive_package() {
     verify_package "$3"
 }
 
-# Announces that the client creates a cluster through another connection.
-expect_init() {
-    joined=1
-}
-
 # Lets the sudo user connect to the daemon without a password.
 grant_access() {
     case $SUDO_USER in
@@ -71,7 +66,16 @@ revert() {
     [ -z "$started$installed" ] || [ "$forwarding" != 0 ] || echo 0 >"$forwarding_setting"
     [ -z "$enabled" ] || systemctl --quiet disable swarmd.service || result=1
     case $installed in
-    deb) if [ -n "$package_was_known" ]; then dpkg --remove swarmd; else dpkg --purge swarmd; fi ;;
+    deb)
+        # After a failed installation, the database can still be locked, but there is nothing to remove.
+        if ! dpkg-query --listfiles swarmd 2>&1; then
+            :
+        elif [ -n "$package_was_known" ]; then
+            run_dpkg --remove swarmd
+        else
+            run_dpkg --purge swarmd
+        fi
+        ;;
     rpm) ! rpm --query swarmd || rpm --erase swarmd ;;
     tar)
         [ ! -f /usr/local/share/swarm/installed-files ] || sh "$staging"/tree/*/install.sh --uninstall &&

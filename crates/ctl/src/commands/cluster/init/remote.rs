@@ -101,7 +101,7 @@ async fn prepare(
         Some(_) => bail!("the host is a worker of a cluster: run 'swarmctl leave' on it first"),
         None => {
             host.install(&facts, packages, ports(flags)?, status).await?;
-            host.call("create the cluster", &["expect_init"]).await?;
+            host.call("create the cluster", &["expect_membership"]).await?;
         }
     }
     if flags.remote.grant_access && facts.uses_sudo {

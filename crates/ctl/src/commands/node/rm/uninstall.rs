@@ -37,9 +37,12 @@ impl Uninstaller<'_> {
         let (destination, named) = self.resolve(reference).await?;
         let login = self.login.connect(&destination).await;
         let mut host = login.with_context(|| destination.to_string())?;
-        let result = self.remove_from(&mut host, named).await;
-        let result = result.and(host.commit().await);
-        result.with_context(|| destination.to_string())
+        if let Err(error) = self.remove_from(&mut host, named).await {
+            // Stops and disables the daemon again if it was started only for this command.
+            host.close().await;
+            return Err(error.context(destination.to_string()));
+        }
+        host.commit().await.with_context(|| destination.to_string())
     }
 
     async fn resolve(&self, reference: &str) -> Result<(Destination, Option<Node>)> {
@@ -65,7 +68,7 @@ impl Uninstaller<'_> {
         }
         let is_last = nodes.len() == 1 && node.is_some();
         if let Some(node) = &node {
-            self.release(node, is_last).await?;
+            self.release(host, node, is_last).await?;
         }
         if facts.is_installed {
             // Leaving releases the default network only if no container uses it.
@@ -74,11 +77,11 @@ impl Uninstaller<'_> {
         if facts.membership.is_some() {
             host.call("leave the cluster", &["ctl", "leave", "--force"]).await?;
         }
-        if facts.is_installed && !host.call("uninstall swarmd", &["uninstall"]).await?.is_empty() {
-            output::diagnostic(format_args!(
-                "{}: /var/lib/swarmd contains volumes and was not deleted",
-                host.destination
-            ));
+        if facts.is_installed {
+            let notice = host.call("uninstall swarmd", &["uninstall"]).await?;
+            if !notice.is_empty() {
+                output::diagnostic(format_args!("{}: {notice}", host.destination));
+            }
         }
         if let Some(node) = node.filter(|_| !is_last) {
             call!(self.client, remove_node, RemoveNodeRequest { node: node.id, force: true })?;
@@ -107,6 +110,9 @@ impl Uninstaller<'_> {
                 is_at_destination && is_named && node.is_down() && node.hostname() == facts.hostname
             }),
         };
+        if let Some(node) = node.filter(|_| named.is_none()) {
+            check_destination(node, &destination.to_string(), nodes)?;
+        }
         if let Some(named) = named.filter(|named| node.is_none_or(|node| node.id != named.id)) {
             bail!("this host does not run node {}: specify it as USER@HOST", named.hostname());
         }
@@ -114,7 +120,7 @@ impl Uninstaller<'_> {
     }
 
     /// Moves the tasks and the manager role off the node.
-    async fn release(&self, node: &Node, is_last: bool) -> Result<()> {
+    async fn release(&self, host: &mut Host, node: &Node, is_last: bool) -> Result<()> {
         let (client, name) = (self.client, node.hostname());
         if is_last {
             ensure!(self.force, "{name} is the last node: use --force to delete the cluster");
@@ -133,6 +139,8 @@ impl Uninstaller<'_> {
             self.check_volumes(node).await?;
         }
         if node.role() == NodeRole::Manager || node.desired_role() == NodeRole::Manager {
+            // Restarts the idle timeout of the script, which is too short for both a drain and a demotion.
+            host.call("demote the node", &["true"]).await?;
             role::change_and_wait(client, &node.id, NodeRole::Worker).await?;
         }
         Ok(())
@@ -166,6 +174,43 @@ async fn inspect(host: &mut Host) -> Result<Facts> {
     host.facts().await
 }
 
+/// Fails if the host reports the ID of `node` although `destination` belongs to another node. A compromised host could
+/// otherwise have any node removed in its place.
+fn check_destination(node: &Node, destination: &str, nodes: &[Node]) -> Result<()> {
+    let has_destination =
+        |node: &Node| recorded_destination(node).is_some_and(|d| d == destination);
+    match nodes.iter().find(|other| has_destination(other)) {
+        Some(owner) if !has_destination(node) => bail!(
+            "the host reports that it is node {} ({}), but this destination belongs to node {}: \
+             remove that node with 'swarmctl node rm --force'",
+            node.id,
+            node.hostname(),
+            owner.id
+        ),
+        _ => Ok(()),
+    }
+}
+
 fn recorded_destination(node: &Node) -> Option<&String> {
     node.spec.as_ref()?.annotations.as_ref()?.labels.get(DESTINATION_LABEL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: &str) -> Node {
+        let mut node = Node { id: id.into(), ..Default::default() };
+        let annotations = node.spec.get_or_insert_default().annotations.get_or_insert_default();
+        annotations.labels.insert(DESTINATION_LABEL.to_owned(), format!("root@{id}"));
+        node
+    }
+
+    #[test]
+    fn rejects_host_that_reports_another_node() {
+        let nodes = [node("m1"), node("w1")];
+        assert!(check_destination(&nodes[0], "root@w1", &nodes).is_err());
+        assert!(check_destination(&nodes[1], "root@w1", &nodes).is_ok());
+        assert!(check_destination(&nodes[1], "admin@w1", &nodes).is_ok());
+    }
 }
