@@ -50,6 +50,10 @@ impl FromStr for Destination {
 
     fn from_str(text: &str) -> Result<Self, InvalidDestination> {
         let authority = text.strip_prefix("ssh://").unwrap_or(text);
+        // A destination can come from a node label, and OpenSSH before 9.6 passes it to the shell of a `ProxyCommand` unquoted.
+        if !authority.chars().all(|c| c.is_alphanumeric() || "@:[]._-+%=,/".contains(c)) {
+            return Err(InvalidDestination(text.to_owned()));
+        }
         match format!("ssh://{authority}").parse::<Endpoint>() {
             Ok(Endpoint::Ssh { login, port, socket }) if socket == Path::new(DEFAULT_SOCKET) => {
                 Ok(Self { login, port })
@@ -81,6 +85,9 @@ mod tests {
             assert_eq!(text.parse::<Destination>().unwrap().to_string(), expected);
         }
         for text in ["", "-oProxyCommand=x", "me@-x", "me@", "a b", "m1/path", "tcp://m1", "m1:x"] {
+            assert!(text.parse::<Destination>().is_err(), "{text}");
+        }
+        for text in ["a;id@m1", "me@m1$(id)", "me@`id`"] {
             assert!(text.parse::<Destination>().is_err(), "{text}");
         }
     }
