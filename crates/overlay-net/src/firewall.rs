@@ -32,6 +32,9 @@ use crate::netlink::message::Socket;
 const FORWARD_CHAIN: &str = "SWARMD-FORWARD";
 /// Chain for the administrator's rules. It is evaluated before the accept rules and is never modified.
 const USER_CHAIN: &str = "SWARMD-USER";
+/// Docker's chain that drops packets to its bridges. Before version 28, Docker applies it only to its own containers, and
+/// relies on the drop policy for all other senders.
+const DOCKER_ISOLATION_CHAIN: &str = "DOCKER-ISOLATION-STAGE-2";
 /// Name of firewalld's table, and prefix of the tables that it uses while reloading or in panic mode.
 const FIREWALLD_TABLE: &str = "firewalld";
 /// The firewalld zone of the uplinks.

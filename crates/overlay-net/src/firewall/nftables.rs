@@ -1,7 +1,7 @@
 //! Encodes an edit as an nftables transaction.
 
 use super::plan::{Edit, Goal};
-use super::{FORWARD_CHAIN, USER_CHAIN};
+use super::{DOCKER_ISOLATION_CHAIN, FORWARD_CHAIN, USER_CHAIN};
 use crate::naming::UPLINK_PREFIX;
 use crate::netfilter::batch::Batch;
 use crate::netfilter::batch::third_party::{Position, ThirdPartyBatch};
@@ -13,11 +13,11 @@ pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
         batch.delete_rule(chain, *handle);
     }
     match &edit.goal {
-        Goal::Install { jumps, .. } => {
+        Goal::Install { jumps, isolates_docker, .. } => {
             batch.add_chain(USER_CHAIN);
             batch.add_chain(FORWARD_CHAIN);
             batch.flush_chain(FORWARD_CHAIN);
-            for rule in forward_rules(edit.is_iptables) {
+            for rule in forward_rules(edit.is_iptables, *isolates_docker) {
                 batch.add_rule(FORWARD_CHAIN, Position::Last, &rule);
             }
             for jump in jumps {
@@ -40,14 +40,15 @@ pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
 }
 
 /// Returns the rules of [`FORWARD_CHAIN`]. `program` has the same rules in `iptables` syntax.
-fn forward_rules(is_iptables: bool) -> Vec<Rule> {
+fn forward_rules(is_iptables: bool, isolates_docker: bool) -> Vec<Rule> {
     let outbound = || Rule::new().iifname_prefix(UPLINK_PREFIX);
     let inbound = || Rule::new().oifname_prefix(UPLINK_PREFIX);
-    let mut rules = vec![
-        outbound().counter().jump(USER_CHAIN),
-        inbound().counter().jump(USER_CHAIN),
-        outbound().counter().accept(),
-    ];
+    let mut rules =
+        vec![outbound().counter().jump(USER_CHAIN), inbound().counter().jump(USER_CHAIN)];
+    if isolates_docker {
+        rules.push(outbound().counter().jump(DOCKER_ISOLATION_CHAIN));
+    }
+    rules.push(outbound().counter().accept());
     if is_iptables {
         rules.push(inbound().xt_established_or_dnat().counter().accept());
     } else {

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use super::{FIREWALLD_TABLE, FIREWALLD_ZONE, FORWARD_CHAIN, USER_CHAIN};
+use super::{DOCKER_ISOLATION_CHAIN, FIREWALLD_TABLE, FIREWALLD_ZONE, FORWARD_CHAIN, USER_CHAIN};
 use crate::naming;
 use crate::netfilter::filter::verdict::{Connection, Interface, Packet, Uncertain};
 use crate::netfilter::filter::{Backend, Rule, Table, Verdict};
@@ -48,7 +48,7 @@ pub(super) struct Edit {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
     /// Writes the accept rules and inserts the jumps to them.
-    Install { jumps: Vec<Jump>, adds_user_chain: bool },
+    Install { jumps: Vec<Jump>, adds_user_chain: bool, isolates_docker: bool },
     /// Deletes the accept rules.
     Remove { deletes_user_chain: bool },
 }
@@ -117,9 +117,15 @@ pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
         return (is_blocked && table.name == FIREWALLD_TABLE).then_some(Action::JoinZone);
     }
     let has_user_chain = table.chains.contains_key(USER_CHAIN);
+    // The isolation would block all outbound traffic if the host's external interface is one of Docker's bridges.
+    let isolates_docker = table.chains.contains_key(DOCKER_ISOLATION_CHAIN)
+        && !packets.iter().any(|packet| table.has_drop_rule(DOCKER_ISOLATION_CHAIN, packet));
     // A missing accept rule is detected by its effect.
-    let targets = table.rules(FORWARD_CHAIN).iter().filter_map(Rule::jump_target);
-    let is_complete = targets.filter(|target| *target == USER_CHAIN).count() == USER_JUMPS;
+    let count_jumps = |target: &str| {
+        table.rules(FORWARD_CHAIN).iter().filter(|rule| rule.jump_target() == Some(target)).count()
+    };
+    let is_complete = count_jumps(USER_CHAIN) == USER_JUMPS
+        && count_jumps(DOCKER_ISOLATION_CHAIN) == usize::from(isolates_docker);
     let needs_jump = |chain: &&str| {
         let is_installed = is_complete && table.rules(chain).iter().any(is_own_jump);
         (has_user_chain && !is_installed) || packets.iter().any(|packet| drops(chain, packet))
@@ -133,7 +139,8 @@ pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
         return None;
     }
     let jumps = chains.iter().map(|chain| new_jump(table, chain)).collect();
-    Some(edit(table, &chains, Goal::Install { jumps, adds_user_chain: !has_user_chain }))
+    let goal = Goal::Install { jumps, adds_user_chain: !has_user_chain, isolates_docker };
+    Some(edit(table, &chains, goal))
 }
 
 /// Returns the change that undoes [`allow`]. The administrator's rules are kept.

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::plan::{Edit, Goal};
-use super::{FIREWALLD_ZONE, FORWARD_CHAIN, USER_CHAIN};
+use super::{DOCKER_ISOLATION_CHAIN, FIREWALLD_ZONE, FORWARD_CHAIN, USER_CHAIN};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::naming::UPLINK_PREFIX;
@@ -54,12 +54,18 @@ fn restore_script(edit: &Edit) -> String {
     let mut lines = vec![format!("*{}", edit.table), format!(":{FORWARD_CHAIN} - [0:0]")];
     lines.extend(edit.old_jumps.iter().map(|(chain, _)| format!("-D {chain} -j {FORWARD_CHAIN}")));
     match &edit.goal {
-        Goal::Install { jumps, adds_user_chain } => {
+        Goal::Install { jumps, adds_user_chain, isolates_docker } => {
             lines.extend(adds_user_chain.then(|| format!("-N {USER_CHAIN}")));
             let states = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT";
             lines.extend([
                 format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -j {USER_CHAIN}"),
                 format!("-A {FORWARD_CHAIN} -o {UPLINK_PREFIX}+ -j {USER_CHAIN}"),
+            ]);
+            if *isolates_docker {
+                let target = DOCKER_ISOLATION_CHAIN;
+                lines.push(format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -j {target}"));
+            }
+            lines.extend([
                 format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -j ACCEPT"),
                 format!("-A {FORWARD_CHAIN} -o {UPLINK_PREFIX}+ {states} -j ACCEPT"),
             ]);

@@ -82,6 +82,10 @@ impl HostRules {
         batch.add_elements(GATEWAYS_SET, &gateways.collect::<Vec<_>>());
         for (chain, hook) in [("prerouting", PREROUTING), ("output", OUTPUT)] {
             batch.add_chain(chain, Some(hook));
+            if chain == "prerouting" {
+                // A neighbor can send packets to 127.0.0.1. The kernel drops them only if they are not translated.
+                batch.add_rule(chain, &Rule::new().daddr_in_subnet(uplink::LOOPBACK).accept());
+            }
             let to_host = || Rule::new().daddr_is_local();
             let dnat_published = |rule: Rule, map| {
                 rule.load_from_map(map).ct_timeout(MAX_IDLE_POLICY).dnat_to_loaded(true)

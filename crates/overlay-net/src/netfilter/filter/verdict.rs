@@ -74,6 +74,12 @@ impl Table {
         let has_drop_policy = self.chains.get(chain).is_some_and(|chain| chain.has_drop_policy);
         !exits.accepts && (has_drop_policy || !exits.returns)
     }
+
+    /// Returns whether `chain` has a drop rule that is certain to match `packet`, even if the rule is selective.
+    pub fn has_drop_rule(&self, chain: &str, packet: &Packet) -> bool {
+        let mut rules = self.rules(chain).iter();
+        rules.any(|rule| rule.verdict == Some(Verdict::Drop) && packet.matches(rule) == Some(true))
+    }
 }
 
 impl<'a> Evaluation<'a> {

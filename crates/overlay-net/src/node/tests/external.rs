@@ -180,6 +180,12 @@ async fn host_ports_preserve_source_and_honor_host_ip() {
     cluster.hosts[0].net.delete_sandbox("c10").await.unwrap();
     let err = request_tcp(client, (underlay_address(0), 8080)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::ConnectionRefused, "{err}");
+    // A neighbor cannot reach a loopback port by routing 127.0.0.1 through the host.
+    run_command(client, "ip address flush dev lo").await;
+    run_command(client, "sysctl -qw net.ipv4.conf.all.route_localnet=1").await;
+    run_command(client, "ip route add 127.0.0.1 via 192.0.2.1").await;
+    let err = request_tcp(client, (Ipv4Addr::LOCALHOST, 8081)).await.unwrap_err();
+    assert_eq!(err.kind(), ErrorKind::TimedOut, "{err}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -77,6 +77,26 @@ async fn iptables_rules_are_added_after_docker_repaired_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn docker_bridges_stay_isolated_unless_one_is_the_external_interface() {
+    let chain = "DOCKER-ISOLATION-STAGE-2";
+    for tool in IPTABLES {
+        let cluster = TestCluster::new(1).await;
+        let Host { ns, net, .. } = &cluster.hosts[0];
+        shell(ns, &format!("{tool} -P FORWARD DROP")).await;
+        let container = create_workload(&cluster).await;
+        shell(ns, &format!("{tool} -N {chain}; {tool} -A {chain} -o docker0 -j DROP")).await;
+        net.repair().await;
+        let rules = shell(ns, &format!("{tool} -S SWARMD-FORWARD")).await;
+        let expected = format!("-i su+ -j {chain}\n-A SWARMD-FORWARD -i su+ -j ACCEPT\n");
+        assert!(rules.contains(&expected), "{rules}");
+        assert_connectivity(&cluster, &container).await;
+        shell(ns, &format!("{tool} -A {chain} -o eth+ -j DROP")).await;
+        net.repair().await;
+        assert_connectivity(&cluster, &container).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn user_chain_applies_on_host_without_firewall() {
     for tool in IPTABLES {
         let cluster = TestCluster::new(1).await;
