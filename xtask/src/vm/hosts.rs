@@ -107,7 +107,7 @@ fn parse(args: &[String]) -> Result<Options> {
 /// Builds the Debian package in `output` and returns its path.
 fn build_package(bin_dir: &Path, output: &Path) -> Result<PathBuf> {
     let (from, to) = (bin_dir.to_string_lossy(), output.to_string_lossy());
-    let args = ["--bin-dir", &from, "--output", &to, "--format", "deb", "--compression", "0"];
+    let args = ["--bin-dir", &from, "--output", &to, "--format", "deb", "--compression", "1"];
     package::run(&args.map(str::to_owned))?;
     let mut files = fs::read_dir(output)?.flatten().map(|entry| entry.path());
     let package = files.find(|path| path.extension().is_some_and(|extension| extension == "deb"));

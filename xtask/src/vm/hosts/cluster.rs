@@ -77,7 +77,9 @@ impl Cluster {
 
     /// Creates the cluster and the workstation's context.
     pub fn init(&self) -> Result<()> {
-        process::run(self.swarmctl("init admin@vm1 --package").arg(&self.package))
+        // With the default heartbeat, a busy emulator would be considered down.
+        let mut init = self.swarmctl("init admin@vm1 --dispatcher-heartbeat 15s --package");
+        process::run(init.arg(&self.package))
     }
 
     /// Adds the second machine as a worker.

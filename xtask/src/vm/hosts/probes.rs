@@ -9,7 +9,7 @@ use super::report::{Report, eventually};
 use super::server::Server;
 
 /// Memory limit of every probe, in bytes.
-pub const MEMORY_LIMIT: u64 = 64 << 20;
+const MEMORY_LIMIT: u64 = 64 << 20;
 const PIDS_LIMIT: u64 = 100;
 /// Port of the stack's `web` service in the routing mesh.
 const INGRESS_PORT: u16 = 8000;

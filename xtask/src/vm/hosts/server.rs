@@ -16,7 +16,7 @@ use crate::vm::machine::EMULATOR;
 
 /// Kernel parameters. The second line only allows for the slowness of emulation.
 const KERNEL_PARAMETERS: &str = "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=-1 net.ifnames=0 \
-    mitigations=off cryptomgr.notests systemd.default_timeout_start_sec=600";
+    mitigations=off cryptomgr.notests no_timer_check systemd.default_timeout_start_sec=600";
 
 /// A machine and its disk, which is deleted on drop.
 pub struct Server {

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::cluster::Cluster;
-use super::probes::{self, MEMORY_LIMIT, Probe};
+use super::probes::{self, Probe};
 use super::report::{Report, eventually};
 use super::server::Server;
 use crate::process;
@@ -20,7 +20,7 @@ const SHORTEN_WATCHDOG: &str = r"
 /// Runs the checks on the manager. A worker that is unresponsive for a long time would have its tasks replaced.
 pub fn check(cluster: &Cluster, report: &Report) {
     let server = cluster.manager();
-    report.check("containers run in systemd scopes with their limits", || check_scope(server));
+    report.check("containers run in delegated systemd scopes", || check_scope(server));
     let check_harmless = |name: &str, action: &dyn Fn() -> Result<()>| {
         report.check(&format!("{name}, and containers and limits are unchanged"), || {
             let before = probes::statuses(cluster, server)?;
@@ -46,11 +46,11 @@ fn check_scope(server: &Server) -> Result<()> {
     let properties = server.run(&format!(
         "pid=$(swarmctl inspect --format '{{{{.State.Pid}}}}' {})
         unit=$(ps -ww -o unit= $pid)
-        echo $unit; cat /sys/fs/cgroup$(cut -d: -f3 /proc/$pid/cgroup)/memory.max",
+        echo $unit; systemctl show --value --property Delegate $unit",
         Probe::Bridge.name(server)
     ))?;
-    let is_expected = properties.ends_with(&format!(".scope\n{MEMORY_LIMIT}"));
-    ensure!(is_expected, "the unit and its memory limit are {properties:?}");
+    let is_expected = properties.ends_with(".scope\nyes");
+    ensure!(is_expected, "the unit and its Delegate property are {properties:?}");
     Ok(())
 }
 
