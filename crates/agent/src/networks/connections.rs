@@ -21,6 +21,9 @@ const EXPOSED_LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_QUIET_CHECKS: u32 = 6;
 /// Duration after which unchanged connections are considered idle keep-alive connections that clients will reopen.
 const IDLE_THRESHOLD: Duration = Duration::from_millis(400);
+/// Quiet period of a task whose accept queue has overflowed. A client retransmits a dropped SYN after one second (RFC 6298),
+/// and connection tracking sends it to the same task.
+const SYN_RETRANSMISSION_WAIT: Duration = Duration::from_millis(1300);
 /// Timeout for open connections to be served.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for sent data to be acknowledged. Allows a few retransmissions.
@@ -84,15 +87,20 @@ impl<'a> ConnectionMonitor<'a> {
         let mut quiet = QuietPeriod::default();
         let is_served = move || {
             quiet.observe(TcpCounters::read(), Instant::now())
-                // The kernel counters exclude half-open connections. Check them last, because listing sockets is slow.
-                && !PendingIo::read().has_half_open
+                // The kernel counters exclude these connections. Check them last, because listing sockets is slow.
+                && !has_waiting_client(
+                    &sock_diag::connected_tcp().unwrap_or_default(),
+                    &listening_ports().unwrap_or_default(),
+                )
         };
         self.poll_until(SERVE_TIMEOUT, is_served).await;
     }
 
     /// Waits until all data sent by the task is acknowledged. The kernel discards pending data when the network is removed.
     pub async fn wait_until_acked(&self) {
-        self.poll_until(SEND_TIMEOUT, || !PendingIo::read().has_unacked_data).await;
+        let is_acked =
+            || !sock_diag::connected_tcp().unwrap_or_default().iter().any(has_unacked_data);
+        self.poll_until(SEND_TIMEOUT, is_acked).await;
     }
 
     /// Polls `condition` on a thread in the task's network namespace until it returns `true`.
@@ -128,30 +136,39 @@ struct TcpCounters {
     accepted: u64,
     /// Number of established connections, inbound and outbound.
     established: u64,
+    /// Number of SYNs that listeners have dropped, usually because the accept queue was full.
+    dropped: u64,
 }
 
 impl TcpCounters {
     /// Reads the counters of the calling thread's namespace.
     fn read() -> Self {
-        std::fs::read_to_string("/proc/thread-self/net/snmp")
-            .ok()
-            .and_then(|text| Self::parse(&text))
-            .unwrap_or_default()
+        let read = |name| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
+        Self::parse(&read("snmp").unwrap_or_default(), &read("netstat").unwrap_or_default())
     }
 
-    /// Parses `/proc/net/snmp`, which has a line of names and a line of values for each protocol.
-    fn parse(text: &str) -> Option<Self> {
-        let mut lines = text.lines().filter_map(|line| line.strip_prefix("Tcp: "));
-        let (names, values) = (lines.next()?.split(' '), lines.next()?.split(' '));
-        let mut counters = Self::default();
-        for (name, value) in names.zip(values) {
-            match name {
-                "PassiveOpens" => counters.accepted = value.parse().ok()?,
-                "CurrEstab" => counters.established = value.parse().ok()?,
-                _ => {}
-            }
+    /// Parses `/proc/net/snmp` and `/proc/net/netstat`, which have a line of names and a line of values for each protocol.
+    /// A missing counter is zero.
+    fn parse(snmp: &str, netstat: &str) -> Self {
+        let counter = |text: &str, protocol: &str, name: &str| -> Option<u64> {
+            let mut lines = text.lines().filter_map(|line| line.strip_prefix(protocol));
+            let position = lines.next()?.split(' ').position(|other| other == name)?;
+            lines.next()?.split(' ').nth(position)?.parse().ok()
+        };
+        Self {
+            accepted: counter(snmp, "Tcp: ", "PassiveOpens").unwrap_or_default(),
+            established: counter(snmp, "Tcp: ", "CurrEstab").unwrap_or_default(),
+            dropped: counter(netstat, "TcpExt: ", "ListenDrops").unwrap_or_default(),
         }
-        Some(counters)
+    }
+
+    /// Returns how long the counters must remain unchanged before the clients count as served.
+    fn min_quiet_time(&self) -> Duration {
+        match (self.dropped, self.established) {
+            (0, 0) => Duration::ZERO,
+            (0, _) => IDLE_THRESHOLD,
+            _ => SYN_RETRANSMISSION_WAIT,
+        }
     }
 }
 
@@ -170,8 +187,7 @@ impl QuietPeriod {
         match self.last {
             Some((last, since)) if last == counters => {
                 self.unchanged_checks += 1;
-                let is_idle =
-                    counters.established == 0 || now.duration_since(since) >= IDLE_THRESHOLD;
+                let is_idle = now.duration_since(since) >= counters.min_quiet_time();
                 is_idle && self.unchanged_checks >= MIN_QUIET_CHECKS
             }
             _ => {
@@ -199,35 +215,21 @@ fn is_non_loopback(socket: &TcpSocket) -> bool {
     !socket.local.ip().is_loopback()
 }
 
-/// Pending activity on the non-loopback connections of a network namespace.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct PendingIo {
-    /// Whether an inbound handshake is in progress.
-    has_half_open: bool,
-    /// Whether any data or FIN has not been acknowledged by the peer.
-    has_unacked_data: bool,
+/// Returns whether a client is in the handshake, or has sent a request to a `listening` port that the task has not read yet.
+fn has_waiting_client(sockets: &[TcpSocket], listening: &BTreeSet<u16>) -> bool {
+    sockets.iter().filter(|socket| is_non_loopback(socket)).any(|socket| match socket.state {
+        TcpState::SynReceived => true,
+        TcpState::Other => socket.unread_bytes > 0 && listening.contains(&socket.local.port()),
+        TcpState::SynSent | TcpState::CloseWait | TcpState::Listen => false,
+    })
 }
 
-impl PendingIo {
-    /// Reads the state of the calling thread's namespace.
-    fn read() -> Self {
-        // Do not wait if the sockets cannot be listed.
-        let sockets = sock_diag::connected_tcp().unwrap_or_default();
-        sockets
-            .iter()
-            .filter(|socket| is_non_loopback(socket))
-            .fold(Self::default(), Self::with_socket)
-    }
-
-    fn with_socket(self, socket: &TcpSocket) -> Self {
-        let unsent = socket.unacked_bytes > 0 && socket.state != TcpState::SynSent;
-        // Data from the task that a proxy in this namespace has not forwarded yet.
-        let unread = socket.unread_bytes > 0 && socket.state == TcpState::CloseWait;
-        Self {
-            has_half_open: self.has_half_open || socket.state == TcpState::SynReceived,
-            has_unacked_data: self.has_unacked_data || unsent || unread,
-        }
-    }
+/// Returns whether any data or FIN of a non-loopback connection has not been acknowledged by the peer.
+fn has_unacked_data(socket: &TcpSocket) -> bool {
+    let unsent = socket.unacked_bytes > 0 && socket.state != TcpState::SynSent;
+    // Data from the task that a proxy in this namespace has not forwarded yet.
+    let unread = socket.unread_bytes > 0 && socket.state == TcpState::CloseWait;
+    is_non_loopback(socket) && (unsent || unread)
 }
 
 #[cfg(test)]
@@ -246,7 +248,7 @@ mod tests {
 
     #[test]
     fn detects_unacknowledged_data() {
-        use TcpState::{CloseWait, Other, SynReceived, SynSent};
+        use TcpState::{CloseWait, Other, SynSent};
         for (state, unacked_bytes, unread_bytes, expected) in [
             (Other, 1, 0, true),
             // Connection that was never established.
@@ -260,23 +262,42 @@ mod tests {
                 unread_bytes,
                 unacked_bytes,
             };
-            assert_eq!(
-                PendingIo::default().with_socket(&socket).has_unacked_data,
-                expected,
-                "{socket:?}"
-            );
-            let half_open = TcpSocket { state: SynReceived, ..socket };
-            assert!(PendingIo::default().with_socket(&half_open).has_half_open);
+            assert_eq!(has_unacked_data(&socket), expected, "{socket:?}");
         }
     }
 
     #[test]
+    fn detects_clients_that_have_not_been_served() {
+        let is_waiting = |local: &str, state, unread_bytes| {
+            let local = local.parse().unwrap();
+            let socket = TcpSocket { local, state, unread_bytes, unacked_bytes: 0 };
+            has_waiting_client(&[socket], &[80].into())
+        };
+        assert!(is_waiting("10.0.0.2:80", TcpState::SynReceived, 0));
+        assert!(is_waiting("10.0.0.2:80", TcpState::Other, 18));
+        assert!(!is_waiting("10.0.0.2:80", TcpState::Other, 0), "idle connection");
+        assert!(!is_waiting("10.0.0.2:40000", TcpState::Other, 18), "outbound connection");
+        assert!(!is_waiting("127.0.0.1:80", TcpState::Other, 18), "health check");
+    }
+
+    #[test]
     fn parses_tcp_counters() {
-        let text = "Ip: Forwarding\nIp: 1\n\
+        let snmp = "Ip: Forwarding\nIp: 1\n\
                     Tcp: RtoAlgorithm ActiveOpens PassiveOpens AttemptFails CurrEstab\n\
                     Tcp: 1 4 700 0 3\nUdp: InDatagrams\nUdp: 7\n";
-        assert_eq!(TcpCounters::parse(text), Some(TcpCounters { accepted: 700, established: 3 }));
-        assert_eq!(TcpCounters::parse("Ip: Forwarding\nIp: 1\n"), None);
+        let netstat = "TcpExt: ListenOverflows ListenDrops\nTcpExt: 1 2\n";
+        let expected = TcpCounters { accepted: 700, established: 3, dropped: 2 };
+        assert_eq!(TcpCounters::parse(snmp, netstat), expected);
+        assert_eq!(TcpCounters::parse("Ip: Forwarding\nIp: 1\n", ""), TcpCounters::default());
+    }
+
+    #[test]
+    fn waits_for_retransmissions_after_dropped_syns() {
+        let (start, mut quiet) = (Instant::now(), QuietPeriod::default());
+        let counters = TcpCounters { accepted: 700, established: 0, dropped: 1 };
+        let first_quiet =
+            (0..100).find(|check| quiet.observe(counters, start + POLL_INTERVAL * *check));
+        assert!(POLL_INTERVAL * first_quiet.unwrap() > Duration::from_secs(1));
     }
 
     #[test]
@@ -285,7 +306,7 @@ mod tests {
         let quiet_after = |samples: &[(u64, u64, u64)]| {
             let mut quiet = QuietPeriod::default();
             samples.iter().position(|(millis, accepted, open)| {
-                let counters = TcpCounters { accepted: *accepted, established: *open };
+                let counters = TcpCounters { accepted: *accepted, established: *open, dropped: 0 };
                 quiet.observe(counters, start + Duration::from_millis(*millis))
             })
         };
