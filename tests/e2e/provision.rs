@@ -84,6 +84,7 @@ fn hosts_are_added_and_removed_over_ssh() {
     failed_hosts_are_left_unchanged(&hosts, &initial);
     rerun_adds_hosts_once(&hosts);
 
+    hosts.run_on_host("m2", "swarmctl network create --driver bridge private").ok();
     hosts.ctl("node rm --uninstall m2 root@m3").ok();
     assert_eq!(list_nodes(&hosts), "m1:Ready:Active:Leader");
     assert_unchanged(&hosts, "m2", &initial);

@@ -51,6 +51,15 @@ remove_containers() {
     done
 }
 
+# Removes the user-defined networks of this node, whose firewall rules and interfaces would outlive the daemon.
+# Config-only networks, with the driver null, have neither and may still be in use by a cluster network.
+remove_local_networks() {
+    networks=$(ctl network ls --filter scope=local --filter type=custom --format '{{.ID}} {{.Driver}}') || return
+    for network in $(echo "$networks" | awk '$2 != "null" { print $1 }'); do
+        ctl network rm "$network" >/dev/null || return
+    done
+}
+
 # Prints how swarmd was installed.
 installation_format() {
     if [ -f /usr/local/share/swarm/installed-files ]; then

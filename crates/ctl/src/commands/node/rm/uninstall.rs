@@ -73,6 +73,7 @@ impl Uninstaller<'_> {
         if facts.is_installed {
             // Leaving releases the default network only if no container uses it.
             host.call("remove the containers", &["remove_containers"]).await?;
+            host.call("remove the local networks", &["remove_local_networks"]).await?;
         }
         if facts.membership.is_some() {
             host.call("leave the cluster", &["ctl", "leave", "--force"]).await?;
