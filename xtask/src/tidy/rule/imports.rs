@@ -25,6 +25,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-compose", &["swarm-api", "swarm-reference"]),
     ("swarm-docker-types", &["swarm-api", "swarm-reference"]),
     ("swarm-dockerfile", &[]),
+    ("swarm-sops", &[]),
     ("swarm-builder", BUILDER_DEPS),
     ("swarm-sandbox", &["swarm-overlay-net", "swarm-dns", "swarm-disk"]),
     (

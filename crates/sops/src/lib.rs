@@ -1,0 +1,1 @@
+//! Decrypts SOPS files that are encrypted to age keys.
