@@ -142,7 +142,7 @@ impl Authenticator for ClientAuthenticator {
         });
         let service = Client::in_process(service);
         let connection = service.into();
-        Ok(User::new(client.name, connection)
+        Ok(User::for_client(client, connection)
             .with_revocation(move || find_client(&session.borrow(), &digest).is_none()))
     }
 }

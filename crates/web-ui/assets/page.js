@@ -198,6 +198,7 @@ async function loadPanel(panel) {
   let text;
   try {
     const response = await fetch(panel.dataset.load, { headers: { "x-swarm-page": pageKey() } });
+    if (response.status === 401) return location.reload();
     text = await response.text();
     if (response.ok) {
       patchChildren(panel, parseHtml(text));
@@ -261,37 +262,67 @@ async function postForm(path, fields) {
   }
 }
 
-function confirmAction(button) {
-  const { action, value = "" } = button.dataset;
-  const { target: id, name = id } = button.closest("[data-target]").dataset;
-  const [title, text, confirmLabel] = CONFIRMATIONS[action](name, value);
-  const replicasInput = createElement("input", { type: "number", min: 0, value, "aria-label": "Number of tasks" });
+// Shows a confirmation dialog for `button`, with optional extra `fields`. Resolves to whether the user confirmed.
+function askConfirmation(button, title, text, confirmLabel, ...fields) {
+  const isDestructive = button.classList.contains("danger");
   const dialog = createElement("dialog", { "aria-labelledby": "confirm-title" },
     createElement("form", { method: "dialog" },
       createElement("h2", { id: "confirm-title" }, title),
       createElement("p", {}, text),
-      ...(action === "scale" ? [replicasInput] : []),
+      ...fields,
       createElement("div", { class: "actions" },
-        createElement("button", { value: "confirm", class: action === "remove" ? "danger" : "primary" }, confirmLabel),
-        // Focus Cancel by default so that pressing Enter does not remove the service.
-        createElement("button", { value: "cancel", formnovalidate: "", ...(action === "remove" && { autofocus: "" }) }, "Cancel"))));
+        createElement("button", { value: "confirm", class: isDestructive ? "danger" : "primary" }, confirmLabel),
+        // Focus Cancel by default so that pressing Enter does not remove anything.
+        createElement("button", { value: "cancel", formnovalidate: "", ...(isDestructive && { autofocus: "" }) }, "Cancel"))));
   document.body.append(dialog);
-  dialog.addEventListener("close", async () => {
+  dialog.showModal();
+  fields[0]?.select?.();
+  return new Promise((resolve) => dialog.addEventListener("close", () => {
     dialog.remove();
     button.focus();
-    if (dialog.returnValue !== "confirm") return;
-    const kind = ["active", "pause", "drain"].includes(action) ? "node" : "service";
-    const path = `/${kind}/${encodeURIComponent(id)}/${action}`;
-    const [message, ok] = await postForm(path, { value: action === "scale" ? replicasInput.value : value });
-    showToast(message, !ok);
-  });
-  dialog.showModal();
-  if (action === "scale") replicasInput.select();
+    resolve(dialog.returnValue === "confirm");
+  }));
+}
+
+async function confirmAction(button) {
+  const { action, value = "" } = button.dataset;
+  const { target: id, name = id } = button.closest("[data-target]").dataset;
+  const replicasInput = createElement("input", { type: "number", min: 0, value, "aria-label": "Number of tasks" });
+  const fields = action === "scale" ? [replicasInput] : [];
+  if (!(await askConfirmation(button, ...CONFIRMATIONS[action](name, value), ...fields))) return;
+  const kind = ["active", "pause", "drain"].includes(action) ? "node" : "service";
+  const path = `/${kind}/${encodeURIComponent(id)}/${action}`;
+  const [message, ok] = await postForm(path, { value: action === "scale" ? replicasInput.value : value });
+  showToast(message, !ok);
 }
 
 document.addEventListener("click", (event) => {
-  const button = event.target.closest("[data-action]");
-  if (button) confirmAction(button);
+  const button = event.target.closest("button[data-action], button[data-post]");
+  if (button) (button.dataset.post ? postAction : confirmAction)(button);
+});
+
+// Submits a button with `data-post="URL"`. If it has a `data-confirm` text, asks for confirmation first. Afterwards, navigates
+// to `data-next` or reloads the panels.
+async function postAction(button) {
+  const { post, confirm, title = button.textContent.replace("…", ""), next } = button.dataset;
+  if (confirm && !(await askConfirmation(button, title, confirm, button.textContent.replace("…", "").trim()))) return;
+  const [message, ok] = await postForm(post, {});
+  if (ok && next) return navigateWithToast(next, message);
+  showToast(message, !ok);
+  findAll("[data-load]").forEach(loadPanel);
+}
+
+function navigateWithToast(url, message) {
+  sessionStorage.setItem("toast", message);
+  location.assign(url);
+}
+if (sessionStorage.getItem("toast")) showToast(sessionStorage.getItem("toast"), false);
+sessionStorage.removeItem("toast");
+
+// Navigation.
+
+find("#menu-button").addEventListener("click", ({ currentTarget: button }) => {
+  button.ariaExpanded = button.ariaExpanded !== "true";
 });
 
 find("#logout").addEventListener("click", async () => {

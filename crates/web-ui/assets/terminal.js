@@ -2,7 +2,7 @@
 // Interactive shell in a task's container.
 
 const panel = find("#terminal");
-const [button, statusMessage, screen] = ["[data-open]", "p", ".screen"].map((selector) => find(selector, panel));
+const [button, statusMessage, screen] = ["[data-open]", "p", ".screen"].map((selector) => panel && find(selector, panel));
 
 function openTerminal() {
   const style = getComputedStyle(document.documentElement);
@@ -58,4 +58,5 @@ function openTerminal() {
   };
 }
 
-button.addEventListener("click", openTerminal);
+// The panel is missing if the user may not open a shell.
+button?.addEventListener("click", openTerminal);

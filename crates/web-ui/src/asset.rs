@@ -32,7 +32,7 @@ macro_rules! asset {
 }
 
 /// All files served under `/assets/`.
-pub static ASSETS: [Asset; 12] = [
+pub static ASSETS: &[Asset] = &[
     asset!("page.css", STYLE_CONTENT_TYPE),
     asset!("replay.js", SCRIPT_CONTENT_TYPE),
     asset!("page.js", SCRIPT_CONTENT_TYPE),

@@ -4,7 +4,7 @@
 //! gRPC services as `swarmctl`, on behalf of the logged-in user, so the managers enforce authorization.
 //!
 //! - [`server`]: HTTP server, authentication and routes.
-//! - [`session`]: user sessions.
+//! - [`session`]: user sessions; [`permissions`]: the controls that a user is offered.
 //! - [`cache`]: cluster state shared by all pages; [`cluster`]: queries on that state.
 //! - [`view`]: page content; [`live`]: incremental updates.
 //! - [`page`]: page layout; [`panel`]: separately loaded fragments; [`plot`]: charts.
@@ -20,6 +20,7 @@ mod live;
 mod logs;
 mod page;
 mod panel;
+mod permissions;
 mod plot;
 mod revisions;
 mod server;

@@ -1,5 +1,5 @@
-//! Live page updates over server-sent events. Each view is rendered once for all subscribers and compared with its
-//! previous rendering, and only the changed fragments are sent.
+//! Live page updates over server-sent events. Each view is rendered once for all subscribers with the same permissions
+//! and compared with its previous rendering, and only the changed fragments are sent.
 //!
 //! A client sends its state ID and receives the changes since that state. If the state is too old, the client is
 //! instructed to reload.
@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::BroadcastStream;
 
 use crate::cache::{ClusterCache, Subscriber};
+use crate::permissions::Permissions;
 use crate::view::{PageContent, View};
 
 /// Number of changes retained per view for reconnecting clients, enough for several seconds.
@@ -47,9 +48,12 @@ struct Inner {
     cache: ClusterCache,
     /// Distinguishes this process's state IDs from the IDs of other processes.
     instance_id: String,
-    channels: Mutex<HashMap<View, ViewChannel>>,
+    channels: Mutex<HashMap<ChannelKey, ViewChannel>>,
     heartbeats: broadcast::Sender<Bytes>,
 }
+
+/// A view, and the permissions for which it is rendered.
+type ChannelKey = (View, Permissions);
 
 /// A rendered view and its subscribers.
 struct ViewChannel {
@@ -87,19 +91,24 @@ impl LiveViews {
     }
 
     /// Returns the current state ID and content of a view.
-    pub async fn snapshot(&self, view: &View) -> (String, PageContent) {
+    pub async fn snapshot(&self, view: &View, permissions: &Permissions) -> (String, PageContent) {
         let _subscriber = self.0.cache.subscribe();
         self.0.cache.wait_ready(INITIAL_SYNC_TIMEOUT).await;
         let mut channels = self.0.channels.lock();
-        let channel = self.0.channel(&mut channels, view);
+        let channel = self.0.channel(&mut channels, view, permissions);
         (self.0.state_id(channel.version), channel.content.clone())
     }
 
     /// Returns the event stream for a client with the state ID `state_id`.
-    pub fn events(&self, view: &View, state_id: &str) -> impl Stream<Item = Bytes> + Send + use<> {
+    pub fn events(
+        &self,
+        view: &View,
+        permissions: &Permissions,
+        state_id: &str,
+    ) -> impl Stream<Item = Bytes> + Send + use<> {
         let subscriber = self.0.cache.subscribe();
         let mut channels = self.0.channels.lock();
-        let channel = self.0.channel(&mut channels, view);
+        let channel = self.0.channel(&mut channels, view, permissions);
         let (changes, heartbeats) = (channel.sender.subscribe(), self.0.heartbeats.subscribe());
         let missed =
             self.0.parse_state_id(state_id).and_then(|version| channel.changes_since(version));
@@ -132,15 +141,19 @@ impl Inner {
 
     fn channel<'a>(
         &self,
-        channels: &'a mut HashMap<View, ViewChannel>,
+        channels: &'a mut HashMap<ChannelKey, ViewChannel>,
         view: &View,
+        permissions: &Permissions,
     ) -> &'a mut ViewChannel {
-        if channels.len() >= MAX_CHANNELS && !channels.contains_key(view) {
+        let permissions =
+            &if view.has_controls() { permissions.clone() } else { Permissions::viewer() };
+        let key = (view.clone(), permissions.clone());
+        if channels.len() >= MAX_CHANNELS && !channels.contains_key(&key) {
             channels.retain(|_, channel| channel.sender.receiver_count() > 0);
         }
-        let channel = channels.entry(view.clone()).or_insert_with(|| ViewChannel {
+        let channel = channels.entry(key).or_insert_with(|| ViewChannel {
             version: 0,
-            content: view.render(&self.cache.read()),
+            content: view.render(&self.cache.read(), permissions),
             changes: VecDeque::new(),
             sender: broadcast::channel(QUEUE_SIZE).0,
             last_used: Instant::now(),
@@ -184,8 +197,8 @@ async fn publish_changes(inner: Weak<Inner>, mut versions: watch::Receiver<u64>)
         channels.retain(|_, channel| {
             channel.sender.receiver_count() > 0 || channel.last_used.elapsed() < IDLE_TIMEOUT
         });
-        for (view, channel) in channels.iter_mut() {
-            channel.publish(view.render(&cluster), |number| inner.state_id(number));
+        for ((view, permissions), channel) in channels.iter_mut() {
+            channel.publish(view.render(&cluster, permissions), |number| inner.state_id(number));
         }
     }
 }

@@ -1,22 +1,18 @@
 //! Page layout and the static parts of pages.
 
+mod navigation;
+
 use std::time::SystemTime;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
+use swarm_api::Task;
 
 use crate::asset;
+use crate::cluster::ClusterState;
+use crate::permissions::Permissions;
+use crate::session::User;
 use crate::view::format::fill_times;
 use crate::view::{PageContent, View};
-
-/// Navigation links as (path, label).
-const NAV_LINKS: [(&str, &str); 6] = [
-    ("/", "Map"),
-    ("/services", "Services"),
-    ("/volumes", "Volumes"),
-    ("/events", "Events"),
-    ("/usage", "Usage"),
-    ("/deploy", "Deploy"),
-];
 
 /// Placeholder text for the Compose file editor.
 const COMPOSE_PLACEHOLDER: &str = "Select a file or paste its contents:
@@ -30,7 +26,6 @@ services:
 #[derive(Debug, Default)]
 pub struct Layout<'a> {
     pub cluster: &'a str,
-    pub user: &'a str,
     pub title: &'a str,
     pub path: &'a str,
     /// `light` or `dark` if the user has selected a theme.
@@ -41,7 +36,7 @@ pub struct Layout<'a> {
 
 impl Layout<'_> {
     /// Renders a complete page around `main`, with times relative to the current time.
-    pub fn render(&self, main: &Markup) -> String {
+    pub fn render(&self, user: &User, main: &Markup) -> String {
         let theme = Some(self.theme).filter(|theme| ["light", "dark"].contains(theme));
         let page = html! {
             (DOCTYPE)
@@ -61,39 +56,17 @@ impl Layout<'_> {
                 }
                 body {
                     a.skip-link href="#main" { "Skip to content" }
-                    (self.header())
-                    p #stale-banner role="status" hidden {}
-                    main #main { (main) }
+                    (navigation::render(self.cluster, self.path, &user.name, &user.permissions))
+                    div.content {
+                        p #stale-banner role="status" hidden {}
+                        main #main { (main) }
+                    }
                     div #tooltip role="tooltip" hidden {}
                     p #toast role="status" hidden {}
                 }
             }
         };
         fill_times(&page.into_string(), SystemTime::now())
-    }
-
-    fn header(&self) -> Markup {
-        let has_prefix =
-            |prefixes: &[&str]| prefixes.iter().any(|prefix| self.path.starts_with(prefix));
-        let is_current = |path: &str| match path {
-            "/" => self.path == "/" || has_prefix(&["/node/"]),
-            "/services" => has_prefix(&["/service", "/task/"]),
-            _ => self.path == path,
-        };
-        html! {
-            header {
-                a.name href="/" title="Cluster overview" { (self.cluster) }
-                nav aria-label="Pages" {
-                    @for (path, name) in NAV_LINKS {
-                        a href=(path) aria-current=[is_current(path).then_some("page")] { (name) }
-                    }
-                }
-                span #live-indicator hidden { "live" }
-                button #theme type="button" aria-label="Toggle theme" { "◐" }
-                span.user { (self.user) }
-                button #logout type="button" { "Log out" }
-            }
-        }
     }
 }
 
@@ -109,7 +82,6 @@ pub fn live_page(view: &View, title: &str, state_id: &str, content: &PageContent
         div #live class=(content.class) data-page=(view.path()) data-state=(state_id) {
             (PreEscaped(fragments))
         }
-        (panels(view))
     }
 }
 
@@ -121,9 +93,10 @@ fn filter_input() -> Markup {
 }
 
 /// Renders the panels below the live content of a view.
-fn panels(view: &View) -> Markup {
+pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) -> Markup {
     match view {
-        View::Map | View::Services | View::Volumes => html! {},
+        View::Map | View::Services | View::Nodes | View::Volumes => html! {},
+        View::Events if !permissions.is_admin() => html! {},
         View::Events => html! {
             section.panel { h2 { "Audit log" } div data-load="/panel/audit" data-interval="2" {} }
         },
@@ -141,15 +114,21 @@ fn panels(view: &View) -> Markup {
         },
         View::Node(id) => usage_panel(&format!("node={id}")),
         View::Task(id) => html! {
-            section.panel #terminal data-task=(id) {
-                h2 { "Terminal" }
-                button type="button" data-open { "Open shell" }
-                p.muted hidden {}
-                div.screen hidden {}
+            @if cluster.tasks.get(id).is_some_and(|task| may_open_shell(task, permissions)) {
+                section.panel #terminal data-task=(id) {
+                    h2 { "Terminal" }
+                    button type="button" data-open { "Open shell" }
+                    p.muted hidden {}
+                    div.screen hidden {}
+                }
             }
             (log_panel(&format!("task={id}")))
         },
     }
+}
+
+fn may_open_shell(task: &Task, permissions: &Permissions) -> bool {
+    permissions.may_control_task(task.service_annotations.as_ref(), task.spec.as_deref())
 }
 
 fn usage_panel(query: &str) -> Markup {

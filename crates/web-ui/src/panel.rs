@@ -15,6 +15,7 @@ use swarm_docker_types::wire::Mirror;
 
 use crate::cache::{ClusterCache, is_unsupported_or_denied};
 use crate::cluster::ClusterState;
+use crate::permissions::Permissions;
 use crate::plot::{Chart, Unit};
 use crate::view::format;
 
@@ -66,10 +67,18 @@ pub async fn audit(client: &Client) -> Result<Markup, CallError> {
 }
 
 /// Renders the version history of a service, with a rollback button for each previous version.
-pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError> {
+pub async fn versions(
+    client: &Client,
+    name: String,
+    permissions: &Permissions,
+) -> Result<Markup, CallError> {
     let request = GetServiceRequest { service: name.clone() };
     let service = call!(client, get_service, request)?.service.unwrap_or_default();
     let versions = service_versions(&service);
+    let may_restore = |spec: &ServiceSpec| {
+        let tasks = [spec.task.as_ref(), service.task_spec()];
+        tasks.into_iter().all(|task| permissions.may_control_task(spec.annotations.as_ref(), task))
+    };
     Ok(html! {
         table data-target=(name) {
             thead { tr {
@@ -81,7 +90,9 @@ pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError
                     td.timestamp { (format::time_element(version.active_since.as_ref())) }
                     td.image { (image_name(version.spec)) }
                     td { (version.changed.join(", ")) }
-                    td { @if index == 0 { span.muted { "current" } } @else {
+                    td { @if index == 0 {
+                        span.muted { "current" }
+                    } @else if may_restore(version.spec) {
                         button type="button" data-action="rollback" data-value=(version.number) {
                             "Restore this version…"
                         }

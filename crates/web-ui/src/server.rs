@@ -143,6 +143,7 @@ impl Server {
         Router::new()
             .route("/", get(view_page))
             .route("/services", get(view_page))
+            .route("/nodes", get(view_page))
             .route("/volumes", get(view_page))
             .route("/events", get(view_page))
             .route("/service/{name}", get(view_page))
@@ -181,8 +182,8 @@ impl Server {
         let name = self.0.live_views.cache().read().name.clone();
         let cluster = if name.is_empty() { "swarm" } else { &name };
         let theme = auth::cookie(headers, "theme").unwrap_or_default();
-        let layout = Layout { cluster, user: &user.name, theme: &theme, ..layout };
-        Html(layout.render(main)).into_response()
+        let layout = Layout { cluster, theme: &theme, ..layout };
+        Html(layout.render(user, main)).into_response()
     }
 }
 
@@ -193,13 +194,14 @@ async fn view_page(
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
     let view = View::from_path(uri.path()).ok_or_else(HttpError::not_found)?;
-    let (state, content) = server.0.live_views.snapshot(&view).await;
+    let (state, content) = server.0.live_views.snapshot(&view, &user.permissions).await;
     let title = view.title(&server.0.live_views.cache().read());
-    let main = page::live_page(&view, &title, &state, &content);
+    let panels = page::panels(&view, &server.0.live_views.cache().read(), &user.permissions);
+    let main = maud::html! { (page::live_page(&view, &title, &state, &content)) (panels) };
     let (scripts, styles): (&[&str], &[&str]) = match view {
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
         View::Service(_) => (&["logs.js"], &[]),
-        View::Node(_) | View::Volumes => (&[], &[]),
+        View::Nodes | View::Node(_) | View::Volumes => (&[], &[]),
         View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
     };
     let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
@@ -264,7 +266,8 @@ async fn live_events(
 ) -> Result<Response, HttpError> {
     let view = View::from_path(&query.page).ok_or_else(HttpError::not_found)?;
     let state = last_event_id(&headers).unwrap_or(&query.state);
-    Ok(sse_response(user, server.0.live_views.events(&view, state)))
+    let events = server.0.live_views.events(&view, &user.permissions, state);
+    Ok(sse_response(user, events))
 }
 
 fn last_event_id(headers: &HeaderMap) -> Option<&str> {
@@ -383,7 +386,8 @@ async fn panel_versions(
     Extension(user): Extension<User>,
     Path(name): Path<String>,
 ) -> Result<Html<String>, HttpError> {
-    Ok(fragment_response(panel::versions(&user.connection.client(), name).await?))
+    let client = user.connection.client();
+    Ok(fragment_response(panel::versions(&client, name, &user.permissions).await?))
 }
 
 async fn panel_revisions(

@@ -10,9 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use swarm_api::ApiClient;
 use swarm_api::id::random_id;
 use swarm_client::Connection;
 use tokio::time::{Instant, sleep};
+
+use crate::permissions::Permissions;
 
 /// Lifetime of an unused login token.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(120);
@@ -33,13 +36,20 @@ pub struct User {
     pub name: String,
     /// Connection that acts on behalf of the user, so that the managers authorize each call.
     pub connection: Connection,
+    pub(crate) permissions: Permissions,
     is_revoked: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl User {
-    /// Creates a user that is never revoked.
+    /// Creates a node's local user, who is an admin and is never revoked.
     pub fn new(name: String, connection: Connection) -> Self {
-        Self { name, connection, is_revoked: Arc::new(|| false) }
+        Self { name, connection, permissions: Permissions::admin(), is_revoked: Arc::new(|| false) }
+    }
+
+    /// Creates a user with the name and the role of an API client.
+    pub fn for_client(client: ApiClient, connection: Connection) -> Self {
+        let permissions = Permissions::new(client.role(), client.stacks);
+        Self { permissions, ..Self::new(client.name, connection) }
     }
 
     /// Sets the callback that determines whether the user's access has been revoked.

@@ -6,6 +6,7 @@ mod events;
 pub mod format;
 mod map;
 mod node_details;
+mod nodes;
 mod service_details;
 mod services;
 mod task_details;
@@ -13,12 +14,14 @@ mod volumes;
 
 pub use self::diff::PageContent;
 use crate::cluster::ClusterState;
+use crate::permissions::Permissions;
 
 /// Page with live updates.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum View {
     Map,
     Services,
+    Nodes,
     Volumes,
     /// Identified by name, so that the page keeps working if the service is recreated.
     Service(String),
@@ -35,6 +38,7 @@ impl View {
         let view = match (segments.next()?, segments.next()) {
             ("", None) => Self::Map,
             ("services", None) => Self::Services,
+            ("nodes", None) => Self::Nodes,
             ("volumes", None) => Self::Volumes,
             ("events", None) => Self::Events,
             ("service", Some(name)) => Self::Service(name.to_owned()),
@@ -50,6 +54,7 @@ impl View {
         match self {
             Self::Map => "/".to_owned(),
             Self::Services => "/services".to_owned(),
+            Self::Nodes => "/nodes".to_owned(),
             Self::Volumes => "/volumes".to_owned(),
             Self::Events => "/events".to_owned(),
             Self::Service(name) => format!("/service/{name}"),
@@ -58,14 +63,20 @@ impl View {
         }
     }
 
-    /// Renders the view for `cluster`.
-    pub fn render(&self, cluster: &ClusterState) -> PageContent {
+    /// Returns whether the content depends on the user's permissions. Other views are rendered once, as for a viewer.
+    pub fn has_controls(&self) -> bool {
+        !matches!(self, Self::Map | Self::Services | Self::Nodes | Self::Events)
+    }
+
+    /// Renders the view for `cluster`, with the controls that `permissions` allow.
+    pub fn render(&self, cluster: &ClusterState, permissions: &Permissions) -> PageContent {
         match self {
             Self::Map => map::render(cluster),
             Self::Services => services::render(cluster),
+            Self::Nodes => nodes::render(cluster),
             Self::Volumes => volumes::render(cluster),
-            Self::Service(name) => service_details::render(cluster, name),
-            Self::Node(id) => node_details::render(cluster, id),
+            Self::Service(name) => service_details::render(cluster, name, permissions),
+            Self::Node(id) => node_details::render(cluster, id, permissions),
             Self::Task(id) => task_details::render(cluster, id),
             Self::Events => events::render(cluster),
         }
@@ -76,6 +87,7 @@ impl View {
         match self {
             Self::Map => "Map".to_owned(),
             Self::Services => "Services".to_owned(),
+            Self::Nodes => "Nodes".to_owned(),
             Self::Volumes => "Volumes".to_owned(),
             Self::Events => "Events".to_owned(),
             Self::Service(name) => name.clone(),

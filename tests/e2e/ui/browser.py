@@ -180,9 +180,9 @@ def test_login(page, address, file):
     expect(page.get_by_label("Client context file")).to_be_visible()
     log_in(page, address, file)
     page.locator(".node a").first.click()
-    page.get_by_role("button", name="Drain…").click()
-    page.get_by_role("button", name="Drain", exact=True).click()
-    expect(page.locator("#toast")).to_contain_text("role viewer")
+    expect(page.locator("#overview")).to_contain_text("manager (leader)")
+    expect(page.locator(".account")).to_contain_text("reader viewer")
+    expect(page.locator("main button[data-action]")).to_have_count(0)
     notify_harness("revoke-client")
     expect(page.get_by_label("Client context file")).to_be_visible()
 

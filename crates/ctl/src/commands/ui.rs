@@ -48,7 +48,7 @@ impl UiFlags {
     pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         // Report connection errors on the terminal instead of in the browser.
         let client = Client::connect(target).await?;
-        call!(client, get_cluster, GetClusterRequest {})?;
+        let caller = call!(client, get_cluster, GetClusterRequest {})?.caller;
         let (name, daemon) = (user_name(&target.resolve()?), client.to_connection()?);
         let listener = TcpListener::bind((LISTEN_ADDR, self.port)).await;
         let listener =
@@ -63,8 +63,11 @@ impl UiFlags {
             deployer: Some(deploy),
             authenticator: None,
         });
-        let url =
-            format!("http://{LISTEN_ADDR}:{port}{}", server.login_path(User::new(name, daemon)));
+        let user = match caller {
+            Some(client) => User::for_client(client, daemon),
+            None => User::new(name, daemon),
+        };
+        let url = format!("http://{LISTEN_ADDR}:{port}{}", server.login_path(user));
         output::line(&url)?;
         output::diagnostic(
             "This link is valid for one browser and expires in two minutes. Press Ctrl-C to \
@@ -94,8 +97,7 @@ async fn serve(server: &Server, listener: &TcpListener) -> Infallible {
     }
 }
 
-/// Returns the user name displayed in the UI. This is the daemon endpoint, because the endpoint determines the user's
-/// permissions.
+/// Returns the name displayed for a user that is not an API client: the daemon endpoint, which determines the permissions.
 fn user_name(endpoints: &Endpoints) -> String {
     match endpoints.endpoints.first() {
         Some(Endpoint::Unix(_)) | None => "this host".to_owned(),

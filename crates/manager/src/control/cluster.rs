@@ -37,7 +37,8 @@ pub async fn get(
 ) -> Result<GetClusterResponse, ApiError> {
     let view = context.view().await?;
     let cluster = stored_cluster(&view)?.clone();
-    Ok(GetClusterResponse { cluster: Some(redact::cluster(cluster, context.client.as_ref())) })
+    let cluster = Some(redact::cluster(cluster, context.client.as_ref()));
+    Ok(GetClusterResponse { cluster, caller: context.client.clone() })
 }
 
 pub async fn update(

@@ -17,6 +17,7 @@ mod query;
 mod remove;
 mod revision;
 mod rotate;
+mod state;
 mod versions;
 mod writer;
 

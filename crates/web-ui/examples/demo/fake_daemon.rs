@@ -40,7 +40,9 @@ pub fn service(
 fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
     let state = cluster.state();
     match path {
-        "Control/GetCluster" => unary(GetClusterResponse { cluster: Some(state.cluster.clone()) }),
+        "Control/GetCluster" => {
+            unary(GetClusterResponse { cluster: Some(state.cluster.clone()), caller: None })
+        }
         "Control/ListNodes" => unary(ListNodesResponse { nodes: state.nodes.clone() }),
         "Control/ListNetworks" => unary(ListNetworksResponse::default()),
         "Control/ListVolumes" => unary(ListVolumesResponse::default()),

@@ -11,11 +11,12 @@ use super::format::format_size;
 use super::map::{resource_usage, state_badges};
 use super::task_details::{Column, task_table};
 use crate::cluster::{ClusterState, created_index};
+use crate::permissions::Permissions;
 
 const NANOS_PER_CPU: i64 = 1_000_000_000;
 
 /// Renders the page for the node with the given ID.
-pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
+pub fn render(cluster: &ClusterState, id: &str, permissions: &Permissions) -> PageContent {
     let Some(node) = cluster.nodes.get(id) else {
         let text = "This node is no longer part of the cluster.";
         return PageContent::new("node-page")
@@ -30,7 +31,7 @@ pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
                 (resource_usage(cluster, node))
             }
             (render_properties(cluster, node))
-            (action_buttons(node))
+            @if permissions.is_admin() { (action_buttons(node)) }
         }
     };
     let columns = [Column::Name, Column::State, Column::Since, Column::Image];
@@ -46,13 +47,9 @@ fn render_properties(cluster: &ClusterState, node: &Node) -> Markup {
     let version = description.engine.map(|engine| engine.version).unwrap_or_default();
     let address = node.status.as_ref().map_or("", |status| &status.addr);
     let labels = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref()).map(|a| &a.labels);
-    let role_label = match &node.manager_status {
-        Some(status) if status.leader => "manager (leader)",
-        _ => role(node.role()),
-    };
     html! {
         dl.properties {
-            div { dt { "Role" } dd { (role_label) } }
+            div { dt { "Role" } dd { (role_label(node)) } }
             @if !address.is_empty() { div { dt { "Address" } dd { (address) } } }
             @if resources.nano_cpus > 0 {
                 div { dt { "CPUs" } dd { (resources.nano_cpus / NANOS_PER_CPU) } }
@@ -67,6 +64,14 @@ fn render_properties(cluster: &ClusterState, node: &Node) -> Markup {
                 div { dt { (key) } dd { @if value.is_empty() { "set" } @else { (value) } } }
             }
         }
+    }
+}
+
+/// Describes the node's role, including leadership.
+pub fn role_label(node: &Node) -> &'static str {
+    match &node.manager_status {
+        Some(status) if status.leader => "manager (leader)",
+        _ => role(node.role()),
     }
 }
 

@@ -11,9 +11,10 @@ use super::task_details::{Column, task_table};
 use super::{PageContent, volumes};
 use crate::cluster::ClusterState;
 use crate::cluster::service_summary::ServiceSummary;
+use crate::permissions::Permissions;
 
 /// Renders the page for the service with the given name.
-pub fn render(cluster: &ClusterState, name: &str) -> PageContent {
+pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> PageContent {
     let Some(service) = cluster.service(name) else {
         let not_found = html! {
             div.empty #not-found {
@@ -32,7 +33,7 @@ pub fn render(cluster: &ClusterState, name: &str) -> PageContent {
                     " " (placement_summary(cluster, &status)) (status_badges(&status))
             }
             (render_properties(service))
-            (action_buttons(service))
+            (action_buttons(service, permissions))
         }
     };
     let columns = [Column::Name, Column::Node, Column::State, Column::Since, Column::Image];
@@ -55,7 +56,9 @@ fn render_properties(service: &Service) -> Markup {
         dl.properties {
             div { dt { "Image" } dd { (without_digest(image)) } }
             @if !ports.is_empty() { div { dt { "Ports" } dd { (ports) } } }
-            @if !stack.is_empty() { div { dt { "Stack" } dd { (stack) } } }
+            @if !stack.is_empty() {
+                div { dt { "Stack" } dd { a href={ "/stack/" (stack) } { (stack) } } }
+            }
             @if let Some(driver) = log_driver {
                 div {
                     dt { "Log driver" }
@@ -79,16 +82,21 @@ fn scalable_count(service: &Service) -> Option<u64> {
 }
 
 /// Renders action buttons, which prompt for confirmation. The managers enforce authorization.
-fn action_buttons(service: &Service) -> Markup {
+fn action_buttons(service: &Service, permissions: &Permissions) -> Markup {
+    let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    if !permissions.may_change_object(annotations) {
+        return html! {};
+    }
     let name = service.spec_name();
-    let has_previous_spec = service.previous_spec.is_some();
+    let may_roll_back = service.previous_spec.is_some()
+        && permissions.may_control_task(annotations, service.task_spec());
     html! {
         div.actions data-target=(name) {
             @if let Some(replicas) = scalable_count(service) {
                 button type="button" data-action="scale" data-value=(replicas) { "Scale…" }
             }
             button type="button" data-action="restart" { "Restart…" }
-            @if has_previous_spec { button type="button" data-action="rollback" { "Roll back…" } }
+            @if may_roll_back { button type="button" data-action="rollback" { "Roll back…" } }
             button.danger type="button" data-action="remove" { "Remove…" }
         }
     }

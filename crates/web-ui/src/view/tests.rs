@@ -59,7 +59,7 @@ fn volume_summary() -> VolumeSummary {
 #[test]
 fn shows_volume_status_in_list_and_on_service_page() {
     for view in [View::Volumes, View::Service(XSS_PAYLOAD.into())] {
-        let content = view.render(&cluster());
+        let content = view.render(&cluster(), &Permissions::admin());
         let html = &content.fragments.iter().find(|f| f.id == "volumes").unwrap().html;
         for expected in ["node w1 is down", "moving (25%)", "backup is overdue"] {
             assert!(html.contains(expected), "{view:?}: {html}");
@@ -77,7 +77,7 @@ fn all_views() -> [View; 7] {
 fn escapes_names_and_messages() {
     let cluster = cluster();
     for view in all_views() {
-        let content = view.render(&cluster);
+        let content = view.render(&cluster, &Permissions::admin());
         let html: String =
             content.fragments.iter().map(|fragment| fragment.html.as_str()).collect();
         assert!(!html.contains("<script") && !html.contains("\" onload"), "{view:?}: {html}");
@@ -90,8 +90,8 @@ fn escapes_names_and_messages() {
 fn renders_deterministic_fragments_with_ids() {
     let cluster = cluster();
     for view in all_views() {
-        let content = view.render(&cluster);
-        assert_eq!(content, view.render(&cluster));
+        let content = view.render(&cluster, &Permissions::admin());
+        assert_eq!(content, view.render(&cluster, &Permissions::admin()));
         for fragment in content.fragments {
             let head = fragment.html.split('>').next().unwrap();
             assert!(
@@ -127,7 +127,7 @@ fn shows_log_driver_and_log_export() {
     for (view, expected) in
         [(View::Service("s".into()), "syslog tag=web"), (View::Node("n".into()), "//collector")]
     {
-        let content = view.render(&cluster);
+        let content = view.render(&cluster, &Permissions::admin());
         assert!(content.fragments.iter().any(|f| f.html.contains(expected)), "{view:?}");
     }
 }

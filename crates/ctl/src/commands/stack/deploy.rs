@@ -64,8 +64,9 @@ impl DeployFlags {
         report_warnings(&stack.warnings, self.strict)?;
         let mut spec = stack.to_spec();
         let prune = self.prune;
-        let deploy =
-            |spec: StackSpec| StackChange::Deploy(ApplyStackRequest { spec: Some(spec), prune });
+        let deploy = |spec: StackSpec| {
+            StackChange::Deploy(ApplyStackRequest { spec: Some(spec), prune, ..Default::default() })
+        };
         let has_builds = stack.services.iter().any(|service| service.build.is_some());
         if has_builds && !self.no_build && !self.change.dry_run {
             // Builds are slow, so report an invalid stack first.

@@ -25,7 +25,11 @@ pub struct RollbackFlags {
 impl RollbackFlags {
     /// Restores the revision and waits for the services to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = RollbackStackRequest { stack: self.stack, revision: self.to.unwrap_or(0) };
+        let request = RollbackStackRequest {
+            stack: self.stack,
+            revision: self.to.unwrap_or(0),
+            ..Default::default()
+        };
         self.change.run(client, StackChange::Rollback(request)).await
     }
 }

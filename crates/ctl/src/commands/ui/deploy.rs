@@ -45,7 +45,8 @@ async fn deploy(target: &DaemonTarget, deployment: &Deployment) -> Result<String
     for image in pin_images(&client, &mut spec, ResolveImage::Always).await? {
         warnings += &format!("warning: image {image} could not be pinned to a digest\n");
     }
-    let request = ApplyStackRequest { spec: Some(spec), prune: deployment.prune };
+    let request =
+        ApplyStackRequest { spec: Some(spec), prune: deployment.prune, ..Default::default() };
     let (text, result) =
         submit(&client, StackChange::Deploy(request), deployment.is_dry_run()).await?;
     warnings.extend(result.warnings.iter().map(|warning| format!("warning: {warning}\n")));

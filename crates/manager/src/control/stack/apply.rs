@@ -10,7 +10,7 @@ use super::declaration::{Declared, DeclaredStack};
 use super::revision::{self, Origin};
 use super::rotate::{self, Phase, VersionNames};
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
-use super::{diff, network, query};
+use super::{diff, network, query, state};
 use crate::control::context::ControlContext;
 use crate::control::operator;
 use crate::control::operator::ownership::{members, stack_name};
@@ -37,9 +37,10 @@ async fn apply_in_phase(
     request: ApplyStackRequest,
     phase: Phase,
 ) -> Result<ApplyStackResponse, ApiError> {
-    let stack = declare(context, request.spec)?;
+    let stack = declare(context, request.spec, request.keep_omitted_files)?;
     let write = |writer: &mut StackWriter<'_>| deploy(writer, &stack, request.prune, phase);
-    Ok(ApplyStackResponse { result: Some(commit(context, &stack.name, write).await?) })
+    let result = commit(context, &stack.name, &request.expected_state, write).await?;
+    Ok(ApplyStackResponse { result: Some(result) })
 }
 
 /// Creates the missing versions of the secrets and configs that include their data. Changes no existing object.
@@ -47,7 +48,7 @@ pub async fn upload(
     context: &ControlContext,
     request: UploadStackFilesRequest,
 ) -> Result<UploadStackFilesResponse, ApiError> {
-    let stack = declare(context, request.spec)?;
+    let stack = declare(context, request.spec, false)?;
     let committed = context.write_idempotent(|tx| {
         let mut writer = StackWriter::new(context, tx, &stack.name);
         rotate::apply(&mut writer, &stack.secrets, Phase::Upload)?;
@@ -56,10 +57,14 @@ pub async fn upload(
     committed.await.map(|_| UploadStackFilesResponse {})
 }
 
-fn declare(context: &ControlContext, spec: Option<StackSpec>) -> Result<DeclaredStack, ApiError> {
+fn declare(
+    context: &ControlContext,
+    spec: Option<StackSpec>,
+    keep_omitted_files: bool,
+) -> Result<DeclaredStack, ApiError> {
     let spec = spec.unwrap_or_default();
     operator::check_stack(context.client.as_ref(), &spec.name)?;
-    DeclaredStack::new(context.client.as_ref(), spec)
+    DeclaredStack::new(context.client.as_ref(), spec, keep_omitted_files)
 }
 
 pub async fn roll_back(
@@ -67,7 +72,9 @@ pub async fn roll_back(
     request: RollbackStackRequest,
 ) -> Result<RollbackStackResponse, ApiError> {
     operator::check_stack(context.client.as_ref(), &request.stack)?;
-    let result = commit(context, &request.stack, |writer| restore(writer, request.revision));
+    let result = commit(context, &request.stack, &request.expected_state, |writer| {
+        restore(writer, request.revision)
+    });
     Ok(RollbackStackResponse { result: Some(result.await?) })
 }
 
@@ -75,15 +82,17 @@ pub async fn roll_back(
 async fn commit(
     context: &ControlContext,
     stack: &str,
+    expected_state: &str,
     write: impl Fn(&mut StackWriter<'_>) -> Result<Origin, ApiError> + Sync,
 ) -> Result<StackResult, ApiError> {
     let committed = context.write_idempotent(|tx| {
         let before = tx.view().clone();
+        let base_state = state::check(&before, stack, expected_state)?;
         let mut writer = StackWriter::new(context, tx, stack);
         let origin = write(&mut writer)?;
         let revision = revision::record(&mut writer, &before, origin)?;
         let StackWriter { services, warnings, .. } = writer;
-        let result = StackResult { revision, changes: Vec::new(), services, warnings };
+        let result = StackResult { revision, changes: Vec::new(), services, warnings, base_state };
         Ok((result, before, tx.view().clone()))
     });
     match committed.await {
@@ -218,7 +227,7 @@ fn earlier_result(context: &ControlContext, stack: &str) -> StackResult {
     };
     let services = members(&view, stack).map(to_applied).collect();
     let revision = recorded.map_or(stored.latest_revision(), |revision| revision.number);
-    StackResult { revision, changes, services, warnings: Vec::new() }
+    StackResult { revision, changes, services, ..StackResult::default() }
 }
 
 /// Returns the differences between revision `number` and its predecessor.

@@ -20,6 +20,8 @@ pub struct Declared<T> {
     pub location: String,
     /// Whether the data of a secret or config is only the SHA-256 digest of the actual data.
     pub is_digest: bool,
+    /// Whether a secret or config has no data, and keeps the version of the latest revision.
+    pub is_kept: bool,
 }
 
 /// A stack spec with defaults applied that has passed all validation that does not require the store.
@@ -34,7 +36,11 @@ pub struct DeclaredStack {
 
 impl DeclaredStack {
     /// Validates `spec` and adds the namespace label to its objects.
-    pub fn new(client: Option<&ApiClient>, spec: StackSpec) -> Result<Self, ApiError> {
+    pub fn new(
+        client: Option<&ApiClient>,
+        spec: StackSpec,
+        keep_omitted_files: bool,
+    ) -> Result<Self, ApiError> {
         name::validate_service(&spec.name)
             .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
         spec.check_size().map_err(|error| ApiError::Invalid(error.to_string()))?;
@@ -53,9 +59,10 @@ impl DeclaredStack {
                     if is_digest {
                         spec.data = declaration.sha256;
                     }
+                    let is_kept = keep_omitted_files && spec.data.is_empty();
                     let object = $type { spec: Some(spec), ..$type::default() };
                     let (external, location) = (declaration.external, declaration.location);
-                    Declared { object, external, location, is_digest }
+                    Declared { object, external, location, is_digest, is_kept }
                 })
             };
         }
@@ -64,14 +71,14 @@ impl DeclaredStack {
                 let mut spec = spec.unwrap_or_default();
                 add_label(&mut spec.annotations, &name);
                 let object = Network { spec: Some(spec), ..Network::default() };
-                Declared { object, external, location, is_digest: false }
+                Declared { object, external, location, is_digest: false, is_kept: false }
             });
         let services =
             services.into_iter().map(|ServiceDeclaration { spec, registry_auth, location }| {
                 let mut spec = spec.unwrap_or_default();
                 add_label(&mut spec.annotations, &name);
                 let object = Service { spec: Some(spec), registry_auth, ..Service::default() };
-                Declared { object, external: false, location, is_digest: false }
+                Declared { object, external: false, location, is_digest: false, is_kept: false }
             });
         Ok(Self {
             services: validate_all(services, service::declarative::validate)?,
@@ -132,20 +139,20 @@ fn validate_all<T: Stored>(
         if declared.external {
             return Ok(declared);
         }
-        let Declared { object, location, is_digest, .. } = declared;
+        let Declared { object, location, is_digest, is_kept, .. } = declared;
         if !names.insert(object.name().to_owned()) {
             let message = format!("{} {} is declared twice", T::NOUN, object.name());
             return Err(ApiError::Invalid(message).at(&location));
         }
         // The data behind a digest is validated when it is uploaded.
-        let object = match is_digest {
+        let object = match is_digest || is_kept {
             true => name::validate_secret_or_config(object.name())
                 .map(|()| object)
                 .map_err(|error| ApiError::Invalid(error.to_string())),
             false => validate(object),
         };
         let object = object.map_err(|error| error.at(&location))?;
-        Ok(Declared { object, external: false, location, is_digest })
+        Ok(Declared { object, external: false, location, is_digest, is_kept })
     };
     declarations.map(validate_one).collect()
 }

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use swarm_api::object::Stored;
-use swarm_api::{Config, Secret, Service};
+use swarm_api::{Config, Secret, Service, Stack};
 use swarm_raft_store::View;
 
 use super::declaration::Declared;
 use super::file::StackFile;
+use super::revision::latest_manifest;
 use super::versions::{DeclaredNames, version_name};
 use super::writer::StackWriter;
 use crate::control::operator::check_readable;
@@ -41,7 +42,7 @@ pub fn apply<T: StackFile>(
     let declared = DeclaredNames::new(declarations.iter().map(|d| d.object.name()));
     let in_stack: Vec<&T> = members(&view, writer.stack).collect();
     let mut selected = VersionNames::new();
-    for Declared { object, external, location, is_digest } in declarations {
+    for Declared { object, external, location, is_digest, is_kept } in declarations {
         if *is_digest && phase == Phase::Upload {
             continue;
         }
@@ -59,13 +60,17 @@ pub fn apply<T: StackFile>(
         // As in Docker, an object with the declared name joins the stack. Comparing the data of an object that the caller
         // may not use would let the caller guess it.
         let readable = versions.chain(first).filter(|file| check_readable(client, *file).is_ok());
-        let matching = readable.filter(|file| file.has_same_content(object, *is_digest));
+        let matching = readable.filter(|file| match is_kept {
+            true => is_current(&view, writer.stack, *file, object),
+            false => file.has_same_content(object, *is_digest),
+        });
         let (id, name) = match matching.max_by_key(|file| file.created_index()) {
             Some(_) if phase == Phase::Upload => continue,
             Some(stored) => {
                 set_labels(writer, stored, object)?;
                 (stored.id().to_owned(), stored.name().to_owned())
             }
+            None if *is_kept => return Err(no_current_version::<T>(base).at(location)),
             None if *is_digest && phase == Phase::Deploy => {
                 return Err(ApiError::Conflict(format!(
                     "the data of {} {base} was not uploaded, or a concurrent deployment removed \
@@ -87,6 +92,21 @@ pub fn apply<T: StackFile>(
         selected.insert(base.to_owned(), name);
     }
     Ok(selected)
+}
+
+/// Returns whether the latest revision uses `stored`, and containers would receive it as `declared` specifies.
+fn is_current<T: StackFile>(view: &View, stack: &str, stored: &T, declared: &T) -> bool {
+    let latest = view.by_name::<Stack>(stack).and_then(|stack| latest_manifest(view, stack));
+    latest.is_some_and(|manifest| manifest.file_ids().any(|id| id == stored.id()))
+        && stored.template_driver() == declared.template_driver()
+}
+
+fn no_current_version<T: Stored>(name: &str) -> ApiError {
+    ApiError::Conflict(format!(
+        "the data of {} {name} is required, because the latest revision has no version with the \
+         same template driver to keep",
+        T::NOUN
+    ))
 }
 
 /// Restores the labels of the versions that an earlier revision used. Fails if a version has been removed.

@@ -73,12 +73,15 @@ fn labeled(name: &str, stack: &str) -> Option<Annotations> {
 }
 
 async fn deploy(context: &ControlContext, spec: StackSpec) -> Result<StackResult, String> {
-    let response = handlers::apply(context, ApplyStackRequest { spec: Some(spec), prune: true });
+    let response = handlers::apply(
+        context,
+        ApplyStackRequest { spec: Some(spec), prune: true, ..Default::default() },
+    );
     response.await.map(|response| response.result.unwrap()).map_err(|error| error.to_string())
 }
 
 async fn roll_back(context: &ControlContext, revision: u64) -> Result<StackResult, String> {
-    let request = RollbackStackRequest { stack: "shop".into(), revision };
+    let request = RollbackStackRequest { stack: "shop".into(), revision, ..Default::default() };
     let response = handlers::roll_back(context, request).await;
     response.map(|response| response.result.unwrap()).map_err(|error| error.to_string())
 }

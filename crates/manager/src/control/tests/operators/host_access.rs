@@ -49,8 +49,11 @@ async fn redeploying_unchanged_spec_is_noop() {
     create_service(&ci, spec.clone()).await.unwrap();
     let services = vec![ServiceDeclaration { spec: Some(spec), ..Default::default() }];
     let spec = Some(StackSpec { name: "shop".into(), services, ..Default::default() });
-    let response =
-        crate::control::stack::apply(&ci, ApplyStackRequest { spec, prune: false }).await;
+    let response = crate::control::stack::apply(
+        &ci,
+        ApplyStackRequest { spec, prune: false, ..Default::default() },
+    )
+    .await;
     assert_eq!(response.unwrap().result.unwrap().services[0].action, None);
 }
 

@@ -38,7 +38,8 @@ async fn stack_deploy_is_not_an_oracle_for_foreign_secrets() {
     // The secret has the declared name, but belongs to no stack.
     create_secret(&root, "shop_key").await;
     let simulate = async |guess: &str| {
-        let request = ApplyStackRequest { spec: Some(shop(guess, "b")), prune: false };
+        let request =
+            ApplyStackRequest { spec: Some(shop(guess, "b")), prune: false, ..Default::default() };
         let change = Some(simulate_change_request::Change::ApplyStack(request));
         let request = SimulateChangeRequest { change, validate_only: true };
         dry_run::simulate(&operator, request).await.unwrap().stack.unwrap().changes

@@ -37,7 +37,8 @@ async fn rollback_restores_services_secrets_and_configs() {
 async fn revision_includes_services_that_were_not_pruned() {
     let context = test_context().await;
     deploy(&context, shop_with(|s| s.services.push(declare(spec("shop_old"))))).await.unwrap();
-    let request = ApplyStackRequest { spec: Some(shop("new", "new")), prune: false };
+    let request =
+        ApplyStackRequest { spec: Some(shop("new", "new")), prune: false, ..Default::default() };
     handlers::apply(&context, request).await.unwrap();
     deploy(&context, shop("new", "new")).await.unwrap();
     assert_eq!(names::<Service>(&context), ["shop_web"]);
@@ -65,7 +66,7 @@ async fn dry_run_reports_fields_and_writes_nothing() {
     let version = context.store.view().version();
     let mut stack = shop("hunter2", "config");
     container(web(&mut stack)).env.push("MODE=fast".into());
-    let request = ApplyStackRequest { spec: Some(stack), prune: false };
+    let request = ApplyStackRequest { spec: Some(stack), prune: false, ..Default::default() };
     let change = Some(simulate_change_request::Change::ApplyStack(request));
     let request = SimulateChangeRequest { change, validate_only: false };
     let changes = dry_run::simulate(&context, request).await.unwrap().stack.unwrap().changes;
