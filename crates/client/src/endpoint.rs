@@ -4,6 +4,8 @@ use std::fmt::{Display, Formatter};
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use swarm_api::{Node, NodeRole};
+
 /// Default path of the daemon socket.
 pub const DEFAULT_SOCKET: &str = "/run/swarmd/swarmd.sock";
 /// Default TLS port for remote clients, matching Docker.
@@ -96,6 +98,20 @@ impl Display for Endpoint {
             }
         }
     }
+}
+
+/// Returns the endpoints on which the managers among `nodes` accept remote clients, and whether any manager is listening. If
+/// none is, returns each manager's address with the default port instead.
+pub fn manager_endpoints(nodes: &[Node]) -> (Vec<String>, bool) {
+    let managers = nodes.iter().filter(|node| node.role() == NodeRole::Manager);
+    let descriptions = managers.filter_map(|node| node.description.as_ref());
+    let addrs = descriptions.clone().flat_map(|description| &description.client_addrs);
+    let endpoints: Vec<String> = addrs.map(|addr| format!("tcp://{addr}")).collect();
+    if !endpoints.is_empty() {
+        return (endpoints, true);
+    }
+    let hosts = descriptions.filter_map(|description| description.listen_addr.rsplit_once(':'));
+    (hosts.map(|(host, _)| format!("tcp://{host}:{DEFAULT_PORT}")).collect(), false)
 }
 
 #[cfg(test)]

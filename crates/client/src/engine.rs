@@ -4,8 +4,10 @@
 
 mod container;
 mod error;
+mod fan_out;
 mod image;
 mod json;
+mod logs;
 mod network;
 mod plugin;
 mod support;
@@ -33,6 +35,7 @@ use crate::Client;
 
 pub use container::PendingWait;
 pub use error::EngineError;
+pub use fan_out::{MAX_CONCURRENT_NODES, NodeError};
 pub use json::{Document, read_json, read_json_lines};
 pub use tunnel::{ChunkWriter, TunnelError, chunk_reader, chunk_writer};
 
@@ -56,6 +59,8 @@ pub struct Engine {
     client: Client,
     /// Node ID or name. `None` selects the node that `client` is connected to.
     node: Option<String>,
+    /// Maximum size of a decoded response in bytes.
+    response_limit: Option<usize>,
 }
 
 /// Builds a percent-encoded request path from segments and query parameters.
@@ -85,7 +90,19 @@ pub fn stream_body(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'stati
 impl Engine {
     /// Creates a client for `node`, or for the connected node if `None`.
     pub fn new(client: &Client, node: Option<&str>) -> Self {
-        Self { client: client.clone(), node: node.map(str::to_owned) }
+        Self { client: client.clone(), node: node.map(str::to_owned), response_limit: None }
+    }
+
+    /// Rejects JSON responses of more than `limit` bytes. A daemon must set a limit, because workers are not trusted.
+    pub fn with_response_limit(self, limit: usize) -> Self {
+        Self { response_limit: Some(limit), ..self }
+    }
+
+    async fn decode<T: DeserializeOwned>(&self, response: Response<Incoming>) -> Result<T> {
+        match self.response_limit {
+            Some(limit) => json::read_limited_json(response, limit).await,
+            None => read_json(response).await,
+        }
     }
 
     /// Sends a request. Returns [`EngineError::Rejected`] for 4xx and 5xx responses.
@@ -121,7 +138,7 @@ impl Engine {
 
     /// Sends a GET request and decodes the response.
     pub async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T> {
-        read_json(self.request(Method::GET, path).await?).await
+        self.decode(self.request(Method::GET, path).await?).await
     }
 
     /// Sends a POST request and decodes the response. Use `()` for an empty request or response body.
@@ -130,12 +147,12 @@ impl Engine {
         path: String,
         body: &impl Serialize,
     ) -> Result<T> {
-        read_json(self.send(with_json(Request::post(path), body)?).await?).await
+        self.decode(self.send(with_json(Request::post(path), body)?).await?).await
     }
 
     /// Sends a DELETE request and decodes the response. Use `()` for an empty response.
     pub async fn delete<T: DeserializeOwned>(&self, path: String) -> Result<T> {
-        read_json(self.request(Method::DELETE, path).await?).await
+        self.decode(self.request(Method::DELETE, path).await?).await
     }
 
     /// Upgrades the connection to a raw stream, as used by attach and exec.

@@ -9,6 +9,7 @@
 //! - [`rollout`]: waiting for services to converge.
 //! - [`stack`]: stack deployment.
 //! - [`volume`]: the state of volume operations.
+//! - [`doctor`]: cluster diagnostics.
 //! - [`engine`]: the Docker Engine API of any node.
 #![forbid(unsafe_code)]
 
@@ -17,6 +18,7 @@ mod call;
 pub mod config;
 mod connection;
 pub mod dial;
+pub mod doctor;
 pub mod endpoint;
 pub mod engine;
 mod error;

@@ -1,9 +1,13 @@
 //! State of volume operations, as shown by the CLI, the web UI and events. Performs no I/O.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::{Volume, VolumeOperation, VolumeOperationKind, VolumePhase};
+
+/// Timeout for a request during which a node reads a backup repository.
+pub const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Returns the lower-case name of a phase.
 pub fn phase_name(phase: VolumePhase) -> &'static str {

@@ -13,6 +13,7 @@ use anyhow::{Context, Error, Result, anyhow};
 use swarm_api::{InfoRequest, InfoResponse};
 pub(crate) use swarm_client::call;
 use swarm_client::endpoint::Endpoint;
+use swarm_client::volume::REPOSITORY_TIMEOUT;
 use swarm_client::{CallError, Connection, Control, format_cause, is_transient};
 use tokio::net::UnixStream;
 use tonic::{Response, Status};
@@ -23,9 +24,6 @@ use crate::output;
 
 /// Maximum time that a long-running command waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Timeout for a request during which a node reads a backup repository.
-const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Connection to a daemon.
 #[derive(Clone)]

@@ -5,5 +5,4 @@ pub mod inspect;
 pub mod progress;
 pub mod task_list;
 pub mod usage;
-pub mod userns_fallback;
 pub mod volume_progress;

@@ -6,6 +6,7 @@ use prost_types::Timestamp;
 use swarm_api::{Node, PortConfig, PublishMode, Reachability, Service, Task, TaskState};
 use swarm_reference::ImageRef;
 
+use crate::container::Port;
 use crate::node::reachability;
 use crate::time::human_duration;
 
@@ -110,6 +111,16 @@ fn format_range(first: &PortConfig, length: u32) -> String {
     };
     let address = if first.host_ip.is_empty() { "*" } else { &first.host_ip };
     format!("{address}:{}->{}/{protocol}", format_span(first.published), format_span(first.target))
+}
+
+/// Formats ports as `0.0.0.0:8080->80/tcp, 443/tcp`.
+pub fn container_ports(ports: &[Port]) -> String {
+    let format_port = |Port { ip, private_port, public_port, protocol }: &Port| match public_port {
+        None => format!("{private_port}/{protocol}"),
+        Some(public) if ip.contains(':') => format!("[{ip}]:{public}->{private_port}/{protocol}"),
+        Some(public) => format!("{ip}:{public}->{private_port}/{protocol}"),
+    };
+    ports.iter().map(format_port).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

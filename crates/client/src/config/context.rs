@@ -127,13 +127,18 @@ impl Context {
         Self { name: name.to_owned(), description, hosts, tls_files }
     }
 
+    /// Returns the path and content of each file in the context's archive.
+    pub fn archive_entries(&self) -> Result<Vec<(String, String)>> {
+        let meta = self.to_meta().to_json()?;
+        let files = self.tls_files.iter().flat_map(TlsFiles::entries);
+        let files = files.map(|(name, text)| (format!("{TLS_DIR}/{name}"), text.to_owned()));
+        Ok([(META_FILE.to_owned(), meta)].into_iter().chain(files).collect())
+    }
+
     /// Serializes the context as a tar archive.
     pub fn to_archive(&self) -> Result<Vec<u8>> {
         let mut archive = Builder::new(Vec::new());
-        let meta = self.to_meta().to_json()?;
-        let files = self.tls_files.iter().flat_map(TlsFiles::entries);
-        let files = files.map(|(name, text)| (format!("{TLS_DIR}/{name}"), text));
-        for (name, text) in [(META_FILE.to_owned(), meta.as_str())].into_iter().chain(files) {
+        for (name, text) in self.archive_entries()? {
             let mut header = Header::new_gnu();
             header.set_size(text.len() as u64);
             header.set_mode(0o600);

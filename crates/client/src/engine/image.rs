@@ -1,10 +1,12 @@
 //! Image calls.
 
-use hyper::Method;
+use futures::TryStreamExt;
+use hyper::{Method, StatusCode};
 use swarm_docker_types::image::{HistoryEntry, ImageInspect, ImageSummary, PruneReport, Removal};
+use swarm_docker_types::progress::ProgressMessage;
 
-use super::json::Document;
-use super::{Engine, Result, api_path};
+use super::json::{Document, read_json_lines};
+use super::{Engine, EngineError, Result, api_path};
 
 impl Engine {
     /// Lists the images that match the JSON-encoded `filters`.
@@ -20,6 +22,20 @@ impl Engine {
     /// Returns the build history of an image, newest first.
     pub async fn image_history(&self, image: &str) -> Result<Vec<HistoryEntry>> {
         self.get(api_path(&["images", image, "history"], &[])).await
+    }
+
+    /// Pulls an image without registry credentials, and waits until it is stored.
+    pub async fn pull_image(&self, reference: &str) -> Result<()> {
+        let path = api_path(&["images", "create"], &[("fromImage", reference)]);
+        let response = self.request(Method::POST, path).await?;
+        let mut messages = read_json_lines::<ProgressMessage>(response);
+        while let Some(message) = messages.try_next().await? {
+            if let Some(message) = message.error {
+                let status = StatusCode::INTERNAL_SERVER_ERROR;
+                return Err(EngineError::Rejected { status, message, exit_code: None });
+            }
+        }
+        Ok(())
     }
 
     /// Adds the name `target` to an image.

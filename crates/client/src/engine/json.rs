@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Deref;
 
 use futures::{Stream, StreamExt, TryStreamExt, future};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::Response;
 use hyper::body::Incoming;
 use serde::de::{DeserializeOwned, Error as _};
@@ -18,6 +18,9 @@ use super::error::EngineError;
 /// Maximum length of a line in a JSON stream, in bytes. An event includes all labels of its object, so this must exceed
 /// the managers' limit on the size of labels.
 const MAX_LINE_LEN: usize = 8 << 20;
+
+/// Share of a response limit that each JSON object uses, in bytes. `{}` can decode to a struct of hundreds of bytes.
+const OBJECT_COST: usize = 64;
 
 /// A decoded response together with its original JSON. Printing the original preserves the fields that a newer daemon
 /// has added.
@@ -54,8 +57,29 @@ pub async fn read_json<T: DeserializeOwned>(
     response: Response<Incoming>,
 ) -> Result<T, EngineError> {
     let body = response.into_body().collect().await.map_err(|_| EngineError::ConnectionLost)?;
-    let bytes = body.to_bytes();
-    Ok(serde_json::from_slice(if bytes.is_empty() { b"null" } else { &bytes })?)
+    decode(&body.to_bytes())
+}
+
+/// Like [`read_json`], but rejects a body of more than `limit` bytes, or with too many objects for that limit.
+pub(super) async fn read_limited_json<T: DeserializeOwned>(
+    response: Response<Incoming>,
+    limit: usize,
+) -> Result<T, EngineError> {
+    match Limited::new(response.into_body(), limit).collect().await {
+        Ok(body) => decode_limited(&body.to_bytes(), limit),
+        Err(error) if error.is::<LengthLimitError>() => Err(EngineError::TooLarge { limit }),
+        Err(_) => Err(EngineError::ConnectionLost),
+    }
+}
+
+fn decode_limited<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, EngineError> {
+    // Serde also decodes a struct from an array.
+    let objects = bytes.iter().filter(|byte| matches!(byte, b'{' | b'[')).count();
+    if objects > limit / OBJECT_COST { Err(EngineError::TooLarge { limit }) } else { decode(bytes) }
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EngineError> {
+    Ok(serde_json::from_slice(if bytes.is_empty() { b"null" } else { bytes })?)
 }
 
 /// Decodes a streamed response that has one JSON value per line.
@@ -74,6 +98,15 @@ mod tests {
     use swarm_docker_types::container::ContainerInspect;
 
     use super::*;
+
+    #[test]
+    fn limit_bounds_number_of_decoded_objects() {
+        let decode = |json: &str| decode_limited::<Vec<ContainerInspect>>(json.as_bytes(), 200);
+        assert_eq!(decode("[{},{}]").unwrap().len(), 2);
+        for json in ["[{},{},{}]", "[[],[],[]]"] {
+            assert!(matches!(decode(json), Err(EngineError::TooLarge { .. })), "{json}");
+        }
+    }
 
     #[test]
     fn document_keeps_unknown_fields() {

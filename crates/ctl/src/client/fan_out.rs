@@ -3,13 +3,10 @@
 use anyhow::{Result, anyhow, bail};
 use futures::{StreamExt, stream};
 use swarm_api::ListNodesRequest;
-use swarm_client::engine::{Engine, EngineError};
+use swarm_client::engine::{Engine, EngineError, MAX_CONCURRENT_NODES, NodeError};
 
 use crate::client::{Client, call};
 use crate::output;
-
-/// Maximum number of nodes queried concurrently.
-const MAX_CONCURRENCY: usize = 32;
 
 /// Runs `request` on every ready node and returns the responses with their hostnames. Failures and nodes that are
 /// down are printed as warnings, unless all requests fail.
@@ -19,15 +16,14 @@ pub async fn query_all_nodes<T>(
 ) -> Result<Vec<(String, T)>> {
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     let request = &request;
-    let requests = nodes.iter().filter(|node| node.is_ready()).map(|node| async move {
-        let engine = Engine::new(client, Some(&node.id));
-        (node.hostname().to_owned(), request(&engine).await)
-    });
-    let mut results = stream::iter(requests).buffered(MAX_CONCURRENCY);
+    let results = client.query_nodes(&nodes, None, |engine| async move { request(&engine).await });
     let (mut responses, mut errors) = (Vec::new(), Vec::new());
-    while let Some((host, result)) = results.next().await {
+    for (node, result) in nodes.iter().zip(results.await) {
+        let host = node.hostname().to_owned();
         match result {
             Ok(response) => responses.push((host, response)),
+            Err(NodeError::Down) => {}
+            Err(NodeError::Engine(error)) => errors.push(anyhow::Error::from(error).context(host)),
             Err(error) => errors.push(anyhow::Error::from(error).context(host)),
         }
     }
@@ -55,7 +51,7 @@ pub async fn apply_to_all_nodes(
         };
         (node.hostname(), result)
     });
-    let mut results = stream::iter(actions).buffer_unordered(MAX_CONCURRENCY);
+    let mut results = stream::iter(actions).buffer_unordered(MAX_CONCURRENT_NODES);
     let mut failed = Vec::new();
     while let Some((host, result)) = results.next().await {
         match result {

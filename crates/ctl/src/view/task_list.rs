@@ -18,7 +18,6 @@ use crate::natural_sort::natural_cmp;
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
-use crate::view::userns_fallback;
 use swarm_docker_types::spec::userns_mode;
 use swarm_docker_types::task::{parse_state, state};
 
@@ -99,7 +98,7 @@ pub async fn print_tasks(
     };
     let matching: Vec<Task> =
         tasks.into_iter().filter(|task| table.matches_filters(task, &filters)).collect();
-    let notes = userns_fallback::notes(&matching);
+    let notes = swarm_client::doctor::userns_fallback_notes(&matching);
     Listing { columns: COLUMNS, rows: table.rows(matching), quiet_field: "ID" }
         .print(&flags.list)?;
     if !flags.list.quiet && flags.list.table.format.is_none() {

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use swarm_api::time::to_proto;
-use swarm_api::{CreateApiClientRequest, ListNodesRequest, Node, NodeRole, RemoveApiClientRequest};
+use swarm_api::{CreateApiClientRequest, ListNodesRequest, RemoveApiClientRequest};
 use swarm_ca::new_csr;
 use swarm_client::config::context::{Context, TlsFiles};
 use swarm_client::config::private_file::{StagingDir, write_private_file};
-use swarm_client::endpoint::{DEFAULT_PORT, Endpoint};
+use swarm_client::endpoint::{DEFAULT_PORT, Endpoint, manager_endpoints};
 
 use super::Role;
 use crate::client::{Client, call};
@@ -59,7 +59,7 @@ impl CreateFlags {
         swarm_api::name::validate_secret_or_config(&self.name)?;
         let destination = Destination::prepare(&self)?;
         let (hosts, is_listening) = match self.endpoint.as_slice() {
-            [] => manager_endpoints(client).await?,
+            [] => manager_endpoints(&call!(client, list_nodes, ListNodesRequest::default())?.nodes),
             endpoints => (endpoints.iter().map(Endpoint::to_string).collect(), true),
         };
         let (key, csr_der) = new_csr()?;
@@ -97,30 +97,6 @@ impl CreateFlags {
             }
         }
     }
-}
-
-/// Returns the endpoints on which the managers accept remote clients, and whether any manager is listening. If none is,
-/// returns each manager's address with the default port instead.
-async fn manager_endpoints(client: &Client) -> Result<(Vec<String>, bool)> {
-    let mut managers = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
-    managers.retain(|node| node.role() == NodeRole::Manager);
-    let descriptions = managers.iter().filter_map(|node| node.description.as_ref());
-    let endpoints: Vec<String> = descriptions
-        .flat_map(|description| &description.client_addrs)
-        .map(|addr| tcp_url(addr))
-        .collect();
-    if !endpoints.is_empty() {
-        return Ok((endpoints, true));
-    }
-    let default_endpoint = |node: &Node| {
-        let addr = node.description.as_ref()?.listen_addr.clone();
-        Some(tcp_url(&format!("{}:{DEFAULT_PORT}", addr.rsplit_once(':')?.0)))
-    };
-    Ok((managers.iter().filter_map(default_endpoint).collect(), false))
-}
-
-fn tcp_url(addr: &str) -> String {
-    format!("tcp://{addr}")
 }
 
 /// Output location for the credentials. Prepared first, so that no certificate is issued for a key that cannot be saved.

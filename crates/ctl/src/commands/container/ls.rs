@@ -9,7 +9,8 @@ use prost_types::Timestamp;
 use serde_json::Value;
 use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_api::size::format_decimal;
-use swarm_docker_types::container::{ContainerSummary, MountPoint, Port};
+use swarm_docker_types::container::{ContainerSummary, MountPoint};
+use swarm_docker_types::display::container_ports;
 use swarm_docker_types::time::{human_duration, rfc3339};
 
 use super::resolve::NodeFlag;
@@ -208,7 +209,7 @@ pub fn container_row(container: &ContainerSummary, host: &str, no_trunc: bool) -
         .set("RunningFor", format!("{} ago", human_duration(age)))
         .set("Status", &container.status)
         .set("State", &container.state)
-        .set("Ports", format_ports(&container.ports))
+        .set("Ports", container_ports(&container.ports))
         .set("Names", container.name())
         .set("Labels", labels::join(Some(&container.labels)))
         .set("_Labels", &container.labels)
@@ -229,19 +230,10 @@ fn format_mounts(mounts: &[MountPoint]) -> String {
     names.collect::<Vec<_>>().join(",")
 }
 
-/// Formats ports as `0.0.0.0:8080->80/tcp, 443/tcp`.
-fn format_ports(ports: &[Port]) -> String {
-    let format_port = |Port { ip, private_port, public_port, protocol }: &Port| match public_port {
-        None => format!("{private_port}/{protocol}"),
-        Some(public) if ip.contains(':') => format!("[{ip}]:{public}->{private_port}/{protocol}"),
-        Some(public) => format!("{ip}:{public}->{private_port}/{protocol}"),
-    };
-    ports.iter().map(format_port).collect::<Vec<_>>().join(", ")
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use swarm_docker_types::container::Port;
 
     use super::*;
 
@@ -253,6 +245,6 @@ mod tests {
             {"PrivatePort": 53, "Type": "udp"},
         ]);
         let input: Vec<Port> = serde_json::from_value(input).unwrap();
-        assert_eq!(format_ports(&input), "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp, 53/udp");
+        assert_eq!(container_ports(&input), "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp, 53/udp");
     }
 }
