@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use swarm_api::mount::Type;
 use swarm_compose::volume::{ShortVolume, parse_short};
 use swarm_compose::{InterpolateError, effective_capabilities, interpolate, scoped_name};
 
@@ -40,11 +39,7 @@ fn run_interpolate(case: &Case) -> Option<CaseResult> {
 }
 
 fn volume_to_json(volume: ShortVolume) -> Value {
-    let kind = match volume.kind {
-        Type::Bind => "bind",
-        Type::Volume => "volume",
-        Type::Tmpfs => "tmpfs",
-    };
+    let kind = volume.kind.as_str();
     json!({"volume": {
         "type": kind,
         "source": volume.source,

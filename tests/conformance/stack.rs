@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use swarm_api::control_server::Control as _;
 use swarm_api::{
     ConfigSpec, CreateConfigRequest, CreateNetworkRequest, CreateSecretRequest, Mount, NetworkSpec,
-    PortConfig, SecretSpec, ServiceSpec, mount, name,
+    PortConfig, SecretSpec, ServiceSpec, name,
 };
 use swarm_compose::{Source, Stack};
 use swarm_manager::control::Control;
@@ -179,11 +179,7 @@ fn format_port(port: &PortConfig) -> String {
 }
 
 fn mount_to_json(mount: &Mount) -> Value {
-    let kind = match mount.r#type() {
-        mount::Type::Volume => "volume",
-        mount::Type::Bind => "bind",
-        mount::Type::Tmpfs => "tmpfs",
-    };
+    let kind = mount.r#type().as_str();
     json!({
         "type": kind,
         "source": mount.source,

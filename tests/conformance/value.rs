@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use swarm_api::mount::{self, Type};
+use swarm_api::mount;
 use swarm_api::port::{self, protocol_name};
 use swarm_api::template::{Context, Expander};
 use swarm_api::{Mount, PortConfig, PublishMode, duration, name, size};
@@ -84,11 +84,7 @@ fn ports_to_json(ports: &[PortConfig]) -> Value {
 
 /// Serializes a mount, omitting unset fields.
 fn mount_to_json(mount: &Mount) -> Value {
-    let kind = match mount.r#type() {
-        Type::Bind => "bind",
-        Type::Volume => "volume",
-        Type::Tmpfs => "tmpfs",
-    };
+    let kind = mount.r#type().as_str();
     let fields = [
         ("source", json!(mount.source)),
         ("read_only", json!(mount.read_only)),

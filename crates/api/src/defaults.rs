@@ -17,6 +17,8 @@ pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
 pub const UPDATE_PARALLELISM: u64 = 1;
 /// Time to wait for a container to stop before killing it.
 pub const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// Time after which a lifecycle hook is killed.
+pub const HOOK_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum time that tasks wait for a dependency that only orders startup.
 pub const DEPENDENCY_WAIT: Duration = Duration::from_secs(30);
 /// Minimum interval between autoscaling steps.

@@ -6,7 +6,7 @@
 use crate::generated::{ContainerSpec, DockerSocket, Node, Privileges, TaskSpec, Userns};
 
 /// Feature level of this release. Increment it in each release that adds a field that is unsafe to drop.
-pub const CURRENT_LEVEL: u32 = 4;
+pub const CURRENT_LEVEL: u32 = 5;
 
 /// A feature that older nodes do not support.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,6 +30,16 @@ pub const DOCKER_SOCKET: Feature = Feature { name: "docker-socket", min_level: 1
 /// Mount options that an older node would ignore. For a subpath, it would mount the whole volume.
 pub const MOUNT_OPTIONS: Feature =
     Feature { name: "volume-subpath, bind-recursive and bind-create-src", min_level: 3 };
+/// Lifecycle hooks.
+pub const HOOKS: Feature = Feature { name: "post_start and pre_stop", min_level: 5 };
+/// Image mounts of services. An older node would create a volume instead.
+pub const IMAGE_MOUNTS: Feature = Feature { name: "image mounts", min_level: 5 };
+/// Static addresses of services.
+pub const STATIC_ADDRESSES: Feature = Feature { name: "static addresses", min_level: 5 };
+/// Static IPv6 addresses of services. All nodes must support them, because each one routes them.
+pub const STATIC_IPV6: Feature = Feature { name: "static IPv6 addresses", min_level: 5 };
+/// Restarts of a service after an update of a dependency.
+pub const DEPENDENCY_RESTART: Feature = Feature { name: "depends_on with restart", min_level: 5 };
 /// Registry credentials stored with a service.
 pub const REGISTRY_AUTH: Feature = Feature { name: "with-registry-auth", min_level: 1 };
 /// Templated secrets and configs, expanded per task.
@@ -71,6 +81,9 @@ pub const VOLUMES: Feature = Feature { name: "volume management", min_level: 2 }
 pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature> {
     let sets_userns = spec.container.as_ref().is_some_and(|c| c.userns() != Userns::Default);
     let features = [
+        has_hooks(spec).then_some(&HOOKS),
+        has_image_mounts(spec).then_some(&IMAGE_MOUNTS),
+        spec.has_static_address().then_some(&STATIC_ADDRESSES),
         has_mount_options(spec).then_some(&MOUNT_OPTIONS),
         has_security_opts(spec).then_some(&SECURITY_OPT),
         sets_userns.then_some(&USERNS),
@@ -85,6 +98,9 @@ pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Featu
 pub fn required_to_run(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature> {
     let private = spec.container.as_ref().is_some_and(|c| c.userns() == Userns::Private);
     let features = [
+        has_hooks(spec).then_some(&HOOKS),
+        has_image_mounts(spec).then_some(&IMAGE_MOUNTS),
+        spec.has_static_address().then_some(&STATIC_ADDRESSES),
         has_mount_options(spec).then_some(&MOUNT_OPTIONS),
         has_security_opts(spec).then_some(&SECURITY_OPT),
         private.then_some(&USERNS),
@@ -97,6 +113,14 @@ pub fn required_to_run(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature
 fn restricts_docker_socket(spec: &TaskSpec) -> bool {
     let access = spec.container.as_ref().map(ContainerSpec::docker_socket);
     matches!(access, Some(DockerSocket::ReadOnly | DockerSocket::Off))
+}
+
+fn has_hooks(spec: &TaskSpec) -> bool {
+    spec.container.iter().any(|container| container.hooks().next().is_some())
+}
+
+fn has_image_mounts(spec: &TaskSpec) -> bool {
+    spec.container.iter().any(|container| container.mounted_images().next().is_some())
 }
 
 fn has_mount_options(spec: &TaskSpec) -> bool {

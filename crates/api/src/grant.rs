@@ -101,7 +101,8 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
         ) => {}
     }
     autoscale.iter().for_each(|Autoscale { min: _, max: _, cpu_percent: _, cooldown: _ }| {});
-    depends_on.iter().for_each(|Dependency { service: _, condition: _, ordering_only: _ }| {});
+    // A dependency only affects the service that declares it.
+    for Dependency { service: _, condition: _, ordering_only: _, restart: _ } in depends_on {}
     update.iter().chain(rollback).for_each(allow_update_config);
 
     let mut grants: Vec<Grant> = task.iter().flat_map(task_grants).collect();
@@ -181,7 +182,15 @@ fn task_grants(task: &TaskSpec) -> Vec<Grant> {
     let remote_driver = log_driver.as_ref().filter(|driver| !log_driver::is_local(driver));
     let mut grants = Vec::from_iter(remote_driver.cloned().map(Grant::LogDriver));
     // The managers check the network's owner, and scope the aliases to the stack.
-    for NetworkAttachmentConfig { target, aliases: _, driver_opts: _ } in networks {
+    for network in networks {
+        let NetworkAttachmentConfig {
+            target,
+            aliases: _,
+            driver_opts: _,
+            // The managers allow static addresses only on the operator's own networks.
+            ipv4_address: _,
+            ipv6_address: _,
+        } = network;
         // The `bridge` network contains the node's standalone containers, which belong to admins.
         if matches!(target.as_str(), "host" | "bridge") {
             grants.push(Grant::HostAccess(format!("the {target} network")));

@@ -2,6 +2,9 @@
 
 use crate::{ContainerSpec, Device, HostAccess};
 
+/// Name of the host access that a hook with `privileged` has.
+pub const PRIVILEGED_HOOK: &str = "a privileged hook";
+
 /// Error returned for an invalid device specification.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid device \"{0}\": expected /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name")]
@@ -78,7 +81,8 @@ impl HostAccess {
 impl ContainerSpec {
     /// Returns the names of the enabled host access options. Empty for most containers.
     pub fn host_access_options(&self) -> Vec<&'static str> {
-        self.host_access.iter().flat_map(HostAccess::enabled_options).collect()
+        let hook = self.hooks().any(|hook| hook.privileged).then_some(PRIVILEGED_HOOK);
+        self.host_access.iter().flat_map(HostAccess::enabled_options).chain(hook).collect()
     }
 
     /// Modifies the host access settings, and unsets them if the result equals the default.

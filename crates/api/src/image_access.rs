@@ -5,7 +5,7 @@
 
 use swarm_reference::ImageRef;
 
-use crate::generated::{ApiClient, ClientRole, ImageAccess, Service};
+use crate::generated::{ApiClient, ClientRole, ImageAccess, Service, Task};
 
 /// Characters that end a stack's prefix in a repository name. Compose names built images `STACK-SERVICE`.
 const SEPARATORS: [char; 3] = ['/', '_', '-'];
@@ -84,6 +84,21 @@ impl Service {
     pub fn image_access_for(&self, image: &str) -> ImageAccess {
         let Some(stored) = self.image_access.get(image) else { return ImageAccess::Any };
         ImageAccess::try_from(*stored).unwrap_or(ImageAccess::Registry)
+    }
+}
+
+impl Task {
+    /// Returns the sources from which the task may fetch `image`, or `None` if it does not use that image.
+    pub fn image_access_for(&self, image: &str) -> Option<ImageAccess> {
+        let container = self.container()?;
+        let stored = if container.image == image {
+            self.image_access
+        } else if container.mounted_images().any(|mounted| mounted == image) {
+            self.mount_image_access.get(image).copied().unwrap_or_default()
+        } else {
+            return None;
+        };
+        Some(ImageAccess::try_from(stored).unwrap_or(ImageAccess::Registry))
     }
 }
 

@@ -2,15 +2,46 @@
 
 use std::collections::BTreeMap;
 
-use crate::generated::Mount;
 /// Mount type, re-exported because this module shadows the generated `mount` module.
 pub use crate::generated::mount::Type;
+use crate::generated::{ContainerSpec, Mount};
 use crate::size;
 
 /// Volume label that sets the write sharing mode.
 pub const SHARING_LABEL: &str = "swarm.sharing";
 /// Allowed values of [`SHARING_LABEL`]: any number of writers (the default), or one writer at a time.
 pub const SHARING_MODES: [&str; 2] = ["all", "onewriter"];
+
+impl Type {
+    /// Returns the name of the type in `--mount` values and Compose files.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Volume => "volume",
+            Self::Bind => "bind",
+            Self::Tmpfs => "tmpfs",
+            Self::Image => "image",
+        }
+    }
+}
+
+impl ContainerSpec {
+    /// Returns the references of the image mounts.
+    pub fn mounted_images(&self) -> impl Iterator<Item = &str> {
+        let mounts = self.mounts.iter().filter(|mount| mount.r#type() == Type::Image);
+        mounts.map(|mount| mount.source.as_str())
+    }
+
+    /// Returns the references of all images that the container needs, starting with its own.
+    pub fn images(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.image.as_str()).chain(self.mounted_images())
+    }
+
+    /// Like [`Self::images`], for modifying the references.
+    pub fn images_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let mounts = self.mounts.iter_mut().filter(|mount| mount.r#type() == Type::Image);
+        std::iter::once(&mut self.image).chain(mounts.map(|mount| &mut mount.source))
+    }
+}
 
 /// Returns whether `mount` is a writable mount of a `onewriter` volume.
 pub fn is_exclusive_writer(mount: &Mount) -> bool {
@@ -62,6 +93,11 @@ pub fn check_options(mount: &Mount) -> Result<(), MountError> {
     if mount.bind_read_only_nonrecursive && mount.bind_read_only_force_recursive {
         return Err(MountError::RecursionConflict);
     }
+    if !mount.image_subpath.is_empty() && mount.r#type() != Type::Image {
+        let kind = mount.r#type().as_str().to_owned();
+        return Err(MountError::OptionTypeMismatch { prefix: "image", kind });
+    }
+    check_subpath(&mount.image_subpath)?;
     check_subpath(&mount.volume_subpath)
 }
 
@@ -106,7 +142,7 @@ pub enum MountError {
     /// An option does not apply to the mount type.
     #[error("cannot mix '{prefix}-*' options with mount type '{kind}'")]
     OptionTypeMismatch {
-        /// Option prefix: `bind`, `volume` or `tmpfs`.
+        /// Option prefix: `bind`, `volume`, `tmpfs` or `image`.
         prefix: &'static str,
         /// The mount type.
         kind: String,
@@ -117,6 +153,9 @@ pub enum MountError {
     /// A bind mount has no source.
     #[error("source is required for a bind mount")]
     NoSource,
+    /// An image mount has no source.
+    #[error("source is required for an image mount")]
+    NoImage,
     /// A subpath is absolute or leaves the volume.
     #[error("subpath must be a relative path within the volume")]
     Subpath,
@@ -176,7 +215,7 @@ fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
 #[derive(Default)]
 struct MountBuilder {
     mount: Mount,
-    // Option prefixes encountered so far: `bind`, `volume` or `tmpfs`.
+    // Option prefixes encountered so far: `bind`, `volume`, `tmpfs` or `image`.
     seen_prefixes: Vec<&'static str>,
 }
 
@@ -197,6 +236,11 @@ impl MountBuilder {
             Some(("bind", option)) => self.parse_bind_option(option, &key, field, value),
             Some(("volume", option)) => self.parse_volume_option(option, &key, field, value),
             Some(("tmpfs", option)) => self.parse_tmpfs_option(option, &key, field, value),
+            Some(("image", "subpath")) => {
+                self.seen_prefixes.push("image");
+                value.clone_into(&mut self.mount.image_subpath);
+                Ok(())
+            }
             _ => self.parse_common_option(&key, field, value),
         }
     }
@@ -213,11 +257,18 @@ impl MountBuilder {
                     "volume" => Type::Volume,
                     "bind" => Type::Bind,
                     "tmpfs" => Type::Tmpfs,
-                    other @ ("npipe" | "image" | "cluster") => {
-                        let hint = "expected volume, bind or tmpfs";
+                    "image" => Type::Image,
+                    other @ ("npipe" | "cluster") => {
+                        let hint = "expected volume, bind, tmpfs or image";
                         return Err(MountError::Unsupported(format!("mount type '{other}'"), hint));
                     }
-                    _ => return Err(invalid_value(key, value, "must be volume, bind or tmpfs")),
+                    _ => {
+                        return Err(invalid_value(
+                            key,
+                            value,
+                            "must be volume, bind, tmpfs or image",
+                        ));
+                    }
                 };
                 self.mount.set_type(kind);
             }
@@ -310,11 +361,7 @@ impl MountBuilder {
     }
 
     fn finish(self) -> Result<Mount, MountError> {
-        let kind = match self.mount.r#type() {
-            Type::Volume => "volume",
-            Type::Bind => "bind",
-            Type::Tmpfs => "tmpfs",
-        };
+        let kind = self.mount.r#type().as_str();
         if let Some(prefix) = self.seen_prefixes.iter().find(|prefix| **prefix != kind) {
             return Err(MountError::OptionTypeMismatch { prefix, kind: kind.to_owned() });
         }
@@ -323,6 +370,9 @@ impl MountBuilder {
         }
         if self.mount.source.is_empty() && self.mount.r#type() == Type::Bind {
             return Err(MountError::NoSource);
+        }
+        if self.mount.source.is_empty() && self.mount.r#type() == Type::Image {
+            return Err(MountError::NoImage);
         }
         check_volume_options(&self.mount.volume_driver, &self.mount.volume_driver_opts)?;
         check_options(&self.mount)?;
@@ -399,6 +449,10 @@ mod tests {
             "target=/b,volume-subpath=a",
             "source=v,target=/b,volume-subpath=/a",
             "source=v,target=/b,volume-subpath=a/../..",
+            "type=image,target=/b",
+            "type=image,source=i,target=/b,image-subpath=../a",
+            "type=image,source=i,target=/b,volume-subpath=a",
+            "source=v,target=/b,image-subpath=a",
             "target",
         ] {
             assert!(parse_csv(text).is_err(), "{text}");

@@ -3,6 +3,8 @@
 
 use std::net::IpAddr;
 
+use swarm_reference::ImageRef;
+
 use crate::generated::mount::Type;
 use crate::generated::{ContainerSpec, Mount, PortConfig, TaskSpec};
 use crate::{file_target, hosts, kernel, limits, name, template};
@@ -30,6 +32,7 @@ pub fn check(task: &TaskSpec, ports: &[PortConfig]) -> Result<(), Unrunnable> {
     check_files(container)?;
     check_network_settings(container)?;
     check_health_test(container)?;
+    check_hooks(container)?;
     check_kernel_names(container)
 }
 
@@ -73,6 +76,15 @@ fn check_process(container: &ContainerSpec) -> Result<(), Unrunnable> {
         let (min, max) = (allowed.start(), allowed.end());
         let message = format!("oom score {score} must be from {min} to {max}");
         return Err(Unrunnable(message));
+    }
+    Ok(())
+}
+
+fn check_hooks(container: &ContainerSpec) -> Result<(), Unrunnable> {
+    for (kind, hooks) in container.hooks_by_kind() {
+        for (number, hook) in (1..).zip(hooks) {
+            hook.validate().map_err(|error| invalid(format!("{kind} hook {number}: {error}")))?;
+        }
     }
     Ok(())
 }
@@ -136,6 +148,10 @@ fn check_mount_source(mount: &Mount) -> Result<(), Unrunnable> {
             let message = format!("invalid tmpfs source {source:?}: must be empty");
             Err(Unrunnable(message))
         }
+        Type::Image => match ImageRef::parse(source) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(invalid(format!("image mount at {}: {error}", mount.target))),
+        },
         // An empty name creates an anonymous volume. Templates are expanded on the node.
         Type::Volume if !source.is_empty() && !source.contains("{{") => {
             name::validate_volume(source).map_err(invalid)

@@ -118,6 +118,7 @@ objects! {
         service: String,
         condition: Name<DependencyCondition>,
         ordering_only: bool [omitempty],
+        restart: bool [omitempty],
     }
 }
 

@@ -63,6 +63,8 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
         stop_signal: _,
         stop_grace_period: _,
         mounts,
+        post_start,
+        pre_stop,
         secrets,
         configs,
         hosts: _,
@@ -85,6 +87,7 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
     let mut host_access_reasons: Vec<String> =
         host_access.iter().filter_map(describe_host_access).collect();
     host_access_reasons.extend(mounts.iter().filter_map(restricted_mount));
+    host_access_reasons.extend(post_start.iter().chain(pre_stop).filter_map(restricted_hook));
     host_access_reasons.extend(sysctls.keys().filter_map(|name| restricted_sysctl(name)));
     host_access_reasons.extend((*oom_score_adj < 0).then(|| "a negative OOM score".into()));
     host_access_reasons.extend(match container.userns() {
@@ -127,6 +130,12 @@ fn weakened_confinement(cap_add: &[String], privileges: Option<&Privileges>) -> 
         .then(|| "a seccomp or AppArmor profile without --userns private".into())
 }
 
+/// Returns a description of the hook if it requires an admin.
+fn restricted_hook(hook: &Hook) -> Option<String> {
+    let Hook { command: _, user: _, privileged, dir: _, env: _, timeout: _ } = hook;
+    privileged.then(|| host_access::PRIVILEGED_HOOK.into())
+}
+
 /// Returns a description of the mount if it requires an admin.
 fn restricted_mount(mount: &Mount) -> Option<String> {
     let Mount {
@@ -140,8 +149,9 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
         bind_create_source: _,
         bind_read_only_nonrecursive: _,
         bind_read_only_force_recursive: _,
-        // Nodes resolve the subpath beneath the volume.
+        // Nodes resolve the subpath beneath the volume or image.
         volume_subpath: _,
+        image_subpath: _,
         volume_nocopy: _,
         volume_labels: _,
         volume_driver,
@@ -152,6 +162,8 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
     } = mount;
     match mount.r#type() {
         Type::Tmpfs => None,
+        // The managers decide which images an operator may use.
+        Type::Image => None,
         // A plugin runs as root, and its options can select any storage that the node can reach.
         Type::Volume if !crate::mount::is_local_driver(volume_driver) => {
             Some(format!("a volume of the plugin {volume_driver} at {target}"))

@@ -22,6 +22,7 @@ struct DependsOnEntry<'a> {
     /// `None` in the short form, which only orders startup.
     condition: Option<DependencyCondition>,
     required: bool,
+    restart: bool,
     view: View<'a>,
 }
 
@@ -34,9 +35,12 @@ impl<'a> Converter<'a> {
         for entry in entries {
             if self.top_level_object("services", &entry.key).is_some() {
                 let service = scoped_name(self.stack, &entry.key, None);
-                let (condition, ordering_only) =
-                    (entry.condition.unwrap_or_default().into(), entry.condition.is_none());
-                dependencies.push(Dependency { service, condition, ordering_only });
+                dependencies.push(Dependency {
+                    service,
+                    condition: entry.condition.unwrap_or_default().into(),
+                    ordering_only: entry.condition.is_none() && !entry.restart,
+                    restart: entry.restart,
+                });
             } else if entry.required {
                 let message =
                     format!("ignored: service \"{}\" is not defined in this stack", entry.key);
@@ -91,10 +95,12 @@ fn parse_depends_on<'a>(view: &View<'a>) -> Result<Vec<DependsOnEntry<'a>>, Diag
         view.entries()?;
         let condition = view.get("condition").map(|v| v.choice(&CONDITIONS)).transpose()?;
         let required = view.get("required").map(|v| v.boolean()).transpose()?;
+        let restart = view.get("restart").map(|v| v.boolean()).transpose()?;
         Ok(DependsOnEntry {
             key: key.to_owned(),
             condition,
             required: required.unwrap_or(true),
+            restart: restart.unwrap_or(false),
             view,
         })
     };

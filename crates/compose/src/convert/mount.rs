@@ -2,6 +2,7 @@
 
 use swarm_api::mount::{Type, check_options, check_tmpfs_option, parse_csv};
 use swarm_api::{Mount, docker_socket, template};
+use swarm_reference::ImageRef;
 
 use super::extension::DOCKER_SOCKET_KEY;
 use super::{Converter, file_mode};
@@ -87,12 +88,23 @@ impl<'a> Converter<'a> {
                 mount.source = self.resolve_bind_source(item, &source)?;
                 template::check_value(&mount.source).map_err(|error| item.error(error))?;
             }
+            Type::Image => {
+                ImageRef::parse(&source).map_err(|error| item.error(error))?;
+                mount.source = source;
+            }
             Type::Tmpfs if source.is_empty() => {}
             Type::Tmpfs => return Err(item.error("source is not supported for tmpfs mounts")),
         }
         if let Some(subpath) = item.get("volume").and_then(|volume| volume.get("subpath")) {
             mount.volume_subpath = subpath.string()?;
             check_options(&mount).map_err(|error| subpath.error(error))?;
+        }
+        if let Some(image) = item.get("image") {
+            image.entries()?;
+            if let Some(subpath) = image.get("subpath") {
+                mount.image_subpath = subpath.string()?;
+                check_options(&mount).map_err(|error| subpath.error(error))?;
+            }
         }
         if let Some(labels) = labels {
             mount.volume_labels.extend(labels.string_map()?);
@@ -150,8 +162,9 @@ impl<'a> Converter<'a> {
 
 /// Converts a long-syntax mount to `--mount` fields.
 fn mount_fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Diagnostic> {
-    let kind =
-        item.get("type").ok_or_else(|| item.error("type is required: volume, bind or tmpfs"))?;
+    let kind = item
+        .get("type")
+        .ok_or_else(|| item.error("type is required: volume, bind, tmpfs or image"))?;
     let mut fields =
         vec![format!("target={PLACEHOLDER_PATH}"), csv_field("type", kind.str()?, &kind)?];
     if has_source {

@@ -42,6 +42,8 @@ objects! {
         oom_score_adj: i64 [omitempty],
         userns: Extension<Name<Userns>> as "UsernsMode" [omitempty],
         docker_socket: Extension<Name<DockerSocket>> [omitempty],
+        post_start: Extension<Vec<Hook>> [omitempty],
+        pre_stop: Extension<Vec<Hook>> [omitempty],
         host_access: Extension<ZeroIsUnset<HostAccess>> [omitempty],
     } + {
         isolation: Name<Isolation>,
@@ -53,6 +55,16 @@ objects! {
         devices: Vec<Device> [omitempty],
         pid: bool as "HostPID" [omitempty],
         ipc: bool as "HostIPC" [omitempty],
+    }
+
+    /// A command that runs after a container starts or before it stops. Docker services do not support these.
+    pub struct Hook mirrors api::Hook {
+        command: Vec<String>,
+        user: String [omitempty],
+        privileged: bool [omitempty],
+        dir: String [omitempty],
+        env: Vec<String> [omitempty],
+        timeout: Option<Nanos> [omitempty],
     }
 
     /// The health check of a container.

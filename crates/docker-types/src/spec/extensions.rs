@@ -3,10 +3,14 @@
 use super::ServiceSpec;
 use super::container::ContainerSpec;
 use super::endpoint::{EndpointSpec, PortConfig};
+use super::task::NetworkAttachmentConfig;
 
 impl ServiceSpec {
     /// Fills in the absent extension fields with the values from `stored`.
     pub fn inherit_extensions(&mut self, stored: Self) {
+        for network in self.attachments_mut() {
+            inherit_addresses(network, &stored);
+        }
         self.schedule.inherit(stored.schedule);
         self.autoscale.inherit(stored.autoscale);
         self.depends_on.inherit(stored.depends_on);
@@ -21,11 +25,27 @@ impl ServiceSpec {
             inherit_endpoint(endpoint, stored);
         }
     }
+
+    /// Returns the network attachments in both of their locations.
+    pub fn attachments_mut(&mut self) -> impl Iterator<Item = &mut NetworkAttachmentConfig> {
+        let current = self.task_template.iter_mut().flat_map(|task| &mut task.networks);
+        current.chain(&mut self.networks)
+    }
+}
+
+fn inherit_addresses(network: &mut NetworkAttachmentConfig, stored: &ServiceSpec) {
+    let current = stored.task_template.iter().flat_map(|task| &task.networks);
+    if let Some(stored) = current.chain(&stored.networks).find(|n| n.target == network.target) {
+        network.ipv4_address.inherit(stored.ipv4_address.clone());
+        network.ipv6_address.inherit(stored.ipv6_address.clone());
+    }
 }
 
 fn inherit_container(container: &mut ContainerSpec, stored: ContainerSpec) {
     container.userns.inherit(stored.userns);
     container.docker_socket.inherit(stored.docker_socket);
+    container.post_start.inherit(stored.post_start);
+    container.pre_stop.inherit(stored.pre_stop);
     container.host_access.inherit(stored.host_access);
     // Clients send the AppArmor mode back, but drop the profile name.
     if let Some(stored) = stored.privileges.and_then(|privileges| privileges.apparmor)

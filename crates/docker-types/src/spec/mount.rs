@@ -8,7 +8,7 @@ use crate::wire::name::{Named, choose, names};
 use crate::wire::value::Unsupported;
 use crate::wire::{Mirror, StringMap, objects};
 
-names! { Type { Volume => "volume", Bind => "bind", Tmpfs => "tmpfs" } }
+names! { Type { Volume => "volume", Bind => "bind", Tmpfs => "tmpfs", Image => "image" } }
 
 objects! {
     /// A filesystem that is mounted into a container.
@@ -50,7 +50,7 @@ objects! {
         options: StringMap [omitempty],
     }
 
-    /// The options of an image mount, which only standalone containers support.
+    /// The options of an image mount.
     pub struct ImageOptions {
         subpath: String [omitempty],
     }
@@ -96,6 +96,7 @@ impl Mirror for Mount {
                 mode: mount.tmpfs_mode,
                 options: mount.tmpfs_options.iter().map(split).collect(),
             },
+            image_options: ImageOptions { subpath: mount.image_subpath },
             ..Self::default()
         }
     }
@@ -103,7 +104,7 @@ impl Mirror for Mount {
     fn into_api(self) -> Result<api::Mount> {
         let kind = match self.r#type.as_str() {
             "" => Type::Volume,
-            name @ ("image" | "cluster" | "npipe") => {
+            name @ ("cluster" | "npipe") => {
                 return Err(DecodeError::Unsupported(format!("a mount of type {name}")));
             }
             name => *Type::ALL
@@ -124,6 +125,7 @@ impl Mirror for Mount {
             bind_read_only_nonrecursive: self.bind_options.read_only_non_recursive,
             bind_read_only_force_recursive: self.bind_options.read_only_force_recursive,
             volume_subpath: self.volume_options.subpath,
+            image_subpath: self.image_options.subpath,
             volume_nocopy: self.volume_options.no_copy,
             volume_labels: self.volume_options.labels,
             volume_driver: self.volume_options.driver_config.name,

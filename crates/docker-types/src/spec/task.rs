@@ -99,6 +99,8 @@ objects! {
         target: String,
         aliases: Vec<String> [omitempty],
         driver_opts: StringMap [omitempty],
+        ipv4_address: Extension<String> as "IPv4Address" [omitempty],
+        ipv6_address: Extension<String> as "IPv6Address" [omitempty],
     }
 
     /// The log driver of a task.

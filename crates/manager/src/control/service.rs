@@ -171,6 +171,8 @@ fn without_history(service: &Service) -> Service {
         history: Vec::new(),
         job_status: service.job_status.clone(),
         dependencies_met_version: service.dependencies_met_version,
+        dependents_restarted_version: service.dependents_restarted_version,
+        dependency_restart_version: service.dependency_restart_version,
         scale_events: service.scale_events.clone(),
         registry_auth: None,
         dns_scope: service.dns_scope.clone(),

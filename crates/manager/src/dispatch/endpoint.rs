@@ -218,7 +218,9 @@ fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend 
     let (ready, starting) = (is_ready(view, task), is_starting(view, task));
     let names =
         container_dns_names(view, task).into_iter().chain(attachment.aliases.iter().cloned());
+    let config = task.spec.as_deref().and_then(|s| s.static_attachment(&attachment.network_id));
     Backend {
+        static_ipv6: config.map(|config| config.ipv6_address.clone()).unwrap_or_default(),
         task_id: task.id.clone(),
         task_name: task.full_name(),
         address: attachment.address.clone(),

@@ -215,6 +215,7 @@ fn to_engine_mount(
             driver: to_engine_mount.volume_driver.clone(),
             options: expand_values(&to_engine_mount.volume_driver_opts, expander)?,
         },
+        Type::Image => engine::MountKind::Image { reference: source },
         Type::Tmpfs => engine::MountKind::Tmpfs {
             size: u64::try_from(to_engine_mount.tmpfs_size_bytes).ok().filter(|s| *s > 0),
             mode: Some(to_engine_mount.tmpfs_mode).filter(|m| *m > 0),
@@ -226,8 +227,12 @@ fn to_engine_mount(
                 .collect(),
         },
     };
+    let subpath = match to_engine_mount.r#type() {
+        Type::Image => &to_engine_mount.image_subpath,
+        _ => &to_engine_mount.volume_subpath,
+    };
     let options = engine::MountOptions {
-        subpath: to_engine_mount.volume_subpath.clone().into(),
+        subpath: subpath.into(),
         create_source: to_engine_mount.bind_create_source,
         writable_submounts: to_engine_mount.bind_read_only_nonrecursive,
         ..engine::MountOptions::default()

@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_api::object::Stored;
 use swarm_api::{
     ContainerSpec, LbPolicy, ListNetworksRequest, PublishMode, Resources, Service, TaskSpec,
-    UpdateConfig, UpdateState, mount,
+    UpdateConfig, UpdateState,
 };
 
 use swarm_docker_types::display::{capitalize, mode};
@@ -190,11 +190,7 @@ fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {
         out.0.push("Mounts:".into());
     }
     for m in &container.mounts {
-        let kind = match m.r#type() {
-            mount::Type::Volume => "volume",
-            mount::Type::Bind => "bind",
-            mount::Type::Tmpfs => "tmpfs",
-        };
+        let kind = m.r#type().as_str();
         let access = if m.read_only { " (read-only)" } else { "" };
         out.0.push(format!(" {} -> {} ({kind}){access}", m.source, m.target));
     }

@@ -43,5 +43,6 @@ fn backend(node: &Node, attachment: &ContainerAttachment) -> Backend {
         claimed_at: attachment.claimed_at,
         ready: true,
         starting: false,
+        static_ipv6: String::new(),
     }
 }

@@ -80,6 +80,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         docker_socket,
         dns_scoped,
         image_access,
+        mount_image_access,
         volumes,
         depends_on,
     } = new;
@@ -91,6 +92,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && (*restart_count, *consecutive_failures) == (old.restart_count, old.consecutive_failures)
         && *eviction_reason == old.eviction_reason
         && *image_access == old.image_access
+        && *mount_image_access == old.mount_image_access
         && *stop_first_reason == old.stop_first_reason
         && (*userns, *docker_socket) == (old.userns, old.docker_socket)
         && *dns_scoped == old.dns_scoped

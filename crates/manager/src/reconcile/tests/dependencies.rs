@@ -6,7 +6,7 @@ use super::*;
 
 fn depends_on(service: &str, condition: DependencyCondition) -> impl Fn(&mut ServiceSpec) {
     let dependency =
-        Dependency { service: service.into(), condition: condition.into(), ordering_only: false };
+        Dependency { service: service.into(), condition: condition.into(), ..Default::default() };
     move |spec| spec.depends_on.push(dependency.clone())
 }
 

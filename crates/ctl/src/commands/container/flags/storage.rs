@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_api::mount::{MountError, parse_csv};
 use swarm_docker_types::container::HostConfig;
 use swarm_docker_types::non_empty;
-use swarm_docker_types::spec::mount::{ImageOptions, Mount};
+use swarm_docker_types::spec::mount::Mount;
 use swarm_docker_types::wire::Mirror;
 
 #[derive(Args, Debug)]
@@ -52,25 +52,9 @@ impl StorageFlags {
     }
 }
 
-/// Parses a `--mount` value. Only standalone containers have image mounts, whose fields are a subset of a volume's.
+/// Parses a `--mount` value.
 fn parse_mount(text: &str) -> Result<Mount, MountError> {
-    const IMAGE_TYPE: &str = "type=image";
-    if !text.split(',').any(|field| field == IMAGE_TYPE) {
-        return Ok(Mount::from_api(&parse_csv(text)?));
-    }
-    let to_volume_field = |field: &str| match field.strip_prefix("image-subpath=") {
-        Some(subpath) => format!("volume-subpath={subpath}"),
-        None => field.to_owned(),
-    };
-    let fields = text.split(',').filter(|field| *field != IMAGE_TYPE).map(to_volume_field);
-    let volume = parse_csv(&fields.collect::<Vec<_>>().join(","))?;
-    Ok(Mount {
-        r#type: "image".to_owned(),
-        source: volume.source,
-        target: volume.target,
-        image_options: ImageOptions { subpath: volume.volume_subpath },
-        ..Mount::default()
-    })
+    Ok(Mount::from_api(&parse_csv(text)?))
 }
 
 /// Resolves a relative source (`.` or `..`) against the current directory, because nodes require absolute paths.
