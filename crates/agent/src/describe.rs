@@ -127,6 +127,7 @@ impl NodeInfo {
             host_routes: Vec::new(),
             host_ports: Vec::new(),
             host_udp_ports: Vec::new(),
+            cdi_devices: Vec::new(),
             firewall_blocks: Vec::new(),
             shutting_down: false,
             feature_level: feature_gate::CURRENT_LEVEL,

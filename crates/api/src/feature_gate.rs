@@ -40,6 +40,14 @@ pub const STATIC_ADDRESSES: Feature = Feature { name: "static addresses", min_le
 pub const STATIC_IPV6: Feature = Feature { name: "static IPv6 addresses", min_level: 5 };
 /// Restarts of a service after an update of a dependency.
 pub const DEPENDENCY_RESTART: Feature = Feature { name: "depends_on with restart", min_level: 5 };
+/// The settings of `docker run` that services support, but Docker Swarm does not.
+pub const CONTAINER_OPTIONS: Feature = Feature {
+    name: "cgroup options, GPUs, shared namespaces, interface settings, annotations, domainname \
+           and pull policies",
+    min_level: 5,
+};
+/// The list of CDI devices in a node's description.
+pub const CDI_INVENTORY: Feature = Feature { name: "reporting CDI devices", min_level: 5 };
 /// Registry credentials stored with a service.
 pub const REGISTRY_AUTH: Feature = Feature { name: "with-registry-auth", min_level: 1 };
 /// Templated secrets and configs, expanded per task.
@@ -88,6 +96,7 @@ pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Featu
         has_security_opts(spec).then_some(&SECURITY_OPT),
         sets_userns.then_some(&USERNS),
         has_host_access(spec).then_some(&HOST_ACCESS),
+        has_container_options(spec).then_some(&CONTAINER_OPTIONS),
         restricts_docker_socket(spec).then_some(&DOCKER_SOCKET),
     ];
     features.into_iter().flatten()
@@ -105,6 +114,7 @@ pub fn required_to_run(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature
         has_security_opts(spec).then_some(&SECURITY_OPT),
         private.then_some(&USERNS),
         has_host_access(spec).then_some(&HOST_ACCESS),
+        has_container_options(spec).then_some(&CONTAINER_OPTIONS),
         restricts_docker_socket(spec).then_some(&DOCKER_SOCKET),
     ];
     features.into_iter().flatten()
@@ -134,6 +144,27 @@ fn has_mount_options(spec: &TaskSpec) -> bool {
 
 fn has_host_access(spec: &TaskSpec) -> bool {
     spec.container.as_ref().is_some_and(|container| container.host_access.is_some())
+}
+
+fn has_container_options(spec: &TaskSpec) -> bool {
+    let has_new_access = |access: &crate::HostAccess| {
+        access.uts
+            || access.cgroupns
+            || !access.cgroup_parent.is_empty()
+            || !access.device_cgroup_rules.is_empty()
+            || !access.gpus.is_empty()
+            || !access.joined_services().is_empty()
+    };
+    let has_options = |container: &ContainerSpec| {
+        container.cgroup.is_some()
+            || !container.domainname.is_empty()
+            || !container.annotations.is_empty()
+            || container.pull_policy() != crate::PullPolicy::Missing
+            || container.ipc_mode() != crate::IpcMode::Private
+            || container.host_access.as_ref().is_some_and(has_new_access)
+    };
+    spec.container.as_ref().is_some_and(has_options)
+        || spec.networks.iter().any(|network| network.interface.is_some())
 }
 
 fn has_security_opts(spec: &TaskSpec) -> bool {

@@ -5,6 +5,7 @@
 //! classified here. `field: _` means that any value is allowed. References to other objects depend on the cluster's
 //! state and are checked by the managers.
 
+mod cgroup;
 mod container;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,8 @@ pub enum Grant {
     Pids(i64),
     /// A ulimit that allows more than [`MAX_LOCKED_BYTES`] of unswappable memory.
     Ulimit(Ulimit),
+    /// A setting that gives a task an advantage over the tasks of other stacks, with a description that includes its value.
+    Setting(String),
     /// Overlapping runs of a cron job. No quota can limit how many tasks they create.
     ConcurrentRuns,
     /// Full access to the Docker API regardless of the cluster's default.
@@ -61,7 +64,7 @@ impl Grant {
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::HostAccess(description) => f.write_str(description),
+            Self::HostAccess(description) | Self::Setting(description) => f.write_str(description),
             Self::Priority(priority) => write!(f, "priority {priority}"),
             Self::Port(port) => write!(f, "privileged port {}", port.published),
             Self::Pids(pids) => write!(f, "a pids limit of {pids} (above {MAX_PIDS})"),
@@ -190,17 +193,26 @@ fn task_grants(task: &TaskSpec) -> Vec<Grant> {
             // The managers allow static addresses only on the operator's own networks.
             ipv4_address: _,
             ipv6_address: _,
+            interface,
         } = network;
+        grants.extend(interface.iter().filter_map(interface_grant));
         // The `bridge` network contains the node's standalone containers, which belong to admins.
         if matches!(target.as_str(), "host" | "bridge") {
             grants.push(Grant::HostAccess(format!("the {target} network")));
         }
     }
     grants.extend(container.iter().flat_map(container::grants));
+    grants.extend(cgroup::grants(task));
     for ResourceRequirements { limits, reservations } in resources.as_slice() {
         grants.extend(limits.iter().chain(reservations).filter_map(resources_grant));
     }
     grants
+}
+
+fn interface_grant(interface: &InterfaceConfig) -> Option<Grant> {
+    let InterfaceConfig { name: _, mac_address, gateway_priority: _ } = interface;
+    // In a macvlan network, the task would receive the frames of the host that has this address.
+    (!mac_address.is_empty()).then(|| Grant::Setting(format!("MAC address {mac_address}")))
 }
 
 fn resources_grant(resources: &Resources) -> Option<Grant> {

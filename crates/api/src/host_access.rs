@@ -1,9 +1,14 @@
-//! Host access for containers: privileged mode, devices, and the host's PID and IPC namespaces.
+//! Host access for containers: privileged mode, devices, and the namespaces of the host and of other services.
+
+use std::collections::BTreeSet;
 
 use crate::{ContainerSpec, Device, HostAccess};
 
 /// Name of the host access that a hook with `privileged` has.
 pub const PRIVILEGED_HOOK: &str = "a privileged hook";
+
+/// Maximum length of the vendor, class or name of a CDI device.
+const MAX_CDI_PART_LEN: usize = 128;
 
 /// Error returned for an invalid device specification.
 #[derive(Debug, thiserror::Error)]
@@ -26,14 +31,54 @@ pub fn has_same_target(a: &Device, b: &Device) -> bool {
 }
 
 /// Returns whether `text` has the form `vendor.com/class=name`.
-fn is_cdi_name(text: &str) -> bool {
-    let is_valid_part = |part: &str| {
-        part.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && part.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:".contains(c))
-    };
+pub fn is_cdi_name(text: &str) -> bool {
     let parts = text.split_once('=').and_then(|(kind, name)| Some((kind.split_once('/')?, name)));
-    parts
-        .is_some_and(|((vendor, class), name)| [vendor, class, name].into_iter().all(is_valid_part))
+    parts.is_some_and(|((vendor, class), name)| {
+        [vendor, class, name].into_iter().all(is_cdi_name_part)
+    })
+}
+
+/// Returns whether `part` is valid as the vendor, class or name of a CDI device.
+pub(crate) fn is_cdi_name_part(part: &str) -> bool {
+    part.len() <= MAX_CDI_PART_LEN
+        && part.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && part.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:".contains(c))
+}
+
+/// Error returned for an invalid device cgroup rule.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid device cgroup rule {0:?}: expected TYPE MAJOR:MINOR ACCESS, such as c 189:* rwm")]
+pub struct InvalidDeviceRule(String);
+
+/// A device cgroup rule that allows access.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeviceRule {
+    /// `b` for block devices, `c` for character devices, `a` for both.
+    pub kind: char,
+    /// Major number, or `None` to match any.
+    pub major: Option<u32>,
+    /// Minor number, or `None` to match any.
+    pub minor: Option<u32>,
+    /// Any combination of `r` (read), `w` (write) and `m` (mknod).
+    pub access: String,
+}
+
+/// Parses a device cgroup rule such as `c 7:* rwm`.
+pub fn parse_device_rule(text: &str) -> Result<DeviceRule, InvalidDeviceRule> {
+    let try_parse = || {
+        let mut parts = text.split_whitespace();
+        let (kind, numbers, access) = (parts.next()?, parts.next()?, parts.next()?);
+        let (major, minor) = numbers.split_once(':')?;
+        let parse_number = |text: &str| match text {
+            "*" => Some(None),
+            text => text.parse::<u32>().ok().map(Some),
+        };
+        let kind = kind.chars().next().filter(|k| kind.len() == 1 && "abc".contains(*k))?;
+        let access = Some(access).filter(|a| a.chars().all(|letter| "rwm".contains(letter)))?;
+        let (major, minor) = (parse_number(major)?, parse_number(minor)?);
+        parts.next().is_none().then(|| DeviceRule { kind, major, minor, access: access.into() })
+    };
+    try_parse().ok_or_else(|| InvalidDeviceRule(text.to_owned()))
 }
 
 /// Parses `SOURCE[:TARGET[:ACCESS]]` or a CDI device name, like `docker run --device`.
@@ -73,8 +118,22 @@ impl HostAccess {
             (!self.devices.is_empty(), "devices"),
             (self.pid, "pid: host"),
             (self.ipc, "ipc: host"),
+            (self.uts, "uts: host"),
+            (self.cgroupns, "cgroup: host"),
+            (!self.cgroup_parent.is_empty(), "cgroup_parent"),
+            (!self.device_cgroup_rules.is_empty(), "device_cgroup_rules"),
+            (!self.gpus.is_empty(), "gpus"),
+            (!self.network_service.is_empty(), "network_mode: service"),
+            (!self.pid_service.is_empty(), "pid: service"),
+            (!self.ipc_service.is_empty(), "ipc: service"),
         ];
         options.into_iter().filter_map(|(enabled, name)| enabled.then_some(name))
+    }
+
+    /// Returns the names of the services whose namespaces the container joins.
+    pub fn joined_services(&self) -> BTreeSet<&str> {
+        let names = [&self.network_service, &self.pid_service, &self.ipc_service];
+        names.into_iter().map(String::as_str).filter(|name| !name.is_empty()).collect()
     }
 }
 

@@ -1,16 +1,19 @@
 //! Detects specs that SwarmKit accepts although no node can run them (ADR 62). Managers reject such a spec or warn about it,
 //! depending on the request, and the agent rejects its tasks before it does any work for them.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use swarm_reference::ImageRef;
 
 use crate::generated::mount::Type;
-use crate::generated::{ContainerSpec, Mount, PortConfig, TaskSpec};
-use crate::{file_target, hosts, kernel, limits, name, template};
+use crate::generated::{ContainerSpec, HostAccess, IpcMode, Mount, PortConfig, TaskSpec};
+use crate::{file_target, host_access, hosts, kernel, limits, name, template};
 
 /// Networks that cannot be combined with any other network.
 const EXCLUSIVE_NETWORKS: [&str; 2] = ["host", "none"];
+/// Maximum length of a NIS domain name in Linux.
+const MAX_DOMAINNAME_LEN: usize = 64;
 
 /// The reason that no node can run a spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -24,7 +27,14 @@ fn invalid(error: impl std::fmt::Display) -> Unrunnable {
 /// Checks a task spec and the ports that its service publishes.
 pub fn check(task: &TaskSpec, ports: &[PortConfig]) -> Result<(), Unrunnable> {
     check_networks(task, ports)?;
+    check_interfaces(task)?;
     let Some(container) = &task.container else { return Ok(()) };
+    check_cgroup(task, container)?;
+    if let Some(access) = &container.host_access {
+        check_devices(access)?;
+        check_namespaces(container, access)?;
+        check_joined_network(task, container, ports)?;
+    }
     check_process(container)?;
     check_env(&container.env)?;
     container.mounts.iter().try_for_each(check_mount_target)?;
@@ -55,6 +65,82 @@ fn check_networks(task: &TaskSpec, ports: &[PortConfig]) -> Result<(), Unrunnabl
     Ok(())
 }
 
+fn check_interfaces(task: &TaskSpec) -> Result<(), Unrunnable> {
+    let mut names = BTreeSet::new();
+    for network in &task.networks {
+        let Some(interface) = &network.interface else { continue };
+        interface.check().map_err(invalid)?;
+        if name::is_predefined_network(&network.target) {
+            let target = &network.target;
+            return Err(Unrunnable(format!(
+                "network {target} does not support interface settings"
+            )));
+        }
+        if !interface.name.is_empty() && !names.insert(&interface.name) {
+            return Err(Unrunnable(format!("duplicate interface name {}", interface.name)));
+        }
+    }
+    Ok(())
+}
+
+fn check_cgroup(task: &TaskSpec, container: &ContainerSpec) -> Result<(), Unrunnable> {
+    let Some(options) = &container.cgroup else { return Ok(()) };
+    let limits = task.resources.as_ref().and_then(|resources| resources.limits.clone());
+    options.check(&limits.unwrap_or_default()).map_err(invalid)
+}
+
+fn check_devices(access: &HostAccess) -> Result<(), Unrunnable> {
+    for rule in &access.device_cgroup_rules {
+        host_access::parse_device_rule(rule).map_err(invalid)?;
+    }
+    access.gpus.iter().try_for_each(|request| request.check().map_err(invalid))
+}
+
+/// Rejects settings that select two modes for the same namespace.
+fn check_namespaces(container: &ContainerSpec, access: &HostAccess) -> Result<(), Unrunnable> {
+    for service in access.joined_services() {
+        name::validate_service(service).map_err(invalid)?;
+    }
+    let ipc_modes =
+        [access.ipc, !access.ipc_service.is_empty(), container.ipc_mode() != IpcMode::Private];
+    let has_name = !container.hostname.is_empty() || !container.domainname.is_empty();
+    let message = if access.uts && has_name {
+        "hostname and domainname cannot be set in the host's UTS namespace"
+    } else if access.pid && !access.pid_service.is_empty() {
+        "the PID namespace can be shared with either the host or a service"
+    } else if ipc_modes.into_iter().filter(|is_set| *is_set).count() > 1 {
+        "only one IPC mode can be set"
+    } else if access.cgroup_parent.contains(char::is_control) {
+        "cgroup_parent must not contain control characters"
+    } else {
+        return Ok(());
+    };
+    Err(Unrunnable(message.into()))
+}
+
+/// Rejects network settings of a task that joins the network namespace of another service.
+fn check_joined_network(
+    task: &TaskSpec,
+    container: &ContainerSpec,
+    ports: &[PortConfig],
+) -> Result<(), Unrunnable> {
+    let service = container.host_access.as_ref().map_or("", |access| &access.network_service);
+    let settings = [
+        (!task.networks.is_empty(), "networks"),
+        (!ports.is_empty(), "published ports"),
+        (!container.hostname.is_empty(), "a hostname"),
+        (container.dns.as_ref().is_some_and(|dns| *dns != Default::default()), "DNS settings"),
+        (!container.hosts.is_empty(), "extra hosts"),
+    ];
+    match settings.into_iter().find(|(is_set, _)| *is_set && !service.is_empty()) {
+        Some((_, setting)) => Err(Unrunnable(format!(
+            "a service that uses the network of service {service} cannot have {setting}: move the \
+             setting to {service}"
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn check_process(container: &ContainerSpec) -> Result<(), Unrunnable> {
     if container.command == [""] && container.args.is_empty() {
         let message =
@@ -70,6 +156,9 @@ fn check_process(container: &ContainerSpec) -> Result<(), Unrunnable> {
     if !container.dir.is_empty() && !container.dir.starts_with('/') {
         let message = format!("working directory {:?} must be an absolute path", container.dir);
         return Err(Unrunnable(message));
+    }
+    if container.annotations.contains_key("") {
+        return Err(Unrunnable("the name of an annotation must not be empty".into()));
     }
     let (allowed, score) = (limits::OOM_SCORE_ADJ_RANGE, container.oom_score_adj);
     if !allowed.contains(&score) {
@@ -184,6 +273,14 @@ fn check_network_settings(container: &ContainerSpec) -> Result<(), Unrunnable> {
     if !container.hostname.is_empty() {
         let masked = template::mask_placeholders(&container.hostname).map_err(invalid)?;
         name::validate_container_hostname(&masked).map_err(invalid)?;
+    }
+    let is_domain_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let domain = &container.domainname;
+    if domain.len() > MAX_DOMAINNAME_LEN || !domain.bytes().all(is_domain_byte) {
+        return Err(Unrunnable(format!(
+            "invalid domainname {domain:?}: expected at most {MAX_DOMAINNAME_LEN} letters, digits \
+             and characters of \"-_.\""
+        )));
     }
     if let Some(value) = container.hosts.iter().find(|line| !hosts::is_valid_entry(line)) {
         return Err(Unrunnable(format!("invalid host entry {value:?}: expected \"IP NAME\"")));

@@ -81,6 +81,9 @@ pub fn private_userns_conflict(spec: &TaskSpec) -> Option<String> {
     if let Some(option) = container.host_access_options().first() {
         return Some(format!("{option} requires the host user namespace"));
     }
+    if container.ipc_mode() == crate::IpcMode::Shareable {
+        return Some("ipc: shareable requires the host user namespace".to_owned());
+    }
     if let Some(name) = container
         .cap_add
         .iter()

@@ -79,6 +79,14 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
         userns: _,
         docker_socket: _,
         host_access,
+        domainname: _,
+        // Only the hooks of CDI devices read annotations, and devices require an admin.
+        annotations: _,
+        // Classified in the `cgroup` module.
+        cgroup: _,
+        pull_policy: _,
+        // Joining a shareable namespace requires an admin.
+        ipc_mode: _,
     } = container;
     allow_files(secrets, configs);
     dns.iter().for_each(|DnsConfig { nameservers: _, search: _, options: _ }| {});
@@ -106,8 +114,8 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
 }
 
 fn describe_host_access(access: &HostAccess) -> Option<String> {
-    let HostAccess { privileged, devices, pid, ipc } = access;
-    let needs_grant = *privileged || !devices.is_empty() || *pid || *ipc;
+    // Every field requires an admin.
+    let needs_grant = *access != HostAccess::default();
     needs_grant.then(|| access.enabled_options().collect::<Vec<_>>().join(", "))
 }
 

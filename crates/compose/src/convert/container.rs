@@ -113,7 +113,7 @@ impl<'a> Converter<'a> {
             devices.iter().filter_map(|item| self.report.ok_or_record(device(item))).collect();
         let (pid, ipc) =
             (self.uses_host_namespace(service, "pid"), self.uses_host_namespace(service, "ipc"));
-        let access = HostAccess { privileged, devices, pid, ipc };
+        let access = HostAccess { privileged, devices, pid, ipc, ..HostAccess::default() };
         (access != HostAccess::default()).then_some(access)
     }
 

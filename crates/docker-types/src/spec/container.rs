@@ -1,7 +1,7 @@
 //! Container spec JSON.
 
 use serde::{Deserialize, Serialize};
-use swarm_api::{self as api, DockerSocket, Userns, host_access};
+use swarm_api::{self as api, DockerSocket, IpcMode, PullPolicy, Userns, host_access};
 
 use super::mount::Mount;
 use super::privileges::Privileges;
@@ -45,6 +45,11 @@ objects! {
         post_start: Extension<Vec<Hook>> [omitempty],
         pre_stop: Extension<Vec<Hook>> [omitempty],
         host_access: Extension<ZeroIsUnset<HostAccess>> [omitempty],
+        domainname: Extension<String> [omitempty],
+        annotations: Extension<StringMap> [omitempty],
+        cgroup: Extension<ZeroIsUnset<CgroupOptions>> [omitempty],
+        pull_policy: Extension<Name<PullPolicy>> [omitempty],
+        ipc_mode: Extension<Name<IpcMode>> [omitempty],
     } + {
         isolation: Name<Isolation>,
     }
@@ -55,6 +60,46 @@ objects! {
         devices: Vec<Device> [omitempty],
         pid: bool as "HostPID" [omitempty],
         ipc: bool as "HostIPC" [omitempty],
+        uts: bool as "HostUTS" [omitempty],
+        cgroupns: bool as "HostCgroupns" [omitempty],
+        cgroup_parent: String [omitempty],
+        device_cgroup_rules: Vec<String> [omitempty],
+        gpus: Vec<GpuRequest> as "GPUs" [omitempty],
+        network_service: String [omitempty],
+        pid_service: String as "PIDService" [omitempty],
+        ipc_service: String as "IPCService" [omitempty],
+    }
+
+    /// The GPUs that a container uses.
+    pub struct GpuRequest mirrors api::GpuRequest {
+        driver: String [omitempty],
+        count: u32 [omitempty],
+        device_ids: Vec<String> as "DeviceIDs" [omitempty],
+    }
+
+    /// The cgroup settings of a container. Docker services do not support these.
+    pub struct CgroupOptions mirrors api::CgroupOptions {
+        memory_swap_bytes: i64 as "MemorySwap" [omitempty],
+        memory_swappiness: Option<u32> [omitempty],
+        oom_kill_disable: bool [omitempty],
+        cpu_shares: u64 [omitempty],
+        cpu_period: u64 [omitempty],
+        cpu_rt_runtime: u64 as "CpuRealtimeRuntime" [omitempty],
+        cpu_rt_period: u64 as "CpuRealtimePeriod" [omitempty],
+        cpuset_cpus: String [omitempty],
+        cpuset_mems: String [omitempty],
+        blkio_weight: u32 [omitempty],
+        blkio_devices: Vec<BlockDeviceLimits> [omitempty],
+    }
+
+    /// The weight and rate limits of a block device.
+    pub struct BlockDeviceLimits mirrors api::BlockDeviceLimits {
+        path: String,
+        weight: u32 [omitempty],
+        read_bps: u64 [omitempty],
+        write_bps: u64 [omitempty],
+        read_iops: u64 as "ReadIOps" [omitempty],
+        write_iops: u64 as "WriteIOps" [omitempty],
     }
 
     /// A command that runs after a container starts or before it stops. Docker services do not support these.
@@ -147,6 +192,11 @@ pub enum Isolation {
 }
 
 names! { Isolation { Default => "default" } }
+
+names! {
+    PullPolicy as pull_policy { Missing => "missing", Always => "always", Never => "never" }
+    IpcMode as ipc_mode { Private => "private", Shareable => "shareable", None => "none" }
+}
 
 impl Named for Userns {
     const ALL: &'static [Self] = &[Self::Default, Self::Host, Self::Private, Self::Auto];

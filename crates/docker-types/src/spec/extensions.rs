@@ -38,6 +38,7 @@ fn inherit_addresses(network: &mut NetworkAttachmentConfig, stored: &ServiceSpec
     if let Some(stored) = current.chain(&stored.networks).find(|n| n.target == network.target) {
         network.ipv4_address.inherit(stored.ipv4_address.clone());
         network.ipv6_address.inherit(stored.ipv6_address.clone());
+        network.interface.inherit(stored.interface.clone());
     }
 }
 
@@ -47,6 +48,11 @@ fn inherit_container(container: &mut ContainerSpec, stored: ContainerSpec) {
     container.post_start.inherit(stored.post_start);
     container.pre_stop.inherit(stored.pre_stop);
     container.host_access.inherit(stored.host_access);
+    container.domainname.inherit(stored.domainname);
+    container.annotations.inherit(stored.annotations);
+    container.cgroup.inherit(stored.cgroup);
+    container.pull_policy.inherit(stored.pull_policy);
+    container.ipc_mode.inherit(stored.ipc_mode);
     // Clients send the AppArmor mode back, but drop the profile name.
     if let Some(stored) = stored.privileges.and_then(|privileges| privileges.apparmor)
         && let Some(apparmor) = container.privileges.as_mut().and_then(|p| p.apparmor.as_mut())

@@ -6,7 +6,7 @@ use swarm_api::{self as api, RestartCondition};
 use super::container::ContainerSpec;
 use crate::wire::decode::Result;
 use crate::wire::name::Name;
-use crate::wire::value::{Extension, Nanos, Unsupported};
+use crate::wire::value::{Extension, Nanos, Unsupported, ZeroIsUnset};
 use crate::wire::{Mirror, StringMap, objects};
 
 objects! {
@@ -101,6 +101,14 @@ objects! {
         driver_opts: StringMap [omitempty],
         ipv4_address: Extension<String> as "IPv4Address" [omitempty],
         ipv6_address: Extension<String> as "IPv6Address" [omitempty],
+        interface: Extension<ZeroIsUnset<InterfaceConfig>> [omitempty],
+    }
+
+    /// The settings of a task's network interface.
+    pub struct InterfaceConfig mirrors api::InterfaceConfig {
+        name: String [omitempty],
+        mac_address: String [omitempty],
+        gateway_priority: i32 as "GwPriority" [omitempty],
     }
 
     /// The log driver of a task.

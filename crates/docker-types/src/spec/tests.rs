@@ -39,6 +39,12 @@ fn extension_fields() -> Vec<(&'static str, Value, Value)> {
         ("/TaskTemplate/ContainerSpec/UsernsMode", json!("private"), json!("")),
         ("/TaskTemplate/ContainerSpec/DockerSocket", json!("full"), json!("")),
         ("/TaskTemplate/ContainerSpec/HostAccess", json!({"HostPID": true}), json!({})),
+        ("/TaskTemplate/ContainerSpec/Domainname", json!("example.com"), json!("")),
+        ("/TaskTemplate/ContainerSpec/Annotations", json!({"a": "b"}), json!({})),
+        ("/TaskTemplate/ContainerSpec/Cgroup", json!({"MemorySwappiness": 0}), json!({})),
+        ("/TaskTemplate/ContainerSpec/PullPolicy", json!("never"), json!("missing")),
+        ("/TaskTemplate/ContainerSpec/IpcMode", json!("none"), json!("private")),
+        ("/TaskTemplate/Networks/0/Interface", json!({"Name": "lan0"}), json!({})),
         ("/TaskTemplate/ContainerSpec/Privileges/AppArmor/Profile", json!("web"), json!("")),
     ]
 }

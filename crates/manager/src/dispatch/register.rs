@@ -174,6 +174,8 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
     sanitized.client_ports.truncate(MAX_CLIENT_ADDRS);
     sanitized.host_ports.truncate(MAX_HOST_PORTS);
     sanitized.host_udp_ports.truncate(MAX_HOST_PORTS);
+    sanitized.cdi_devices.retain(|name| swarm_api::host_access::is_cdi_name(name));
+    sanitized.cdi_devices.truncate(swarm_api::gpu::MAX_NODE_DEVICES);
     swarm_api::firewall::sanitize(&mut sanitized.firewall_blocks);
     if let Some(stored) = node.description.as_ref().filter(|_| reported.tunnel_keys.is_empty()) {
         sanitized.tunnel_keys.clone_from(&stored.tunnel_keys);

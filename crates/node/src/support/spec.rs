@@ -188,6 +188,11 @@ fn container_spec(spec: &ContainerSpec) -> ContainerSpec {
         userns: spec.userns,
         docker_socket: spec.docker_socket,
         host_access: spec.host_access.clone(),
+        domainname: spec.domainname.clone(),
+        annotations: labels(&spec.annotations),
+        cgroup: spec.cgroup.clone(),
+        pull_policy: spec.pull_policy,
+        ipc_mode: spec.ipc_mode,
         ..ContainerSpec::default()
     }
 }

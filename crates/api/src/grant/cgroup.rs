@@ -1,0 +1,83 @@
+//! Classifies cgroup options. Operators may restrict their own tasks, but may not give them priority over other tasks or
+//! let them use resources that quotas do not count.
+
+use super::Grant;
+use crate::cgroup::{DEFAULT_BLKIO_WEIGHT, DEFAULT_CPU_SHARES};
+use crate::{BlockDeviceLimits, CgroupOptions, TaskSpec};
+
+/// Returns the grants that the cgroup options of a task need.
+pub(super) fn grants(task: &TaskSpec) -> Vec<Grant> {
+    let Some(options) = task.container.as_ref().and_then(|c| c.cgroup.as_ref()) else {
+        return Vec::new();
+    };
+    let CgroupOptions {
+        memory_swap_bytes: swap,
+        memory_swappiness: _,
+        oom_kill_disable,
+        cpu_shares,
+        // The CPU limit applies to any period.
+        cpu_period: _,
+        cpu_rt_runtime,
+        cpu_rt_period: _,
+        // A cpuset is not exclusive.
+        cpuset_cpus: _,
+        cpuset_mems: _,
+        blkio_weight,
+        blkio_devices,
+    } = options;
+    let limits = task.resources.as_ref().and_then(|resources| resources.limits.as_ref());
+    let default_swap = limits.map_or(0, |limits| limits.memory_bytes.saturating_mul(2));
+    let weight = blkio_devices.iter().map(device_weight).fold(*blkio_weight, u32::max);
+    let settings = [
+        (*swap < 0).then(|| "unlimited swap".to_owned()),
+        (*swap > default_swap)
+            .then(|| format!("memswap_limit {swap} (above twice the memory limit)")),
+        oom_kill_disable.then(|| "oom_kill_disable".to_owned()),
+        (*cpu_shares > DEFAULT_CPU_SHARES)
+            .then(|| format!("cpu_shares {cpu_shares} (above {DEFAULT_CPU_SHARES})")),
+        (weight > DEFAULT_BLKIO_WEIGHT)
+            .then(|| format!("block I/O weight {weight} (above {DEFAULT_BLKIO_WEIGHT})")),
+    ];
+    // Like the `rtprio` ulimit, real-time scheduling lets the container starve the node's own processes.
+    let realtime = (*cpu_rt_runtime > 0).then(|| Grant::HostAccess("real-time CPU time".into()));
+    settings.into_iter().flatten().map(Grant::Setting).chain(realtime).collect()
+}
+
+fn device_weight(device: &BlockDeviceLimits) -> u32 {
+    let BlockDeviceLimits {
+        path: _,
+        weight,
+        read_bps: _,
+        write_bps: _,
+        read_iops: _,
+        write_iops: _,
+    } = device;
+    *weight
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ContainerSpec, ResourceRequirements, Resources};
+
+    fn needs_grant(edit: fn(&mut CgroupOptions)) -> bool {
+        let mut container = ContainerSpec::default();
+        container.edit_cgroup(edit);
+        let limits = Some(Resources { memory_bytes: 100, ..Resources::default() });
+        let resources = Some(ResourceRequirements { limits, reservations: None });
+        !grants(&TaskSpec { container: Some(container), resources, ..TaskSpec::default() })
+            .is_empty()
+    }
+
+    #[test]
+    fn only_values_above_the_defaults_need_a_grant() {
+        assert!(!needs_grant(|o| (o.cpu_shares, o.memory_swap_bytes) = (1024, 200)));
+        assert!(!needs_grant(|o| o.blkio_device("/dev/sda").read_bps = 1));
+        assert!(needs_grant(|o| o.cpu_shares = 1025));
+        assert!(needs_grant(|o| o.memory_swap_bytes = 201));
+        assert!(needs_grant(|o| o.memory_swap_bytes = -1));
+        assert!(needs_grant(|o| o.oom_kill_disable = true));
+        assert!(needs_grant(|o| o.cpu_rt_runtime = 1));
+        assert!(needs_grant(|o| o.blkio_device("/dev/sda").weight = 501));
+    }
+}
