@@ -197,9 +197,11 @@ if (live) {
 async function loadPanel(panel) {
   let text;
   try {
-    const response = await fetch(panel.dataset.load, { headers: { "x-swarm-page": pageKey() } });
+    const url = panel.dataset.load;
+    const response = await fetch(url, { headers: { "x-swarm-page": pageKey() } });
     if (response.status === 401) return location.reload();
     text = await response.text();
+    if (url !== panel.dataset.load) return;
     if (response.ok) {
       patchChildren(panel, parseHtml(text));
       updateTimestamps(panel);

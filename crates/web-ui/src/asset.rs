@@ -37,6 +37,7 @@ pub static ASSETS: &[Asset] = &[
     asset!("replay.js", SCRIPT_CONTENT_TYPE),
     asset!("page.js", SCRIPT_CONTENT_TYPE),
     asset!("map.js", SCRIPT_CONTENT_TYPE),
+    asset!("charts.js", SCRIPT_CONTENT_TYPE),
     asset!("logs.js", SCRIPT_CONTENT_TYPE),
     asset!("terminal.js", SCRIPT_CONTENT_TYPE),
     asset!("deploy.js", SCRIPT_CONTENT_TYPE),

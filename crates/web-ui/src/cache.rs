@@ -27,6 +27,8 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_VOLUME_INTERVAL: Duration = Duration::from_millis(500);
 /// Time to keep syncing after the last subscriber leaves, so that the cache remains warm during page navigation.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time that a page load waits for the initial sync.
+const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Cached cluster state. Clones share the same cache.
 #[derive(Debug, Clone)]
@@ -71,6 +73,13 @@ impl ClusterCache {
     pub fn subscribe(&self) -> Subscriber {
         self.0.subscriber_count.send_modify(|count| *count += 1);
         Subscriber(self.0.clone())
+    }
+
+    /// Registers a subscriber and waits for the initial load.
+    pub async fn subscribe_when_ready(&self) -> Subscriber {
+        let subscriber = self.subscribe();
+        self.wait_ready(INITIAL_SYNC_TIMEOUT).await;
+        subscriber
     }
 
     /// Locks the state for reading. The guard blocks updates, so do not hold it across an await.

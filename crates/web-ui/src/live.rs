@@ -34,8 +34,6 @@ const MAX_CHANNELS: usize = 512;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Heartbeat interval while the cache is stale.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum time that a page load waits for the initial sync.
-const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// SSE field that sets the browser's reconnection delay, in milliseconds.
 const RETRY_FIELD: &[u8] = b"retry: 500\n\n";
@@ -92,8 +90,7 @@ impl LiveViews {
 
     /// Returns the current state ID and content of a view.
     pub async fn snapshot(&self, view: &View, permissions: &Permissions) -> (String, PageContent) {
-        let _subscriber = self.0.cache.subscribe();
-        self.0.cache.wait_ready(INITIAL_SYNC_TIMEOUT).await;
+        let _subscriber = self.0.cache.subscribe_when_ready().await;
         let mut channels = self.0.channels.lock();
         let channel = self.0.channel(&mut channels, view, permissions);
         (self.0.state_id(channel.version), channel.content.clone())

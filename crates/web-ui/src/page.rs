@@ -10,6 +10,7 @@ use swarm_api::Task;
 use crate::asset;
 use crate::cluster::ClusterState;
 use crate::permissions::Permissions;
+use crate::plot::range_selector;
 use crate::session::User;
 use crate::view::format::fill_times;
 use crate::view::{PageContent, View};
@@ -134,7 +135,7 @@ fn may_open_shell(task: &Task, permissions: &Permissions) -> bool {
 fn usage_panel(query: &str) -> Markup {
     html! {
         section.panel.charts {
-            h2 { "Usage" }
+            div.toolbar { h2 { "Usage" } (range_selector()) }
             div data-load={ "/panel/usage?" (query) } data-interval="10" {}
         }
     }
@@ -158,7 +159,7 @@ fn log_panel(query: &str) -> Markup {
 /// Renders the usage page.
 pub fn usage_page() -> Markup {
     html! {
-        div.page-header { h1 { "Usage" } }
+        div.page-header { h1 { "Usage" } div.actions { (range_selector()) } }
         section.panel.charts { div data-load="/panel/usage" data-interval="10" {} }
     }
 }

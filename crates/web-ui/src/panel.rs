@@ -16,15 +16,13 @@ use swarm_docker_types::wire::Mirror;
 use crate::cache::{ClusterCache, is_unsupported_or_denied};
 use crate::cluster::ClusterState;
 use crate::permissions::Permissions;
-use crate::plot::{Chart, Unit};
+use crate::plot::{Chart, Range, TimeAxis, Unit};
 use crate::view::format;
 
 /// Maximum number of audit events to show.
 const MAX_AUDIT_EVENTS: usize = 100;
 /// Time range of the audit log panel.
 const AUDIT_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
-/// Time range of the usage charts.
-const USAGE_WINDOW: Duration = Duration::from_secs(3 * 60 * 60);
 /// Maximum number of services to chart, ranked by CPU usage.
 const MAX_CHARTED_SERVICES: usize = 24;
 
@@ -124,6 +122,8 @@ pub struct UsageQuery {
     service: String,
     #[serde(default)]
     node: String,
+    #[serde(default)]
+    range: Range,
 }
 
 /// Renders usage charts for nodes and services.
@@ -132,8 +132,8 @@ pub async fn usage(
     cache: &ClusterCache,
     query: &UsageQuery,
 ) -> Result<Markup, CallError> {
-    let request =
-        GetUsageRequest { window: Some(time::to_proto(USAGE_WINDOW)), include_tasks: false };
+    let window = Duration::from_secs(query.range.seconds().unsigned_abs());
+    let request = GetUsageRequest { window: Some(time::to_proto(window)), include_tasks: false };
     let response = match client.usage().get_usage(request).await {
         Ok(response) => response.into_inner(),
         Err(status) if is_unsupported_or_denied(status.code()) => {
@@ -141,18 +141,24 @@ pub async fn usage(
         }
         Err(status) => return Err(client.classify_error(status).await),
     };
+    // The usage page has no event stream that would keep the cache synchronized.
+    let _subscriber = cache.subscribe_when_ready().await;
     Ok(charts(&cache.read(), response, query))
 }
 
 fn charts(cluster: &ClusterState, mut usage: GetUsageResponse, query: &UsageQuery) -> Markup {
-    let service = cluster.service(&query.service).map(|service| service.id.clone());
-    if let Some(id) = &service {
-        usage.services.retain(|series| series.id == *id);
-        return html! { @for series in &usage.services { (chart_row(cluster, "", series, false)) } };
+    // The managers' clock may differ from this machine's, so the axis ends at the newest sample.
+    let newest = usage.nodes.iter().filter_map(|series| series.samples.last()?.timestamp);
+    let Some(end) = newest.map(|at| at.seconds).max() else { return no_samples() };
+    let axis = TimeAxis { range: query.range, end };
+    if !query.service.is_empty() {
+        let id = cluster.service(&query.service).map(|service| &service.id);
+        let series = usage.services.iter().find(|series| Some(&series.id) == id);
+        return series.map_or_else(no_samples, |s| chart_row(cluster, "", s, false, axis));
     }
     if !query.node.is_empty() {
-        usage.nodes.retain(|series| series.id == query.node);
-        return html! { @for series in &usage.nodes { (chart_row(cluster, "", series, true)) } };
+        let series = usage.nodes.iter().find(|series| series.id == query.node);
+        return series.map_or_else(no_samples, |s| chart_row(cluster, "", s, true, axis));
     }
     let order: Vec<&str> =
         cluster.sorted_nodes().into_iter().map(|node| node.id.as_str()).collect();
@@ -168,22 +174,39 @@ fn charts(cluster: &ClusterState, mut usage: GetUsageResponse, query: &UsageQuer
     html! {
         h2 { "Nodes" }
         @for series in &usage.nodes {
-            (chart_row(cluster, cluster.hostname(&series.id), series, true))
+            (chart_row(cluster, cluster.hostname(&series.id), series, true, axis))
         }
         @if !usage.services.is_empty() { h2 { "Services" } }
-        @for series in &usage.services { (chart_row(cluster, name(&series.id), series, false)) }
+        @for series in &usage.services {
+            (chart_row(cluster, name(&series.id), series, false, axis))
+        }
+    }
+}
+
+fn no_samples() -> Markup {
+    html! {
+        p.muted {
+            "No samples yet. Nodes report the usage of running tasks every few seconds, and the \
+             history restarts when the leader changes."
+        }
     }
 }
 
 /// Renders a row of small charts for one node or service.
-fn chart_row(cluster: &ClusterState, name: &str, series: &UsageSeries, is_node: bool) -> Markup {
+fn chart_row(
+    cluster: &ClusterState,
+    name: &str,
+    series: &UsageSeries,
+    is_node: bool,
+    axis: TimeAxis,
+) -> Markup {
     let node = cluster.nodes.get(&series.id).filter(|_| is_node);
     let capacity = node.and_then(|node| node.description.as_ref()?.resources.clone());
     let capacity = capacity.unwrap_or_default();
     let (cpus, memory) = (capacity.nano_cpus.unsigned_abs(), capacity.memory_bytes.unsigned_abs());
     let disk = series.samples.last().map_or(0, |sample| sample.disk_total);
     let chart = |title, unit, capacity: u64, value: fn(&UsageSample) -> u64| {
-        Chart { title, unit, capacity, value }.render(&series.samples)
+        Chart { title, unit, capacity, value }.render(&series.samples, axis)
     };
     html! {
         div.chart-row.titled[!name.is_empty()] {

@@ -200,8 +200,9 @@ async fn view_page(
     let main = maud::html! { (page::live_page(&view, &title, &state, &content)) (panels) };
     let (scripts, styles): (&[&str], &[&str]) = match view {
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
-        View::Service(_) => (&["logs.js"], &[]),
-        View::Nodes | View::Node(_) | View::Volumes => (&[], &[]),
+        View::Service(_) => (&["logs.js", "charts.js"], &[]),
+        View::Node(_) => (&["charts.js"], &[]),
+        View::Nodes | View::Volumes => (&[], &[]),
         View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
     };
     let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
@@ -217,7 +218,8 @@ async fn usage_page(
     Extension(user): Extension<User>,
     headers: HeaderMap,
 ) -> Response {
-    let layout = Layout { title: "Usage", path: "/usage", ..Layout::default() };
+    let layout =
+        Layout { title: "Usage", path: "/usage", scripts: &["charts.js"], ..Layout::default() };
     server.render_page(layout, &user, &headers, &page::usage_page())
 }
 
