@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-const PROTO_FILES: [&str; 18] = [
+const PROTO_FILES: [&str; 19] = [
     "types.proto",
     "specs.proto",
     "objects.proto",
     "stack.proto",
+    "gitops.proto",
     "status.proto",
     "control.proto",
     "dispatcher.proto",

@@ -62,6 +62,8 @@ pub const REPORTED_RAFT: Feature =
 pub const API_CLIENTS: Feature = Feature { name: "client", min_level: 1 };
 /// Join tokens that expire. An older manager would discard them, or the record of their use.
 pub const TEMPORARY_TOKENS: Feature = Feature { name: "a temporary join token", min_level: 4 };
+/// Stacks that follow a Git repository.
+pub const GITOPS: Feature = Feature { name: "stack follow", min_level: 5 };
 /// The cluster registry.
 pub const REGISTRY: Feature = Feature { name: "the cluster registry", min_level: 1 };
 /// The audit log. An older manager would discard its events.

@@ -7,6 +7,7 @@
 
 mod cgroup;
 mod container;
+mod kind;
 #[cfg(test)]
 mod tests;
 

@@ -24,6 +24,7 @@ pub mod feature_gate;
 pub mod file_target;
 pub mod filter;
 pub mod firewall;
+pub mod gitops;
 pub mod gpu;
 pub mod grant;
 pub mod hook;

@@ -114,6 +114,12 @@ control! {
     list_stacks(ListStacksRequest) -> ListStacksResponse = stack::list;
     get_stack(GetStackRequest) -> GetStackResponse = stack::get;
     diff_stack(DiffStackRequest) -> DiffStackResponse = stack::compare;
+    follow_stack(FollowStackRequest) -> FollowResponse = stack::follow::follow;
+    unfollow_stack(UnfollowStackRequest) -> UnfollowStackResponse = stack::follow::unfollow;
+    sync_stack(SyncStackRequest) -> FollowResponse = stack::follow::sync;
+    suspend_stack(SuspendStackRequest) -> FollowResponse = stack::follow::suspend;
+    resume_stack(ResumeStackRequest) -> FollowResponse = stack::follow::resume;
+    report_stack_sync(ReportStackSyncRequest) -> ReportStackSyncResponse = stack::follow::report;
 
     list_nodes(ListNodesRequest) -> ListNodesResponse = node::list;
     get_node(GetNodeRequest) -> GetNodeResponse = node::get;

@@ -8,8 +8,10 @@ const SENSITIVE_KEYWORDS: [&str; 7] =
     ["key", "token", "password", "secret", "unlock", "data", "passphrase"];
 
 /// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public certificates and container output.
-const NON_SECRET_FIELDS: [&str; 14] = [
+const NON_SECRET_FIELDS: [&str; 16] = [
     "BlobChunk.data",
+    "FollowSpec.credentials_secret",
+    "FollowSpec.webhook_secret",
     "InitRequest.data_path_addr",
     "JoinRequest.data_path_addr",
     "LogMessage.data",

@@ -150,6 +150,7 @@ fn issue_certificate(
         root_ca_digest: issuing_digest(root),
         stacks: request.stacks.clone(),
         images: request.images.clone(),
+        grants: Vec::new(),
     };
     let root_ca_pem = trusted_roots(root);
     Ok(CreateApiClientResponse { client: Some(client), certificate_pem, root_ca_pem })

@@ -48,6 +48,12 @@ audited_resources! { view;
         describe_new::<Stack>(request.spec.as_ref().map(|spec| spec.name.as_str()));
     RollbackStackRequest(request) => format!("stack {}", request.stack);
     RemoveStackRequest(request) => format!("stack {}", request.stack);
+    FollowStackRequest(request) => format!("stack {}", request.stack);
+    UnfollowStackRequest(request) => format!("stack {}", request.stack);
+    SyncStackRequest(request) => format!("stack {}", request.stack);
+    SuspendStackRequest(request) => format!("stack {}", request.stack);
+    ResumeStackRequest(request) => format!("stack {}", request.stack);
+    ReportStackSyncRequest(request) => format!("stack {}", request.stack);
     UpdateNodeRequest(request) => describe_node(view, &request.node_id);
     RemoveNodeRequest(request) => describe_node(view, &request.node);
     CreateServiceRequest(request) =>

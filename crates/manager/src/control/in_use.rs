@@ -1,7 +1,9 @@
 //! Finds the services, tasks and containers that use a network, secret, config or volume and therefore block its removal.
 
 use swarm_api::object::Stored;
-use swarm_api::{ContainerAttachment, NetworkAttachment, Node, Service, ServiceSpec, Task, Volume};
+use swarm_api::{
+    ContainerAttachment, NetworkAttachment, Node, Service, ServiceSpec, Stack, Task, Volume,
+};
 use swarm_raft_store::View;
 
 /// Returns the names of the `current` services, plus updating services that could roll back to a spec for which
@@ -21,6 +23,14 @@ pub fn service_names<'a>(
         }
     }
     names
+}
+
+/// Returns the name of each secret that a followed stack uses for its repository or webhook, with the name of the stack.
+pub fn follow_secrets(view: &View) -> impl Iterator<Item = (&str, &str)> {
+    view.all::<Stack>().flat_map(|stack| {
+        let spec = stack.follow.iter().filter_map(|follow| follow.spec.as_ref());
+        spec.flat_map(|spec| spec.secret_names()).map(move |secret| (secret, stack.name()))
+    })
 }
 
 /// Returns active tasks that were manually connected to the network.

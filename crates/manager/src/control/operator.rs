@@ -85,6 +85,17 @@ fn admin_only(client: &ApiClient, reason: &str) -> ApiError {
     ApiError::Denied(format!("{reason}: this requires an admin, and client {name} is an operator"))
 }
 
+/// Like [`admin_only`], but tells the user of a followed stack which grant its repository needs.
+fn missing_grant(client: &ApiClient, kind: GrantKind, reason: &str) -> ApiError {
+    if gitops::controlled_stack(&client.id).is_none() {
+        return admin_only(client, reason);
+    }
+    let kind = kind.as_str();
+    ApiError::Denied(format!(
+        "{reason}: an admin must grant this with 'stack follow --allow {kind}'"
+    ))
+}
+
 /// Authorization context: an operator and the cluster state after its transaction.
 struct OperatorAuthorizer<'a> {
     client: &'a ApiClient,
@@ -109,9 +120,7 @@ impl<'a> OperatorAuthorizer<'a> {
             // Allocating addresses in a network does not change its spec.
             let state = |network: &Network| (network.spec.clone(), network.pending_delete);
             if before.map(state) != after.map(state) {
-                self.check_object(before, after, |n| {
-                    grant::restricted_network_setting(n.spec.as_ref()?)
-                })?;
+                self.check_network(before, after)?;
             }
         }
         for (before, after) in tx.changes::<Secret>() {
@@ -134,6 +143,17 @@ impl<'a> OperatorAuthorizer<'a> {
             after.map_or(Ok(()), |after| self.check_task(before, after))?;
         }
         Ok(())
+    }
+
+    fn check_network(
+        &self,
+        before: Option<&Network>,
+        after: Option<&Network>,
+    ) -> Result<(), ApiError> {
+        if self.client.has_grant(GrantKind::HostAccess) {
+            return self.check_ownership(before, after);
+        }
+        self.check_object(before, after, |n| grant::restricted_network_setting(n.spec.as_ref()?))
     }
 
     /// Checks a write to an object. `restricted_setting` returns the object's first admin-only setting.

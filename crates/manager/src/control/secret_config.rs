@@ -189,5 +189,11 @@ pub fn remove_one<T: SecretOrConfig>(
             service_names.join(", ")
         )));
     }
+    let follower = in_use::follow_secrets(tx.view()).find(|(secret, _)| *secret == name);
+    if let Some((_, stack)) = follower.filter(|_| T::KIND == swarm_api::Kind::Secret) {
+        return Err(ApiError::Conflict(format!(
+            "secret '{name}' is in use by stack {stack} to follow its repository"
+        )));
+    }
     Ok(tx.remove::<T>(&id)?)
 }

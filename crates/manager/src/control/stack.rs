@@ -9,7 +9,9 @@
 mod apply;
 mod declaration;
 mod diff;
+pub mod drift;
 mod file;
+pub mod follow;
 mod gc;
 mod manifest;
 mod network;
@@ -18,6 +20,7 @@ mod remove;
 mod revision;
 mod rotate;
 mod state;
+mod sync_status;
 mod versions;
 mod writer;
 

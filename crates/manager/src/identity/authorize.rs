@@ -4,7 +4,7 @@
 //! The caller is stored in the request extensions as [`swarm_ca::Caller`], by the TLS layer or, for forwarded requests,
 //! by the proxy. Object-level authorization for operators is handled in `control`.
 
-use swarm_api::{ApiClient, ClientRole, Node, NodeRole};
+use swarm_api::{ApiClient, ClientRole, Node, NodeRole, Stack, gitops};
 use swarm_ca::Caller;
 use swarm_raft_store::{Store, View};
 use tonic::body::Body;
@@ -98,7 +98,7 @@ impl Authorizer {
     ) -> Result<(), Status> {
         match caller {
             Caller::Client { client_id } if required != RequiredRole::Anyone => {
-                required.check_client(find_client(&self.store.view(), client_id)?, path)
+                required.check_client(&find_client(&self.store.view(), client_id)?, path)
             }
             _ => self.authorize(caller, required),
         }
@@ -145,9 +145,13 @@ impl Authorizer {
 }
 
 /// Returns the client with this ID, or an error if it was removed.
-fn find_client<'v>(view: &'v View, client_id: &str) -> Result<&'v ApiClient, Status> {
+fn find_client(view: &View, client_id: &str) -> Result<ApiClient, Status> {
+    if let Some(stack) = gitops::controlled_stack(client_id) {
+        let unfollowed = || Status::permission_denied(format!("stack {stack} is not followed"));
+        return view.by_name::<Stack>(stack).and_then(Stack::controller).ok_or_else(unfollowed);
+    }
     let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
-    let client = clients.iter().find(|client| client.id == client_id);
+    let client = clients.iter().find(|client| client.id == client_id).cloned();
     client.ok_or_else(|| Status::permission_denied("this client was removed from the swarm"))
 }
 
@@ -155,7 +159,7 @@ fn find_client<'v>(view: &'v View, client_id: &str) -> Result<&'v ApiClient, Sta
 /// restrictions.
 pub fn calling_client<T>(view: &View, request: &Request<T>) -> Result<Option<ApiClient>, Status> {
     match request.extensions().get::<Caller>() {
-        Some(Caller::Client { client_id }) => Ok(Some(find_client(view, client_id)?.clone())),
+        Some(Caller::Client { client_id }) => Ok(Some(find_client(view, client_id)?)),
         _ => Ok(None),
     }
 }

@@ -24,7 +24,7 @@ impl LsFlags {
         let mut stacks = call!(client, list_stacks, ListStacksRequest {})?.stacks;
         stacks.sort_by(|a, b| natural_cmp(&a.name, &b.name));
         let row = |stack| {
-            let StackSummary { name, services, revision } = stack;
+            let StackSummary { name, services, revision, .. } = stack;
             Record::new()
                 .set("Name", name)
                 .set("Services", services.to_string())

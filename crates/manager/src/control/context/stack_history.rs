@@ -16,14 +16,22 @@ pub fn remove_orphaned(tx: &mut Transaction) -> Result<(), ApiError> {
     let stacks: BTreeSet<String> =
         stacks.chain(reduced_stacks::<Secret>(tx)).chain(reduced_stacks::<Config>(tx)).collect();
     for stack in stacks {
-        if tx.view().by_name::<Stack>(&stack).is_some() && !has_members(tx.view(), &stack) {
+        let stored = tx.view().by_name::<Stack>(&stack);
+        if stored.is_some_and(|s| !awaits_objects(tx, s)) && !has_members(tx.view(), &stack) {
             remove(tx, &stack)?;
         }
     }
     Ok(())
 }
 
-/// Removes the revisions of `stack`, if it has any.
+/// Returns whether a followed stack is empty because of its repository, and not because a user removed it.
+fn awaits_objects(tx: &Transaction, stack: &Stack) -> bool {
+    let is_deployed =
+        || tx.changes::<Stack>().any(|(_, new)| new.is_some_and(|s| s.id == stack.id));
+    stack.follow.is_some() && (stack.revisions.is_empty() || is_deployed())
+}
+
+/// Removes the revisions of `stack`, if it has any, and ends following.
 pub fn remove(tx: &mut Transaction, stack: &str) -> Result<(), ApiError> {
     let Some(stored) = tx.view().by_name::<Stack>(stack).cloned() else { return Ok(()) };
     for revision in &stored.revisions {

@@ -32,6 +32,11 @@ pub fn assigned_stacks(cluster: Option<&Cluster>) -> BTreeSet<&str> {
     clients.flat_map(|client| &client.stacks).map(String::as_str).collect()
 }
 
+/// Returns the stacks that follow a repository. Their controllers are operators, but they have no dedicated quota.
+fn followed_stacks(view: &View) -> impl Iterator<Item = &str> {
+    view.all::<Stack>().filter(|stack| stack.follow.is_some()).map(Stack::name)
+}
+
 /// Returns the mounts of named volumes in a service's spec.
 pub fn named_volumes(service: &Service) -> impl Iterator<Item = &Mount> {
     let container = service.spec.as_ref().and_then(ServiceSpec::container);
@@ -77,6 +82,7 @@ impl<'a> Stacks<'a> {
         let mut stacks = assigned_stacks(view.cluster());
         let quotas = view.cluster().into_iter().flat_map(|cluster| cluster.stack_quotas.keys());
         stacks.extend(quotas.map(String::as_str));
+        stacks.extend(followed_stacks(view));
         stacks.extend(view.all::<Service>().map(stack_name));
         stacks.extend(view.all::<Network>().map(stack_name));
         stacks.extend(view.all::<Secret>().map(stack_name));
@@ -132,12 +138,18 @@ fn is_reserved(view: &View, name: &str) -> bool {
 /// stack.
 pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     let view = tx.view();
-    let assigned_now = assigned_stacks(view.cluster());
+    let mut assigned_now = assigned_stacks(view.cluster());
+    assigned_now.extend(followed_stacks(view));
     if assigned_now.is_empty() {
         return Ok(());
     }
     let cluster_before = tx.changes::<Cluster>().next().map_or(view.cluster(), |(old, _)| old);
-    let assigned_before = assigned_stacks(cluster_before);
+    let mut assigned_before = assigned_stacks(cluster_before);
+    let unfollowed =
+        tx.changes::<Stack>().filter(|(old, _)| old.is_none_or(|s| s.follow.is_none()));
+    let unfollowed: BTreeSet<&str> =
+        unfollowed.filter_map(|(_, new)| new.map(Stack::name)).collect();
+    assigned_before.extend(followed_stacks(view).filter(|stack| !unfollowed.contains(stack)));
     let objects = added_to_stack::<Service>(tx).chain(added_to_stack::<Network>(tx));
     let added_objects: BTreeMap<&str, &str> =
         objects.chain(added_to_stack::<Secret>(tx)).chain(added_to_stack::<Config>(tx)).collect();

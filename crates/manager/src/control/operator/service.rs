@@ -6,7 +6,7 @@ use swarm_api::*;
 
 use super::ownership::{literal_prefix, named_volumes, stack_name};
 use super::update::{changes_tasks, only_scales_or_restarts};
-use super::{OperatorAuthorizer, admin_only, check_access, out_of_scope};
+use super::{OperatorAuthorizer, admin_only, check_access, missing_grant, out_of_scope};
 use crate::error::ApiError;
 
 impl OperatorAuthorizer<'_> {
@@ -24,12 +24,14 @@ impl OperatorAuthorizer<'_> {
             {
                 return Ok(());
             }
-            if let Some(access) = self.host_access(before) {
+            if !self.client.has_grant(GrantKind::HostAccess)
+                && let Some(access) = self.host_access(before)
+            {
                 let name = before.name();
                 let reason = format!(
                     "service {name} has {access}, and the update does more than scale or restart it"
                 );
-                return Err(admin_only(self.client, &reason));
+                return Err(missing_grant(self.client, GrantKind::HostAccess, &reason));
             }
         }
         self.check_grants(old_spec, spec)?;
@@ -69,11 +71,14 @@ impl OperatorAuthorizer<'_> {
         after: &ServiceSpec,
     ) -> Result<(), ApiError> {
         let granted = before.map(grant::service_grants).unwrap_or_default();
-        let is_new = |needed: &Grant| !granted.iter().any(|grant| grant.covers(needed));
+        let is_new = |needed: &Grant| {
+            !self.client.has_grant(needed.kind()) && !granted.iter().any(|g| g.covers(needed))
+        };
         match grant::service_grants(after).into_iter().find(is_new) {
             None => Ok(()),
             Some(grant) => {
-                Err(admin_only(self.client, &format!("service {} requests {grant}", after.name())))
+                let reason = format!("service {} requests {grant}", after.name());
+                Err(missing_grant(self.client, grant.kind(), &reason))
             }
         }
     }

@@ -74,7 +74,9 @@ impl OperatorAuthorizer<'_> {
             return Err(foreign());
         }
         // A volume of a service with host access could be a host directory, or could contain files that the service executes.
-        let Some(other) = volumes.with_host_access.find_overlap(source).filter(|_| is_new) else {
+        let is_checked = is_new && !self.client.has_grant(GrantKind::HostAccess);
+        let Some(other) = volumes.with_host_access.find_overlap(source).filter(|_| is_checked)
+        else {
             return Ok(());
         };
         let access = other.task_spec().and_then(grant::first_host_access).unwrap_or_default();

@@ -9,8 +9,9 @@ use swarm_raft_store::{StoreError, View};
 use super::declaration::{Declared, DeclaredStack};
 use super::revision::{self, Origin};
 use super::rotate::{self, Phase, VersionNames};
+use super::sync_status::Transition;
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
-use super::{diff, network, query, state};
+use super::{diff, follow, network, query, state};
 use crate::control::context::ControlContext;
 use crate::control::operator;
 use crate::control::operator::ownership::{members, stack_name};
@@ -38,8 +39,16 @@ async fn apply_in_phase(
     phase: Phase,
 ) -> Result<ApplyStackResponse, ApiError> {
     let stack = declare(context, request.spec, request.keep_omitted_files)?;
-    let write = |writer: &mut StackWriter<'_>| deploy(writer, &stack, request.prune, phase);
-    let result = commit(context, &stack.name, &request.expected_state, write).await?;
+    let sync = request.sync.as_ref();
+    let write = |writer: &mut StackWriter<'_>| {
+        if let Some(attempt) = sync {
+            follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
+        }
+        let commit = sync.map(|attempt| attempt.commit.clone()).unwrap_or_default();
+        Ok(Origin { commit, ..deploy(writer, &stack, request.prune, phase)? })
+    };
+    let transition = |revision| sync.map(|attempt| Transition::Applied(attempt, revision));
+    let result = commit(context, &stack.name, &request.expected_state, write, transition).await?;
     Ok(ApplyStackResponse { result: Some(result) })
 }
 
@@ -72,18 +81,22 @@ pub async fn roll_back(
     request: RollbackStackRequest,
 ) -> Result<RollbackStackResponse, ApiError> {
     operator::check_stack(context.client.as_ref(), &request.stack)?;
-    let result = commit(context, &request.stack, &request.expected_state, |writer| {
-        restore(writer, request.revision)
-    });
+    let write = |writer: &mut StackWriter<'_>| restore(writer, request.revision);
+    // Otherwise, the next sync would undo the rollback.
+    let reason = format!("rolled back by {}", context.user);
+    let suspend = |_| Some(Transition::Suspend(reason.as_str()));
+    let result = commit(context, &request.stack, &request.expected_state, write, suspend);
     Ok(RollbackStackResponse { result: Some(result.await?) })
 }
 
-/// Runs `write` and records a revision in one transaction.
-async fn commit(
+/// Runs `write` and records a revision in one transaction. If the stack is followed, `transition` maps the latest revision to
+/// the change of its status.
+async fn commit<'t>(
     context: &ControlContext,
     stack: &str,
     expected_state: &str,
     write: impl Fn(&mut StackWriter<'_>) -> Result<Origin, ApiError> + Sync,
+    transition: impl Fn(u64) -> Option<Transition<'t>> + Sync,
 ) -> Result<StackResult, ApiError> {
     let committed = context.write_idempotent(|tx| {
         let before = tx.view().clone();
@@ -92,6 +105,10 @@ async fn commit(
         let origin = write(&mut writer)?;
         let revision = revision::record(&mut writer, &before, origin)?;
         let StackWriter { services, warnings, .. } = writer;
+        let is_followed = before.by_name::<Stack>(stack).is_some_and(|s| s.follow.is_some());
+        if let Some(transition) = transition(revision).filter(|_| is_followed) {
+            follow::advance(context, tx, stack, transition)?;
+        }
         let result = StackResult { revision, changes: Vec::new(), services, warnings, base_state };
         Ok((result, before, tx.view().clone()))
     });
@@ -141,6 +158,7 @@ fn deploy(
         action: "deploy".into(),
         sources: stack.sources.clone(),
         source_client_id: client.map(|client| client.id.clone()).unwrap_or_default(),
+        commit: String::new(),
     })
 }
 
@@ -162,7 +180,10 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
     rotate::restore(writer, &manifest.configs)?;
     rotate::check_references(&view, &manifest.services)?;
     write_services(writer, manifest.services.iter().map(|s| (s.clone(), "")).collect(), true)?;
+    let mut revisions = view.by_name::<Stack>(stack).into_iter().flat_map(|s| &s.revisions);
+    let restored = revisions.find(|revision| revision.number == number);
     Ok(Origin {
+        commit: restored.map(|revision| revision.commit.clone()).unwrap_or_default(),
         action: format!("rollback to {number}"),
         sources: manifest.sources.clone(),
         source_client_id: manifest.source_client_id.clone(),

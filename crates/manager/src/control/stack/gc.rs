@@ -8,6 +8,7 @@ use swarm_api::{Config, ContainerSpec, Secret, Service, ServiceSpec, StackManife
 use swarm_raft_store::View;
 
 use super::writer::StackWriter;
+use crate::control::in_use;
 use crate::control::operator::check_readable;
 use crate::control::operator::ownership::{members, stack_name};
 use crate::error::ApiError;
@@ -55,7 +56,10 @@ fn references<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a st
     });
     let tasks = view.all::<Task>().filter(|task| !task.is_terminal()).filter_map(Task::container);
     let containers = specs.filter_map(ServiceSpec::container).chain(tasks);
+    let credentials =
+        in_use::follow_secrets(view).filter_map(|(name, _)| view.by_name::<Secret>(name));
     manifests()
         .flat_map(StackManifest::file_ids)
         .chain(containers.flat_map(ContainerSpec::file_ids))
+        .chain(credentials.map(Secret::id))
 }

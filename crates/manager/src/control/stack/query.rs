@@ -6,10 +6,11 @@ use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
 
-use super::{diff, manifest, revision};
+use super::{diff, drift, manifest, revision};
 use crate::control::context::ControlContext;
 use crate::control::operator::ownership::{has_members, stack_name};
 use crate::control::operator::restricted_client;
+use crate::control::redact;
 use crate::error::ApiError;
 
 /// Lists the stacks that have services or revisions.
@@ -23,7 +24,10 @@ pub async fn list(
         stacks.entry(name).or_default().services += 1;
     }
     for stack in view.all::<Stack>() {
-        stacks.entry(stack.name()).or_default().revision = stack.latest_revision();
+        let summary = stacks.entry(stack.name()).or_default();
+        summary.revision = stack.latest_revision();
+        summary.follow = redact::follow(stack, context.client.as_ref());
+        summary.drifted = drift::has_drifted(&view, stack);
     }
     let stacks =
         stacks.into_iter().map(|(name, stack)| StackSummary { name: name.into(), ..stack });
@@ -49,6 +53,8 @@ pub async fn get(
     Ok(GetStackResponse {
         revisions: stored.map(|stored| stored.revisions.clone()).unwrap_or_default(),
         modified: latest.is_some_and(|latest| !manifest::has_same_specs(latest, &current)),
+        follow: stored.and_then(|stored| redact::follow(stored, context.client.as_ref())),
+        drifted: stored.is_some_and(|stored| drift::has_drifted(&view, stored)),
         services: names(&objects.services),
         networks: networks.map(|annotations| annotations.name.clone()).collect(),
         secrets: names(&objects.secrets),
@@ -76,9 +82,10 @@ pub async fn compare(
     Ok(DiffStackResponse { changes })
 }
 
-/// Fails if no object belongs to `stack`.
+/// Fails if no object belongs to `stack` and it is not followed.
 pub fn require_stack(view: &View, stack: &str) -> Result<(), ApiError> {
-    if !stack.is_empty() && has_members(view, stack) {
+    let is_followed = view.by_name::<Stack>(stack).is_some_and(|stack| stack.follow.is_some());
+    if is_followed || (!stack.is_empty() && has_members(view, stack)) {
         return Ok(());
     }
     Err(ApiError::NotFound(format!("stack {stack} not found")))

@@ -20,12 +20,13 @@ pub async fn remove(
     operator::check_stack(context.client.as_ref(), stack)?;
     let committed = context.write_idempotent(|tx| {
         query::require_stack(tx.view(), stack)?;
+        // This ends following, which releases the secrets that it uses.
+        stack_history::remove(tx, stack)?;
         let mut response = RemoveStackResponse::default();
         remove_members::<Service>(tx, stack, &mut response, service::remove_one)?;
         remove_members::<Secret>(tx, stack, &mut response, secret_config::remove_one::<Secret>)?;
         remove_members::<Config>(tx, stack, &mut response, secret_config::remove_one::<Config>)?;
         remove_members::<Network>(tx, stack, &mut response, network::remove_one)?;
-        stack_history::remove(tx, stack)?;
         Ok(response)
     });
     Ok(committed.await?.unwrap_or_default())

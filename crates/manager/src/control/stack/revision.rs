@@ -18,6 +18,8 @@ pub struct Origin {
     pub action: String,
     pub sources: Vec<ComposeFile>,
     pub source_client_id: String,
+    /// Git commit. Empty for a manual deployment.
+    pub commit: String,
 }
 
 /// Records the stack's state as a revision unless it equals the latest, and garbage-collects the objects of evicted
@@ -30,26 +32,32 @@ pub fn record(
     let stored = before.by_name::<Stack>(writer.stack);
     let declared = writer.declared_files.iter().map(String::as_str);
     let current = manifest::capture(writer.tx.view(), writer.stack, declared);
-    let mut stack = stored.cloned().unwrap_or_else(|| Stack {
-        id: writer.new_id(),
-        annotations: annotations(writer.stack, writer.stack),
-        ..Stack::default()
-    });
-    if stored.is_none() {
+    let mut stack = stored.cloned().unwrap_or_else(|| new_stack(writer.new_id(), writer.stack));
+    if stack.revisions.is_empty() {
         // Record the state of a stack that existed only as labels, so that its first deployment can be rolled back.
         let mut adopted = manifest::capture(before, writer.stack, std::iter::empty());
         if !adopted.services.is_empty() && !manifest::has_same_specs(&adopted, &current) {
             adopted.id = writer.new_id();
-            push(writer, &mut stack, adopted, "adopt".into(), String::new())?;
+            push(
+                writer,
+                &mut stack,
+                adopted,
+                StackRevision { action: "adopt".into(), ..Default::default() },
+            )?;
         }
     }
     let latest = latest_manifest(writer.tx.view(), &stack);
     if latest.is_none_or(|latest| !manifest::has_same_specs(latest, &current)) {
-        let Origin { action, sources, source_client_id } = origin;
+        let Origin { action, sources, source_client_id, commit } = origin;
         let (id, author) =
             (writer.context.nth_new_id(MANIFEST_ID_INDEX), writer.context.user.clone());
         let current = StackManifest { id, sources, source_client_id, ..current };
-        push(writer, &mut stack, current, action, author)?;
+        push(
+            writer,
+            &mut stack,
+            current,
+            StackRevision { action, author, commit, ..Default::default() },
+        )?;
     }
     gc::remove_unused(writer)?;
     stack.managed_files = writer.managed_files.iter().cloned().collect();
@@ -62,13 +70,17 @@ pub fn record(
     Ok(number)
 }
 
-/// Appends a revision and evicts the oldest.
+/// Returns a stack without revisions.
+pub fn new_stack(id: String, name: &str) -> Stack {
+    Stack { id, annotations: annotations(name, name), ..Stack::default() }
+}
+
+/// Appends a revision with the action, author and commit of `cause`, and evicts the oldest.
 fn push(
     writer: &mut StackWriter<'_>,
     stack: &mut Stack,
     manifest: StackManifest,
-    action: String,
-    author: String,
+    cause: StackRevision,
 ) -> Result<(), ApiError> {
     let previous = latest_manifest(writer.tx.view(), stack);
     let changed = previous.map(|previous| diff::changed_names([previous, &manifest]));
@@ -77,14 +89,7 @@ fn push(
     let number = stack.latest_revision() + 1;
     let created_at = Some(time::from_nanos(writer.context.clock.now_nanos()));
     let manifest_id = manifest.id.clone();
-    stack.revisions.push(StackRevision {
-        number,
-        author,
-        created_at,
-        action,
-        changed,
-        manifest_id,
-    });
+    stack.revisions.push(StackRevision { number, created_at, changed, manifest_id, ..cause });
     writer.tx.create(StackManifest { annotations: annotations("", writer.stack), ..manifest })?;
     let excess = stack.revisions.len().saturating_sub(MAX_REVISIONS);
     for evicted in stack.revisions.drain(..excess) {

@@ -26,6 +26,7 @@ const RULES: &[Rule] = &[
     ("Control", READ_METHODS, Viewers, ReadOnly),
     ("Control", "SimulateChange ListBackups", Operators, ReadOnly),
     ("Control", DEPLOY_METHODS, Operators, Audited),
+    ("Control", FOLLOW_METHODS, Operators, Audited),
     ("Control", ADMIN_METHODS, Admins, Audited),
     ("Snapshots", "SaveSnapshot UploadSnapshot", Admins, Audited),
     ("Diagnostics", "DiagnoseNetworks", Viewers, ReadOnly),
@@ -75,6 +76,8 @@ const DEPLOY_METHODS: &str = "\
     RemoveSecret CreateConfig UpdateConfig RemoveConfig ApplyStack RollbackStack RemoveStack \
     UploadStackFiles MoveVolume BackupVolume VerifyVolume RestoreVolume CancelVolumeOperation \
     AbandonVolume RemoveVolume";
+const FOLLOW_METHODS: &str =
+    "FollowStack UnfollowStack SyncStack SuspendStack ResumeStack ReportStackSync";
 const ADMIN_METHODS: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
     CreateJoinToken RevokeJoinToken \

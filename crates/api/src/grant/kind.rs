@@ -1,0 +1,58 @@
+//! Classes of grants, which an admin can give to the repository of a followed stack.
+
+use super::Grant;
+use crate::{ApiClient, GrantKind};
+
+impl GrantKind {
+    /// All kinds that can be granted.
+    pub const ALL: [Self; 9] = [
+        Self::Build,
+        Self::HostAccess,
+        Self::DockerSocket,
+        Self::Ports,
+        Self::LogDriver,
+        Self::Priority,
+        Self::Pids,
+        Self::Ulimits,
+        Self::ConcurrentRuns,
+    ];
+
+    /// Returns the user-facing name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown",
+            Self::HostAccess => "host-access",
+            Self::Priority => "priority",
+            Self::Ports => "ports",
+            Self::Pids => "pids",
+            Self::Ulimits => "ulimits",
+            Self::ConcurrentRuns => "concurrent-runs",
+            Self::DockerSocket => "docker-socket",
+            Self::LogDriver => "log-driver",
+            Self::Build => "build",
+        }
+    }
+}
+
+impl Grant {
+    /// Returns the class of the grant.
+    pub fn kind(&self) -> GrantKind {
+        match self {
+            Self::HostAccess(_) => GrantKind::HostAccess,
+            Self::Priority(_) => GrantKind::Priority,
+            Self::Port(_) => GrantKind::Ports,
+            Self::Pids(_) => GrantKind::Pids,
+            Self::Ulimit(_) => GrantKind::Ulimits,
+            Self::ConcurrentRuns => GrantKind::ConcurrentRuns,
+            Self::FullDockerSocket => GrantKind::DockerSocket,
+            Self::LogDriver(_) => GrantKind::LogDriver,
+        }
+    }
+}
+
+impl ApiClient {
+    /// Returns whether an admin has granted the settings of `kind` to this operator.
+    pub fn has_grant(&self, kind: GrantKind) -> bool {
+        self.grants.contains(&kind.into())
+    }
+}

@@ -1,0 +1,176 @@
+//! Handlers for stacks that follow a Git repository. The leader's controller performs the syncs as an API client.
+
+mod authorize;
+
+use swarm_api::feature_gate::GITOPS;
+use swarm_api::gitops::Transport;
+use swarm_api::*;
+use swarm_raft_store::{Transaction, View};
+
+use super::revision;
+use super::sync_status::{self, Transition};
+use crate::control::context::ControlContext;
+use crate::control::operator;
+use crate::error::ApiError;
+use crate::feature_gate::require_support;
+
+/// Maximum number of followed stacks. The leader polls all of them.
+const MAX_FOLLOWED: usize = 500;
+/// Index of the new sync ID among the IDs of a request. The objects of a deployment never reach it.
+const SYNC_ID_INDEX: usize = usize::MAX;
+
+pub async fn follow(
+    context: &ControlContext,
+    request: FollowStackRequest,
+) -> Result<FollowResponse, ApiError> {
+    let (name, mut spec) = (request.stack.as_str(), request.spec.unwrap_or_default());
+    operator::check_stack(context.client.as_ref(), name)?;
+    name::validate_service(name).map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
+    let transport = spec.validate().map_err(|error| ApiError::Invalid(error.to_string()))?;
+    spec.interval = Some(time::to_proto(spec.poll_interval()));
+    let mut response = change(context, name, |tx| {
+        require_support(tx.view(), std::iter::once(&GITOPS))?;
+        authorize::check_spec(context.client.as_ref(), tx.view(), name, &spec)?;
+        let stored = tx.view().by_name::<Stack>(name).cloned();
+        let is_new = stored.is_none();
+        let mut stack = stored.unwrap_or_else(|| revision::new_stack(context.nth_new_id(0), name));
+        let followed = tx.view().all::<Stack>().filter(|stack| stack.follow.is_some());
+        if followed.count() >= MAX_FOLLOWED && stack.follow.is_none() {
+            return Err(ApiError::Conflict(format!(
+                "the swarm already follows {MAX_FOLLOWED} stacks: unfollow one first"
+            )));
+        }
+        stack.follow.get_or_insert_default().spec = Some(spec.clone());
+        if is_new {
+            tx.create(stack)?;
+        } else {
+            tx.update(stack)?;
+        }
+        advance(context, tx, name, Transition::Restart)
+    })
+    .await?;
+    if transport == Transport::Http {
+        let warning = "HTTP is not encrypted: anyone on the network path can read the credentials \
+                       and change what is deployed";
+        response.warnings.push(warning.into());
+    }
+    Ok(response)
+}
+
+pub async fn unfollow(
+    context: &ControlContext,
+    request: UnfollowStackRequest,
+) -> Result<UnfollowStackResponse, ApiError> {
+    operator::check_stack(context.client.as_ref(), &request.stack)?;
+    let committed = context.write_idempotent(|tx| {
+        let stack = Stack { follow: None, ..find(tx.view(), &request.stack)?.0.clone() };
+        if stack.revisions.is_empty() {
+            tx.remove::<Stack>(&stack.id)?;
+        } else {
+            tx.update(stack)?;
+        }
+        Ok(())
+    });
+    committed.await.map(|_| UnfollowStackResponse {})
+}
+
+pub async fn sync(
+    context: &ControlContext,
+    request: SyncStackRequest,
+) -> Result<FollowResponse, ApiError> {
+    let name = request.stack.as_str();
+    let is_webhook = authorize::is_controller(context.client.as_ref(), name);
+    let transition = if is_webhook { Transition::Poll } else { Transition::Redeploy };
+    change(context, name, |tx| {
+        if find(tx.view(), name)?.1.state() == SyncState::Suspended {
+            return Err(ApiError::Conflict(format!(
+                "stack {name} is suspended: run 'swarmctl stack resume {name}'"
+            )));
+        }
+        advance(context, tx, name, transition)
+    })
+    .await
+}
+
+pub async fn suspend(
+    context: &ControlContext,
+    request: SuspendStackRequest,
+) -> Result<FollowResponse, ApiError> {
+    let (name, reason) = (request.stack.as_str(), format!("requested by {}", context.user));
+    change(context, name, |tx| advance(context, tx, name, Transition::Suspend(&reason))).await
+}
+
+pub async fn resume(
+    context: &ControlContext,
+    request: ResumeStackRequest,
+) -> Result<FollowResponse, ApiError> {
+    let name = request.stack.as_str();
+    change(context, name, |tx| {
+        // An admin may have suspended a repository that is no longer trusted with its grants.
+        let spec = find(tx.view(), name)?.1.spec.clone().unwrap_or_default();
+        authorize::check_rights(context.client.as_ref(), name, &spec)?;
+        advance(context, tx, name, Transition::Restart)
+    })
+    .await
+}
+
+pub async fn report(
+    context: &ControlContext,
+    request: ReportStackSyncRequest,
+) -> Result<ReportStackSyncResponse, ApiError> {
+    let (name, attempt) = (request.stack.as_str(), request.attempt.clone().unwrap_or_default());
+    let transition = Transition::Reported(&attempt, request.outcome(), &request.error);
+    let committed = context.write_idempotent(|tx| {
+        check_attempt(context, tx.view(), name, &attempt)?;
+        advance(context, tx, name, transition)
+    });
+    committed.await.map(|_| ReportStackSyncResponse {})
+}
+
+/// Rejects a sync unless it comes from the stack's controller, and nothing has superseded it since it started.
+pub(super) fn check_attempt(
+    context: &ControlContext,
+    view: &View,
+    name: &str,
+    attempt: &SyncAttempt,
+) -> Result<(), ApiError> {
+    if !authorize::is_controller(context.client.as_ref(), name) {
+        let message = format!("only the controller of stack {name} may report a commit");
+        return Err(ApiError::Denied(message));
+    }
+    let (_, follow) = find(view, name)?;
+    if follow.sync_id != attempt.sync_id || follow.state() == SyncState::Suspended {
+        return Err(ApiError::Conflict(format!("the sync of stack {name} was superseded")));
+    }
+    Ok(())
+}
+
+/// Applies `transition` to a followed stack.
+pub(super) fn advance(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    name: &str,
+    transition: Transition<'_>,
+) -> Result<(), ApiError> {
+    let mut stack = find(tx.view(), name)?.0.clone();
+    let (new_id, now) = (context.nth_new_id(SYNC_ID_INDEX), context.clock.now_nanos());
+    sync_status::advance(stack.follow.get_or_insert_default(), transition, &new_id, now);
+    Ok(tx.update(stack)?)
+}
+
+/// Commits `write` and returns the resulting state.
+async fn change(
+    context: &ControlContext,
+    name: &str,
+    write: impl FnMut(&mut Transaction) -> Result<(), ApiError> + Send,
+) -> Result<FollowResponse, ApiError> {
+    operator::check_stack(context.client.as_ref(), name)?;
+    context.write_idempotent(write).await?;
+    let follow = Some(find(&context.store.view(), name)?.1.clone());
+    Ok(FollowResponse { follow, warnings: Vec::new() })
+}
+
+fn find<'v>(view: &'v View, name: &str) -> Result<(&'v Stack, &'v StackFollow), ApiError> {
+    let found = view.by_name::<Stack>(name).and_then(|s| Some((s, s.follow.as_ref()?)));
+    found.ok_or_else(|| ApiError::NotFound(format!("stack {name} does not follow a repository")))
+}

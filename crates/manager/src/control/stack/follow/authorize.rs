@@ -1,0 +1,57 @@
+//! Authorization of follow specs. A repository never gets more rights than the client that selected it. A request replaces
+//! the whole spec, so an operator cannot inherit the grants or secrets of an admin's spec.
+
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use crate::control::operator::ownership::stack_name;
+use crate::control::operator::{check_readable, restricted_client};
+use crate::error::ApiError;
+
+/// Returns whether `client` is the controller of `stack`.
+pub fn is_controller(client: Option<&ApiClient>, stack: &str) -> bool {
+    client.and_then(|client| gitops::controlled_stack(&client.id)) == Some(stack)
+}
+
+/// Checks that `client` may make `stack` follow `spec`, and that the secrets exist.
+pub fn check_spec(
+    client: Option<&ApiClient>,
+    view: &View,
+    stack: &str,
+    spec: &FollowSpec,
+) -> Result<(), ApiError> {
+    check_rights(client, stack, spec)?;
+    for name in spec.secret_names() {
+        let missing = || ApiError::NotFound(format!("secret {name} not found"));
+        let secret = view.by_name::<Secret>(name).ok_or_else(missing)?;
+        // The credentials are sent to a server that the client selects.
+        check_readable(client, secret)?;
+        let owner = stack_name(secret);
+        if stack::is_system(secret.labels()) || !(owner.is_empty() || owner == stack) {
+            return Err(ApiError::Denied(format!(
+                "secret {name} belongs to another stack or to the system: use a secret of stack \
+                 {stack} or of no stack"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Denies an operator if `spec` has rights that the operator lacks.
+pub fn check_rights(
+    client: Option<&ApiClient>,
+    stack: &str,
+    spec: &FollowSpec,
+) -> Result<(), ApiError> {
+    let Some(client) = restricted_client(client) else { return Ok(()) };
+    let grant = spec.grants().next().map(|kind| format!("the grant {}", kind.as_str()));
+    let pattern = spec.images.iter().find(|pattern| !client.images.contains(pattern));
+    match grant.or_else(|| pattern.map(|pattern| format!("the images {pattern}"))) {
+        None => Ok(()),
+        Some(right) => Err(ApiError::Denied(format!(
+            "following stack {stack} with {right} requires an admin, and client {} is an operator",
+            client.name
+        ))),
+    }
+}

@@ -1,0 +1,104 @@
+//! State transitions of a followed stack. Pure.
+
+use swarm_api::*;
+
+/// A change to the state of a followed stack.
+#[derive(Clone, Copy)]
+pub enum Transition<'a> {
+    /// The spec was set, or following was resumed.
+    Restart,
+    /// A user requested a sync.
+    Redeploy,
+    /// A webhook requested a poll. A running sync remains valid, and the poll follows it.
+    Poll,
+    /// Following was suspended for this reason.
+    Suspend(&'a str),
+    /// The attempt's commit was applied, and matches this revision.
+    Applied(&'a SyncAttempt, u64),
+    /// The controller reported an outcome and its error.
+    Reported(&'a SyncAttempt, SyncOutcome, &'a str),
+}
+
+/// Applies `transition`. If it invalidates running syncs, `new_id` becomes the sync ID.
+pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &str, now: i64) {
+    let (is_request, invalidates) = match transition {
+        Transition::Restart | Transition::Redeploy => (true, true),
+        Transition::Poll => (true, false),
+        Transition::Suspend(_) | Transition::Applied(..) => (false, true),
+        Transition::Reported(_, outcome, _) => (false, outcome == SyncOutcome::Rejected),
+    };
+    follow.requests += u64::from(is_request);
+    if invalidates {
+        new_id.clone_into(&mut follow.sync_id);
+        follow.redeploy = is_request;
+    }
+    let status = follow.status.get_or_insert_default();
+    let Some(state) = record(status, transition, now) else { return };
+    if state != status.state() || status.changed_at.is_none() {
+        status.set_state(state);
+        status.changed_at = Some(time::from_nanos(now));
+    }
+    if state != SyncState::Syncing {
+        status.syncing_commit.clear();
+    }
+    if state != SyncState::Retrying {
+        status.outage = None;
+    }
+    if state != SyncState::Suspended {
+        status.suspend_reason.clear();
+    }
+}
+
+/// Stores the details of `transition` and returns the new state, or `None` if the status is not affected.
+fn record(status: &mut FollowStatus, transition: Transition<'_>, now: i64) -> Option<SyncState> {
+    Some(match transition {
+        Transition::Redeploy | Transition::Poll => return None,
+        Transition::Restart => {
+            status.failure = None;
+            SyncState::Pending
+        }
+        Transition::Suspend(reason) => {
+            reason.clone_into(&mut status.suspend_reason);
+            SyncState::Suspended
+        }
+        Transition::Applied(attempt, revision) => {
+            status.completed_requests = status.completed_requests.max(attempt.requests);
+            status.applied_commit.clone_from(&attempt.commit);
+            (status.applied_at, status.applied_revision) = (Some(time::from_nanos(now)), revision);
+            status.failure = None;
+            SyncState::Synced
+        }
+        Transition::Reported(attempt, outcome, error) => {
+            let error = SyncError {
+                commit: attempt.commit.clone(),
+                message: sanitize::error_message(&sanitize::escape_control(error)),
+                occurred_at: Some(time::from_nanos(now)),
+            };
+            if outcome != SyncOutcome::Started {
+                status.completed_requests = status.completed_requests.max(attempt.requests);
+            }
+            record_outcome(status, outcome, error)
+        }
+    })
+}
+
+fn record_outcome(status: &mut FollowStatus, outcome: SyncOutcome, error: SyncError) -> SyncState {
+    match outcome {
+        SyncOutcome::Started => {
+            status.syncing_commit = error.commit;
+            SyncState::Syncing
+        }
+        SyncOutcome::Rejected => {
+            status.failure = Some(error);
+            SyncState::Failed
+        }
+        SyncOutcome::Interrupted => {
+            status.outage = Some(error);
+            SyncState::Retrying
+        }
+        SyncOutcome::Unchanged => {
+            status.failure.take_if(|failure| failure.commit != error.commit);
+            if status.failure.is_some() { SyncState::Failed } else { SyncState::Synced }
+        }
+    }
+}
