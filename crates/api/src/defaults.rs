@@ -104,7 +104,10 @@ fn fill_task_defaults(task: &mut TaskSpec, is_job: bool) {
 fn fill_container_defaults(container: &mut ContainerSpec) {
     container.stop_grace_period.get_or_insert_with(|| to_proto(STOP_GRACE_PERIOD));
     for secret in &mut container.secrets {
-        fill_file_defaults(&mut secret.file, secret.secret_name.clone());
+        secret.decode_env_target();
+        if secret.env.is_none() {
+            fill_file_defaults(&mut secret.file, secret.secret_name.clone());
+        }
     }
     for config in &mut container.configs {
         fill_file_defaults(&mut config.file, format!("/{}", config.config_name));

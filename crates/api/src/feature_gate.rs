@@ -52,6 +52,12 @@ pub const CDI_INVENTORY: Feature = Feature { name: "reporting CDI devices", min_
 pub const REGISTRY_AUTH: Feature = Feature { name: "with-registry-auth", min_level: 1 };
 /// Templated secrets and configs, expanded per task.
 pub const TEMPLATE_DRIVER: Feature = Feature { name: "template-driver", min_level: 1 };
+/// Secrets in environment variables. An older node would mount them as files.
+pub const ENV_SECRETS: Feature = Feature { name: "a secret in a variable", min_level: 5 };
+/// The link from a version of a secret or config to its name.
+pub const DATA_VERSIONS: Feature = Feature { name: "updating a secret or config", min_level: 5 };
+/// The keys that decrypt SOPS files.
+pub const AGE_KEYS: Feature = Feature { name: "an age key", min_level: 5 };
 /// Dependencies with a bounded wait. An older manager would wait indefinitely.
 pub const ORDERING_DEPENDENCY: Feature =
     Feature { name: "depends_on without a condition", min_level: 3 };
@@ -96,6 +102,7 @@ pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Featu
         spec.has_static_address().then_some(&STATIC_ADDRESSES),
         has_mount_options(spec).then_some(&MOUNT_OPTIONS),
         has_security_opts(spec).then_some(&SECURITY_OPT),
+        has_env_secrets(spec).then_some(&ENV_SECRETS),
         sets_userns.then_some(&USERNS),
         has_host_access(spec).then_some(&HOST_ACCESS),
         has_container_options(spec).then_some(&CONTAINER_OPTIONS),
@@ -114,6 +121,7 @@ pub fn required_to_run(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature
         spec.has_static_address().then_some(&STATIC_ADDRESSES),
         has_mount_options(spec).then_some(&MOUNT_OPTIONS),
         has_security_opts(spec).then_some(&SECURITY_OPT),
+        has_env_secrets(spec).then_some(&ENV_SECRETS),
         private.then_some(&USERNS),
         has_host_access(spec).then_some(&HOST_ACCESS),
         has_container_options(spec).then_some(&CONTAINER_OPTIONS),
@@ -142,6 +150,10 @@ fn has_mount_options(spec: &TaskSpec) -> bool {
             || mount.bind_read_only_nonrecursive
             || mount.bind_read_only_force_recursive
     })
+}
+
+fn has_env_secrets(spec: &TaskSpec) -> bool {
+    spec.container.iter().flat_map(|container| &container.secrets).any(|s| s.env.is_some())
 }
 
 fn has_host_access(spec: &TaskSpec) -> bool {

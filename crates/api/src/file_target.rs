@@ -46,9 +46,10 @@ impl File<'_> {
     }
 }
 
-/// Returns the secrets of a container, followed by its configs.
+/// Returns the secrets that a container receives as files, followed by its configs.
 pub fn files(container: &ContainerSpec) -> impl Iterator<Item = File<'_>> {
-    container.secrets.iter().map(File::from).chain(container.configs.iter().map(File::from))
+    let secrets = container.secrets.iter().filter(|secret| secret.env.is_none());
+    secrets.map(File::from).chain(container.configs.iter().map(File::from))
 }
 
 #[cfg(test)]

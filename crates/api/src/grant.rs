@@ -155,7 +155,7 @@ pub fn restricted_network_setting(spec: &NetworkSpec) -> Option<String> {
 /// Returns the first admin-only setting of a secret. Always returns `None`, because templates can read only the secrets
 /// and configs of the task that mounts them.
 pub fn restricted_secret_setting(spec: &SecretSpec) -> Option<String> {
-    let SecretSpec { annotations, data: _, template_driver: _ } = spec;
+    let SecretSpec { annotations, data: _, template_driver: _, sops: _ } = spec;
     allow_annotations(annotations.as_ref());
     None
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::{Debug, Formatter, Result};
 
+use crate::generated::{AgeKey, UpdateConfigDataRequest, UpdateSecretDataRequest};
 use crate::generated::{
     BackupCredentials, ClusterKeys, ConfigAssignment, ConfigSpec, EngineChunk,
     GetRecoveryKeyResponse, GetUnlockKeyResponse, IssueCertificateRequest, JoinRequest, JoinTokens,
@@ -114,6 +115,8 @@ impl_opaque_debug!(
     GetRecoveryKeyResponse,
     UnlockRequest
 );
+
+impl_opaque_debug!(AgeKey, UpdateSecretDataRequest, UpdateConfigDataRequest);
 
 impl Debug for RotateRootCaRequest {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {

@@ -83,10 +83,14 @@ impl StackSpec {
         uploads
     }
 
-    /// Returns the data and the digest of each secret and config.
+    /// Returns the data and the digest of each secret and config that is not encrypted.
     fn files_mut(&mut self) -> impl Iterator<Item = (&mut Vec<u8>, &mut Vec<u8>)> {
         let (secrets, configs) = (self.secrets.iter_mut(), self.configs.iter_mut());
-        let secrets = secrets.filter_map(|s| Some((&mut s.spec.as_mut()?.data, &mut s.sha256)));
+        let secrets = secrets.filter_map(|s| {
+            // A version is found by the digest of its plaintext, which the client does not have.
+            let spec = s.spec.as_mut().filter(|spec| spec.sops.is_none())?;
+            Some((&mut spec.data, &mut s.sha256))
+        });
         secrets.chain(configs.filter_map(|c| Some((&mut c.spec.as_mut()?.data, &mut c.sha256))))
     }
 }

@@ -40,6 +40,7 @@ impl Mirror for SecretSpec {
             annotations: Some(api::Annotations { name: self.name, labels: self.labels }),
             data: self.data.0,
             template_driver: self.templating.name,
+            sops: None,
         })
     }
 }

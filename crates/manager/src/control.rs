@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 use crate::clock::Clock;
 use crate::raft::managers::Managers;
 
+mod age_key;
 mod api_client;
 pub(crate) mod attachments;
 pub(crate) mod audit;
@@ -37,6 +38,7 @@ mod secret;
 mod secret_config;
 mod service;
 pub(crate) mod snapshot;
+mod sops;
 mod stack;
 mod stack_quota;
 mod status;
@@ -47,6 +49,7 @@ pub(crate) mod volume;
 pub mod watch;
 
 use context::ControlContext;
+pub use context::{AgeKeyPair, EncryptedFile, Sops, SopsError};
 
 /// Implementation of the control gRPC service.
 pub struct Control {
@@ -57,6 +60,12 @@ impl Control {
     /// Creates a control service backed by `store`.
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         Self { context: ControlContext::new(store, managers, clock) }
+    }
+
+    /// Enables the decryption of SOPS files.
+    pub(crate) fn with_sops(mut self, sops: Option<std::sync::Arc<dyn Sops>>) -> Self {
+        self.context.sops = sops;
+        self
     }
 
     /// Enables the methods that call other nodes.
@@ -170,10 +179,13 @@ control! {
     get_secret(GetSecretRequest) -> GetSecretResponse = secret::get;
     update_secret(UpdateSecretRequest) -> UpdateSecretResponse = secret::update;
     remove_secret(RemoveSecretRequest) -> RemoveSecretResponse = secret::remove;
+    update_secret_data(UpdateSecretDataRequest) -> UpdateDataResponse = secret::update_data;
+    ensure_age_key(EnsureAgeKeyRequest) -> EnsureAgeKeyResponse = age_key::ensure;
 
     create_config(CreateConfigRequest) -> CreateConfigResponse = config::create;
     list_configs(ListConfigsRequest) -> ListConfigsResponse = config::list;
     get_config(GetConfigRequest) -> GetConfigResponse = config::get;
     update_config(UpdateConfigRequest) -> UpdateConfigResponse = config::update;
     remove_config(RemoveConfigRequest) -> RemoveConfigResponse = config::remove;
+    update_config_data(UpdateConfigDataRequest) -> UpdateDataResponse = config::update_data;
 }

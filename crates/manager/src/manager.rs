@@ -20,6 +20,7 @@ use crate::audit::Recorder;
 use crate::backup::schedule::SnapshotScheduler;
 use crate::backup::upload::{RepositoryClient, SnapshotUploader};
 use crate::clock::Clock;
+use crate::control::Sops;
 use crate::identity::authorize::{Authorizer, RequiredRole};
 use crate::identity::cluster_keys;
 use crate::identity::cluster_keys::KeyStore;
@@ -73,6 +74,8 @@ pub struct NodeStorage {
     pub snapshot_dir: PathBuf,
     /// Client that uploads snapshots to backup targets.
     pub repository_client: Arc<dyn RepositoryClient>,
+    /// Decryption of SOPS files. `None` disables it.
+    pub sops: Option<Arc<dyn Sops>>,
 }
 
 impl NodeStorage {
@@ -133,6 +136,7 @@ struct ManagerInner {
     fatal_error: watch::Sender<Option<String>>,
     audit_recorder: Recorder,
     uploader: Option<Arc<SnapshotUploader>>,
+    sops: Option<Arc<dyn Sops>>,
     cancel: CancellationToken,
     task_tracker: TaskTracker,
 }
@@ -194,6 +198,7 @@ impl Manager {
             replica: replica.clone(),
             clock: config.clock.clone(),
             uploader: config.storage.as_ref().map(|s| s.uploader(&replica, &config.clock)),
+            sops: config.storage.as_ref().and_then(|s| s.sops.clone()),
             peers: new_peers(),
             announcer: Announcer {
                 credentials: config.credentials.clone(),

@@ -221,7 +221,8 @@ fn ulimit_grant(limit: &Ulimit) -> Option<Grant> {
 
 /// Allows any secret and config references. The managers check that the stack owns the referenced objects.
 fn allow_files(secrets: &[SecretReference], configs: &[ConfigReference]) {
-    let secrets = secrets.iter().map(|SecretReference { secret_id: _, secret_name: _, file }| file);
+    let secrets =
+        secrets.iter().map(|SecretReference { secret_id: _, secret_name: _, file, env: _ }| file);
     let configs = configs.iter().map(|ConfigReference { config_id: _, config_name: _, file }| file);
     secrets.chain(configs).flatten().for_each(|FileTarget { name: _, uid: _, gid: _, mode: _ }| {});
 }

@@ -40,7 +40,7 @@ impl<'a> Converter<'a> {
             .into_iter()
             .map(|(key, meta, data, template_driver)| {
                 let annotations = Some(meta.annotations());
-                let spec = SecretSpec { annotations, data, template_driver };
+                let spec = SecretSpec { annotations, data, template_driver, sops: None };
                 StackSecret { key, name: meta.name, external: meta.external, spec }
             })
             .collect();
@@ -144,6 +144,7 @@ impl<'a> Converter<'a> {
                 secret_id: String::new(),
                 secret_name,
                 file: Some(file),
+                env: None,
             })
             .collect()
     }

@@ -129,8 +129,8 @@ objects! {
         options: Vec<String> [omitempty],
     }
 
-    /// A secret that a container receives.
-    pub struct SecretReference mirrors api::SecretReference {
+    /// A secret that a container receives. A variable is represented by a file name such as `env://NAME`.
+    pub struct SecretReference {
         file: ZeroIsUnset<FileTarget>,
         secret_id: String as "SecretID",
         secret_name: String,
@@ -159,6 +159,26 @@ objects! {
         name: String,
         soft: i64,
         hard: i64,
+    }
+}
+
+impl Mirror for SecretReference {
+    type Api = api::SecretReference;
+
+    fn from_api(secret: &api::SecretReference) -> Self {
+        Self {
+            file: Mirror::from_api(&secret.encoded_target()),
+            secret_id: secret.secret_id.clone(),
+            secret_name: secret.secret_name.clone(),
+        }
+    }
+
+    fn into_api(self) -> Result<api::SecretReference> {
+        let Self { file, secret_id, secret_name } = self;
+        let mut secret =
+            api::SecretReference { secret_id, secret_name, file: file.into_api()?, env: None };
+        secret.decode_env_target();
+        Ok(secret)
     }
 }
 

@@ -6,7 +6,7 @@ use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
 
-use super::stack_quota;
+use super::{age_key, stack_quota};
 
 /// Maximum number of services listed in one audit event.
 const MAX_LISTED_SERVICES: usize = 20;
@@ -89,6 +89,9 @@ audited_resources! { view;
         describe_new::<Secret>(spec_name(request.spec.as_ref(), |s| &s.annotations));
     UpdateSecretRequest(request) => describe_existing::<Secret>(view, &request.secret_id);
     RemoveSecretRequest(request) => describe_existing::<Secret>(view, &request.secret);
+    UpdateSecretDataRequest(request) => describe_existing::<Secret>(view, &request.secret);
+    UpdateConfigDataRequest(request) => describe_existing::<Config>(view, &request.config);
+    EnsureAgeKeyRequest(request) => age_key::describe(request);
     CreateConfigRequest(request) =>
         describe_new::<Config>(spec_name(request.spec.as_ref(), |s| &s.annotations));
     UpdateConfigRequest(request) => describe_existing::<Config>(view, &request.config_id);

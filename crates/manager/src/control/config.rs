@@ -4,6 +4,7 @@ use swarm_api::object::Stored;
 use swarm_api::*;
 
 use super::context::ControlContext;
+use super::operator::ownership::stack_name;
 use super::{filter, secret_config};
 use crate::error::ApiError;
 
@@ -48,10 +49,19 @@ pub async fn update(
     Ok(UpdateConfigResponse { config: Some(config) })
 }
 
+pub async fn update_data(
+    context: &ControlContext,
+    request: UpdateConfigDataRequest,
+) -> Result<UpdateDataResponse, ApiError> {
+    let view = context.view().await?;
+    let stack = stack_name(super::stack::current_version::<Config>(&view, &request.config)?);
+    super::stack::update_data::<Config>(context, &request.config, stack, &request.data).await
+}
+
 pub async fn remove(
     context: &ControlContext,
     request: RemoveConfigRequest,
 ) -> Result<RemoveConfigResponse, ApiError> {
-    secret_config::remove::<Config>(context, &request.config).await?;
+    context.write_idempotent(|tx| super::stack::remove_file::<Config>(tx, &request.config)).await?;
     Ok(RemoveConfigResponse {})
 }

@@ -4,6 +4,7 @@ mod backup_reader;
 mod base_version;
 mod disk_space;
 mod object_size;
+mod sops;
 pub(super) mod stack_history;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use tonic::{Request, Status};
 
 pub use backup_reader::BackupReader;
 pub use base_version::Updatable;
+pub use sops::{AgeKeyPair, EncryptedFile, Sops, SopsError};
 
 use super::operator;
 use crate::audit::CallerName;
@@ -41,13 +43,25 @@ pub(crate) struct ControlContext {
     pub(super) user: String,
     /// `None` if this manager has no connections to nodes, as in a simulation.
     pub(super) backup_reader: Option<Arc<dyn BackupReader>>,
+    /// `None` if this manager cannot run helper processes.
+    pub(super) sops: Option<Arc<dyn Sops>>,
 }
 
 impl ControlContext {
     pub(crate) fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         let (idempotency_key, replica_read, client) = (String::new(), None, None);
         let (user, backup_reader) = (String::new(), None);
-        Self { store, managers, clock, idempotency_key, replica_read, client, user, backup_reader }
+        Self {
+            store,
+            managers,
+            clock,
+            idempotency_key,
+            replica_read,
+            client,
+            user,
+            backup_reader,
+            sops: None,
+        }
     }
 
     /// Creates the context for one request to the RPC `rpc_name`, using the client's request ID.
@@ -83,6 +97,7 @@ impl ControlContext {
             client,
             user,
             backup_reader,
+            sops: self.sops.clone(),
         })
     }
 
@@ -99,6 +114,7 @@ impl ControlContext {
             client: self.client.clone(),
             user: self.user.clone(),
             backup_reader: None,
+            sops: self.sops.clone(),
         }
     }
 

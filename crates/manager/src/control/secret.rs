@@ -4,14 +4,19 @@ use swarm_api::object::Stored;
 use swarm_api::*;
 
 use super::context::ControlContext;
-use super::{filter, redact, secret_config};
+use super::operator::ownership::stack_name;
+use super::{filter, redact, secret_config, sops};
 use crate::error::ApiError;
 
 pub async fn create(
     context: &ControlContext,
     request: CreateSecretRequest,
 ) -> Result<CreateSecretResponse, ApiError> {
-    let spec = request.spec;
+    let mut spec = request.spec;
+    if let Some(spec) = &mut spec {
+        let stack = stack::namespace(spec.annotations.as_ref()).to_owned();
+        sops::decrypt(context, &stack, vec![(spec, "")]).await?;
+    }
     let build = |id| Secret { id, spec, ..Secret::default() };
     let secret = secret_config::create(context, build).await?;
     Ok(CreateSecretResponse { secret: Some(redact::secret(secret)) })
@@ -48,10 +53,22 @@ pub async fn update(
     Ok(UpdateSecretResponse { secret: Some(redact::secret(secret)) })
 }
 
+pub async fn update_data(
+    context: &ControlContext,
+    request: UpdateSecretDataRequest,
+) -> Result<UpdateDataResponse, ApiError> {
+    let UpdateSecretDataRequest { secret, data, sops: source } = request;
+    let view = context.view().await?;
+    let stack = stack_name(super::stack::current_version::<Secret>(&view, &secret)?);
+    let mut spec = SecretSpec { data, sops: source, ..SecretSpec::default() };
+    sops::decrypt(context, stack, vec![(&mut spec, "")]).await?;
+    super::stack::update_data::<Secret>(context, &secret, stack, &spec.data).await
+}
+
 pub async fn remove(
     context: &ControlContext,
     request: RemoveSecretRequest,
 ) -> Result<RemoveSecretResponse, ApiError> {
-    secret_config::remove::<Secret>(context, &request.secret).await?;
+    context.write_idempotent(|tx| super::stack::remove_file::<Secret>(tx, &request.secret)).await?;
     Ok(RemoveSecretResponse {})
 }

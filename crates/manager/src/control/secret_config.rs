@@ -19,6 +19,8 @@ pub trait SecretOrConfig: Updatable {
     fn annotations_and_data(&self) -> Option<(&Annotations, &[u8])>;
     /// Returns the driver that expands the data for each task, or an empty string if the data is not a template.
     fn template_driver(&self) -> &str;
+    /// Returns the name of which the object is a version, or an empty string.
+    fn version_of(&self) -> &str;
     /// Returns a copy with the labels of `desired`. If other fields differ, returns their names as the error.
     fn with_labels_from(&self, desired: &Self) -> Result<Self, Vec<&'static str>>;
     /// Returns the names of the services that use the object.
@@ -36,6 +38,9 @@ macro_rules! secret_or_config {
             }
             fn template_driver(&self) -> &str {
                 self.spec.as_ref().map_or("", |spec| &spec.template_driver)
+            }
+            fn version_of(&self) -> &str {
+                &self.version_of
             }
             fn with_labels_from(&self, desired: &Self) -> Result<Self, Vec<&'static str>> {
                 let (mut new, mut desired) =
@@ -167,14 +172,6 @@ pub fn relabel<T: SecretOrConfig>(stored: &T, desired: &T) -> Result<T, ApiError
 }
 
 /// Removes the object unless a service uses it.
-pub async fn remove<T: SecretOrConfig>(
-    context: &ControlContext,
-    reference: &str,
-) -> Result<(), ApiError> {
-    context.write_idempotent(|tx| remove_one::<T>(tx, reference)).await.map(drop)
-}
-
-/// Like [`remove`], within a transaction.
 pub fn remove_one<T: SecretOrConfig>(
     tx: &mut Transaction,
     reference: &str,

@@ -109,6 +109,7 @@ fn prepare_spec(
         validate::runnable(&spec)?;
     }
     let mut spec = resolve::service(view, spec)?;
+    resolve::check_variables(context.client.as_ref(), view, &spec)?;
     let before = stored.and_then(|service| service.spec.as_ref());
     enforce_private_userns(context.client.as_ref(), before, &mut spec)?;
     Ok(spec)

@@ -21,9 +21,11 @@ mod revision;
 mod rotate;
 mod state;
 mod sync_status;
+mod update_data;
 mod versions;
 mod writer;
 
 pub use apply::{apply, roll_back, simulate, upload};
 pub use query::{compare, get, list};
 pub use remove::remove;
+pub use update_data::{current_version, remove_file, update_data};

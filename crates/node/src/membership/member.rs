@@ -312,6 +312,7 @@ impl MemberInner {
                 key_store: Arc::new(key_store),
                 snapshot_dir: state.snapshot_dir(),
                 repository_client: Arc::new(ProcessClient::new(&self.host.args)?),
+                sops: None,
             }),
             address_book: self.managers.address_book().clone(),
         };

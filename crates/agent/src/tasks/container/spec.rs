@@ -326,6 +326,7 @@ mod tests {
             secret_id: "s1".into(),
             secret_name: "db".into(),
             file: Some(FileTarget { name: target.into(), mode: 0o400, ..Default::default() }),
+            env: None,
         };
         let spec = ContainerSpec {
             secrets: vec![reference(""), reference("/etc/key")],
@@ -403,8 +404,12 @@ mod tests {
             config_name: id.into(),
             file: file(&format!("/{id}")),
         };
-        let secret =
-            SecretReference { secret_id: "s1".into(), secret_name: "s1".into(), file: file("key") };
+        let secret = SecretReference {
+            secret_id: "s1".into(),
+            secret_name: "s1".into(),
+            file: file("key"),
+            env: None,
+        };
         let spec = ContainerSpec {
             env: vec!["X=slot {{.Task.Slot}}".into()],
             secrets: vec![secret],

@@ -41,6 +41,7 @@ impl CreateFlags {
                 annotations: Some(annotations),
                 data,
                 template_driver: self.template_driver.unwrap_or_default(),
+                sops: None,
             }),
         };
         let secret = call!(client, create_secret, request)?.secret.unwrap_or_default();

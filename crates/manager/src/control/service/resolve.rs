@@ -1,32 +1,37 @@
 //! Resolves names in a service spec to IDs. Runs inside the write transaction, so all referenced objects exist at commit time.
 
+use std::collections::BTreeSet;
+
 use swarm_api::object::Stored;
 use swarm_api::{
-    Config, Network, NetworkAttachmentConfig, PortConfig, Secret, Service, ServiceSpec, limits,
-    name, volume_credentials,
+    ApiClient, Config, Network, NetworkAttachmentConfig, PortConfig, Secret, SecretReference,
+    Service, ServiceSpec, env_secret, limits, name, volume_credentials,
 };
 use swarm_raft_store::{ResolveError, View};
 
 use crate::control::network;
+use crate::control::operator::check_readable;
+use crate::control::secret_config::SecretOrConfig;
 use crate::error::ApiError;
 
 /// Returns the spec with names replaced by IDs. Predefined node-local networks keep their names.
 pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     resolve_networks(view, &mut spec)?;
     restore_credentials(view, &mut spec)?;
-    let mut file_bytes = 0;
+    let (mut file_bytes, mut variable_sources) = (0, BTreeSet::new());
     if let Some(container) = spec.task.as_mut().and_then(|t| t.container.as_mut()) {
         for secret in &mut container.secrets {
             let stored = by_id_or_name::<Secret>(view, &secret.secret_id, &secret.secret_name)?;
-            file_bytes += stored.spec.as_ref().map_or(0, |spec| spec.data.len());
-            secret.secret_id = stored.id.clone();
-            stored.name().clone_into(&mut secret.secret_name);
+            // A task receives a secret once, however many variables it sets.
+            if secret.env.is_none() || variable_sources.insert(&stored.id) {
+                file_bytes += stored.spec.as_ref().map_or(0, |spec| spec.data.len());
+            }
+            set_reference(stored, &mut secret.secret_id, &mut secret.secret_name);
         }
         for config in &mut container.configs {
             let stored = by_id_or_name::<Config>(view, &config.config_id, &config.config_name)?;
             file_bytes += stored.spec.as_ref().map_or(0, |spec| spec.data.len());
-            config.config_id = stored.id.clone();
-            stored.name().clone_into(&mut config.config_name);
+            set_reference(stored, &mut config.config_id, &mut config.config_name);
         }
     }
     if file_bytes > limits::MAX_TASK_FILE_BYTES {
@@ -37,6 +42,31 @@ pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiErr
         )));
     }
     Ok(spec)
+}
+
+/// Rejects a resolved spec if the data of a secret cannot be the value of its variable.
+pub fn check_variables(
+    client: Option<&ApiClient>,
+    view: &View,
+    spec: &ServiceSpec,
+) -> Result<(), ApiError> {
+    let Some(container) = spec.container() else { return Ok(()) };
+    let stored = |reference: &SecretReference| view.get::<Secret>(&reference.secret_id);
+    // An error would reveal properties of the data.
+    let mut secrets = env_secret::references(container).filter_map(|(secret, _)| stored(secret));
+    secrets.try_for_each(|secret| check_readable(client, secret))?;
+    let data =
+        |reference: &SecretReference| Some(stored(reference)?.spec.as_ref()?.data.as_slice());
+    let invalid = |error| ApiError::Invalid(format!("service {}: {error}", spec.name()));
+    env_secret::resolve(container, data).map(drop).map_err(invalid)
+}
+
+/// Completes a reference. One that predates an update of the data keeps its name, because a change would replace the tasks.
+fn set_reference<T: Stored>(stored: &T, id: &mut String, name: &mut String) {
+    if id.is_empty() || name.is_empty() {
+        stored.name().clone_into(name);
+    }
+    stored.id().clone_into(id);
 }
 
 /// Restores volume and log credentials that were redacted when the caller read the spec. The stored service is looked up by
@@ -53,7 +83,11 @@ fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiErr
 }
 
 /// Resolves a secret or config by ID if specified, otherwise by name.
-fn by_id_or_name<'a, T: Stored>(view: &'a View, id: &str, name: &str) -> Result<&'a T, ApiError> {
+fn by_id_or_name<'a, T: SecretOrConfig>(
+    view: &'a View,
+    id: &str,
+    name: &str,
+) -> Result<&'a T, ApiError> {
     let result = if id.is_empty() { view.resolve::<T>(name) } else { view.resolve::<T>(id) };
     // As in SwarmKit, the spec is invalid: the status for a missing object would refer to the service.
     let not_found =
@@ -72,7 +106,7 @@ fn by_id_or_name<'a, T: Stored>(view: &'a View, id: &str, name: &str) -> Result<
         ResolveError::NotFound { reference, .. } => not_found(&reference),
         error => error.into(),
     })?;
-    if !id.is_empty() && !name.is_empty() && stored.name() != name {
+    if !id.is_empty() && !name.is_empty() && stored.name() != name && stored.version_of() != name {
         return Err(not_found(name));
     }
     Ok(stored)

@@ -13,9 +13,9 @@ use super::sync_status::Transition;
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
 use super::{diff, follow, network, query, state};
 use crate::control::context::ControlContext;
-use crate::control::operator;
 use crate::control::operator::ownership::{members, stack_name};
 use crate::control::service::{self, declarative::ServiceApplier};
+use crate::control::{operator, sops};
 use crate::error::ApiError;
 
 pub async fn apply(
@@ -38,7 +38,7 @@ async fn apply_in_phase(
     request: ApplyStackRequest,
     phase: Phase,
 ) -> Result<ApplyStackResponse, ApiError> {
-    let stack = declare(context, request.spec, request.keep_omitted_files)?;
+    let stack = declare(context, request.spec, request.keep_omitted_files).await?;
     let sync = request.sync.as_ref();
     let write = |writer: &mut StackWriter<'_>| {
         if let Some(attempt) = sync {
@@ -57,7 +57,7 @@ pub async fn upload(
     context: &ControlContext,
     request: UploadStackFilesRequest,
 ) -> Result<UploadStackFilesResponse, ApiError> {
-    let stack = declare(context, request.spec, false)?;
+    let stack = declare(context, request.spec, false).await?;
     let committed = context.write_idempotent(|tx| {
         let mut writer = StackWriter::new(context, tx, &stack.name);
         rotate::apply(&mut writer, &stack.secrets, Phase::Upload)?;
@@ -66,13 +66,14 @@ pub async fn upload(
     committed.await.map(|_| UploadStackFilesResponse {})
 }
 
-fn declare(
+async fn declare(
     context: &ControlContext,
     spec: Option<StackSpec>,
     keep_omitted_files: bool,
 ) -> Result<DeclaredStack, ApiError> {
-    let spec = spec.unwrap_or_default();
+    let mut spec = spec.unwrap_or_default();
     operator::check_stack(context.client.as_ref(), &spec.name)?;
+    sops::decrypt_stack(context, &mut spec).await?;
     DeclaredStack::new(context.client.as_ref(), spec, keep_omitted_files)
 }
 

@@ -113,9 +113,11 @@ fn compare_kind<S: PartialEq>(
     names.into_iter().filter_map(to_change).collect()
 }
 
-/// Returns the changed fields, except for the IDs in references, which also have a name.
+/// Returns the changed fields. The ID in a reference is omitted if the name has also changed.
 fn fields<S: Spec>(before: &S, after: &S) -> Vec<FieldChange> {
     let mut fields = spec_diff::diff(before, after);
-    fields.retain(|f| !f.path.ends_with("].secret_id") && !f.path.ends_with("].config_id"));
+    let renamed = fields.iter().filter_map(|f| f.path.strip_suffix("_name"));
+    let ids: BTreeSet<String> = renamed.map(|prefix| format!("{prefix}_id")).collect();
+    fields.retain(|field| !ids.contains(&field.path));
     fields
 }

@@ -1,7 +1,7 @@
 //! Operations that stacks need on secrets and configs, which containers receive as files.
 
 use aws_lc_rs::digest::{SHA256, digest};
-use swarm_api::{Config, ConfigSpec, Secret, SecretSpec};
+use swarm_api::{Config, ConfigSpec, ContainerSpec, Secret, SecretSpec};
 
 use crate::control::secret_config::SecretOrConfig;
 
@@ -11,6 +11,14 @@ pub trait StackFile: SecretOrConfig {
     fn with_identity(&self, id: &str, name: &str) -> Self;
     /// Returns a copy without data and metadata.
     fn without_data(&self) -> Self;
+    /// Returns a copy with other data.
+    fn with_data(&self, data: &[u8]) -> Self;
+    /// Marks the object as a version of `base`.
+    fn set_version_of(&mut self, base: &str);
+    /// Changes the name.
+    fn rename(&mut self, name: &str);
+    /// Returns the ID and name in each of the container's references to this kind.
+    fn references_mut(container: &mut ContainerSpec) -> Vec<(&mut String, &mut String)>;
 
     /// Returns whether a container would receive the same file from both objects. If `is_digest` is set, the data of
     /// `declared` is a SHA-256 digest.
@@ -26,25 +34,44 @@ pub trait StackFile: SecretOrConfig {
 }
 
 macro_rules! impl_stack_file {
-    ($type:ident, $spec:ident) => {
+    ($type:ident, $spec:ident, $refs:ident, $id:ident, $name:ident) => {
         impl StackFile for $type {
             fn with_identity(&self, id: &str, name: &str) -> Self {
-                let mut spec = self.spec.clone().unwrap_or_default();
-                name.clone_into(&mut spec.annotations.get_or_insert_default().name);
-                Self { id: id.to_owned(), meta: None, spec: Some(spec) }
+                let mut new =
+                    Self { id: id.to_owned(), spec: self.spec.clone(), ..Self::default() };
+                new.rename(name);
+                new
             }
 
             fn without_data(&self) -> Self {
-                let spec = self.spec.as_ref().map(|spec| $spec {
-                    annotations: spec.annotations.clone(),
-                    data: Vec::new(),
-                    template_driver: spec.template_driver.clone(),
+                self.with_data(&[])
+            }
+
+            fn with_data(&self, data: &[u8]) -> Self {
+                let spec = self.spec.as_ref().map(|spec| {
+                    let mut new = $spec { data: data.to_vec(), ..$spec::default() };
+                    new.annotations.clone_from(&spec.annotations);
+                    new.template_driver.clone_from(&spec.template_driver);
+                    new
                 });
-                Self { id: self.id.clone(), meta: None, spec }
+                Self { id: self.id.clone(), spec, ..Self::default() }
+            }
+
+            fn set_version_of(&mut self, base: &str) {
+                base.clone_into(&mut self.version_of);
+            }
+
+            fn rename(&mut self, name: &str) {
+                let spec = self.spec.get_or_insert_default();
+                name.clone_into(&mut spec.annotations.get_or_insert_default().name);
+            }
+
+            fn references_mut(container: &mut ContainerSpec) -> Vec<(&mut String, &mut String)> {
+                container.$refs.iter_mut().map(|r| (&mut r.$id, &mut r.$name)).collect()
             }
         }
     };
 }
 
-impl_stack_file!(Secret, SecretSpec);
-impl_stack_file!(Config, ConfigSpec);
+impl_stack_file!(Secret, SecretSpec, secrets, secret_id, secret_name);
+impl_stack_file!(Config, ConfigSpec, configs, config_id, config_name);

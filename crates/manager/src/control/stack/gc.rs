@@ -10,7 +10,7 @@ use swarm_raft_store::View;
 use super::writer::StackWriter;
 use crate::control::in_use;
 use crate::control::operator::check_readable;
-use crate::control::operator::ownership::{members, stack_name};
+use crate::control::operator::ownership::stack_name;
 use crate::error::ApiError;
 
 /// Removes the managed secrets and configs that no revision, service, service rollback target or active task references.
@@ -21,7 +21,7 @@ pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {
         owner.or_else(|| view.get::<Config>(id).map(stack_name)) == Some(stack)
     });
     let mut unused = writer.managed_files.clone();
-    for id in references(&view, stack) {
+    for id in references(&view, Some(stack)) {
         // The first references are usually enough, which avoids a scan of all services and tasks.
         if unused.is_empty() {
             break;
@@ -46,9 +46,11 @@ fn remove_all<T: Stored>(
     Ok(())
 }
 
-/// Returns the IDs of all secrets and configs that are in use, starting with those of the stack's revisions.
-fn references<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a str> {
-    let manifests = || members::<StackManifest>(view, stack);
+/// Returns the IDs of all secrets and configs that are in use, starting with those of the revisions of `stack`, or of all
+/// stacks if it is `None`.
+pub fn references<'a>(view: &'a View, stack: Option<&'a str>) -> impl Iterator<Item = &'a str> {
+    let is_selected = move |m: &&StackManifest| stack.is_none_or(|stack| stack_name(*m) == stack);
+    let manifests = || view.all::<StackManifest>().filter(is_selected);
     let services = manifests().flat_map(|m| &m.services).chain(view.all::<Service>());
     let specs = services.flat_map(|service| {
         let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());

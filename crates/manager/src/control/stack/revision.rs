@@ -4,7 +4,7 @@ use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_api::*;
 use swarm_raft_store::View;
 
-use super::writer::{MANIFEST_ID_INDEX, StackWriter};
+use super::writer::StackWriter;
 use super::{diff, gc, manifest};
 use crate::error::ApiError;
 
@@ -49,8 +49,7 @@ pub fn record(
     let latest = latest_manifest(writer.tx.view(), &stack);
     if latest.is_none_or(|latest| !manifest::has_same_specs(latest, &current)) {
         let Origin { action, sources, source_client_id, commit } = origin;
-        let (id, author) =
-            (writer.context.nth_new_id(MANIFEST_ID_INDEX), writer.context.user.clone());
+        let (id, author) = (writer.manifest_id.clone(), writer.context.user.clone());
         let current = StackManifest { id, sources, source_client_id, ..current };
         push(
             writer,

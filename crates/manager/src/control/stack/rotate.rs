@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::feature_gate::DATA_VERSIONS;
 use swarm_api::object::Stored;
 use swarm_api::{Config, Secret, Service, Stack};
 use swarm_raft_store::View;
@@ -16,6 +17,7 @@ use crate::control::operator::check_readable;
 use crate::control::operator::ownership::members;
 use crate::control::secret_config;
 use crate::error::ApiError;
+use crate::feature_gate::is_supported;
 
 /// Names of the selected versions, keyed by declared name.
 pub type VersionNames = BTreeMap<String, String>;
@@ -82,8 +84,11 @@ pub fn apply<T: StackFile>(
                 let is_used = |name: &str| writer.tx.view().by_name::<T>(name).is_some();
                 let name = version_name(base, declared.next_unused(base, is_used));
                 let id = writer.new_id();
-                secret_config::create_one(writer.tx, object.with_identity(&id, &name))
-                    .map_err(|error| error.at(location))?;
+                let mut new = object.with_identity(&id, &name);
+                if name != base && is_supported(&view, &DATA_VERSIONS) {
+                    new.set_version_of(base);
+                }
+                secret_config::create_one(writer.tx, new).map_err(|error| error.at(location))?;
                 (id, name)
             }
         };

@@ -20,6 +20,13 @@ pub fn version_name(base: &str, number: usize) -> String {
     prefix + &suffix
 }
 
+/// Returns the first unused name for data that an update of `base` replaces: `NAME.old`, `NAME.old-2` and so on.
+pub fn replaced_name(base: &str, is_used: impl Fn(&str) -> bool) -> String {
+    let base = format!("{base}.old");
+    let mut names = (1_usize..).map(|number| version_name(&base, number));
+    names.find(|name| name.len() <= MAX_NAME_LEN && !is_used(name)).unwrap_or_default()
+}
+
 /// Returns the 32-bit FNV-1a hash. The result is persisted in names, so the standard library's hasher, which may change
 /// between Rust releases, cannot be used.
 fn checksum(text: &str) -> u32 {

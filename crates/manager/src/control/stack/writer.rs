@@ -20,6 +20,8 @@ pub struct StackWriter<'a> {
     pub declared_files: BTreeSet<String>,
     /// New value of `Stack::managed_files`.
     pub managed_files: BTreeSet<String>,
+    /// ID of the new revision's manifest.
+    pub manifest_id: String,
     pub services: Vec<AppliedService>,
     pub warnings: Vec<String>,
     last_id_index: usize,
@@ -35,6 +37,7 @@ impl<'a> StackWriter<'a> {
             stack,
             declared_files: BTreeSet::new(),
             managed_files,
+            manifest_id: context.nth_new_id(MANIFEST_ID_INDEX),
             services: Vec::new(),
             warnings: Vec::new(),
             last_id_index: MANIFEST_ID_INDEX,

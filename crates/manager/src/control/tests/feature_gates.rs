@@ -59,6 +59,7 @@ async fn older_manager_blocks_templates_but_worker_does_not() {
         annotations: annotations("token"),
         data: b"{{.Node.Hostname}}".to_vec(),
         template_driver: template::DRIVER.into(),
+        sops: None,
     };
     let request = CreateSecretRequest { spec: Some(spec) };
     secret::create(&context, request.clone()).await.unwrap();

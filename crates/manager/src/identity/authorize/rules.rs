@@ -75,6 +75,7 @@ const DEPLOY_METHODS: &str = "\
     CreateNetwork UpdateNetwork RemoveNetwork CreateSecret UpdateSecret \
     RemoveSecret CreateConfig UpdateConfig RemoveConfig ApplyStack RollbackStack RemoveStack \
     UploadStackFiles MoveVolume BackupVolume VerifyVolume RestoreVolume CancelVolumeOperation \
+    UpdateSecretData UpdateConfigData EnsureAgeKey \
     AbandonVolume RemoveVolume";
 const FOLLOW_METHODS: &str =
     "FollowStack UnfollowStack SyncStack SuspendStack ResumeStack ReportStackSync";

@@ -74,8 +74,9 @@ fn check_propagation(mount: &Mount) -> Result<(), ApiError> {
     }
 }
 
-/// Rejects secrets or configs with duplicate target paths.
+/// Rejects secrets or configs with duplicate target paths, and invalid variable targets.
 fn check_file_targets(container: &ContainerSpec) -> Result<(), ApiError> {
+    swarm_api::env_secret::check_targets(container).map_err(|error| invalid(error.to_string()))?;
     let mut paths = BTreeSet::new();
     for file in file_target::files(container) {
         let (kind, name, path) = (file.kind, file.name, file.path());

@@ -1,0 +1,114 @@
+//! The age keys that decrypt SOPS files: one series for the cluster and one for each stack. No RPC returns a private key.
+
+use swarm_api::feature_gate::AGE_KEYS;
+use swarm_api::{AgeKey, EnsureAgeKeyRequest, EnsureAgeKeyResponse, name};
+use swarm_raft_store::View;
+
+use super::context::{ControlContext, Sops, stored_cluster};
+use super::operator;
+use crate::error::ApiError;
+use crate::feature_gate::require_support;
+
+/// Maximum number of keys of the cluster or of one stack.
+const MAX_KEYS_PER_SCOPE: usize = 16;
+/// Maximum number of keys in total. They are part of the cluster object.
+const MAX_KEYS: usize = 2000;
+
+/// Creates, rotates or removes keys as requested, and returns the public keys.
+pub async fn ensure(
+    context: &ControlContext,
+    request: EnsureAgeKeyRequest,
+) -> Result<EnsureAgeKeyResponse, ApiError> {
+    authorize(context, &request)?;
+    let stack = request.stack.as_str();
+    let needs_key = request.rotate || keys_of(&context.view().await?, stack).next().is_none();
+    let new_key = if needs_key { Some(generate(context, stack).await?) } else { None };
+    if needs_key || request.remove_previous {
+        let commit = context.write_idempotent(|tx| {
+            require_support(tx.view(), std::iter::once(&AGE_KEYS))?;
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            edit(&mut cluster.keys.get_or_insert_default().age_keys, &request, new_key.clone())?;
+            Ok(tx.update(cluster)?)
+        });
+        commit.await?;
+    }
+    let view = context.store.view();
+    let mut recipients: Vec<_> = keys_of(&view, stack).map(|key| key.recipient.clone()).collect();
+    let recipient = recipients.pop().unwrap_or_default();
+    Ok(EnsureAgeKeyResponse { recipient, previous_recipients: recipients })
+}
+
+fn authorize(context: &ControlContext, request: &EnsureAgeKeyRequest) -> Result<(), ApiError> {
+    let client = context.client.as_ref();
+    if !request.stack.is_empty() {
+        name::validate_service(&request.stack)
+            .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
+        return operator::check_stack(client, &request.stack);
+    }
+    if operator::restricted_client(client).is_some() && (request.rotate || request.remove_previous)
+    {
+        let message = "only an admin may rotate or remove the cluster-wide age keys";
+        return Err(ApiError::Denied(message.into()));
+    }
+    Ok(())
+}
+
+async fn generate(context: &ControlContext, stack: &str) -> Result<AgeKey, ApiError> {
+    let pair = helper(context)?.generate_key().await;
+    let pair = pair.map_err(|e| ApiError::Internal(format!("cannot generate an age key: {e}")))?;
+    Ok(AgeKey { stack: stack.to_owned(), recipient: pair.recipient, private_key: pair.private_key })
+}
+
+/// Applies the request to `keys`. `new_key` is discarded if a concurrent request has created the first key.
+fn edit(
+    keys: &mut Vec<AgeKey>,
+    request: &EnsureAgeKeyRequest,
+    new_key: Option<AgeKey>,
+) -> Result<(), ApiError> {
+    let in_scope = |key: &AgeKey| key.stack == request.stack;
+    if request.rotate || !keys.iter().any(in_scope) {
+        keys.extend(new_key);
+    }
+    if request.remove_previous {
+        let current = keys.iter().rfind(|key| in_scope(key)).cloned();
+        keys.retain(|key| !in_scope(key));
+        keys.extend(current);
+    }
+    if keys.iter().filter(|key| in_scope(key)).count() > MAX_KEYS_PER_SCOPE || keys.len() > MAX_KEYS
+    {
+        return Err(ApiError::Conflict(format!(
+            "too many age keys: the limit is {MAX_KEYS_PER_SCOPE} for the cluster and for each \
+             stack, and {MAX_KEYS} in total; remove old keys with 'swarmctl secret age-key \
+             --remove-previous'"
+        )));
+    }
+    Ok(())
+}
+
+fn keys_of<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a AgeKey> {
+    let keys = view.cluster().and_then(|cluster| cluster.keys.as_ref());
+    keys.into_iter().flat_map(|keys| &keys.age_keys).filter(move |key| key.stack == stack)
+}
+
+/// Returns the keys that may decrypt the secrets of `stack`, which is empty for secrets outside of stacks.
+pub fn private_keys(view: &View, stack: &str) -> Vec<String> {
+    let own = keys_of(view, stack).filter(|_| !stack.is_empty());
+    own.chain(keys_of(view, "")).map(|key| key.private_key.clone()).collect()
+}
+
+/// Returns the implementation of key generation and decryption.
+pub fn helper(context: &ControlContext) -> Result<&dyn Sops, ApiError> {
+    let missing = || ApiError::Unsupported("this manager does not support SOPS".into());
+    context.sops.as_deref().ok_or_else(missing)
+}
+
+/// Describes a request for the audit log.
+pub fn describe(request: &EnsureAgeKeyRequest) -> String {
+    let mut text = match request.stack.as_str() {
+        "" => "age key".to_owned(),
+        stack => format!("age key of stack {stack}"),
+    };
+    let actions = [(request.rotate, " (rotate)"), (request.remove_previous, " (remove previous)")];
+    text.extend(actions.into_iter().filter_map(|(is_set, action)| is_set.then_some(action)));
+    text
+}

@@ -1,0 +1,242 @@
+//! Replaces the data of a secret or config. The new version takes over the name, so that every lookup by name finds it. The
+//! replaced version is renamed and keeps its ID, by which running tasks and rollbacks refer to it.
+
+use std::collections::BTreeSet;
+
+use swarm_api::feature_gate::DATA_VERSIONS;
+use swarm_api::object::Stored;
+use swarm_api::{
+    AppliedService, ChangeAction, ContainerSpec, Service, ServiceSpec, Stack, UpdateDataResponse,
+};
+use swarm_raft_store::{Transaction, View};
+
+use super::file::StackFile;
+use super::revision::{self, Origin};
+use super::versions::replaced_name;
+use super::writer::StackWriter;
+use super::{gc, manifest};
+use crate::control::context::ControlContext;
+use crate::control::operator::check_readable;
+use crate::control::operator::ownership::{members, stack_name};
+use crate::control::secret_config;
+use crate::control::service::declarative::ServiceApplier;
+use crate::error::ApiError;
+use crate::feature_gate::require_support;
+
+/// Stores `data` under the name of `reference`, and updates the services that use other data of that name. `stack` is the
+/// stack that the object belonged to when the request was authorized.
+pub async fn update_data<T: StackFile>(
+    context: &ControlContext,
+    reference: &str,
+    stack: &str,
+    data: &[u8],
+) -> Result<UpdateDataResponse, ApiError> {
+    let new_id = context.nth_new_id(0);
+    let committed = context.write_idempotent(|tx| {
+        let before = tx.view().clone();
+        let current = current_version::<T>(&before, reference)?;
+        if stack_name(current) != stack {
+            let message = format!("{} {reference} was changed concurrently: try again", T::NOUN);
+            return Err(ApiError::Conflict(message));
+        }
+        let new = current.with_data(data).with_identity(&new_id, base_name(current));
+        replace(context, tx, &before, new)
+    });
+    match committed.await? {
+        Some(response) => Ok(response),
+        None => earlier_response::<T>(&context.store.view(), reference, &new_id),
+    }
+}
+
+/// Returns the version that has the name to which `reference` belongs. If a deployment has removed it, returns the newest.
+pub fn current_version<'v, T: StackFile>(
+    view: &'v View,
+    reference: &str,
+) -> Result<&'v T, ApiError> {
+    let newest =
+        view.all::<T>().filter(|file| !reference.is_empty() && file.version_of() == reference);
+    let found = match newest.max_by_key(|file| file.created_index()) {
+        Some(newest) if view.by_name::<T>(reference).is_none() => newest,
+        _ => view.resolve::<T>(reference)?,
+    };
+    let named = view.by_name::<T>(base_name(found));
+    Ok(named.filter(|named| stack_name(*named) == stack_name(found)).unwrap_or(found))
+}
+
+/// Removes a secret or config. If `reference` is its name, also removes the unused versions that updates have replaced.
+pub fn remove_file<T: StackFile>(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    secret_config::remove_one::<T>(tx, reference)?;
+    // Clients that remove all objects of a stack pass each ID, and expect each to exist.
+    let Some(removed) = view.by_name::<T>(reference) else { return Ok(()) };
+    let managed = view.by_name::<Stack>(stack_name(removed)).map(|stack| &stack.managed_files);
+    for file in members::<T>(&view, stack_name(removed)).filter(|f| f.version_of() == reference) {
+        let is_managed = managed.is_some_and(|ids| ids.iter().any(|id| id == file.id()));
+        if !is_managed && T::services_using(&view, file.id()).is_empty() {
+            tx.remove::<T>(file.id())?;
+        }
+    }
+    Ok(())
+}
+
+fn base_name<T: StackFile>(file: &T) -> &str {
+    Some(file.version_of()).filter(|base| !base.is_empty()).unwrap_or(file.name())
+}
+
+fn replace<T: StackFile>(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    before: &View,
+    new: T,
+) -> Result<UpdateDataResponse, ApiError> {
+    let name = new.name().to_owned();
+    let versions = members::<T>(before, stack_name(&new));
+    let versions: Vec<&T> = versions.filter(|file| base_name(*file) == name).collect();
+    // Comparing the data would let an unauthorized caller guess it.
+    versions.iter().try_for_each(|file| check_readable(context.client.as_ref(), *file))?;
+    if swarm_api::stack::is_system(new.labels()) {
+        let message = format!("{} {name} is managed by 'swarmctl registry'", T::NOUN);
+        return Err(ApiError::Invalid(message));
+    }
+    secret_config::validate(&new)?;
+    let (same, stale): (Vec<&T>, Vec<&T>) =
+        versions.iter().copied().partition(|file| file.has_same_content(&new, false));
+    let stale: BTreeSet<&str> = stale.into_iter().map(|file| file.id()).collect();
+    let users = users(before, &stale);
+    let is_effective = |file: &T| users.is_empty() && is_deployed(before, file);
+    let existing = same.into_iter().find(|file| file.name() == name || is_effective(file));
+    let id = existing.map_or(new.id(), |file| file.id()).to_owned();
+    let created = existing.is_none();
+    if created {
+        take_name(tx, new, &versions)?;
+    }
+    let mut applier = ServiceApplier::new(context);
+    let apply = |service: &&Service| applier.apply(tx, retarget::<T>(service, &stale, &id, &name));
+    let services: Vec<AppliedService> = users.iter().map(apply).collect::<Result<_, _>>()?;
+    if created || !services.is_empty() {
+        let stacks = users.iter().map(|service| stack_name(*service));
+        let stacks = stacks.chain(versions.iter().map(|file| stack_name(*file))).collect();
+        record(context, tx, before, stacks, &stale, format!("update {} {name}", T::NOUN))?;
+        remove_unused(tx, &versions, &id)?;
+    }
+    Ok(UpdateDataResponse { id, name, created, services })
+}
+
+/// Returns whether `file` is a version that a deployment has selected and that services use.
+fn is_deployed<T: StackFile>(view: &View, file: &T) -> bool {
+    let stack = view.by_name::<Stack>(stack_name(file));
+    stack.is_some_and(|stack| stack.managed_files.iter().any(|id| id == file.id()))
+        && !T::services_using(view, file.id()).is_empty()
+}
+
+/// Returns the services whose spec references one of `ids`, sorted by name.
+fn users<'v>(view: &'v View, ids: &BTreeSet<&str>) -> Vec<&'v Service> {
+    let is_user = |service: &&Service| {
+        let container = service.spec.as_ref().and_then(ServiceSpec::container);
+        container.into_iter().flat_map(ContainerSpec::file_ids).any(|id| ids.contains(id))
+    };
+    let mut services: Vec<&Service> = view.all::<Service>().filter(is_user).collect();
+    services.sort_by_key(|service| service.name());
+    services
+}
+
+/// Creates `new`, after renaming the version that has its name.
+fn take_name<T: StackFile>(tx: &mut Transaction, new: T, versions: &[&T]) -> Result<(), ApiError> {
+    require_support(tx.view(), std::iter::once(&DATA_VERSIONS))?;
+    if let Some(holder) = versions.iter().find(|file| file.name() == new.name()) {
+        let mut replaced = T::clone(holder);
+        replaced.rename(&replaced_name(new.name(), |name| tx.view().by_name::<T>(name).is_some()));
+        replaced.set_version_of(new.name());
+        tx.update(replaced)?;
+    }
+    secret_config::create_one(tx, new)
+}
+
+/// Returns the desired state of `service`, in which the references to `stale` versions point to `id`.
+fn retarget<T: StackFile>(
+    service: &Service,
+    stale: &BTreeSet<&str>,
+    id: &str,
+    name: &str,
+) -> Service {
+    let mut spec = service.spec.clone();
+    let container = spec.as_mut().and_then(|spec| spec.task.as_mut()?.container.as_mut());
+    for (reference_id, reference_name) in container.into_iter().flat_map(T::references_mut) {
+        if stale.contains(reference_id.as_str()) {
+            id.clone_into(reference_id);
+            name.clone_into(reference_name);
+        }
+    }
+    Service { spec, ..Service::default() }
+}
+
+/// Records a revision in each of `stacks` that has a history, so that `stack rollback` restores the replaced data.
+fn record(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    before: &View,
+    stacks: BTreeSet<&str>,
+    stale: &BTreeSet<&str>,
+    action: String,
+) -> Result<(), ApiError> {
+    for (index, stack) in stacks.into_iter().enumerate() {
+        let stored = before.by_name::<Stack>(stack);
+        let Some(latest) = stored.and_then(|stored| revision::latest_manifest(before, stored))
+        else {
+            continue;
+        };
+        let mut writer = StackWriter::new(context, tx, stack);
+        writer.manifest_id = context.nth_new_id(1 + index);
+        let declared = latest.file_ids().filter(|id| !stale.contains(id));
+        writer.declared_files = declared.map(str::to_owned).collect();
+        // The stack still matches its commit if only an external object has changed.
+        let current = manifest::capture(before, stack, latest.file_ids());
+        let matches_commit = manifest::has_same_specs(latest, &current)
+            && !latest.file_ids().any(|id| stale.contains(id));
+        let previous = stored.and_then(|stored| stored.revisions.last()).filter(|_| matches_commit);
+        let origin = Origin {
+            commit: previous.map(|revision| revision.commit.clone()).unwrap_or_default(),
+            action: action.clone(),
+            sources: latest.sources.clone(),
+            source_client_id: latest.source_client_id.clone(),
+        };
+        revision::record(&mut writer, before, origin)?;
+    }
+    Ok(())
+}
+
+/// Removes the `versions` that no revision, service, service history or active task references, except for `current`.
+fn remove_unused<T: StackFile>(
+    tx: &mut Transaction,
+    versions: &[&T],
+    current: &str,
+) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    let used: BTreeSet<&str> = gc::references(&view, None).chain([current]).collect();
+    let ids = versions.iter().map(|file| file.id());
+    for id in ids.filter(|id| !used.contains(id) && view.get::<T>(id).is_some()) {
+        tx.remove::<T>(id)?;
+    }
+    Ok(())
+}
+
+/// Rebuilds the response to a request that an earlier attempt has committed.
+fn earlier_response<T: StackFile>(
+    view: &View,
+    reference: &str,
+    new_id: &str,
+) -> Result<UpdateDataResponse, ApiError> {
+    let created = view.get::<T>(new_id);
+    let file = created.map_or_else(|| current_version::<T>(view, reference), Ok)?;
+    let to_applied = |service: &Service| AppliedService {
+        id: service.id.clone(),
+        name: service.name().to_owned(),
+        action: Some(ChangeAction::Updated.into()),
+    };
+    Ok(UpdateDataResponse {
+        id: file.id().to_owned(),
+        name: base_name(file).to_owned(),
+        created: created.is_some(),
+        services: users(view, &[file.id()].into()).into_iter().map(to_applied).collect(),
+    })
+}
