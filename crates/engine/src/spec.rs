@@ -153,7 +153,7 @@ pub enum Sharing {
     Other(PathBuf),
 }
 
-/// Sharing mode of `/dev/shm` for a standalone container.
+/// Sharing mode of `/dev/shm`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SharedMemory {
     #[default]

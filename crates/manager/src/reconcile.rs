@@ -88,8 +88,10 @@ fn compute_scoped_plan(
         allocate::release_networks(pass);
     }
     let reconciled = || wakeup_times.keys().filter_map(|id| pass.service(id));
-    let blocked_services =
-        reconciled().filter(|s| depends_on::is_blocked(s)).map(|s| s.id.clone()).collect();
+    let is_blocked = |s: &&Service| {
+        depends_on::is_blocked(s) || (waiting_services.contains(&s.id) && joins_services(s))
+    };
+    let blocked_services = reconciled().filter(is_blocked).map(|s| s.id.clone()).collect();
     let settled_services =
         reconciled().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
     Plan {
@@ -122,4 +124,11 @@ fn orchestrate_all(
         wakeup_times.insert(id, wakeup_time);
     }
     (wakeup_times, services.collect())
+}
+
+/// Returns whether the service's tasks can only be placed with the tasks of other services.
+fn joins_services(service: &Service) -> bool {
+    let container = service.task_spec().and_then(|task| task.container.as_ref());
+    let access = container.and_then(|container| container.host_access.as_ref());
+    access.is_some_and(|access| !access.joined_services().is_empty())
 }

@@ -5,7 +5,7 @@ use swarm_api::size::format_binary;
 use swarm_api::{Node, NodeAvailability, Protocol, port};
 
 use crate::cluster::ClusterView;
-use crate::filter::{Filter, Requirements, is_driver_missing, normalize_platform};
+use crate::filter::{Filter, Requirements, is_driver_missing, missing_device, normalize_platform};
 use crate::group::TaskGroup;
 use crate::node::NodeInfo;
 use crate::resources::{ResourceKind, Shortage};
@@ -91,6 +91,14 @@ impl Requirements {
             }
             Filter::Constraints => self.unmet_constraints(&info.node),
             Filter::Platform => vec![self.describe_platform_mismatch(&info.node)],
+            Filter::Devices => {
+                let missing = missing_device(self.devices.as_ref(), &info.node);
+                missing.iter().map(ToString::to_string).collect()
+            }
+            Filter::JoinedService => {
+                let absent = self.joined_services.iter().filter(|s| !info.has_active_task_of(s));
+                absent.map(|name| format!("no task of {name} to share namespaces with")).collect()
+            }
             Filter::HostPort => {
                 let in_use =
                     self.reservation.host_ports.iter().filter(|port| info.is_port_in_use(port));

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use swarm_api::constraint::Constraint;
 use swarm_api::feature_gate::{self, Feature};
-use swarm_api::{Node, Platform, Plugin, TaskSpec, mount};
+use swarm_api::gpu::MissingDevice;
+use swarm_api::{HostAccess, Node, Platform, Plugin, TaskSpec, mount};
 
 use crate::node::NodeInfo;
 use crate::reservation::Reservation;
@@ -21,6 +22,8 @@ pub(crate) enum Filter {
     FeatureLevel,
     Constraints,
     Platform,
+    Devices,
+    JoinedService,
     HostPort,
     MaxReplicas,
     SingleWriter,
@@ -39,6 +42,10 @@ pub(crate) struct Requirements {
     /// Parsed constraints, or `None` if any is invalid, in which case no node matches. The control API rejects such specs.
     pub(crate) constraints: Option<Vec<Constraint>>,
     pub(crate) platforms: Vec<(String, String)>,
+    /// The task's host access, if it includes CDI devices or GPUs.
+    pub(crate) devices: Option<HostAccess>,
+    /// Names of the services whose namespaces the task joins.
+    pub(crate) joined_services: Vec<String>,
     /// Kind and name of the required drivers, excluding built-in drivers.
     pub(crate) drivers: Vec<(&'static str, String)>,
     /// Features used by the spec that older nodes would ignore.
@@ -57,7 +64,11 @@ impl Requirements {
         let placement = spec.placement.as_ref();
         let constraint_texts = placement.map_or(&[][..], |p| &p.constraints);
         let mounts = spec.container.as_ref().map_or(&[][..], |c| &c.mounts);
+        let access = host_access(spec);
+        let joined_services = access.iter().flat_map(|access| access.joined_services());
         Requirements {
+            devices: access.filter(|access| access.has_cdi_devices()).cloned(),
+            joined_services: joined_services.map(str::to_owned).collect(),
             drivers: required_drivers(spec, network_drivers),
             reservation: Arc::new(reservation),
             constraints: constraint_texts.iter().map(|text| Constraint::parse(text).ok()).collect(),
@@ -94,6 +105,10 @@ impl Requirements {
                 !self.constraints.as_ref().is_some_and(all_match)
             }
             Filter::Platform => !matches_platform(&self.platforms, &info.node),
+            Filter::Devices => missing_device(self.devices.as_ref(), &info.node).is_some(),
+            Filter::JoinedService => {
+                !self.joined_services.iter().all(|name| info.has_active_task_of(name))
+            }
             Filter::HostPort => !info.has_free_ports(&self.reservation),
             Filter::MaxReplicas => {
                 let replicas = || info.active_for_service(&self.reservation.service_id) as u64;
@@ -107,12 +122,26 @@ impl Requirements {
     }
 }
 
-/// Returns whether the node satisfies the constraints and platforms of `spec`, regardless of its state and its tasks.
+/// Returns whether the node satisfies the constraints, platforms and devices of `spec`, regardless of its state and its tasks.
 pub fn matches_placement(node: &Node, spec: &TaskSpec) -> bool {
+    if missing_device(host_access(spec), node).is_some() {
+        return false;
+    }
     let Some(placement) = &spec.placement else { return true };
     let platforms: Vec<_> = placement.platforms.iter().map(normalize_platform).collect();
     let is_met = |text: &String| Constraint::parse(text).is_ok_and(|c| c.matches(node));
     placement.constraints.iter().all(is_met) && matches_platform(&platforms, node)
+}
+
+fn host_access(spec: &TaskSpec) -> Option<&HostAccess> {
+    spec.container.as_ref()?.host_access.as_ref()
+}
+
+/// Returns the first requested CDI device that the node lacks. An older node reports no devices, so it may have any.
+pub(crate) fn missing_device(access: Option<&HostAccess>, node: &Node) -> Option<MissingDevice> {
+    let access = access.filter(|_| node.supports(&feature_gate::CDI_INVENTORY))?;
+    let available = node.description.as_ref().map_or(&[][..], |d| &d.cdi_devices);
+    access.resolve_cdi_devices(available).err()
 }
 
 fn matches_platform(platforms: &[(String, String)], node: &Node) -> bool {
@@ -179,21 +208,27 @@ pub(crate) fn summarize_failures(failed: impl Iterator<Item = Filter>) -> String
 impl Filter {
     /// Filters that depend only on the node. Their inputs from the task spec must be part of `ranking_cache::Profile`, because
     /// services with equal profiles share the set of eligible nodes.
-    pub(crate) const NODE_FILTERS: [Filter; 6] = [
+    pub(crate) const NODE_FILTERS: [Filter; 7] = [
         Filter::Ready,
         Filter::Disk,
         Filter::Plugin,
         Filter::FeatureLevel,
         Filter::Constraints,
         Filter::Platform,
+        Filter::Devices,
     ];
 
-    /// Filters that depend on the node's tasks, and can pass after tasks are removed.
-    pub(crate) const CAPACITY_FILTERS: [Filter; 4] =
-        [Filter::Resources, Filter::HostPort, Filter::MaxReplicas, Filter::SingleWriter];
+    /// Filters that depend on the node's tasks, and can pass after tasks are added or removed.
+    pub(crate) const CAPACITY_FILTERS: [Filter; 5] = [
+        Filter::Resources,
+        Filter::JoinedService,
+        Filter::HostPort,
+        Filter::MaxReplicas,
+        Filter::SingleWriter,
+    ];
 
     /// All filters in evaluation order.
-    pub(crate) const ALL: [Filter; 10] = [
+    pub(crate) const ALL: [Filter; 12] = [
         Filter::Ready,
         Filter::Disk,
         Filter::Resources,
@@ -201,6 +236,8 @@ impl Filter {
         Filter::FeatureLevel,
         Filter::Constraints,
         Filter::Platform,
+        Filter::Devices,
+        Filter::JoinedService,
         Filter::HostPort,
         Filter::MaxReplicas,
         Filter::SingleWriter,
@@ -216,6 +253,8 @@ impl Filter {
             Filter::FeatureLevel => format!("swarmd too old on {nodes}"),
             Filter::Constraints => format!("scheduling constraints not satisfied on {nodes}"),
             Filter::Platform => format!("unsupported platform on {nodes}"),
+            Filter::Devices => format!("missing GPU or CDI device on {nodes}"),
+            Filter::JoinedService => format!("no task to share namespaces with on {nodes}"),
             Filter::HostPort => format!("host-mode port already in use on {nodes}"),
             Filter::MaxReplicas => format!("max replicas per node limit exceed on {nodes}"),
             Filter::SingleWriter => format!("single-writer volume already in use on {nodes}"),

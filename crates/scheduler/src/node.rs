@@ -48,6 +48,11 @@ impl NodeInfo {
         self.active_by_service.get(service_id).copied().unwrap_or(0)
     }
 
+    /// Returns whether an active task of the service with this name is stored as assigned to this node.
+    pub(crate) fn has_active_task_of(&self, service_name: &str) -> bool {
+        self.tasks.values().any(|task| task.active && task.reservation.service_name == service_name)
+    }
+
     /// Returns the total number of active tasks on this node.
     pub fn active_count(&self) -> usize {
         self.active_count

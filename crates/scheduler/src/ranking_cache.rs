@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swarm_api::PlacementPreference;
 use swarm_api::feature_gate::Feature;
+use swarm_api::{HostAccess, PlacementPreference};
 
 use crate::filter::{Filter, Requirements};
 use crate::node::NodeInfo;
@@ -39,6 +39,7 @@ impl BaseRank {
 pub(crate) struct Profile {
     pub(crate) constraints: Vec<String>,
     pub(crate) platforms: Vec<(String, String)>,
+    pub(crate) devices: Option<HostAccess>,
     pub(crate) drivers: Vec<(&'static str, String)>,
     pub(crate) features: Vec<&'static Feature>,
     pub(crate) preferences: Vec<PlacementPreference>,

@@ -6,6 +6,8 @@ use swarm_api::{PortConfig, PublishMode, ResourceRequirements, Resources, Task, 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Reservation {
     pub(crate) service_id: String,
+    /// Empty unless the reservation belongs to a stored task.
+    pub(crate) service_name: String,
     pub(crate) nano_cpus: i64,
     pub(crate) memory_bytes: i64,
     /// Generic resources as kind and count. Named resources are also requested by count.
@@ -22,6 +24,7 @@ impl Reservation {
             |p: &&PortConfig| p.mode() == PublishMode::Host && p.published != 0;
         Reservation {
             service_id: service_id.to_owned(),
+            service_name: String::new(),
             nano_cpus: reserved.map_or(0, |r| r.nano_cpus),
             memory_bytes: reserved.map_or(0, |r| r.memory_bytes),
             generic: reserved.map(generic_counts).unwrap_or_default(),
@@ -36,10 +39,12 @@ impl Reservation {
     /// Computes the reservation of a stored task.
     pub fn from_task(task: &Task) -> Reservation {
         let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-        match &task.spec {
+        let reservation = match &task.spec {
             Some(spec) => Reservation::new(&task.service_id, spec, ports),
             None => Reservation { service_id: task.service_id.clone(), ..Reservation::default() },
-        }
+        };
+        let service_name = task.service_annotations.as_ref().map(|a| a.name.clone());
+        Reservation { service_name: service_name.unwrap_or_default(), ..reservation }
     }
 }
 

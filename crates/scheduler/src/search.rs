@@ -71,6 +71,7 @@ impl<'g> NodeSearch<'g> {
         Profile {
             constraints: placement.map(|p| p.constraints.clone()).unwrap_or_default(),
             platforms: self.requirements.platforms.clone(),
+            devices: self.requirements.devices.clone(),
             drivers: self.requirements.drivers.clone(),
             features: self.requirements.features.clone(),
             preferences: self.preferences().to_vec(),

@@ -2,18 +2,11 @@
 
 use std::path::PathBuf;
 
+use swarm_api::{GpuRequest, gpu};
 use swarm_engine::cdi;
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
-
-/// CDI device kinds that `--gpus` can resolve to.
-const GPU_KINDS: &[&str] = &["nvidia.com/gpu", "amd.com/gpu"];
-/// Accepted GPU capabilities. They are not configured individually, because the vendor's CDI specification provides all of them.
-const GPU_CAPABILITIES: &[&str] =
-    &["gpu", "nvidia", "amd", "compute", "compat32", "graphics", "utility", "video", "display"];
-/// Maximum GPU count in a request. Bounds the number of generated names and exceeds any real machine.
-const MAX_GPU_COUNT: i32 = 1024;
 
 /// A parsed device request.
 #[derive(Debug, PartialEq, Eq)]
@@ -33,9 +26,12 @@ pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
     if count != 0 && !names.is_empty() {
         return Err(Error::invalid("cannot set both Count and DeviceIDs on device request"));
     }
-    if count > MAX_GPU_COUNT {
+    // The Docker CLI sends -1 to request all GPUs.
+    let count = u32::try_from(count).unwrap_or(0);
+    if count > gpu::MAX_COUNT {
         return Err(Error::invalid(format!(
-            "invalid Count {count}: expected at most {MAX_GPU_COUNT} devices"
+            "invalid Count {count}: expected at most {} devices",
+            gpu::MAX_COUNT
         )));
     }
     if driver == "cdi" {
@@ -52,18 +48,13 @@ pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
     );
     let is_gpu = |set: &Vec<String>| {
         set.iter().any(|capability| capability == "gpu")
-            && set.iter().all(|capability| GPU_CAPABILITIES.contains(&capability.as_str()))
+            && set.iter().all(|capability| gpu::CAPABILITIES.contains(&capability.as_str()))
     };
-    if !matches!(driver.as_str(), "" | "nvidia" | "amd") || !capabilities.iter().any(is_gpu) {
+    let request = GpuRequest { driver, count, device_ids: names };
+    if request.kinds().next().is_none() || !capabilities.iter().any(is_gpu) {
         return Err(Error::invalid(error_message));
     }
-    let names = match count {
-        0 if !names.is_empty() => names,
-        // The Docker CLI sends -1 to request all GPUs.
-        ..=0 => vec!["all".to_owned()],
-        count => (0..count).map(|number| number.to_string()).collect(),
-    };
-    Ok(DeviceRequest::Gpus(names, error_message))
+    Ok(DeviceRequest::Gpus(request.device_names(), error_message))
 }
 
 /// Resolves requests to fully qualified CDI device names. Performs blocking disk I/O.
@@ -73,7 +64,8 @@ pub fn resolve_names(spec_dirs: &[PathBuf], requests: Vec<DeviceRequest>) -> Res
         match request {
             DeviceRequest::Named(names) => resolved.extend(names),
             DeviceRequest::Gpus(names, error_message) => {
-                let kind = cdi::first_available_kind(spec_dirs, GPU_KINDS)
+                let kinds = gpu::DRIVERS.map(|(_, kind)| kind);
+                let kind = cdi::first_available_kind(spec_dirs, &kinds)
                     .ok_or_else(|| Error::invalid(error_message))?;
                 resolved.extend(names.iter().map(|name| format!("{kind}={name}")));
             }

@@ -1,6 +1,7 @@
 //! Parses container security settings: privileges, devices and the parent cgroup.
 
 use serde_json::Value;
+use swarm_api::host_access;
 use swarm_engine::{
     ContainerSpec, Device, DeviceFile, DeviceRule, RestrictedPaths, Seccomp, TerminalSize,
 };
@@ -73,21 +74,10 @@ fn parse_device(mut device: Fields) -> Result<Device> {
 
 /// Parses a device cgroup rule such as `c 7:* rwm`.
 fn parse_device_rule(text: &str) -> Result<DeviceRule> {
-    let try_parse = || {
-        let mut parts = text.split_whitespace();
-        let (kind, numbers, access) = (parts.next()?, parts.next()?, parts.next()?);
-        let (major, minor) = numbers.split_once(':')?;
-        let parse_number = |text: &str| match text {
-            "*" => Some(None),
-            text => text.parse::<u32>().ok().map(Some),
-        };
-        let kind = kind.chars().next().filter(|k| kind.len() == 1 && "abc".contains(*k))?;
-        let access = Some(access).filter(|a| a.chars().all(|letter| "rwm".contains(letter)))?;
-        let (major, minor) = (parse_number(major)?, parse_number(minor)?);
-        parts.next().is_none().then(|| DeviceRule { kind, major, minor, access: access.into() })
-    };
-    try_parse()
-        .ok_or_else(|| Error::invalid(format!("invalid device cgroup rule format: '{text}'")))
+    let host_access::DeviceRule { kind, major, minor, access } =
+        host_access::parse_device_rule(text)
+            .map_err(|_| Error::invalid(format!("invalid device cgroup rule format: '{text}'")))?;
+    Ok(DeviceRule { kind, major, minor, access })
 }
 
 /// Applies a single `--security-opt` value to `spec`.

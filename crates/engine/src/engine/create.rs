@@ -18,7 +18,7 @@ use super::events::{ContainerAction, emit};
 use super::hosts_file::hosts_file;
 use super::plugin_volumes::ContainerVolumes;
 use super::{ContainerEntry, Engine};
-use super::{docker_config, masked_paths, resolv_conf, resolve};
+use super::{docker_config, ipc, masked_paths, resolv_conf, resolve};
 use crate::plan::{
     CANCEL_MARKER, Plan, PlanMount, SeccompFilter, SetupReport, StandardStreams, USERNS_ERROR_CODE,
     file,
@@ -151,6 +151,7 @@ impl Engine {
             let cgroup = engine.orphan_cgroup(&id);
             engine.remove_pending_volumes(&dir);
             super::log_urls::remove(&dir);
+            ipc::unmount_shm(&run_dir);
             for dir in [dir, run_dir] {
                 let _ = swarm_disk::remove_tree(&dir);
             }
@@ -231,6 +232,10 @@ impl Engine {
         self.resolve_log_attributes(&mut record)?;
         let run_dir = self.run_dir(id);
         fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
+        if record.spec.owner == Owner::Task {
+            self.prepare_ipc(&mut record)?;
+            ipc::mount_shm(&record, &run_dir).map_err(EngineError::io("mount shared memory"))?;
+        }
         // Write the record last, because a directory without a record denotes an incomplete container.
         swarm_disk::with_reserved_space(&dir, || write_files(&record, &dir))
             .and_then(|()| save_record(&record, &dir))

@@ -10,6 +10,7 @@ use super::*;
 use crate::fixture::*;
 
 mod filters;
+mod host_access;
 mod reference;
 
 #[test]

@@ -108,10 +108,25 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_log_driver(task.log_driver.as_ref())?;
     network::check(&task.networks)?;
     check_userns(task)?;
+    check_shared_settings(spec, replicas)?;
     let container = task.container.as_ref();
     container::check(container.ok_or_else(|| invalid("the container spec is missing"))?)?;
     templates::check(spec)?;
     volume_policy::check(spec)
+}
+
+/// Rejects a service that joins its own namespaces, and a MAC address that several tasks would have.
+fn check_shared_settings(spec: &ServiceSpec, replicas: u64) -> Result<(), ApiError> {
+    let access = spec.container().and_then(|container| container.host_access.as_ref());
+    if access.is_some_and(|access| access.joined_services().contains(spec.name())) {
+        return Err(invalid("a service cannot join its own namespaces"));
+    }
+    let mut interfaces = spec.networks().iter().filter_map(|network| network.interface.as_ref());
+    let has_many_tasks = replicas > 1 || spec.is_global() || spec.autoscale.is_some();
+    if has_many_tasks && interfaces.any(|interface| !interface.mac_address.is_empty()) {
+        return Err(invalid("a MAC address requires a service with a single replica"));
+    }
+    Ok(())
 }
 
 /// Rejects a private user namespace if the container is incompatible with one.

@@ -119,6 +119,10 @@ fn resolve_attachable<'v>(
             "task {task_name} uses network {network}, which cannot be combined with other networks"
         ));
     }
+    let access = task.container().and_then(|container| container.host_access.as_ref());
+    if let Some(service) = access.map(|a| &a.network_service).filter(|name| !name.is_empty()) {
+        return conflict(format!("task {task_name} uses the network of service {service}"));
+    }
     if name::is_predefined_network(reference) {
         return conflict(format!("a task cannot be connected to the {reference} network"));
     }

@@ -61,6 +61,11 @@ fn list_lengths(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
             ("capabilities", container.cap_add.len() + container.cap_drop.len()),
             ("devices", container.host_access.as_ref().map_or(0, |access| access.devices.len())),
         ]);
+        if let Some(access) = &container.host_access {
+            let gpus = access.gpus.iter().map(|request| request.device_ids.len().max(1));
+            lists.push(("GPU requests", gpus.sum()));
+            lists.push(("device cgroup rules", access.device_cgroup_rules.len()));
+        }
     }
     lists
 }
