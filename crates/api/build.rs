@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-const PROTO_FILES: [&str; 19] = [
+const PROTO_FILES: &[&str] = &[
     "types.proto",
     "specs.proto",
     "objects.proto",
@@ -24,6 +24,7 @@ const PROTO_FILES: [&str; 19] = [
     "audit.proto",
     "audit_event.proto",
     "usage.proto",
+    "notification.proto",
     "volume.proto",
     "volume_control.proto",
 ];
@@ -66,6 +67,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "UpdateConfigDataRequest",
                 "BackupCredentials",
                 "LogExport",
+                "WebhookEndpoint",
                 "VolumeChunk",
             ]
             .map(|m| format!(".swarm.v1.{m}")),

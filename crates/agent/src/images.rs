@@ -2,6 +2,7 @@
 
 mod credentials;
 pub mod fetch;
+pub mod registry_client;
 mod restriction;
 pub mod service;
 pub(crate) mod source;

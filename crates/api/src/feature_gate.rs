@@ -84,6 +84,11 @@ pub const LAN_NETWORKS: Feature = Feature {
     min_level: 4,
 };
 
+/// Automatic image updates.
+pub const AUTO_UPDATE: Feature = Feature { name: "auto-update", min_level: 5 };
+/// Notification targets. An older manager cannot store them.
+pub const NOTIFICATIONS: Feature = Feature { name: "a notification target", min_level: 5 };
+
 /// The cluster's default log driver and log export.
 pub const LOG_SETTINGS: Feature = Feature { name: "the cluster's log settings", min_level: 3 };
 

@@ -92,6 +92,8 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
         autoscale,
         priority,
         legacy_networks: _,
+        // Selects only images from the repository that the spec names.
+        auto_update: _,
     } = spec;
     allow_annotations(annotations.as_ref());
     // Task counts are bounded by the stack's quota.

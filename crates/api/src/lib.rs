@@ -10,6 +10,7 @@ mod redact;
 mod shared_changes;
 
 pub mod audit;
+pub mod auto_update;
 pub mod backup;
 pub mod cgroup;
 pub mod constraint;
@@ -42,6 +43,7 @@ pub mod log_export;
 pub mod mount;
 pub mod name;
 pub mod natural_sort;
+pub mod notification;
 pub mod object;
 pub mod port;
 pub mod privileges;

@@ -9,8 +9,8 @@ mod stack;
 mod task;
 
 use crate::generated::{
-    Annotations, AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service,
-    Stack, StackManifest, Task, Volume, object,
+    Annotations, AuditBatch, Cluster, Config, Kind, Meta, Network, Node, NotificationTarget,
+    Object, Secret, Service, Stack, StackManifest, Task, Volume, object,
 };
 
 /// Container label that holds the task ID. Matches Docker.
@@ -130,6 +130,13 @@ impl_stored!(StackManifest, StackManifest, "stack manifest", StackManifest, |m| 
     .annotations
     .as_ref());
 impl_stored!(Volume, Volume, "volume", Volume, |v| v.annotations.as_ref(), |v| v.pending_delete);
+impl_stored!(
+    NotificationTarget,
+    NotificationTarget,
+    "notification target",
+    NotificationTarget,
+    |target| target.annotations.as_ref()
+);
 impl_stored!(Cluster, Cluster, "cluster", Cluster, |c| c.spec.as_ref()?.annotations.as_ref());
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::generated::{
     BackupCredentials, ClusterKeys, ConfigAssignment, ConfigSpec, EngineChunk,
     GetRecoveryKeyResponse, GetUnlockKeyResponse, IssueCertificateRequest, JoinRequest, JoinTokens,
     LogExport, RegistryAuth, RootCa, RootRotation, RotateRootCaRequest, SecretAssignment,
-    SecretSpec, TunnelSecret, UnlockRequest, VolumeChunk,
+    SecretSpec, TunnelSecret, UnlockRequest, VolumeChunk, WebhookEndpoint,
 };
 
 /// Replaces a value that may contain credentials in a response.
@@ -29,6 +29,12 @@ impl Debug for LogExport {
             .field("endpoint", &self.endpoint)
             .field("headers", &self.headers.keys())
             .finish()
+    }
+}
+
+impl Debug for WebhookEndpoint {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+        f.debug_struct("WebhookEndpoint").finish_non_exhaustive()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Converts the merged tree to the specs of a stack. Reads exactly the keys that the schema marks as supported.
 
 mod attachment;
+mod auto_update;
 mod build;
 mod container;
 mod dependency;

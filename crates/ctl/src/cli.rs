@@ -26,6 +26,7 @@ use crate::commands::man_pages::ManualFlags;
 use crate::commands::manifest::ManifestCommand;
 use crate::commands::network::NetworkCommand;
 use crate::commands::node::NodeCommand;
+use crate::commands::notification::NotificationCommand;
 use crate::commands::plugin::PluginCommand;
 use crate::commands::registry::RegistryCommand;
 use crate::commands::secret::SecretCommand;
@@ -112,6 +113,9 @@ enum Command {
     /// Manage the locations that store backups
     #[command(subcommand)]
     BackupTarget(BackupTargetCommand),
+    /// Manage the webhooks that receive notifications of failures
+    #[command(subcommand)]
+    Notification(NotificationCommand),
     /// Manage disk usage and stream events on a node
     #[command(subcommand)]
     System(SystemCommand),
@@ -222,6 +226,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Plugin(command) => command.run(client).await,
         Command::Volume(command) => command.run(client).await,
         Command::BackupTarget(command) => command.run(client).await,
+        Command::Notification(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
         // Handled in `run`, because these commands do not always require a daemon.
         Command::Lab(_)

@@ -17,6 +17,7 @@ pub mod man_pages;
 pub mod manifest;
 pub mod network;
 pub mod node;
+pub mod notification;
 pub mod plugin;
 pub mod registry;
 pub mod secret;

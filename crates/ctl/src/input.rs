@@ -8,7 +8,7 @@ pub mod time;
 
 use std::io::{self, Read};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use crate::output;
 
@@ -31,6 +31,22 @@ pub async fn read(file: &str) -> Result<Vec<u8>> {
         path => read_file(path),
     })
     .await?
+}
+
+/// Reads `file`, or stdin for `-`, as UTF-8 text.
+pub async fn read_utf8(file: &str) -> Result<String> {
+    let text = String::from_utf8(read(file).await?);
+    text.ok().with_context(|| format!("failed to read {file}: invalid UTF-8"))
+}
+
+/// Reads a secret without its trailing newlines. Returns an empty string if no file is specified.
+pub async fn read_secret(file: Option<&str>) -> Result<String> {
+    let Some(file) = file else { return Ok(String::new()) };
+    let text = read_utf8(file).await?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => bail!("failed to read a secret from {file}: the file is empty"),
+        secret => Ok(secret.to_owned()),
+    }
 }
 
 /// Reads a file, pipe or device to EOF. Any file type is allowed, because the user specified the path.

@@ -37,6 +37,7 @@ objects! {
         update_status: Option<UpdateStatus> [omitempty],
         job_status: Option<JobStatus> [omitempty],
         scale_events: Vec<ScaleEvent> [omitempty],
+        auto_update_status: Option<AutoUpdateStatus> [omitempty],
     }
 
     /// The task counts of a service, which the service list includes on request.
@@ -87,6 +88,14 @@ objects! {
         reason: String,
     }
 
+    /// The result of the automatic image updates of a service.
+    pub struct AutoUpdateStatus {
+        declared_image: String [omitempty],
+        rolled_back_image: String [omitempty],
+        updated_at: String [omitempty],
+        error: String [omitempty],
+    }
+
     /// The response to the creation or update of a service.
     pub struct ServiceResponse {
         /// Set only for a new service.
@@ -123,6 +132,18 @@ pub fn service(service: &api::Service, networks: &Networks) -> Service {
         update_status: service.update_status.as_ref().map(update_status),
         job_status: service.job_status.as_ref().map(job_status),
         scale_events: service.scale_events.iter().map(scale_event).collect(),
+        auto_update_status: service.auto_update().map(|_| auto_update_status(service)),
+    }
+}
+
+/// Converts the state of the automatic image updates of a service.
+pub fn auto_update_status(service: &api::Service) -> AutoUpdateStatus {
+    let last = service.last_auto_update();
+    AutoUpdateStatus {
+        declared_image: last.map(|last| last.declared_image.clone()).unwrap_or_default(),
+        rolled_back_image: service.rolled_back_image().unwrap_or_default().into(),
+        updated_at: last.map(|last| rfc3339(last.updated_at.as_ref())).unwrap_or_default(),
+        error: service.auto_update_error().unwrap_or_default().into(),
     }
 }
 

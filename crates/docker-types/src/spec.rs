@@ -61,6 +61,7 @@ objects! {
         endpoint_spec: Option<EndpointSpec> [omitempty],
         schedule: Extension<ZeroIsUnset<Schedule>> [omitempty],
         autoscale: Extension<ZeroIsUnset<Autoscale>> [omitempty],
+        auto_update: Extension<ZeroIsUnset<AutoUpdate>> [omitempty],
         depends_on: Extension<Vec<Dependency>> [omitempty],
         priority: Extension<i32> [omitempty],
     }
@@ -103,6 +104,12 @@ objects! {
         timezone: String [omitempty],
         concurrency: Name<Concurrency>,
         history_limit: u32 as "History" [omitempty],
+    }
+
+    /// The policy for automatic image updates.
+    pub struct AutoUpdate mirrors api::AutoUpdate {
+        semver: String [omitempty],
+        interval: Option<Nanos> [omitempty],
     }
 
     /// The autoscaling rule of a service.
@@ -155,6 +162,7 @@ impl Mirror for ServiceSpec {
             endpoint_spec: Mirror::from_api(&spec.endpoint),
             schedule: Mirror::from_api(&spec.schedule),
             autoscale: Mirror::from_api(&spec.autoscale),
+            auto_update: Mirror::from_api(&spec.auto_update),
             depends_on: Mirror::from_api(&spec.depends_on),
             priority: Mirror::from_api(&spec.priority),
         }
@@ -183,6 +191,7 @@ impl Mirror for ServiceSpec {
             endpoint: self.endpoint_spec.into_api()?,
             schedule: self.schedule.into_api()?,
             autoscale: self.autoscale.into_api()?,
+            auto_update: self.auto_update.into_api()?,
             depends_on: self.depends_on.into_api()?,
             priority: self.priority.into_api()?,
             legacy_networks,

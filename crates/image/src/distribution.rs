@@ -53,8 +53,21 @@ impl ImageStore {
         &self,
         repository: &ImageRef,
         auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
     ) -> Result<Vec<String>> {
-        Registry::for_pull(&self.registries(), repository, auth, None).await?.list_tags().await
+        let access = self.registries().with_restriction(restriction);
+        Registry::for_pull(&access, repository, auth, None).await?.list_tags().await
+    }
+
+    /// Returns the digest to which a tag points in its registry. Mirrors are not used, because they may be outdated.
+    pub async fn remote_digest(
+        &self,
+        reference: &ImageRef,
+        auth: Option<RegistryAuth>,
+        restriction: Option<&Restriction>,
+    ) -> Result<String> {
+        let access = self.registries().with_restriction(restriction);
+        Registry::for_pull(&access, reference, auth, None).await?.tag_digest().await
     }
 
     /// Resolves a name against local images only.
@@ -74,7 +87,8 @@ impl ImageStore {
         Ok(Distribution { platforms, ..distribution })
     }
 
-    async fn registry_distribution(
+    /// Resolves a name against its registry only.
+    pub async fn registry_distribution(
         &self,
         name: &str,
         auth: Option<RegistryAuth>,

@@ -30,18 +30,19 @@ mod network;
 mod node;
 pub(crate) mod node_proxy;
 pub mod node_volumes;
+mod notification;
 mod operator;
 mod rebalance;
 mod redact;
 mod registry;
 mod secret;
 mod secret_config;
-mod service;
+pub(crate) mod service;
 pub(crate) mod snapshot;
 mod sops;
 mod stack;
 mod stack_quota;
-mod status;
+pub(crate) mod status;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -129,6 +130,15 @@ control! {
     suspend_stack(SuspendStackRequest) -> FollowResponse = stack::follow::suspend;
     resume_stack(ResumeStackRequest) -> FollowResponse = stack::follow::resume;
     report_stack_sync(ReportStackSyncRequest) -> ReportStackSyncResponse = stack::follow::report;
+
+    create_notification_target(CreateNotificationTargetRequest)
+        -> CreateNotificationTargetResponse = notification::create;
+    list_notification_targets(ListNotificationTargetsRequest) -> ListNotificationTargetsResponse =
+        notification::list;
+    remove_notification_target(RemoveNotificationTargetRequest)
+        -> RemoveNotificationTargetResponse = notification::remove;
+    test_notification_target(TestNotificationTargetRequest) -> TestNotificationTargetResponse =
+        notification::test;
 
     list_nodes(ListNodesRequest) -> ListNodesResponse = node::list;
     get_node(GetNodeRequest) -> GetNodeResponse = node::get;

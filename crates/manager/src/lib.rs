@@ -10,6 +10,7 @@
 //! - [`raft`]: this manager's membership in the Raft group;
 //! - [`identity`]: certificates, per-RPC authorization and cluster keys;
 //! - `audit`: the audit log;
+//! - `auto_update` and `notify`: automatic image updates and webhook notifications;
 //! - `usage`: resource usage reporting;
 //! - `volume_schedule`: scheduled backups and verifications of volumes;
 //! - [`logs`]: task log streaming from nodes to clients;
@@ -26,6 +27,7 @@ pub mod manager;
 pub mod reconcile;
 
 mod audit;
+mod auto_update;
 pub mod backup;
 mod backup_target;
 mod budget;
@@ -33,7 +35,9 @@ mod changes;
 pub mod error;
 mod feature_gate;
 pub mod identity;
+mod job_runner;
 mod leader;
+mod notify;
 mod object_id;
 pub mod raft;
 mod rate_limit;
@@ -44,7 +48,9 @@ mod volume_schedule;
 
 pub use self::leader::bootstrap::ClusterSeed;
 pub use audit::{PendingEvent, Recorder};
+pub use auto_update::{ImageQuery, ImageRegistry};
 pub use manager::{Manager, ManagerConfig, ManagerError, Mode, NodeStorage};
+pub use notify::{SendError, WebhookSender};
 pub use swarm_raft_store::{
     Change, Commit, DataKeys, Member as ManagerMember, RemovalImpact, View, quorum as quorum_of,
 };

@@ -38,6 +38,7 @@ use crate::raft::not_ready::{NotReadyReason, PeerFailures};
 use crate::raft::peers::PeerChannels;
 use crate::raft::service::PeerTransport;
 
+mod controllers;
 mod handover;
 mod monitoring;
 mod routes;

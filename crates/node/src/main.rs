@@ -24,6 +24,7 @@ mod docker;
 mod engine_service;
 mod host;
 mod image_gc;
+mod image_registry;
 mod logging;
 mod logs;
 mod membership;
@@ -42,6 +43,7 @@ mod support;
 mod traces;
 mod ui;
 mod validate;
+mod webhook;
 
 use std::process::ExitCode;
 use std::time::Duration;

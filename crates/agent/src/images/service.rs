@@ -9,7 +9,7 @@ use swarm_api::sanitize;
 use swarm_api::{
     CheckRegistryAuthRequest, CheckRegistryAuthResponse, CreateManifestListRequest,
     CreateManifestListResponse, ErrorReason, GetManifestRequest, GetManifestResponse,
-    ManifestListEntry, Platform, ResolveImageRequest, ResolveImageResponse,
+    ManifestListEntry, ResolveImageRequest, ResolveImageResponse,
 };
 use swarm_ca::Caller;
 use swarm_engine::Engine;
@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tonic::{Code, Request, Response, Status};
 
 use crate::images::fetch::Fetcher;
+use crate::images::registry_client::to_api_platform;
 use crate::images::{credentials, restriction};
 use crate::session_state::SessionState;
 
@@ -69,13 +70,9 @@ impl Images for ImageService {
                 return Ok(Response::new(ResolveImageResponse { pinned, ..Default::default() }));
             }
         };
-        let platform = |platform: swarm_image::Platform| Platform {
-            architecture: platform.architecture,
-            os: platform.os,
-        };
         Ok(Response::new(ResolveImageResponse {
             pinned: parsed.pinned(&distribution.digest).familiar(),
-            platforms: distribution.platforms.into_iter().map(platform).collect(),
+            platforms: distribution.platforms.into_iter().map(to_api_platform).collect(),
             media_type: distribution.media_type,
             size: distribution.size,
         }))

@@ -67,6 +67,8 @@ fn redacted_fields() -> Vec<(&'static str, String)> {
         UpdateSecretDataRequest.secret,
         UpdateSecretDataRequest.data,
         UpdateConfigDataRequest.data,
+        WebhookEndpoint.url,
+        WebhookEndpoint.signing_secret,
         BackupCredentials.password,
         BackupCredentials.access_key_id,
         BackupCredentials.secret_access_key,

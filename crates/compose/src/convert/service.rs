@@ -72,6 +72,7 @@ impl<'a> Converter<'a> {
             ..ServiceSpec::default()
         };
         self.apply_extensions(&deploy, &mut spec);
+        self.apply_auto_update(view, &mut spec);
         StackService { key: entry.key.clone(), spec, build }
     }
 

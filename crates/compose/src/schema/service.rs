@@ -323,6 +323,15 @@ pub const DEPLOY_KEYS: &[Key] = &[
         "runs at most one instance at a time, even during a network partition",
     ),
     supported_with_note(
+        "services.*.x-auto-update",
+        "updates the image automatically: digest, a version range, or a map",
+    ),
+    supported_with_note("services.*.x-auto-update.semver", "such as ^1.2; the digest by default"),
+    supported_with_note("services.*.x-auto-update.interval", "5m by default"),
+    supported_with_note("services.*.deploy.x-auto-update", "same as x-auto-update of the service"),
+    supported("services.*.deploy.x-auto-update.semver"),
+    supported("services.*.deploy.x-auto-update.interval"),
+    supported_with_note(
         "services.*.deploy.x-autoscale",
         "scales the number of replicas based on load",
     ),

@@ -114,6 +114,8 @@ services:
       x-priority: 4
       x-docker-socket: read-only
   cache: {image: i, x-on-node-loss: recreate, volumes: ["cache:/c", "db:/db"]}
+  fresh: {image: "i:1.2", x-auto-update: {semver: ^1, interval: 1h}}
+  fresher: {image: "i:1.2", deploy: {x-auto-update: {semver: ^1, interval: 1h}}}
   sniffer: {image: i, network_mode: host}
   busy: {image: i, deploy: {x-autoscale: {min: 2, max: 9, cpu: 70%, cooldown: 30s}}}
 networks:

@@ -72,6 +72,10 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "swarmctl backup-target create --password-file password.txt nas /mnt/backups",
         ],
     ),
+    (
+        "notification create",
+        &["swarmctl notification create --payload slack ops https://hooks.example.com/T0/B0"],
+    ),
     ("backup-target env", &["swarmctl backup-target env offsite shop_db"]),
     ("run", &["swarmctl run --rm -it busybox sh", "swarmctl run -d -p 8080:80 nginx"]),
     ("exec", &["swarmctl exec -it web.1 sh"]),

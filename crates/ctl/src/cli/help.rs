@@ -10,7 +10,10 @@ use super::examples::EXAMPLES;
 /// Help headings and the space-separated top-level commands under each, in display order.
 pub const GROUPS: [(&str, &str); 8] = [
     ("Service Commands", "stack service network secret config volume backup-target"),
-    ("Cluster Commands", "init join join-token leave update node cluster plugin rebalance"),
+    (
+        "Cluster Commands",
+        "init join join-token leave update node cluster notification plugin rebalance",
+    ),
     (
         "Monitoring Commands",
         "ui top info inspect events doctor support-bundle explain what-if system",

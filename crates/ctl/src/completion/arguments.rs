@@ -83,6 +83,7 @@ fn candidates_with_prefix(
 fn value_kinds(value_name: &str) -> &'static [Kind] {
     match value_name {
         "BACKUP_TARGET" => &[Kind::BackupTarget],
+        "NOTIFICATION_TARGET" => &[Kind::NotificationTarget],
         "CLIENT" => &[Kind::Client],
         "CONFIG" => &[Kind::Config],
         "CONTAINER" | "CONTAINER|TASK" | "CONTAINER[:NAME]" | "CONTAINER[:ro]" => {

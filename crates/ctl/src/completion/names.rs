@@ -27,6 +27,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_millis(700);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     BackupTarget,
+    NotificationTarget,
     Client,
     Config,
     Container,
@@ -73,6 +74,11 @@ fn context_names() -> Result<Vec<String>> {
 
 async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
     Ok(match kind {
+        Kind::NotificationTarget => {
+            let request = swarm_api::ListNotificationTargetsRequest {};
+            let targets = call!(client, list_notification_targets, request)?.targets;
+            targets.iter().map(|target| target.name().to_owned()).collect()
+        }
         Kind::BackupTarget => {
             let targets = get_cluster(client).await?.backup_targets;
             targets.into_iter().map(|target| target.name).collect()

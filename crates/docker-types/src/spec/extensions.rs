@@ -13,6 +13,7 @@ impl ServiceSpec {
         }
         self.schedule.inherit(stored.schedule);
         self.autoscale.inherit(stored.autoscale);
+        self.auto_update.inherit(stored.auto_update);
         self.depends_on.inherit(stored.depends_on);
         self.priority.inherit(stored.priority);
         if let (Some(task), Some(stored)) = (&mut self.task_template, stored.task_template) {

@@ -1,10 +1,11 @@
-//! Lists the tags of a repository.
+//! Lists and resolves the tags of a repository.
 
-use reqwest::header::LINK;
+use reqwest::header::{ACCEPT, LINK};
 use serde::Deserialize;
 use swarm_reference::ImageRef;
 
-use super::{Registry, response};
+use super::{MANIFEST_MEDIA_TYPES, Registry, response};
+use crate::digest;
 use crate::error::{ImageError, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
 
@@ -17,6 +18,20 @@ struct TagPage {
 }
 
 impl Registry {
+    /// Returns the digest of the reference's tag. Uses a HEAD request, which Docker Hub does not count as a pull.
+    pub(crate) async fn tag_digest(&self) -> Result<String> {
+        let tag = self.reference.tag.as_deref().unwrap_or("latest");
+        let request = self.http.head(format!("{}/manifests/{tag}", self.url));
+        let request = request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", "));
+        let response = self.send(request.timeout(self.request_timeout)).await.ok();
+        let header = response.as_ref().and_then(|r| r.headers().get("docker-content-digest"));
+        match header.and_then(|value| value.to_str().ok()) {
+            Some(digest) if digest::hex_part(digest).is_ok() => Ok(digest.to_owned()),
+            // The header is optional, and only the response to a GET request explains an error.
+            _ => Ok(self.fetch_manifest(None).await?.1),
+        }
+    }
+
     /// Returns all tags. The next page is requested by the last tag instead of by the URL in
     /// the `Link` header, which could point to another host.
     pub(crate) async fn list_tags(&self) -> Result<Vec<String>> {

@@ -54,6 +54,9 @@ audited_resources! { view;
     SuspendStackRequest(request) => format!("stack {}", request.stack);
     ResumeStackRequest(request) => format!("stack {}", request.stack);
     ReportStackSyncRequest(request) => format!("stack {}", request.stack);
+    CreateNotificationTargetRequest(request) => format!("notification target {}", request.name);
+    RemoveNotificationTargetRequest(request) => format!("notification target {}", request.target);
+    TestNotificationTargetRequest(request) => format!("notification target {}", request.target);
     UpdateNodeRequest(request) => describe_node(view, &request.node_id);
     RemoveNodeRequest(request) => describe_node(view, &request.node);
     CreateServiceRequest(request) =>

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    Config, Network, Node, NodeAvailability, NodeRole, NodeState, Secret, Service, ServiceCounts,
-    Stack, StackQuotaStatus, Task, TaskState, UpdateState, UsageSample, Volume,
+    Config, Network, Node, NodeAvailability, NodeRole, NodeState, NotificationTarget, Secret,
+    Service, ServiceCounts, Stack, StackQuotaStatus, Task, TaskState, UpdateState, UsageSample,
+    Volume,
 };
 use swarm_raft_store::{ReplicaMetrics, View};
 
@@ -37,6 +38,8 @@ pub struct Metrics {
     pub objects: Counts<&'static str>,
     /// Limits and usage of the stack quotas.
     pub quotas: Vec<StackQuotaStatus>,
+    /// Notification targets without their endpoints.
+    pub notification_targets: Vec<NotificationTarget>,
     pub raft: RaftMetrics,
 }
 
@@ -49,6 +52,8 @@ pub struct ServiceMetrics {
     pub counts: ServiceCounts,
     /// Resource usage of the service's tasks. Only available on the leader.
     pub usage: Option<UsageSample>,
+    /// Whether the last check for a new image failed. `None` without automatic updates.
+    pub auto_update_failed: Option<bool>,
 }
 
 /// Metrics for one managed volume.
@@ -123,6 +128,9 @@ impl Metrics {
             is_job: service.is_job(),
             counts: task_counts(view, service),
             usage: usage.get(&service.id).copied(),
+            auto_update_failed: service
+                .auto_update()
+                .map(|_| service.auto_update_error().is_some()),
         };
         let node_key = |node: &Node| {
             let availability = node.spec.as_ref().map(|spec| spec.availability());
@@ -146,6 +154,7 @@ impl Metrics {
                 object_count::<Volume>(view),
             ]),
             quotas: quota::statuses(view),
+            notification_targets: view.all().map(super::redact::notification_target).collect(),
             raft,
         }
     }

@@ -54,6 +54,11 @@ pub fn secret(mut secret: Secret) -> Secret {
     secret
 }
 
+/// Removes the endpoint of a notification target, and the state that only the leader uses.
+pub fn notification_target(target: &NotificationTarget) -> NotificationTarget {
+    NotificationTarget { endpoint: None, known_incidents: Vec::new(), ..target.clone() }
+}
+
 /// Removes the service's registry credentials.
 pub fn service(service: Service) -> Service {
     Service { registry_auth: None, ..service }
@@ -110,6 +115,9 @@ pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
         let mut volume = typed.clone();
         redact_volume(&mut volume);
         return volume.into_object();
+    }
+    if let Some(typed) = NotificationTarget::from_object(object) {
+        return notification_target(typed).into_object();
     }
     if let Some(typed) = Cluster::from_object(object) {
         return cluster(typed.clone(), client).into_object();

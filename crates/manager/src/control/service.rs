@@ -15,6 +15,7 @@ use super::{backup_target, filter, redact};
 use crate::error::ApiError;
 use crate::reconcile::{job, revision};
 
+pub(crate) mod auto_update;
 pub(super) mod batch;
 pub(super) mod canonical;
 pub(super) mod declarative;
@@ -178,6 +179,7 @@ fn without_history(service: &Service) -> Service {
         registry_auth: None,
         dns_scope: service.dns_scope.clone(),
         image_access: service.image_access.clone(),
+        auto_update_status: service.auto_update_status.clone(),
     }
 }
 
@@ -291,6 +293,8 @@ fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
     let mut dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
     let ordering =
         dependencies.any(|d| d.ordering_only).then_some(&feature_gate::ORDERING_DEPENDENCY);
+    let auto_update = service.auto_update().map(|_| &feature_gate::AUTO_UPDATE);
+    let task_features = task_features.chain(auto_update);
     crate::feature_gate::require_support(view, task_features.chain(auth).chain(ordering))
 }
 
@@ -329,6 +333,10 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
         )));
     }
     let before = service.spec.clone().unwrap_or_default();
+    let range = |spec: &ServiceSpec| spec.auto_update.as_ref().map(|policy| policy.semver.clone());
+    if range(&spec) != range(&before) {
+        service.auto_update_status = None;
+    }
     service.previous_spec_version = service.spec_version;
     if task_defining_fields(&spec) != task_defining_fields(&before) {
         service.spec_version = service.version();

@@ -165,8 +165,9 @@ fn to_watch_event(
     client: Option<&ApiClient>,
 ) -> Option<WatchEvent> {
     let is_admin = client.is_none_or(|client| client.role() == ClientRole::Admin);
-    let is_admin_only =
-        change.object::<AuditBatch>().is_some() || change.object::<StackManifest>().is_some();
+    let is_admin_only = change.object::<AuditBatch>().is_some()
+        || change.object::<StackManifest>().is_some()
+        || change.object::<swarm_api::NotificationTarget>().is_some();
     if !is_admin && is_admin_only {
         return None;
     }

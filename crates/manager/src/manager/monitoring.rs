@@ -5,6 +5,7 @@ use swarm_api::Finding;
 use super::Manager;
 use crate::control::metrics::{Metrics, RaftMetrics};
 use crate::control::volume::health;
+use crate::{auto_update, notify};
 
 impl Manager {
     /// Collects cluster metrics. Takes time linear in the number of tasks and accesses the disk.
@@ -27,10 +28,14 @@ impl Manager {
         )
     }
 
-    /// Returns the problems of volumes and backups if this manager is the leader, so that only one node reports them.
+    /// Returns the cluster-wide problems if this manager is the leader, so that only one node reports them.
     pub fn findings(&self) -> Vec<Finding> {
         let is_leader = self.0.leader_state.borrow().services().is_some();
         let (view, now) = (self.0.replica.store().view(), self.0.clock.now_nanos());
-        if is_leader { health::findings(&view, now) } else { Vec::new() }
+        if !is_leader {
+            return Vec::new();
+        }
+        [health::findings(&view, now), auto_update::findings(&view), notify::findings(&view)]
+            .concat()
     }
 }

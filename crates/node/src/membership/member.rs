@@ -31,6 +31,7 @@ use crate::address::node::refresh_settings;
 use crate::docker;
 use crate::engine_service::EngineService;
 use crate::host::{Host, NO_CLUSTER, STOPPING};
+use crate::image_registry::EngineRegistry;
 use crate::membership::announce::AnnounceService;
 use crate::membership::certificate::CertificateRenewer;
 use crate::membership::cleanup::clean_up;
@@ -40,6 +41,7 @@ use crate::repository_client::ProcessClient;
 use crate::server::cluster_port::ClusterPort;
 use crate::server::router::Router;
 use crate::state::settings::{RequestedAddresses, Settings};
+use crate::webhook::HttpSender;
 
 /// Services available to other nodes even if this node is not a manager.
 const PEER_SERVICES: [&str; 4] = [
@@ -320,6 +322,11 @@ impl MemberInner {
         self.host.manager_routes.set(manager.routes());
         self.host.exit_on_failure(manager.watch_fatal_error());
         self.host.traces.trace_cluster(&manager);
+        let sender = HttpSender { cluster_id: self.credentials.identity().cluster_id.clone() };
+        manager.start_controllers(
+            Arc::new(EngineRegistry(self.host.engine.clone())),
+            Arc::new(sender),
+        );
         Ok(())
     }
 

@@ -1,7 +1,8 @@
 //! Cluster metrics, exported by each manager from its local state. Queries should use the maximum across managers.
 
+use swarm_api::object::Stored;
 use swarm_api::quota::{Resource, UNLIMITED};
-use swarm_api::{StackQuotaStatus, UpdateState, UsageSample};
+use swarm_api::{NotificationTarget, StackQuotaStatus, UpdateState, UsageSample};
 use swarm_docker_types::node::{availability, role, state};
 use swarm_docker_types::service::update_state;
 use swarm_docker_types::task;
@@ -19,6 +20,7 @@ pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     metrics.extend(volume_metrics(&stats.volumes));
     metrics.extend(backup_metrics(stats));
     metrics.extend(quota_metrics(&stats.quotas));
+    metrics.extend(notification_metrics(&stats.notification_targets));
     metrics.extend(raft_metrics(stats));
     metrics
 }
@@ -55,6 +57,8 @@ fn service_metrics(services: &[ServiceMetrics]) -> Vec<Metric> {
     let long_running = services.iter().filter(|service| !service.is_job);
     let desired = long_running.map(|service| ([&service.name], service.counts.desired as f64));
     let running = services.iter().map(|s| ([&s.name], s.counts.running as f64));
+    let checks =
+        services.iter().filter_map(|s| Some(([&s.name], f64::from(s.auto_update_failed?))));
     let usage_samples = |select: fn(&UsageSample) -> f64| {
         let usages = services.iter().filter_map(|s| Some((s.name.as_str(), s.usage.as_ref()?)));
         usages.map(move |(name, usage)| ([name], select(usage)))
@@ -67,6 +71,11 @@ fn service_metrics(services: &[ServiceMetrics]) -> Vec<Metric> {
         .with_labels(["service"], desired),
         Metric::gauge("swarm_service_replicas_running", "Number of running tasks per service.")
             .with_labels(["service"], running),
+        Metric::gauge(
+            "swarm_service_auto_update_failed",
+            "Whether the last check for a new image failed.",
+        )
+        .with_labels(["service"], checks),
         Metric::gauge(
             "swarm_service_cpus",
             "CPU usage of the service's tasks in cores. Exported by the leader only.",
@@ -132,6 +141,23 @@ fn backup_metrics(stats: &Metrics) -> Vec<Metric> {
             "Whether the last upload of a cluster snapshot to a backup target failed.",
         )
         .with_labels(["target"], uploads),
+    ]
+}
+
+fn notification_metrics(targets: &[NotificationTarget]) -> Vec<Metric> {
+    let samples = |count: fn(&NotificationTarget) -> u64| {
+        targets.iter().map(move |target| ([target.name()], count(target) as f64))
+    };
+    vec![
+        Metric::gauge("swarm_notifications_pending", "Number of undelivered notifications.")
+            .with_labels(["target"], samples(|target| target.pending.len() as u64)),
+        Metric::counter(
+            "swarm_notifications_delivered_total",
+            "Number of delivered notifications.",
+        )
+        .with_labels(["target"], samples(|target| target.delivered)),
+        Metric::counter("swarm_notifications_dropped_total", "Number of discarded notifications.")
+            .with_labels(["target"], samples(|target| target.dropped)),
     ]
 }
 

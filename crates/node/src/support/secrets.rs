@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 
 use swarm_agent::assignment::Assignments;
-use swarm_api::{Cluster, Config, RegistryAuth, Secret, Service, Task, TaskSpec};
+use swarm_api::{
+    Cluster, Config, NotificationTarget, RegistryAuth, Secret, Service, Task, TaskSpec,
+};
 use swarm_engine::{ContainerSpec, MountKind};
 use swarm_manager::View;
 
@@ -44,6 +46,9 @@ impl SecretValues {
     /// Adds the values in a manager's store.
     pub fn add_cluster(&mut self, view: &View) {
         view.cluster().into_iter().for_each(|cluster| self.add_cluster_credentials(cluster));
+        for endpoint in view.all::<NotificationTarget>().flat_map(|target| &target.endpoint) {
+            self.add_all([&endpoint.url, &endpoint.signing_secret]);
+        }
         for service in view.all::<Service>() {
             let specs = service.spec.iter().chain(&service.previous_spec);
             specs.filter_map(|spec| spec.task.as_ref()).for_each(|task| self.add_task(task));

@@ -136,6 +136,7 @@ fn service_spec(spec: &ServiceSpec) -> ServiceSpec {
         schedule: spec.schedule.clone(),
         depends_on: spec.depends_on.clone(),
         autoscale: spec.autoscale,
+        auto_update: spec.auto_update.clone(),
         priority: spec.priority,
         ..ServiceSpec::default()
     }

@@ -51,6 +51,7 @@ const KINDS: [Kind; KIND_COUNT - 1] = [
     Kind::Stack,
     Kind::StackManifest,
     Kind::Volume,
+    Kind::NotificationTarget,
 ];
 
 /// Returns the number of items in a snapshot of `state`.

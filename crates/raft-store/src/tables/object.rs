@@ -2,19 +2,19 @@
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service, Stack,
-    StackManifest, Task, Volume,
+    AuditBatch, Cluster, Config, Kind, Meta, Network, Node, NotificationTarget, Object, Secret,
+    Service, Stack, StackManifest, Task, Volume,
 };
 
 /// Number of kinds including `Unknown`, used to size arrays indexed by kind.
-pub(crate) const KIND_COUNT: usize = 12;
+pub(crate) const KIND_COUNT: usize = 13;
 
 // Check tasks first, because they are the most common objects.
 macro_rules! dispatch {
     ($value:expr, $default:expr, $inner:ident => $body:expr) => {
         dispatch!($value, $default, $inner => $body,
             Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch, Stack, StackManifest,
-            Volume)
+            Volume, NotificationTarget)
     };
     ($value:expr, $default:expr, $inner:ident => $body:expr, $($type:ident),*) => {
         $(if let Some($inner) = $type::from_object($value) { $body } else)* { $default }
@@ -71,7 +71,8 @@ pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
         AuditBatch,
         Stack,
         StackManifest,
-        Volume
+        Volume,
+        NotificationTarget
     );
 }
 
@@ -90,5 +91,6 @@ pub(crate) fn kind_name(kind: Kind) -> &'static str {
         Kind::Stack => Stack::NOUN,
         Kind::StackManifest => StackManifest::NOUN,
         Kind::Volume => Volume::NOUN,
+        Kind::NotificationTarget => NotificationTarget::NOUN,
     }
 }

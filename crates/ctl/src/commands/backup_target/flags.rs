@@ -1,11 +1,11 @@
 //! Options shared by `backup-target create` and `backup-target update`. Secrets are read from files, because other users
 //! can see the arguments of a process.
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use clap::Args;
 use swarm_api::{BackupCredentials, BackupTarget};
 
-use crate::input;
+use crate::input::{read_secret, read_utf8};
 
 /// Settings and credentials of a target.
 #[derive(Args, Debug, Default, PartialEq)]
@@ -39,7 +39,7 @@ impl TargetFlags {
             target.region = region;
         }
         if let Some(file) = &self.ca_file {
-            target.ca_pem = read_text(file).await?;
+            target.ca_pem = read_utf8(file).await?;
         }
         target.cluster_snapshots = self.cluster_snapshots.unwrap_or(target.cluster_snapshots);
         Ok(BackupCredentials {
@@ -47,21 +47,6 @@ impl TargetFlags {
             access_key_id: self.access_key_id.unwrap_or_default(),
             secret_access_key: read_secret(self.secret_access_key_file.as_deref()).await?,
         })
-    }
-}
-
-async fn read_text(file: &str) -> Result<String> {
-    let text = String::from_utf8(input::read(file).await?);
-    text.ok().with_context(|| format!("failed to read {file}: invalid UTF-8"))
-}
-
-/// Reads a secret without its trailing newlines. Returns an empty string if no file is specified.
-async fn read_secret(file: Option<&str>) -> Result<String> {
-    let Some(file) = file else { return Ok(String::new()) };
-    let text = read_text(file).await?;
-    match text.trim_end_matches(['\r', '\n']) {
-        "" => bail!("failed to read a secret from {file}: the file is empty"),
-        secret => Ok(secret.to_owned()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Options shared by `service create` and `service update`. Each specified option replaces the corresponding part of the
 //! spec. List options differ between the two commands; see [`lists`].
 
+mod auto_update;
 mod autoscale;
 mod container;
 mod health;
@@ -56,6 +57,8 @@ pub struct SharedFlags {
     /// relative to the task's CPU reservation, or its limit, or one CPU if neither is set
     #[arg(long, value_name = "RULE", value_parser = autoscale::parse)]
     autoscale: Option<autoscale::AutoscaleRule>,
+    #[command(flatten)]
+    auto_update: auto_update::AutoUpdateFlags,
     /// Per-node limit on the service's tasks (0 = unlimited)
     #[arg(long, value_name = "N")]
     replicas_max_per_node: Option<u64>,
@@ -125,6 +128,7 @@ impl SharedFlags {
         self.unsupported.check()?;
         self.apply_mode(spec)?;
         self.job.apply(spec)?;
+        self.auto_update.apply(spec)?;
         if let Some(rule) = &self.autoscale {
             spec.autoscale = rule.0;
         }

@@ -81,6 +81,7 @@ fn format_service(service: &Service) -> String {
     }
     write_job(&mut out, service);
     write_autoscale(&mut out, service);
+    write_auto_update(&mut out, service);
     if let Some(status) = &service.update_status
         && status.state() != UpdateState::UpdateNone
     {
@@ -104,6 +105,22 @@ fn format_service(service: &Service) -> String {
     write_resources(&mut out, "Limits", resources.limits.as_ref());
     write_endpoint(&mut out, service);
     out.0.join("\n") + "\n"
+}
+
+fn write_auto_update(out: &mut PrettyOutput, service: &Service) {
+    let Some(policy) = service.auto_update() else { return };
+    out.line("Auto-update", policy.describe());
+    let status = swarm_docker_types::service::auto_update_status(service);
+    for (label, value) in [
+        (" Declared", status.declared_image),
+        (" Updated", status.updated_at),
+        (" Rolled back", status.rolled_back_image),
+        (" Error", status.error),
+    ] {
+        if !value.is_empty() {
+            out.line(label, value);
+        }
+    }
 }
 
 fn write_autoscale(out: &mut PrettyOutput, service: &Service) {

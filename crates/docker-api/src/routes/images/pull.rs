@@ -29,7 +29,8 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
     let (auth, owned_api) = (credentials(headers, &name)?, api.clone());
     json_progress::respond(api, |progress| async move {
         let (names, subject) = if strip_tag(&name) == name {
-            let tags = owned_api.engine().images().list_remote_tags(&reference, auth.clone()).await;
+            let tags =
+                owned_api.engine().images().list_remote_tags(&reference, auth.clone(), None).await;
             let tags = tags.map_err(pull_error)?;
             (tags.iter().map(|tag| format!("{name}:{tag}")).collect(), reference.familiar_name())
         } else {

@@ -77,8 +77,9 @@ impl<'a> ServiceApplier<'a> {
 }
 
 /// Copies the force-update counter of `stored`, so that its tasks are not replaced needlessly. If the service is
-/// autoscaled, also copies its replica count, clamped to the new range.
+/// autoscaled, also copies its replica count, clamped to the new range. Keeps an automatically updated image.
 fn with_runtime_state(mut spec: ServiceSpec, stored: &Service) -> ServiceSpec {
+    stored.keep_auto_updated_image(&mut spec);
     if let (Some(task), Some(stored)) = (&mut spec.task, stored.task_spec()) {
         task.force_update = stored.force_update;
     }

@@ -31,10 +31,15 @@ pub fn update_records(
             None => drop(service.image_access.remove(&image)),
         }
     }
+    remove_unused(service);
+    Ok(())
+}
+
+/// Removes the records of images that no spec of the service uses.
+pub fn remove_unused(service: &mut Service) {
     let mut access = std::mem::take(&mut service.image_access);
     access.retain(|image, _| images(service).any(|existing| existing == image));
     service.image_access = access;
-    Ok(())
 }
 
 /// Records the access that `operator` has to `image`. An image that the service has used before keeps its existing record.

@@ -44,6 +44,9 @@ pub fn service(mut spec: ServiceSpec, allow_unrunnable: bool) -> Result<ServiceS
     // Check size limits first, because validating large lists is slow.
     limits::check(&spec).map_err(with_name)?;
     spec.fill_defaults();
+    if let Some(policy) = &mut spec.auto_update {
+        policy.interval = Some(time::to_proto(policy.period()));
+    }
     check(&spec).map_err(with_name)?;
     if !allow_unrunnable {
         runnable(&spec)?;
@@ -97,6 +100,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     }
     check_dependencies(spec)?;
     check_autoscale(spec)?;
+    auto_update::validate(spec).map_err(|error| ApiError::Invalid(error.to_string()))?;
     for (config, field) in [(&spec.update, "update"), (&spec.rollback, "rollback")] {
         check_update_config(config.as_ref(), field)?;
     }

@@ -157,6 +157,7 @@ fn deploy(
     let client = writer.context.client.as_ref();
     Ok(Origin {
         action: "deploy".into(),
+        restored: 0,
         sources: stack.sources.clone(),
         source_client_id: client.map(|client| client.id.clone()).unwrap_or_default(),
         commit: String::new(),
@@ -183,9 +184,11 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
     write_services(writer, manifest.services.iter().map(|s| (s.clone(), "")).collect(), true)?;
     let mut revisions = view.by_name::<Stack>(stack).into_iter().flat_map(|s| &s.revisions);
     let restored = revisions.find(|revision| revision.number == number);
+    service::auto_update::record_rollback(writer.tx, &view, stack)?;
     Ok(Origin {
         commit: restored.map(|revision| revision.commit.clone()).unwrap_or_default(),
         action: format!("rollback to {number}"),
+        restored: number,
         sources: manifest.sources.clone(),
         source_client_id: manifest.source_client_id.clone(),
     })

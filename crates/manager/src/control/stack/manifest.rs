@@ -47,9 +47,14 @@ fn select<'a, T: Stored>(
     objects.into_iter()
 }
 
-/// Returns the part of a service that a revision restores. Restarts and autoscaling do not affect it.
+/// Returns the part of a service that a revision restores. Restarts, autoscaling and automatic image updates do not affect it.
 pub fn declared_state(view: &View, service: &Service) -> Service {
-    let mut spec = without_empty_sections(service.spec.clone().unwrap_or_default());
+    let mut spec = service.spec.clone().unwrap_or_default();
+    let access = service.image_access.get(auto_update::image(&spec)).copied();
+    if let Some(last) = service.last_auto_update() {
+        auto_update::set_image(&mut spec, &last.declared_image, last.declared_platforms.clone());
+    }
+    let mut spec = without_empty_sections(spec);
     if let (Some(rule), Some(Mode::Replicated(mode))) = (&spec.autoscale, &mut spec.mode) {
         mode.replicas = rule.min;
     }
@@ -61,9 +66,9 @@ pub fn declared_state(view: &View, service: &Service) -> Service {
             }
         }
     }
-    let image = spec.container().and_then(|c| service.image_access.get_key_value(&c.image));
+    let image = auto_update::image(&spec);
     Service {
-        image_access: image.map(|(image, access)| (image.clone(), *access)).into_iter().collect(),
+        image_access: access.map(|access| (image.to_owned(), access)).into_iter().collect(),
         dns_scope: service.dns_scope.clone(),
         spec: Some(spec),
         ..Service::default()

@@ -16,6 +16,8 @@ const MAX_CHANGED_BYTES: usize = 200;
 /// Cause and Compose files of a new revision.
 pub struct Origin {
     pub action: String,
+    /// For a rollback, the number of the restored revision. Otherwise 0.
+    pub restored: u64,
     pub sources: Vec<ComposeFile>,
     pub source_client_id: String,
     /// Git commit. Empty for a manual deployment.
@@ -48,14 +50,14 @@ pub fn record(
     }
     let latest = latest_manifest(writer.tx.view(), &stack);
     if latest.is_none_or(|latest| !manifest::has_same_specs(latest, &current)) {
-        let Origin { action, sources, source_client_id, commit } = origin;
+        let Origin { action, restored, sources, source_client_id, commit } = origin;
         let (id, author) = (writer.manifest_id.clone(), writer.context.user.clone());
         let current = StackManifest { id, sources, source_client_id, ..current };
         push(
             writer,
             &mut stack,
             current,
-            StackRevision { action, author, commit, ..Default::default() },
+            StackRevision { action, author, commit, restored, ..Default::default() },
         )?;
     }
     gc::remove_unused(writer)?;

@@ -28,6 +28,7 @@ const RULES: &[Rule] = &[
     ("Control", DEPLOY_METHODS, Operators, Audited),
     ("Control", FOLLOW_METHODS, Operators, Audited),
     ("Control", ADMIN_METHODS, Admins, Audited),
+    ("Control", "ListNotificationTargets", Admins, ReadOnly),
     ("Snapshots", "SaveSnapshot UploadSnapshot", Admins, Audited),
     ("Diagnostics", "DiagnoseNetworks", Viewers, ReadOnly),
     ("Watch", "Watch", Viewers, ReadOnly),
@@ -82,6 +83,7 @@ const FOLLOW_METHODS: &str =
 const ADMIN_METHODS: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
     CreateJoinToken RevokeJoinToken \
+    CreateNotificationTarget RemoveNotificationTarget TestNotificationTarget \
     GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota \
     SetBackupTarget RemoveBackupTarget GetBackupRepository";
 const DISPATCHER_METHODS: &str =

@@ -1,0 +1,49 @@
+//! Conversion of `x-auto-update`, which may be a key of the service or, like the other extensions, of its `deploy` section.
+
+use swarm_api::{AutoUpdate, ServiceSpec, auto_update};
+
+use super::Converter;
+use crate::diagnostic::Diagnostic;
+use crate::node::Value;
+use crate::view::View;
+
+const KEY: &str = "x-auto-update";
+
+impl<'a> Converter<'a> {
+    /// Sets the auto-update policy of `spec`, which must already have its image, mode and schedule.
+    pub fn apply_auto_update(&mut self, service: &View<'a>, spec: &mut ServiceSpec) {
+        let in_deploy = service.get("deploy").and_then(|deploy| deploy.get(KEY));
+        let result = match (service.get(KEY), in_deploy) {
+            (None, None) => return,
+            (Some(view), Some(_)) => Err(view.error("also set in deploy: remove one of them")),
+            (Some(view), None) | (None, Some(view)) => apply(&view, service, spec),
+        };
+        self.report.ok_or_record(result);
+    }
+}
+
+fn apply(view: &View<'_>, service: &View<'_>, spec: &mut ServiceSpec) -> Result<(), Diagnostic> {
+    spec.auto_update = parse(view)?;
+    if spec.auto_update.is_some() && service.get("build").is_some() {
+        return Err(view.error("cannot be used with build: the deployment selects the image"));
+    }
+    auto_update::validate(spec).map_err(|error| view.error(error.to_string()))
+}
+
+/// Parses a boolean, `digest`, a version range, or a map with `semver` and `interval`.
+fn parse(view: &View<'_>) -> Result<Option<AutoUpdate>, Diagnostic> {
+    let policy =
+        |text: &str| AutoUpdate::parse(text).map_err(|error| view.error(error.to_string()));
+    if matches!(view.node.value, Value::Scalar(_)) {
+        return match view.str()? {
+            "false" | "off" => Ok(None),
+            "true" => policy(auto_update::DIGEST).map(Some),
+            text => policy(text).map(Some),
+        };
+    }
+    view.entries()?;
+    let range = view.get("semver").map(|range| range.string()).transpose()?;
+    let policy = policy(range.as_deref().unwrap_or(auto_update::DIGEST))?;
+    let interval = view.get("interval").map(|interval| interval.duration()).transpose()?;
+    Ok(Some(AutoUpdate { interval: interval.or(policy.interval), ..policy }))
+}

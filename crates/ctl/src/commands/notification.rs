@@ -1,0 +1,58 @@
+//! `swarmctl notification`: manages the webhooks that receive notifications of failures.
+
+mod create;
+mod ls;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use swarm_api::{RemoveNotificationTargetRequest, TestNotificationTargetRequest};
+
+use crate::batch;
+use crate::client::{Client, call};
+
+/// Subcommands of `swarmctl notification`.
+#[derive(Subcommand, Debug)]
+pub enum NotificationCommand {
+    /// Create a webhook that receives notifications
+    Create(create::CreateFlags),
+    /// List notification targets and their delivery status
+    #[command(alias = "list")]
+    Ls(ls::LsFlags),
+    /// Remove notification targets and their undelivered notifications
+    #[command(alias = "remove")]
+    Rm(Targets),
+    /// Send a test notification
+    Test(Targets),
+}
+
+/// Arguments of the subcommands that operate on existing targets.
+#[derive(Args, Debug)]
+pub struct Targets {
+    /// Names of the targets
+    #[arg(value_name = "NOTIFICATION_TARGET", required = true)]
+    targets: Vec<String>,
+}
+
+impl NotificationCommand {
+    /// Runs the subcommand.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        match self {
+            Self::Create(flags) => flags.run(client).await,
+            Self::Ls(flags) => flags.run(client).await,
+            Self::Rm(Targets { targets }) => {
+                let request = |name: &str| RemoveNotificationTargetRequest { target: name.into() };
+                batch::apply(&targets, async |name| {
+                    call!(client, remove_notification_target, request(name))
+                })
+                .await
+            }
+            Self::Test(Targets { targets }) => {
+                let request = |name: &str| TestNotificationTargetRequest { target: name.into() };
+                batch::apply(&targets, async |name| {
+                    call!(client, test_notification_target, request(name))
+                })
+                .await
+            }
+        }
+    }
+}

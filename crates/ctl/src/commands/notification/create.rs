@@ -1,0 +1,64 @@
+//! `swarmctl notification create`.
+
+use anyhow::{Context, Result};
+use clap::Args;
+use swarm_api::{CreateNotificationTargetRequest, EventType, NotificationFormat, WebhookEndpoint};
+
+use crate::client::{Client, call};
+use crate::input::{read_secret, read_utf8};
+use crate::output;
+
+/// Options for `notification create`.
+#[derive(Args, Debug)]
+pub struct CreateFlags {
+    /// Events to send: deploy-failed, rollback, backup-failed, node-down, job-failed or auto-update-failed (default: all)
+    #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = parse_event)]
+    event: Vec<EventType>,
+    /// Format of the request body: json, slack, discord or text
+    #[arg(long, value_name = "PAYLOAD", default_value = "json", value_parser = parse_payload)]
+    payload: NotificationFormat,
+    /// Sign requests with the HMAC key in a file, or on stdin with "-"
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<String>,
+    /// Trust the certificates in a PEM file for the receiver
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<String>,
+    /// Name of the target
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// HTTP or HTTPS URL, or "-" to read a URL that contains a token from stdin
+    #[arg(value_name = "URL")]
+    url: String,
+}
+
+impl CreateFlags {
+    /// Creates the target and prints its name.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let url = if self.url == "-" { read_secret(Some("-")).await? } else { self.url };
+        let signing_secret = read_secret(self.secret_file.as_deref()).await?;
+        let ca_pem = match &self.ca_file {
+            Some(file) => read_utf8(file).await?,
+            None => String::new(),
+        };
+        let request = CreateNotificationTargetRequest {
+            name: self.name.clone(),
+            endpoint: Some(WebhookEndpoint { url, signing_secret, ca_pem }),
+            format: self.payload.into(),
+            events: self.event.into_iter().map(Into::into).collect(),
+        };
+        call!(client, create_notification_target, request)?;
+        Ok(output::line(self.name)?)
+    }
+}
+
+fn parse_event(text: &str) -> Result<EventType> {
+    let all = EventType::SELECTABLE;
+    let expected = || format!("expected one of {}", all.map(EventType::name).join(", "));
+    all.into_iter().find(|event| event.name() == text).with_context(expected)
+}
+
+fn parse_payload(text: &str) -> Result<NotificationFormat> {
+    let all = NotificationFormat::ALL;
+    let expected = || format!("expected one of {}", all.map(NotificationFormat::name).join(", "));
+    all.into_iter().find(|format| format.name() == text).with_context(expected)
+}

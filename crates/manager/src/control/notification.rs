@@ -1,0 +1,139 @@
+//! Notification target handlers. [`crate::notify`] fills and delivers the queues.
+
+use std::time::Duration;
+
+use swarm_api::limits::MAX_NOTIFICATION_TARGETS;
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_raft_store::{Action, Subscription};
+
+use super::context::ControlContext;
+use super::redact;
+use crate::error::ApiError;
+use crate::feature_gate::require_support;
+use crate::notify::{MAX_PENDING, find_incidents};
+
+/// Time allowed for a test, which may have to wait for one delivery in progress.
+const TEST_TIMEOUT: Duration = Duration::from_secs(25);
+
+pub(super) async fn create(
+    context: &ControlContext,
+    request: CreateNotificationTargetRequest,
+) -> Result<CreateNotificationTargetResponse, ApiError> {
+    let mut target = new_target(context.nth_new_id(0), request)?;
+    // Incidents that began before the target existed are not sent.
+    let view = context.view().await?;
+    let incidents = tokio::task::spawn_blocking(move || find_incidents(&view)).await;
+    let incidents = incidents.map_err(|error| ApiError::Internal(error.to_string()))?;
+    target.known_incidents = incidents.into_keys().collect();
+    let name = target.name();
+    let commit = context.write_idempotent(|tx| {
+        require_support(tx.view(), std::iter::once(&feature_gate::NOTIFICATIONS))?;
+        if tx.view().by_name::<NotificationTarget>(name).is_some() {
+            return Err(ApiError::AlreadyExists(format!(
+                "notification target {name} already exists"
+            )));
+        }
+        if tx.view().count::<NotificationTarget>() >= MAX_NOTIFICATION_TARGETS {
+            return Err(ApiError::Conflict(format!(
+                "cannot create notification target {name}: the limit is {MAX_NOTIFICATION_TARGETS}"
+            )));
+        }
+        Ok(tx.create(target.clone())?)
+    });
+    commit.await?;
+    Ok(CreateNotificationTargetResponse { id: target.id })
+}
+
+fn new_target(
+    id: String,
+    request: CreateNotificationTargetRequest,
+) -> Result<NotificationTarget, ApiError> {
+    let CreateNotificationTargetRequest { name, endpoint, format, mut events } = request;
+    name::validate_secret_or_config(&name).map_err(|error| ApiError::Invalid(error.to_string()))?;
+    let origin = endpoint.clone().unwrap_or_default().validate();
+    let origin = origin.map_err(|error| ApiError::Invalid(error.to_string()))?;
+    events.sort_unstable();
+    events.dedup();
+    let is_selectable = |event: &i32| EventType::SELECTABLE.map(i32::from).contains(event);
+    if !events.iter().all(is_selectable) || NotificationFormat::try_from(format).is_err() {
+        return Err(ApiError::Invalid("unknown notification event type or format".into()));
+    }
+    let annotations = Some(Annotations { name, ..Annotations::default() });
+    Ok(NotificationTarget {
+        id,
+        annotations,
+        endpoint,
+        origin,
+        format,
+        events,
+        ..Default::default()
+    })
+}
+
+pub(super) async fn list(
+    context: &ControlContext,
+    _: ListNotificationTargetsRequest,
+) -> Result<ListNotificationTargetsResponse, ApiError> {
+    let view = context.view().await?;
+    let mut targets: Vec<_> = view.all().map(redact::notification_target).collect();
+    targets.sort_by(|a, b| a.name().cmp(b.name()));
+    Ok(ListNotificationTargetsResponse { targets })
+}
+
+pub(super) async fn remove(
+    context: &ControlContext,
+    request: RemoveNotificationTargetRequest,
+) -> Result<RemoveNotificationTargetResponse, ApiError> {
+    let commit = context.write_idempotent(|tx| {
+        let id = tx.view().resolve::<NotificationTarget>(&request.target)?.id.clone();
+        Ok(tx.remove::<NotificationTarget>(&id)?)
+    });
+    commit.await.map(|_| RemoveNotificationTargetResponse {})
+}
+
+pub(super) async fn test(
+    context: &ControlContext,
+    request: TestNotificationTargetRequest,
+) -> Result<TestNotificationTargetResponse, ApiError> {
+    let (id, mut commits) = (id::random_id(), context.store.subscribe());
+    let commit = context.write(|tx| {
+        let mut target = tx.view().resolve::<NotificationTarget>(&request.target)?.clone();
+        if target.pending.len() > MAX_PENDING {
+            return Err(ApiError::Conflict("another test is in progress".into()));
+        }
+        let notification = Notification {
+            id: id.clone(),
+            event: EventType::Test.into(),
+            created_at: Some(time::from_nanos(context.clock.now_nanos())),
+            kind: NotificationTarget::NOUN.into(),
+            name: target.name().into(),
+            stack: String::new(),
+            message: "this is a test".into(),
+        };
+        target.pending.insert(0, notification);
+        Ok(tx.update(target)?)
+    });
+    commit.await?;
+    let error = tokio::time::timeout(TEST_TIMEOUT, wait_for_attempt(&mut commits, &id)).await;
+    let error = error.ok().flatten().unwrap_or_else(|| "the result is unknown".into());
+    if error.is_empty() {
+        return Ok(TestNotificationTargetResponse {});
+    }
+    Err(ApiError::Conflict(format!("failed to notify {}: {error}", request.target)))
+}
+
+/// Waits until notification `id` leaves its queue. Returns the error of the attempt, or `None` if it was not observed.
+async fn wait_for_attempt(commits: &mut Subscription, id: &str) -> Option<String> {
+    let is_pending = |target: &NotificationTarget| target.pending.iter().any(|n| n.id == id);
+    loop {
+        for change in &commits.next().await.ok()?.changes {
+            match change.object::<NotificationTarget>().zip(change.old()) {
+                Some((_, old)) if !is_pending(old) => {}
+                Some(_) if change.action == Action::Removed => return None,
+                Some((new, _)) if !is_pending(new) => return Some(new.error.clone()),
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Applies automatic image updates to services, and records their rollbacks.
+
+use swarm_api::auto_update::{self, set_image};
+use swarm_api::time::from_nanos;
+use swarm_api::{AutoUpdateStatus, Platform, Service};
+use swarm_raft_store::{Transaction, View};
+
+use super::{apply_spec, image_access};
+use crate::control::operator::ownership::members;
+use crate::error::ApiError;
+
+/// Returns `service` updated to `image`, which must belong to the repository of its current image.
+pub fn update_image(
+    service: Service,
+    image: &str,
+    platforms: Vec<Platform>,
+    now: i64,
+) -> Result<Service, ApiError> {
+    let mut spec = service.spec.clone().unwrap_or_default();
+    let previous_image = auto_update::image(&spec).to_owned();
+    let (declared_image, declared_platforms) = match service.last_auto_update() {
+        Some(last) => (last.declared_image.clone(), last.declared_platforms.clone()),
+        None => (previous_image.clone(), auto_update::platforms(&spec)),
+    };
+    set_image(&mut spec, image, platforms);
+    let mut service = apply_spec(service, spec, now)?;
+    // The restrictions of an operator's image apply to its successors.
+    if let Some(access) = service.image_access.get(&previous_image).copied() {
+        service.image_access.insert(image.to_owned(), access);
+    }
+    image_access::remove_unused(&mut service);
+    service.auto_update_status = Some(AutoUpdateStatus {
+        declared_image,
+        declared_platforms,
+        previous_image,
+        image: image.to_owned(),
+        updated_at: Some(from_nanos(now)),
+        error: String::new(),
+    });
+    Ok(service)
+}
+
+/// Records the images that a stack rollback has replaced since `before`, so that they are not deployed again automatically.
+pub fn record_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Result<(), ApiError> {
+    for old in members::<Service>(before, stack) {
+        let service = tx.view().get::<Service>(&old.id).filter(|s| s.auto_update().is_some());
+        let Some(mut service) = service.cloned() else { continue };
+        let (Some(replaced), Some(restored)) = (&old.spec, &service.spec) else { continue };
+        let (image, restored_image) = (auto_update::image(replaced), auto_update::image(restored));
+        if image != restored_image {
+            service.auto_update_status = Some(AutoUpdateStatus {
+                declared_image: restored_image.to_owned(),
+                declared_platforms: auto_update::platforms(restored),
+                previous_image: restored_image.to_owned(),
+                image: image.to_owned(),
+                ..AutoUpdateStatus::default()
+            });
+            tx.update(service)?;
+        }
+    }
+    Ok(())
+}

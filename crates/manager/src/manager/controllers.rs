@@ -1,0 +1,46 @@
+//! Leader-only controllers that contact other systems through clients provided by the node.
+
+use std::sync::Arc;
+
+use super::Manager;
+use crate::auto_update::{ImageRegistry, ImageUpdater};
+use crate::job_runner;
+use crate::leader::state::LeaderState;
+use crate::notify::{self, Delivery, WebhookSender};
+
+impl Manager {
+    /// Starts automatic image updates and notifications. They run while this manager is the leader.
+    pub fn start_controllers(
+        &self,
+        registry: Arc<dyn ImageRegistry>,
+        sender: Arc<dyn WebhookSender>,
+    ) {
+        let (store, clock) = (self.store(), self.0.clock.clone());
+        let delivery = Delivery { store: store.clone(), clock: clock.clone(), sender };
+        let updater = ImageUpdater {
+            store: store.clone(),
+            clock: clock.clone(),
+            registry,
+            recorder: self.0.audit_recorder.clone(),
+            node_id: self.0.credentials.identity().node_id.clone(),
+        };
+        let mut leader_state = self.0.leader_state.clone();
+        let run = async move {
+            loop {
+                let state = leader_state.borrow_and_update().clone();
+                if let LeaderState::Local { term_ended, .. } = state {
+                    tokio::select! {
+                        () = term_ended.cancelled() => {}
+                        never = job_runner::run(&store, &updater) => match never {},
+                        never = job_runner::run(&store, &delivery) => match never {},
+                        Err(error) = notify::detect(&store, &clock) => return Err(error.to_string()),
+                    }
+                }
+                if leader_state.changed().await.is_err() {
+                    return Ok(());
+                }
+            }
+        };
+        self.spawn_supervised("controllers", self.until_cancelled(run));
+    }
+}

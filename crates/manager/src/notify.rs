@@ -1,0 +1,113 @@
+//! Notifications. The leader derives the current incidents from the store, queues the new ones in each target and delivers
+//! them in order. Queues are replicated, so delivery is at least once across leader changes. See docs/adr/0079.
+
+mod delivery;
+mod incident;
+#[cfg(test)]
+mod tests;
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use swarm_api::object::Stored;
+use swarm_api::time::from_nanos;
+use swarm_api::{Finding, Notification, NotificationTarget, id};
+use swarm_raft_store::{Store, StoreError, Transaction, View};
+use tokio::task::JoinError;
+use tokio::time::{Instant, sleep};
+
+pub(crate) use delivery::Delivery;
+pub use delivery::{SendError, WebhookSender};
+pub(crate) use incident::{Incidents, find as find_incidents};
+
+use crate::changes::{affects, wait_for_change};
+use crate::clock::Clock;
+
+/// Maximum number of undelivered notifications per target.
+pub(crate) const MAX_PENDING: usize = 100;
+/// Minimum interval between scans, which coalesces bursts of changes.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum pause after a scan.
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
+/// Ratio of the pause after a scan to its duration, which bounds the CPU usage in large clusters.
+const IDLE_RATIO: u32 = 50;
+
+/// Queues new incidents until the future is dropped. Does not scan the store while no target exists.
+pub(crate) async fn detect(store: &Store, clock: &Clock) -> Result<Infallible, JoinError> {
+    let mut commits = store.subscribe();
+    loop {
+        // The scan below covers all earlier commits.
+        commits.resync();
+        let view = store.view();
+        if view.count::<NotificationTarget>() == 0 {
+            drop(view);
+            wait_for_change(&mut commits, affects::<NotificationTarget>).await;
+            continue;
+        }
+        let started = Instant::now();
+        let version = view.version();
+        let incidents = tokio::task::spawn_blocking(move || find_incidents(&view)).await?;
+        let pause = MIN_INTERVAL.max(started.elapsed() * IDLE_RATIO).min(MAX_INTERVAL);
+        let result = store_incidents(store, &incidents, version, clock.now_nanos()).await;
+        sleep(pause).await;
+        match result {
+            Ok(()) => wait_for_change(&mut commits, incident::is_relevant).await,
+            Err(error) => tracing::warn!(%error, "failed to queue notifications; retrying"),
+        }
+    }
+}
+
+/// Updates the targets with the incidents of store version `version`.
+async fn store_incidents(
+    store: &Store,
+    incidents: &Incidents,
+    version: u64,
+    now: i64,
+) -> Result<(), StoreError> {
+    let write = |tx: &mut Transaction| {
+        // A newer target has a newer set of known incidents.
+        let is_older = |t: &&NotificationTarget| t.meta.is_some_and(|m| m.created_index <= version);
+        let targets = tx.view().all::<NotificationTarget>().filter(is_older);
+        let changed: Vec<_> = targets.filter_map(|t| enqueue(t, incidents, now)).collect();
+        changed.into_iter().try_for_each(|target| tx.update(target))
+    };
+    store.transact(now, write).await
+}
+
+/// Returns the target with the new incidents queued, or `None` if it is up to date. A full queue drops its oldest entries.
+fn enqueue(
+    target: &NotificationTarget,
+    incidents: &Incidents,
+    now: i64,
+) -> Option<NotificationTarget> {
+    if target.known_incidents.iter().eq(incidents.keys()) {
+        return None;
+    }
+    let mut target = target.clone();
+    for (fingerprint, incident) in incidents {
+        let is_selected = target.events.is_empty() || target.events.contains(&incident.event);
+        if is_selected && target.known_incidents.binary_search(fingerprint).is_err() {
+            let (id, created_at) = (id::random_id(), Some(from_nanos(now)));
+            target.pending.push(Notification { id, created_at, ..incident.clone() });
+        }
+    }
+    let excess = target.pending.len().saturating_sub(MAX_PENDING);
+    target.pending.drain(..excess);
+    target.dropped += excess as u64;
+    target.known_incidents = incidents.keys().copied().collect();
+    Some(target)
+}
+
+/// Returns a `doctor` finding for each target whose last delivery failed.
+pub(crate) fn findings(view: &View) -> Vec<Finding> {
+    let failed = view.all::<NotificationTarget>().filter(|target| !target.error.is_empty());
+    let finding = |target: &NotificationTarget| Finding {
+        subject: format!("notification target {}", target.name()),
+        problem: format!("the last delivery failed: {}", target.error),
+        remedy: format!(
+            "resolve the cause, then run 'swarmctl notification test {}'",
+            target.name()
+        ),
+    };
+    failed.map(finding).collect()
+}

@@ -1,0 +1,109 @@
+//! Delivers the queue of each target in order, with exponential backoff. A failing target does not delay the others.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::{EventType, Notification, NotificationTarget, sanitize};
+use swarm_raft_store::{Change, Store, Transaction, View};
+
+use crate::changes::affects;
+use crate::clock::Clock;
+use crate::job_runner::Job;
+
+/// Delay before the first retry. It doubles with each attempt.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// Age after which a notification is dropped when an attempt fails.
+const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
+/// Maximum length of a stored error in bytes.
+const MAX_ERROR_LEN: usize = 500;
+
+/// Failure of a delivery attempt. The message must not contain the URL.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SendError {
+    /// The receiver rejected the content, so a retry would fail too.
+    #[error("{0}")]
+    Rejected(String),
+    /// A later attempt may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// HTTP client for webhooks.
+#[tonic::async_trait]
+pub trait WebhookSender: Send + Sync {
+    /// Makes one attempt of bounded duration to deliver a notification.
+    async fn send(
+        &self,
+        target: &NotificationTarget,
+        notification: &Notification,
+    ) -> Result<(), SendError>;
+}
+
+/// The job that delivers the first pending notification of one target.
+pub(crate) struct Delivery {
+    pub store: Store,
+    pub clock: Clock,
+    pub sender: Arc<dyn WebhookSender>,
+}
+
+impl Job for Delivery {
+    type Input = Notification;
+    const CONCURRENCY: usize = swarm_api::limits::MAX_NOTIFICATION_TARGETS;
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<NotificationTarget>(change)
+    }
+
+    fn inputs(view: &View) -> HashMap<String, Notification> {
+        let targets = view.all::<NotificationTarget>();
+        targets.filter_map(|t| Some((t.id.clone(), t.pending.first()?.clone()))).collect()
+    }
+
+    async fn run(&self, id: &str, notification: Notification, attempt: u32) -> Duration {
+        let delay =
+            MIN_RETRY_DELAY.saturating_mul(2u32.saturating_pow(attempt)).min(MAX_RETRY_DELAY);
+        let target = self.store.view().get::<NotificationTarget>(id).cloned();
+        let Some(target) = target.filter(|t| t.pending.contains(&notification)) else {
+            return delay;
+        };
+        let result = self.sender.send(&target, &notification).await;
+        let now = self.clock.now_nanos();
+        let write = |tx: &mut Transaction| {
+            let stored = tx.view().get::<NotificationTarget>(id);
+            let changed =
+                stored.and_then(|target| with_result(target, &notification, &result, now));
+            changed.map_or(Ok(()), |target| tx.update(target))
+        };
+        if let Err(error) = self.store.transact(now, write).await {
+            tracing::warn!(%error, "failed to record a notification delivery");
+        }
+        delay
+    }
+}
+
+/// Returns the target after a delivery attempt, or `None` if it is unchanged.
+fn with_result(
+    stored: &NotificationTarget,
+    notification: &Notification,
+    result: &Result<(), SendError>,
+    now: i64,
+) -> Option<NotificationTarget> {
+    let mut target = stored.clone();
+    let age = now.saturating_sub(notification.created_at.as_ref().map_or(0, to_nanos));
+    let is_test = notification.event() == EventType::Test;
+    let is_retried =
+        matches!(result, Err(SendError::Unavailable(_))) && !is_test && age < nanos(MAX_AGE);
+    target.error = result.as_ref().err().map(sanitize::error_message).unwrap_or_default();
+    sanitize::truncate_middle(&mut target.error, MAX_ERROR_LEN);
+    if result.is_ok() {
+        target.delivered += 1;
+        target.last_delivered_at = Some(from_nanos(now));
+    } else if !is_retried && !is_test {
+        target.dropped += 1;
+    }
+    target.pending.retain(|pending| is_retried || pending.id != notification.id);
+    (target != *stored).then_some(target)
+}
