@@ -36,8 +36,9 @@ pub use disk_usage::dir_size;
 pub use engine::LogDrivers;
 pub use engine::{
     Attachment, ContainerAction, ContainerEvent, DEFAULT_PATH, DEFAULT_STOP_GRACE_PERIOD, Engine,
-    EngineConfig, ListedMount, Output, Rootfs, Sample, Session, SessionEvent, SessionInput,
-    SessionTerminal, Traffic, TrafficCounters, VolumePause, WaitCondition, read_traffic,
+    EngineConfig, HookError, ListedMount, Output, Rootfs, Sample, Session, SessionEvent,
+    SessionInput, SessionTerminal, Traffic, TrafficCounters, VolumePause, WaitCondition,
+    read_traffic,
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
@@ -49,4 +50,6 @@ pub use spec::*;
 pub use state::{
     CheckResult, Container, ContainerState, ExitStatus, HealthLog, HealthState, Phase,
 };
-pub use wire::{Command, FileAction, FileInfo, StreamOptions, TerminalSize, UnpackOptions};
+pub use wire::{
+    Command, FileAction, FileInfo, LifecycleHook, StreamOptions, TerminalSize, UnpackOptions,
+};

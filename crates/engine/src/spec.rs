@@ -17,7 +17,7 @@ pub use self::id_map::{IdKind, IdMap};
 pub use self::mount::{CopyId, Mount, MountKind, MountOptions, Propagation};
 pub use crate::log::LogConfig;
 use crate::restricted_paths::RestrictedPaths;
-use crate::wire::TerminalSize;
+use crate::wire::{LifecycleHook, TerminalSize};
 
 /// Desired configuration of a container. The default has no image and uses the default limits.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -105,6 +105,10 @@ pub struct ContainerSpec {
     pub stop_signal: Option<String>,
     /// Time that `Engine::stop` waits before killing the container. Defaults to 10 seconds.
     pub stop_grace: Option<Duration>,
+    /// Commands that `Engine::run_post_start` runs.
+    pub post_start: Vec<LifecycleHook>,
+    /// Commands that `Engine::stop` runs before it sends the stop signal.
+    pub pre_stop: Vec<LifecycleHook>,
     /// Replaces the image's health check.
     pub healthcheck: Option<Healthcheck>,
     pub oom_score_adj: Option<i32>,

@@ -4,6 +4,7 @@
 //! length (4 bytes, little endian) and a payload.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +48,10 @@ pub enum Request {
     Resize(TerminalSize),
     /// Runs a file operation as a process in the container. Its input and output pipes are passed as for `Open`.
     Files(FileAction),
+    /// Runs a hook unless one with this name has already been started, and waits for it regardless. The hook outlives the
+    /// connection. The response is an `Output` frame with a [`HookOutcome`] as JSON, which the shim also writes to the file
+    /// `name` in the run directory.
+    Hook { name: String, hook: LifecycleHook },
 }
 
 /// A file operation that the shim binary runs in a container, so that images need no tools for it. Archives use the
@@ -119,6 +124,35 @@ impl Command {
         let optional = self.workdir.iter().chain(&self.user);
         self.args.iter().chain(&self.env).chain(optional).any(|text| text.contains('\0'))
     }
+}
+
+/// A command that runs at most once in each run of a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LifecycleHook {
+    pub command: Command,
+    /// Time after which the command is killed.
+    pub timeout: Duration,
+}
+
+/// The result of a [`LifecycleHook`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HookOutcome {
+    /// `None` if the hook succeeded.
+    pub failure: Option<HookFailure>,
+    /// The end of the combined stdout and stderr.
+    pub output: String,
+}
+
+/// The way in which a [`LifecycleHook`] failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum HookFailure {
+    /// The command could not be started or observed.
+    #[error("{0}")]
+    NotRun(String),
+    #[error("exit code {0}")]
+    Exited(i32),
+    #[error("timed out after {0:.0?}")]
+    TimedOut(Duration),
 }
 
 /// The standard streams of a command.

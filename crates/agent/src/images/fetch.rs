@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::peer_client::PeerClient;
-use swarm_api::{FindImageRequest, PeerAssignment, RegistryAuth, Task, stack};
+use swarm_api::{FindImageRequest, ImageAccess, PeerAssignment, RegistryAuth, Task, stack};
 use swarm_ca::Credentials;
 use swarm_image::{Image, ImageError, ImageStore, PullOptions, Restriction};
 use tokio::sync::watch;
@@ -107,17 +107,18 @@ impl Fetcher {
         Self { images, credentials, assignments, session, locks: Arc::default() }
     }
 
-    /// Fetches the task's image if it is not present and returns the reference to create the container from. `auth`
+    /// Fetches one of the task's images if it is not present and returns the reference to create the container from. `auth`
     /// applies to the image's registry. `progress` receives status messages.
     pub async fn ensure_image(
         &self,
         task: &Task,
+        reference: &str,
         auth: Option<&RegistryAuth>,
         progress: &watch::Sender<String>,
     ) -> Result<String, FetchError> {
-        let reference = task.container().map_or("", |container| &container.image);
+        let access = task.image_access_for(reference).unwrap_or(ImageAccess::Registry);
         let stack = stack::namespace(task.service_annotations.as_ref());
-        let restriction = restriction::from_access(task.image_access(), stack);
+        let restriction = restriction::from_access(access, stack);
         let request = ImageRequest { reference, task_id: &task.id, restriction };
         let image = self.get_or_fetch(&request, auth, progress).await?;
         if request.restriction.is_none() || reference.contains('@') {

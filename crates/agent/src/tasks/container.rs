@@ -7,7 +7,10 @@ mod device_volumes;
 mod docker_sockets;
 mod error;
 mod files;
+mod hook;
+mod images;
 mod spec;
+mod start;
 mod userns;
 mod volumes;
 
@@ -18,13 +21,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use swarm_api::{
-    ContainerStatus, NetworkAttachment, NodeDescription, PortConfig, Protocol, PublishMode, Task,
-    Userns, stack,
+    ContainerStatus, NetworkAttachment, NodeDescription, PortConfig, PublishMode, Task, Userns,
+    sanitize, stack,
 };
 use swarm_disk::InsufficientSpace;
 use swarm_engine::spec::RemoveVolumes;
 use swarm_engine::{ContainerState, Engine, EngineError, HealthState, Owner, Phase};
-use swarm_image::ImageError;
 use swarm_overlay_net::{HostPort, NetError, Sandbox, UsernsConfig};
 use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
 use swarm_sandbox::{AddressRequest, SandboxError};
@@ -32,13 +34,12 @@ use tokio::sync::watch;
 
 use crate::assignment::Assignments;
 use crate::describe::NodeInfo;
-use crate::images::fetch::{FetchError, Fetcher};
-use crate::networks::connections::{ConnectionMonitor, ExpectedPorts};
+use crate::images::fetch::Fetcher;
+use crate::networks::connections::ConnectionMonitor;
 use crate::networks::drain::DrainWaiter;
 use crate::networks::plan;
 use crate::networks::{HostNetwork, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
-use crate::tasks::lease;
 use crate::tasks::lease::Lease;
 use crate::volumes::Volumes;
 
@@ -104,6 +105,7 @@ impl Executor for NodeExecutor {
             ),
             progress: watch::Sender::default(),
             awaiting_volumes: AtomicBool::default(),
+            post_start_pending: task.container().is_some_and(|c| !c.post_start.is_empty()).into(),
             created_volumes: Mutex::default(),
         })
     }
@@ -118,9 +120,10 @@ struct ContainerController {
     networks: Mutex<Vec<NetworkAttachment>>,
     /// Currently bound host ports.
     host_ports: Mutex<Vec<PortConfig>>,
-    /// Progress of the image fetch and of the wait for volumes.
+    /// Progress of the image fetch, the wait for volumes and the post-start hooks.
     progress: watch::Sender<String>,
     awaiting_volumes: AtomicBool,
+    post_start_pending: AtomicBool,
     created_volumes: Mutex<BTreeSet<String>>,
 }
 
@@ -130,17 +133,9 @@ impl Controller for ContainerController {
         let ports = self.task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
         let spec = self.task.spec.as_ref();
         spec.map_or(Ok(()), |spec| swarm_api::runnable::check(spec, ports)).map_err(fatal)?;
-        let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
-        let auth = assignments.registry_auths.get(&self.task.service_id).map(|auth| &**auth);
-        let fetched = self.node.fetcher.ensure_image(&self.task, auth, &self.progress).await;
-        let image = fetched.map_err(|error| match error {
-            FetchError::Store(ImageError::InsufficientSpace(shortage)) => {
-                self.disk_space_error(&shortage)
-            }
-            other => fatal(other),
-        })?;
+        let images = self.fetch_images().await?;
         self.wait_for_volumes().await;
-        self.create_container(&image).await
+        self.create_container(&images).await
     }
 
     async fn resume(&self) -> Result<(), StepError> {
@@ -169,27 +164,8 @@ impl Controller for ContainerController {
             self.publish_ports().await?;
             engine.start(&container.id).await?;
         }
-        let mut health = engine.subscribe_health(&container.id)?;
-        let ready = async {
-            let state = health.wait_for(|h| *h != HealthState::Starting).await.map(|h| *h).ok();
-            if state == Some(HealthState::None) {
-                self.connections().wait_for_ports(self.expected_ports().await).await;
-            }
-            state
-        };
-        tokio::select! {
-            // Check for an exit first, because the health state is discarded on exit.
-            biased;
-            // An immediate exit with code 0 is a successful start. Any other exit code is a start failure.
-            exit = engine.wait(&container.id) => match exit? {
-                exit if exit.code == 0 => Ok(()),
-                exit => Err(fatal(to_exit(&exit))),
-            },
-            state = ready => match state {
-                Some(HealthState::Unhealthy) => Err(fatal(self.unhealthy_message())),
-                _ => Ok(()),
-            },
-        }
+        self.run_post_start(&container).await?;
+        self.wait_until_ready(&container).await
     }
 
     async fn wait(&self) -> Result<Exit, StepError> {
@@ -280,6 +256,15 @@ impl Controller for ContainerController {
         self.awaiting_volumes.load(Ordering::SeqCst)
     }
 
+    fn is_post_start_pending(&self) -> bool {
+        self.post_start_pending.load(Ordering::SeqCst)
+    }
+
+    async fn pre_stop_error(&self) -> Option<String> {
+        let error = self.node.engine.pre_stop_error(&self.find_container()?.id).await?;
+        Some(sanitize::escape_single_line(&error.to_string()).into_owned())
+    }
+
     fn allocated_addresses(&self) -> Vec<(String, Ipv4Addr)> {
         self.node.networks.instance_addresses(&self.task)
     }
@@ -316,33 +301,7 @@ impl ContainerController {
         ConnectionMonitor::new(&self.node.networks, &self.task.id)
     }
 
-    /// Returns the ports that the task should listen on: the published ports or, if there are none, the image's exposed ports.
-    async fn expected_ports(&self) -> ExpectedPorts {
-        let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
-        let tcp = ports.iter().filter(|p| p.protocol() == Protocol::Tcp && p.target != 0);
-        let published: BTreeSet<u16> = tcp.filter_map(|p| u16::try_from(p.target).ok()).collect();
-        if !ports.is_empty() {
-            return ExpectedPorts::Published(published);
-        }
-        let image = self.container_spec().map(|c| c.image.clone()).unwrap_or_default();
-        let config = self.node.engine.images().get(&image).await.map(|image| image.config);
-        let names = config.map(|c| c.exposed_ports).unwrap_or_default().into_keys();
-        let number = |name: String| name.strip_suffix("/tcp")?.parse().ok();
-        ExpectedPorts::Exposed(names.filter_map(number).collect())
-    }
-
-    /// Grants a singleton container the lease that it requires to start.
-    async fn acquire_lease(&self, container: &ContainerState) -> Result<(), StepError> {
-        if !container.labels().contains_key(lease::SINGLETON_LABEL) {
-            return Ok(());
-        }
-        let waiting =
-            || StepError::Temporary("waiting for a singleton lease from the managers".into());
-        let remaining = self.node.lease.remaining().ok_or_else(waiting)?;
-        Ok(self.node.engine.renew_lease(&container.id, remaining).await?)
-    }
-
-    /// Stops the container with its configured signal and grace period.
+    /// Stops the container with its configured hooks, signal and grace period.
     async fn stop(&self, container: &ContainerState) -> Result<(), StepError> {
         Ok(self.node.engine.stop(&container.id, None, None).await.map(drop)?)
     }

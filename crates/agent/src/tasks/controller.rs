@@ -48,7 +48,7 @@ pub fn desired_networks(task: &Task) -> Vec<NetworkAttachment> {
 pub trait Controller: Send + Sync + 'static {
     /// Fetches the image, waits for the managed volumes, and creates the sandbox and the container.
     async fn prepare(&self) -> Result<(), StepError>;
-    /// Starts the container and waits until it is ready. A container with a health check is ready once healthy.
+    /// Starts the container, runs its hooks and waits until it is ready. A container with a health check is ready once healthy.
     async fn start(&self) -> Result<(), StepError>;
     /// Waits for the container to exit.
     async fn wait(&self) -> Result<Exit, StepError>;
@@ -66,13 +66,21 @@ pub trait Controller: Send + Sync + 'static {
     async fn status(&self) -> Option<ContainerStatus>;
     /// Returns the currently bound host ports.
     async fn host_ports(&self) -> Vec<PortConfig>;
-    /// Subscribes to progress messages from a slow `prepare`.
+    /// Subscribes to progress messages from a slow `prepare` or `start`.
     fn progress(&self) -> watch::Receiver<String> {
         watch::channel(String::new()).1
     }
     /// Returns whether, as of the latest progress message, the task waits only for a move or restore to be committed.
     fn is_awaiting_volumes(&self) -> bool {
         false
+    }
+    /// Returns whether, as of the latest progress message, a post-start hook has yet to succeed.
+    fn is_post_start_pending(&self) -> bool {
+        false
+    }
+    /// Returns the error of the pre-stop hook that failed during `shutdown`, if any.
+    async fn pre_stop_error(&self) -> Option<String> {
+        None
     }
     /// Returns the addresses that this node has allocated for the task, each with its network ID.
     fn allocated_addresses(&self) -> Vec<(String, std::net::Ipv4Addr)> {

@@ -345,7 +345,8 @@ impl TaskActor {
                 Ok(()) = self.progress.changed() => {
                     let message = self.progress.borrow_and_update().clone();
                     if matches!(self.status.state(), TaskState::Preparing | TaskState::Starting) {
-                        // The flag changes only together with the message.
+                        // The flags change only together with the message.
+                        self.status.post_start_pending &= self.controller.is_post_start_pending();
                         self.status.awaiting_volumes = self.controller.is_awaiting_volumes();
                         self.set_message(&message).await;
                     }
@@ -388,6 +389,15 @@ impl TaskActor {
         }
         self.status.set_state(state);
         message.clone_into(&mut self.status.message);
+        self.status.post_start_pending =
+            state == TaskState::Starting && self.controller.is_post_start_pending();
+        // A failed pre-stop hook does not prevent the stop, so it does not affect the state.
+        if state > TaskState::Running
+            && let Some(error) = self.controller.pre_stop_error().await
+        {
+            let separator = if self.status.err.is_empty() { "" } else { "; " };
+            self.status.err = format!("{}{separator}{error}", self.status.err);
+        }
         self.status.timestamp = Some(timestamp(SystemTime::now()));
         (self.status.awaiting_volumes, self.status.stopping) = (false, false);
         if self.status.created_volumes.is_empty() {

@@ -220,8 +220,8 @@ impl Engine {
         }
     }
 
-    /// Sends `signal` or the container's stop signal, and kills the container if it has not exited within
-    /// `grace_period`, which defaults to the spec's value, or 10 s.
+    /// Runs the pre-stop hooks, sends `signal` or the container's stop signal, and kills the container if it has not exited
+    /// within `grace_period`, which defaults to the spec's value, or 10 s.
     pub async fn stop(
         &self,
         id: &str,
@@ -264,7 +264,10 @@ impl Engine {
             // The container was never started, so its process would ignore a stop signal.
             Phase::Created => None,
             Phase::Running if grace_period.is_zero() => None,
-            Phase::Running => Some((signal.unwrap_or(entry.record().stop_signal), grace_period)),
+            Phase::Running => {
+                let remaining = self.run_pre_stop(entry, grace_period).await;
+                Some((signal.unwrap_or(entry.record().stop_signal), remaining))
+            }
         };
         for (signal, wait_time) in graceful_step.into_iter().chain([(libc::SIGKILL, KILL_TIMEOUT)])
         {

@@ -28,10 +28,12 @@ use crate::wire::{self, Failure, FrameKind, Request, ShimState};
 
 mod client;
 mod command;
+mod hook;
 mod seccomp_notifier;
 
 use client::{Client, ClientState};
 use command::{OutputReader, RunningExec};
+use hook::HookRun;
 pub use seccomp_notifier::SeccompNotifier;
 
 /// Read buffer size in bytes. Matches the default pipe capacity.
@@ -71,6 +73,7 @@ struct Server {
     log: Writer,
     clients: Vec<Client>,
     execs: Vec<RunningExec>,
+    hooks: Vec<HookRun>,
     notifier: SeccompNotifier,
     exit_status: Option<ExitStatus>,
     /// Deadline at which the container is killed unless its lease is renewed. Ensures that the container never runs on
@@ -108,6 +111,7 @@ pub fn run(
         log,
         clients: Vec::new(),
         execs: Vec::new(),
+        hooks: Vec::new(),
         notifier,
         exit_status: None,
         lease_deadline: None,
@@ -154,6 +158,7 @@ impl Server {
         }
         self.kill_if_lease_expired();
         self.reap();
+        self.kill_expired_hooks();
         self.cleanup();
         Ok(())
     }
@@ -210,8 +215,8 @@ impl Server {
             sources.push(PollSource::Notifier(index));
             fds.push(poll_readable(fd));
         }
-        let timeout =
-            self.lease_deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let deadline = self.hooks.iter().filter_map(HookRun::deadline).chain(self.lease_deadline);
+        let timeout = deadline.min().map(|time| time.saturating_duration_since(Instant::now()));
         // Round up, because a sub-millisecond timeout would cause a busy loop.
         let timeout = timeout.map(|timeout| timeout + Duration::from_millis(1));
         let timeout = timeout
@@ -326,6 +331,7 @@ impl Server {
             Request::Open { command, streams } => {
                 self.exec(index, ExecKind::Command(&command), Some(streams));
             }
+            Request::Hook { name, hook } => self.request_hook(index, name, &hook),
             Request::Files(action) => {
                 let streams = wire::StreamOptions { stdin: true, ..wire::StreamOptions::default() };
                 self.exec(index, ExecKind::Files(&action), Some(streams));

@@ -306,10 +306,11 @@ fn has_container(view: &View, task: &Task) -> bool {
     (TaskState::Starting..=TaskState::Running).contains(&task.state()) && !is_node_down(view, task)
 }
 
-/// Returns whether the container has started but is not yet healthy or listening. Clustered applications use this state
-/// for peer discovery.
+/// Returns whether the container has started and run its hooks, but is not yet healthy or listening. Clustered
+/// applications use this state for peer discovery.
 pub(super) fn is_starting(view: &View, task: &Task) -> bool {
     task.state() == TaskState::Starting
+        && task.status.as_ref().is_none_or(|status| !status.post_start_pending)
         && task.desired_state() < TaskState::Shutdown
         && !is_node_down(view, task)
 }

@@ -84,6 +84,10 @@ impl SecretValues {
         let Some(spec) = &task.container else { return };
         self.add_env(&spec.env);
         self.add_all(spec.command.iter().chain(&spec.args));
+        for hook in spec.hooks() {
+            self.add_env(&hook.env);
+            self.add_all(&hook.command);
+        }
         self.add_all(spec.healthcheck.iter().flat_map(|check| &check.test));
         self.add_options(spec.mounts.iter().flat_map(|mount| mount.volume_driver_opts.values()));
     }

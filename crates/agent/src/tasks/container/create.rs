@@ -8,6 +8,7 @@ use swarm_engine::spec::{ContainerSpec, IdMap, NetworkMode};
 use swarm_image::ImageError;
 use swarm_overlay_net::{IdMappings, UsernsConfig};
 
+use super::images::FetchedImages;
 use super::userns::{self, MountFacts, Selection};
 use super::{ContainerController, device_volumes, fatal, spec};
 use crate::tasks::controller::StepError;
@@ -50,12 +51,12 @@ impl From<EngineError> for StepError {
 
 impl ContainerController {
     /// Creates the container. In `auto` mode, falls back to the host user namespace if a private one cannot be used.
-    pub(super) async fn create_container(&self, image: &str) -> Result<(), StepError> {
+    pub(super) async fn create_container(&self, images: &FetchedImages) -> Result<(), StepError> {
         // A previous daemon created the container, so its user namespace is already selected.
         if self.find_container().is_some() {
             return Ok(self.prepare_network(None).await.map(drop)?);
         }
-        let spec = self.build_spec(image).await?;
+        let spec = self.build_spec(images).await?;
         let userns_fallback = match self.select_userns(&spec).await? {
             Selection::Host(reason) => reason,
             Selection::Private(config) => match self.create(spec.clone(), Some(config)).await {
@@ -89,7 +90,7 @@ impl ContainerController {
     }
 
     /// Builds the parts of the container's spec that do not depend on its sandbox.
-    async fn build_spec(&self, image: &str) -> Result<ContainerSpec, StepError> {
+    async fn build_spec(&self, images: &FetchedImages) -> Result<ContainerSpec, StepError> {
         let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
         let context = self.node.node_info.template_context(&self.task, &self.node.node_id);
         let host_resolv_conf = self.node.networks.sandboxes().host_resolv_conf();
@@ -97,7 +98,7 @@ impl ContainerController {
         let mut spec =
             spec::container_spec(&self.task, &assignments, &context, &host_resolv_conf.current())
                 .map_err(fatal)?;
-        image.clone_into(&mut spec.image);
+        images.apply_to(&mut spec);
         self.node.docker_sockets.apply_to_spec(&self.task, &mut spec).map_err(fatal)?;
         device_volumes::check_and_label(&self.node.engine, &self.task, &mut spec)
             .await

@@ -17,6 +17,7 @@ use swarm_engine::spec as engine;
 
 use super::error::SpecError;
 use super::files::FileBuilder;
+use super::hook::to_engine_hook;
 use crate::assignment::Assignments;
 use crate::networks::dns::dns_overrides;
 use crate::tasks::lease;
@@ -83,6 +84,8 @@ pub fn container_spec(
         stdin: spec.open_stdin,
         stop_signal: non_empty(&spec.stop_signal),
         stop_grace: spec.stop_grace_period.as_ref().map(to_std),
+        post_start: spec.post_start.iter().map(to_engine_hook).collect(),
+        pre_stop: spec.pre_stop.iter().map(to_engine_hook).collect(),
         healthcheck: spec.healthcheck.as_ref().map(to_engine_healthcheck),
         oom_score_adj: i32::try_from(spec.oom_score_adj).ok().filter(|adj| *adj != 0),
         no_new_privileges: privileges.no_new_privileges,

@@ -33,6 +33,8 @@ pub enum ClientState {
     Attached,
     /// Receiving the output or streams, and the exit status, of the command with this PID.
     Exec(Pid),
+    /// Waiting for the outcome of the hook with this index.
+    Hook(usize),
     /// The response is complete. The connection closes once it is flushed.
     Done,
 }
@@ -175,6 +177,12 @@ impl Client {
     pub fn send_output(&mut self, kind: FrameKind, bytes: &[u8]) {
         self.write_buffer.extend_from_slice(&encode_header(kind, bytes));
         self.send(bytes);
+    }
+
+    /// Sends an output frame that completes the response.
+    pub fn send_last_output(&mut self, bytes: &[u8]) {
+        self.state = ClientState::Done;
+        self.send_output(FrameKind::Output, bytes);
     }
 
     /// Sends the exit status of the command or the container.

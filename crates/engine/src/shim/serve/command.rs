@@ -8,14 +8,14 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::client::ClientState;
-use super::{Server, max_drain_reads};
+use super::{Server, hook, max_drain_reads};
 use crate::shim::exec::{ExecKind, ExecTarget, SpawnedExec, resolve_user, spawn};
 use crate::shim::failure;
 use crate::shim::pipe::{read_some, set_nonblocking};
 use crate::shim::release_code_pages;
 use crate::shim::stdio::ParentStdio;
 use crate::state::ExitStatus;
-use crate::wire::{Failure, FrameKind, StreamOptions};
+use crate::wire::{Command, Failure, FrameKind, HookFailure, StreamOptions};
 
 /// Maximum size of a failure report in bytes. Matches the default pipe capacity.
 const MAX_FAILURE_BYTES: u64 = 64 << 10;
@@ -121,20 +121,41 @@ impl Server {
         }
     }
 
-    /// Resolves a user in the container and sends the result to a client.
-    pub(super) fn check_user(&mut self, client_index: usize, user: &str) {
-        let target = ExecTarget {
+    /// Spawns a command that no client can terminate.
+    pub(super) fn spawn_unattended(&mut self, command: &Command) -> Result<Pid, Failure> {
+        if self.container.started_at.is_none() {
+            return Err(failure("the container is not running"));
+        }
+        let spawned = spawn(&self.exec_target(), ExecKind::Command(command), None)?;
+        let pid = spawned.pid;
+        let running = RunningExec::new(spawned, OutputReader::Discard, false);
+        self.execs.push(running.ok_or_else(|| failure("failed to configure the output pipe"))?);
+        Ok(pid)
+    }
+
+    fn exec_target(&self) -> ExecTarget<'_> {
+        ExecTarget {
             dir: &self.container.dir,
             init_pid: self.container.init_pid,
             notifier_socket: &self.notifier.registration_sender,
-        };
-        self.clients[client_index].send_result(resolve_user(&target, user));
+        }
+    }
+
+    /// Resolves a user in the container and sends the result to a client.
+    pub(super) fn check_user(&mut self, client_index: usize, user: &str) {
+        let result = resolve_user(&self.exec_target(), user);
+        self.clients[client_index].send_result(result);
     }
 
     /// Reports the command's start result to its client, including the streams if requested.
     pub(super) fn report_exec_status(&mut self, index: usize) {
         let command = &mut self.execs[index];
         let Some(result) = command.take_start_result() else { return };
+        if let (Err(failure), Some(run)) =
+            (&result, hook::find_by_pid(&mut self.hooks, command.pid))
+        {
+            run.fail(HookFailure::NotRun(failure.message.clone()));
+        }
         for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Exec(command.pid))
         {
             // The client of a detached command needs only the terminal, to resize it.
@@ -152,6 +173,9 @@ impl Server {
     pub(super) fn read_exec_output(&mut self, index: usize, output: usize) {
         let command = &mut self.execs[index];
         let Some(count @ 1..) = command.read(output, &mut self.buffer[..]) else { return };
+        if let Some(run) = hook::find_by_pid(&mut self.hooks, command.pid) {
+            run.add_output(&self.buffer[..count]);
+        }
         if command.reader == OutputReader::Shim {
             let pid = command.pid;
             for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Exec(pid)) {
@@ -171,7 +195,7 @@ impl Server {
     pub(super) fn handle_exec_exit(&mut self, index: usize, status: &ExitStatus) {
         self.report_exec_status(index);
         // Clients that read directly drain the pipe themselves.
-        if self.execs[index].reader == OutputReader::Shim {
+        if self.execs[index].reader != OutputReader::Client {
             for _ in 0..max_drain_reads(&self.execs[index].streams.outputs[0]) {
                 self.read_exec_output(index, 0);
             }
@@ -180,6 +204,7 @@ impl Server {
         for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Exec(pid)) {
             client.send_exit(status);
         }
+        self.finish_hook(pid, status.code);
         self.execs.remove(index);
         if self.execs.is_empty() {
             release_code_pages();

@@ -1,0 +1,49 @@
+//! Fetches the images of a task: that of its container and those of its image mounts.
+
+use std::collections::BTreeMap;
+
+use swarm_engine::spec::{ContainerSpec, MountKind};
+use swarm_image::ImageError;
+
+use super::{ContainerController, fatal};
+use crate::images::fetch::FetchError;
+use crate::tasks::controller::StepError;
+
+/// The reference to use on this node for each reference in a task's spec.
+pub(super) struct FetchedImages(BTreeMap<String, String>);
+
+impl FetchedImages {
+    /// Replaces the image references in `spec`.
+    pub(super) fn apply_to(&self, spec: &mut ContainerSpec) {
+        let mounted = spec.mounts.iter_mut().filter_map(|mount| match &mut mount.kind {
+            MountKind::Image { reference } => Some(reference),
+            _ => None,
+        });
+        for reference in mounted.chain([&mut spec.image]) {
+            if let Some(local) = self.0.get(reference.as_str()) {
+                reference.clone_from(local);
+            }
+        }
+    }
+}
+
+impl ContainerController {
+    /// Fetches the images that are not present on this node.
+    pub(super) async fn fetch_images(&self) -> Result<FetchedImages, StepError> {
+        let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
+        let auth = assignments.registry_auths.get(&self.task.service_id).map(|auth| &**auth);
+        let references: Vec<&str> = self.container_spec()?.images().collect();
+        let mut images = BTreeMap::new();
+        for reference in references {
+            let fetch = self.node.fetcher.ensure_image(&self.task, reference, auth, &self.progress);
+            let local = fetch.await.map_err(|error| match error {
+                FetchError::Store(ImageError::InsufficientSpace(shortage)) => {
+                    self.disk_space_error(&shortage)
+                }
+                other => fatal(other),
+            })?;
+            images.insert(reference.to_owned(), local);
+        }
+        Ok(FetchedImages(images))
+    }
+}

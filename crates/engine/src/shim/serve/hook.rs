@@ -1,0 +1,122 @@
+//! Lifecycle hooks. A hook belongs to the shim rather than to a client, so it continues while the daemon restarts, and the
+//! next daemon receives its outcome instead of running it again.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::Server;
+use super::client::ClientState;
+use crate::wire::{HookFailure, HookOutcome, LifecycleHook};
+
+/// Number of bytes that are kept from the end of a hook's output.
+const OUTPUT_TAIL_LEN: usize = 600;
+
+/// A hook that has been requested.
+pub struct HookRun {
+    name: String,
+    /// Set while the command is running.
+    pid: Option<Pid>,
+    timeout: Duration,
+    /// Set until the command exits or is killed.
+    deadline: Option<Instant>,
+    output: Vec<u8>,
+    /// The first failure, which may precede the exit.
+    failure: Option<HookFailure>,
+}
+
+impl HookRun {
+    /// Returns the time at which the command must be killed.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// Appends output and discards all but its end.
+    pub fn add_output(&mut self, bytes: &[u8]) {
+        self.output.extend_from_slice(&bytes[bytes.len().saturating_sub(OUTPUT_TAIL_LEN)..]);
+        self.output.drain(..self.output.len().saturating_sub(OUTPUT_TAIL_LEN));
+    }
+
+    /// Records a failure unless there is an earlier one.
+    pub fn fail(&mut self, failure: HookFailure) {
+        self.failure.get_or_insert(failure);
+    }
+
+    fn outcome_json(&self) -> Vec<u8> {
+        let output = String::from_utf8_lossy(self.output.trim_ascii()).into_owned();
+        // Serializing strings and numbers cannot fail.
+        serde_json::to_vec(&HookOutcome { failure: self.failure.clone(), output })
+            .unwrap_or_default()
+    }
+}
+
+/// Returns the hook that the process `pid` runs, if any.
+pub fn find_by_pid(hooks: &mut [HookRun], pid: Pid) -> Option<&mut HookRun> {
+    hooks.iter_mut().find(|hook| hook.pid == Some(pid))
+}
+
+impl Server {
+    /// Starts a hook unless it has been started before, and makes the client wait for its outcome.
+    pub(super) fn request_hook(&mut self, client_index: usize, name: String, hook: &LifecycleHook) {
+        let index = match self.hooks.iter().position(|run| run.name == name) {
+            Some(index) => index,
+            None => {
+                let run = self.start_hook(name, hook);
+                self.hooks.push(run);
+                self.hooks.len() - 1
+            }
+        };
+        self.clients[client_index].state = ClientState::Hook(index);
+        if self.hooks[index].pid.is_none() {
+            self.report_hook(index);
+        }
+    }
+
+    fn start_hook(&mut self, name: String, hook: &LifecycleHook) -> HookRun {
+        let spawned = self.spawn_unattended(&hook.command);
+        HookRun {
+            name,
+            pid: spawned.as_ref().ok().copied(),
+            timeout: hook.timeout,
+            deadline: Instant::now().checked_add(hook.timeout).filter(|_| spawned.is_ok()),
+            output: Vec::new(),
+            failure: spawned.err().map(|failure| HookFailure::NotRun(failure.message)),
+        }
+    }
+
+    /// Completes the hook that the process `pid` ran, if any.
+    pub(super) fn finish_hook(&mut self, pid: Pid, code: i32) {
+        let Some(index) = self.hooks.iter().position(|hook| hook.pid == Some(pid)) else { return };
+        let hook = &mut self.hooks[index];
+        (hook.pid, hook.deadline) = (None, None);
+        if code != 0 {
+            hook.fail(HookFailure::Exited(code));
+        }
+        self.report_hook(index);
+    }
+
+    /// Records the outcome of a finished hook and sends it to the waiting clients.
+    fn report_hook(&mut self, index: usize) {
+        let hook = &self.hooks[index];
+        let (path, json) = (Path::new(&hook.name), hook.outcome_json());
+        // The file is needed only after the shim has exited.
+        let _ = swarm_disk::with_reserved_space(path, || std::fs::write(path, &json));
+        for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Hook(index)) {
+            client.send_last_output(&json);
+        }
+    }
+
+    /// Kills the hooks whose timeout has expired, including their descendants.
+    pub(super) fn kill_expired_hooks(&mut self) {
+        for hook in &mut self.hooks {
+            let expired = hook.deadline.take_if(|deadline| *deadline <= Instant::now());
+            let (Some(_), Some(pid)) = (expired, hook.pid) else { continue };
+            hook.fail(HookFailure::TimedOut(hook.timeout));
+            for target in [Pid::from_raw(-pid.as_raw()), pid] {
+                let _ = kill(target, Signal::SIGKILL);
+            }
+        }
+    }
+}
