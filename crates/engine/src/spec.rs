@@ -61,6 +61,9 @@ pub struct ContainerSpec {
     /// Secrets and configs. They are never written to disk, so they are omitted from the stored record.
     #[serde(skip)]
     pub files: Vec<SecretFile>,
+    /// Secret variables of a task, which override variables of the same name. Omitted from the stored record.
+    #[serde(skip)]
+    pub secret_env: SecretEnv,
     pub network: NetworkMode,
     /// ID mappings of the container's user namespace. If set, the network namespace must be owned by a user namespace with
     /// the same mappings.
@@ -230,8 +233,8 @@ pub struct StartOptions {
     pub metadata: Option<serde_json::Value>,
 }
 
-/// Environment variables (`NAME=value`) that only the container's main process receives. They are sent to the shim with the
-/// secret files, and are never part of the plan, the record or the runtime configuration.
+/// Environment variables (`NAME=value`) for the main process and for commands in the container. They are sent to the shim
+/// with the secret files, and are never part of the plan, the record or the runtime configuration.
 #[derive(Clone, Default)]
 pub struct SecretEnv(pub Zeroizing<Vec<String>>);
 

@@ -50,6 +50,8 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("stack rm", &["swarmctl stack rm shop"]),
     ("network create", &["swarmctl network create --driver overlay --attachable backend"]),
     ("secret create", &["swarmctl secret create db_password ./password.txt"]),
+    ("secret update", &["swarmctl secret update db_password ./password.txt"]),
+    ("secret age-key", &["swarmctl secret age-key --stack shop"]),
     ("config create", &["swarmctl config create site_config ./nginx.conf"]),
     ("volume create", &["swarmctl volume create data"]),
     ("plugin install", &["swarmctl plugin install --all-nodes --alias sshfs vieux/sshfs DEBUG=1"]),

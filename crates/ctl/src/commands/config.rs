@@ -4,6 +4,7 @@ mod create;
 mod inspect;
 mod ls;
 mod rm;
+mod update;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -16,6 +17,8 @@ use crate::commands::data_object;
 pub enum ConfigCommand {
     /// Create a config with data read from STDIN or a file
     Create(create::CreateFlags),
+    /// Replace the data of a config and update the services that use it
+    Update(update::UpdateFlags),
     /// List configs
     #[command(alias = "list")]
     Ls(data_object::LsFlags),
@@ -31,6 +34,7 @@ impl ConfigCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,
+            Self::Update(flags) => flags.run(client).await,
             Self::Ls(flags) => ls::run(flags, client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,

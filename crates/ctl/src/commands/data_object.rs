@@ -4,16 +4,21 @@ use std::time::SystemTime;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use swarm_api::UpdateDataResponse;
 use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::object::Stored;
+use swarm_client::rollout::WaitTarget;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
 
+use crate::client::Client;
 use crate::input::filter::FilterKeys;
 use crate::input::{self, labels};
 use crate::natural_sort::natural_cmp;
+use crate::output;
 use crate::output::listing::ListFlags;
 use crate::output::record::Record;
+use crate::view::progress::{self, TimeoutFlag};
 
 const FILTERS: FilterKeys = FilterKeys(&[("id", &[]), ("label", &[]), ("name", &[])]);
 
@@ -44,6 +49,42 @@ pub async fn read_data<T: Stored>(
         );
     }
     Ok(data)
+}
+
+/// Options shared by `secret update` and `config update`.
+#[derive(Args, Debug)]
+pub struct RolloutFlags {
+    /// Return without waiting for the services to converge
+    #[arg(short, long)]
+    detach: bool,
+    #[command(flatten)]
+    timeout: TimeoutFlag,
+    /// Suppress progress output
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl RolloutFlags {
+    /// Prints the result of an update, and waits for the updated services.
+    pub async fn report<T: Stored>(
+        self,
+        client: &Client,
+        result: UpdateDataResponse,
+    ) -> Result<()> {
+        let UpdateDataResponse { id, name, created, services } = result;
+        output::line(match created {
+            true => format!("Updated {} {name} (id: {id})", T::NOUN),
+            false => format!("The data of {} {name} is unchanged", T::NOUN),
+        })?;
+        for service in &services {
+            output::line(format!("Updating service {} (id: {})", service.name, service.id))?;
+        }
+        if self.detach || services.is_empty() {
+            return Ok(());
+        }
+        let targets = services.iter().map(|s| WaitTarget::converge(&s.id, &s.name)).collect();
+        progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
+    }
 }
 
 /// Returns the rows of the objects that match the label filters, sorted by name. `extend` adds fields after the name.

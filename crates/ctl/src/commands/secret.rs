@@ -1,9 +1,12 @@
 //! `swarmctl secret`: manages secrets.
 
+mod age_key;
 mod create;
 mod inspect;
 mod ls;
 mod rm;
+mod sops;
+mod update;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -16,6 +19,10 @@ use crate::commands::data_object;
 pub enum SecretCommand {
     /// Create a secret with data read from STDIN or a file
     Create(create::CreateFlags),
+    /// Replace the data of a secret and update the services that use it
+    Update(update::UpdateFlags),
+    /// Print the public key for encrypting files with SOPS
+    AgeKey(age_key::AgeKeyFlags),
     /// List secrets
     #[command(alias = "list")]
     Ls(data_object::LsFlags),
@@ -31,6 +38,8 @@ impl SecretCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,
+            Self::Update(flags) => flags.run(client).await,
+            Self::AgeKey(flags) => flags.run(client).await,
             Self::Ls(flags) => ls::run(flags, client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,

@@ -38,10 +38,11 @@ pub struct Rootfs {
     pub config: ImageConfig,
 }
 
-/// A new record and its secret files, which must not be written to disk.
+/// A new record and its secrets, which must not be written to disk.
 struct PendingContainer {
     record: Record,
     secret_files: Vec<SecretFile>,
+    secret_env: SecretEnv,
 }
 
 impl Engine {
@@ -122,8 +123,7 @@ impl Engine {
         let _setting_up = self.inner.setting_up.insert(&pending.record.id);
         let pid = match pending.record.spec.owner {
             Owner::Task => {
-                let env = SecretEnv::default();
-                let files = pending.secret_files;
+                let (files, env) = (pending.secret_files, pending.secret_env);
                 let mounts = self.mount_plugin_volumes(&pending.record).await?;
                 let pid = self.spawn_shim(&pending.record, files, env, ready(true)).await?;
                 mounts.keep();
@@ -213,13 +213,14 @@ impl Engine {
         let dir = self.container_dir(id);
         let plan = self.build_plan(id, &spec, &rootfs, mounts)?;
         let secret_files = std::mem::take(&mut spec.files);
+        let secret_env = std::mem::take(&mut spec.secret_env);
         let mut record = Record {
             id: id.to_owned(),
             name: name.clone(),
             created_at: now_nanos(),
             image_id: rootfs.id,
             healthcheck: resolve::healthcheck(&spec, image),
-            has_files: !secret_files.is_empty(),
+            has_files: !secret_files.is_empty() || !secret_env.0.is_empty(),
             anonymous_volumes: volumes.anonymous,
             plugin_volumes: volumes.plugin_drivers,
             stop_signal,
@@ -240,7 +241,7 @@ impl Engine {
         swarm_disk::with_reserved_space(&dir, || write_files(&record, &dir))
             .and_then(|()| save_record(&record, &dir))
             .map_err(EngineError::io(format!("create container {name}")))?;
-        Ok(PendingContainer { record, secret_files })
+        Ok(PendingContainer { record, secret_files, secret_env })
     }
 
     /// Resolves the container's CDI devices against the current spec files. Performs blocking I/O.

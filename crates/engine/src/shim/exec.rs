@@ -21,6 +21,7 @@ use super::process::{
     Confinement, change_directory, environment, execute, find_executable, reset_signals,
     search_path, set_environment, set_oom_score, set_ulimit,
 };
+use super::setup::secrets;
 use super::status::{exit, exit_with_failure};
 use super::stdio::{ChildStdio, ParentStdio, pipes, receive_terminal};
 use super::user::{self, CurrentRoot};
@@ -189,8 +190,10 @@ fn join_container(
     let _ = nix::sys::prctl::set_dumpable(false);
     let text = fs::read(target.dir.join(file::PLAN))
         .map_err(|e| failure(format!("failed to read plan: {e}")))?;
-    let plan: Plan =
+    let mut plan: Plan =
         serde_json::from_slice(&text).map_err(|e| failure(format!("failed to parse plan: {e}")))?;
+    // The last entry of a name takes effect, and this copy of the plan is never stored.
+    plan.env.append(&mut secrets::stored_env().map_err(failure)?.0);
     let capabilities =
         if is_privileged { profile::available_capabilities() } else { plan.capabilities.clone() };
     let confinement = Confinement {

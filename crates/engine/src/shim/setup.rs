@@ -9,7 +9,7 @@ pub mod launch;
 pub mod mounts;
 pub mod namespaces;
 pub mod rootfs;
-mod secrets;
+pub(super) mod secrets;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -97,7 +97,8 @@ fn try_create(
         if userns.is_some() { userns_failure(reason) } else { failure(reason) }
     })?;
     let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
-    let secrets = secrets::mount(&plan, run_dir, std::io::stdin().lock()).map_err(failure)?;
+    let secrets =
+        secrets::mount(&plan, run_dir, &secret_env, std::io::stdin().lock()).map_err(failure)?;
     let _network = open_network_namespace(&mut plan, host);
     let root = Root::open(&root_path)
         .map_err(|e| failure(format!("failed to open root filesystem: {e}")))?;

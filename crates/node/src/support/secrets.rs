@@ -74,6 +74,7 @@ impl SecretValues {
         for target in cluster.keys.iter().flat_map(|keys| keys.backup_credentials.values()) {
             self.add_all([&target.password, &target.access_key_id, &target.secret_access_key]);
         }
+        self.add_all(cluster.keys.iter().flat_map(|k| &k.age_keys).map(|key| &key.private_key));
         let Some(spec) = &cluster.spec else { return };
         self.add_options(spec.default_log_driver.iter().flat_map(|log| log.options.values()));
         self.add_all(spec.log_export.iter().flat_map(|export| export.headers.values()));
@@ -123,7 +124,10 @@ impl SecretValues {
 
     /// Adds the contents of a file. Binary data cannot appear verbatim in text.
     fn add_data(&mut self, data: &[u8]) {
-        self.add(std::str::from_utf8(data).unwrap_or_default());
+        let text = std::str::from_utf8(data).unwrap_or_default();
+        self.add(text);
+        // Each value of a dotenv file can be a variable of its own.
+        text.lines().filter_map(|line| line.split_once('=')).for_each(|(_, value)| self.add(value));
     }
 
     fn add_all<'a>(&mut self, values: impl IntoIterator<Item = &'a String>) {

@@ -12,6 +12,8 @@ pub enum SpecError {
     /// A secret or config was not sent with the task. `kind` is `secret` or `config`.
     #[error("{kind} {name} is not available on this node")]
     MissingFile { kind: &'static str, name: String },
+    #[error(transparent)]
+    SecretVariable(#[from] swarm_api::env_secret::EnvSecretError),
     /// A templated secret or config failed to expand.
     #[error("failed to expand template {name}: {error}")]
     FileTemplate { name: String, error: TemplateError },

@@ -1,11 +1,11 @@
-//! Builds the secret and config files of a task's container, expanding templates. Performs no I/O.
+//! Builds the secret variables and the secret and config files of a task's container, expanding templates. Performs no I/O.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use swarm_api::ContainerSpec;
 use swarm_api::file_target::File;
 use swarm_api::template::{Expander, LookupSource, TemplateError};
+use swarm_api::{ContainerSpec, SecretReference, env_secret};
 use swarm_engine::spec as engine;
 use zeroize::Zeroizing;
 
@@ -28,7 +28,7 @@ impl<'a> FileBuilder<'a> {
     /// expanded, or a UID or GID is invalid.
     pub fn build(&self) -> Result<Vec<engine::SecretFile>, SpecError> {
         let values = self.template_values();
-        let secrets = self.spec.secrets.iter().map(|s| {
+        let secrets = self.spec.secrets.iter().filter(|s| s.env.is_none()).map(|s| {
             let data = self.assignments.secrets.get(&s.secret_id);
             let data = self.expanded_data(&s.secret_id, data, &s.secret_name, &values)?;
             build_file(s.into(), data)
@@ -39,6 +39,27 @@ impl<'a> FileBuilder<'a> {
             build_file(c.into(), data)
         });
         secrets.chain(configs).collect()
+    }
+
+    /// Returns the variables that secrets set. Fails if a payload is missing or cannot be the value of a variable.
+    pub fn secret_env(&self) -> Result<engine::SecretEnv, SpecError> {
+        let values = self.template_values();
+        let mut payloads: HashMap<&str, Payload> = HashMap::new();
+        for (secret, _) in env_secret::references(self.spec) {
+            let (id, name) = (secret.secret_id.as_str(), &secret.secret_name);
+            if !payloads.contains_key(id) {
+                let data = self.assignments.secrets.get(id);
+                let data = self.expanded_data(id, data, name, &values)?;
+                let missing = || SpecError::MissingFile { kind: "secret", name: name.clone() };
+                payloads.insert(id, data.ok_or_else(missing)?);
+            }
+        }
+        let data = |secret: &SecretReference| {
+            payloads.get(secret.secret_id.as_str()).map(|payload| payload.as_slice())
+        };
+        let variables = env_secret::resolve(self.spec, data)?;
+        let entries = variables.into_iter().map(|(name, value)| [name, value].join("="));
+        Ok(engine::SecretEnv(Zeroizing::new(entries.collect())))
     }
 
     /// Returns the data of a secret or config, expanded if it is a template.

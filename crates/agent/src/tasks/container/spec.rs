@@ -49,6 +49,7 @@ pub fn container_spec(
         access.devices.into_iter().partition(host_access::is_cdi_device);
     let sharing_mode =
         |shared| if shared { engine::Sharing::Host } else { engine::Sharing::Private };
+    let secrets = FileBuilder { spec: &spec, assignments, expander, env: &env };
     Ok(engine::ContainerSpec {
         privileged: access.privileged,
         devices: devices.into_iter().map(to_engine_device).collect(),
@@ -61,7 +62,8 @@ pub fn container_spec(
         image: spec.image.clone(),
         entrypoint: entrypoint(&spec.command),
         cmd: spec.args.clone(),
-        files: FileBuilder { spec: &spec, assignments, expander, env: &env }.build()?,
+        files: secrets.build()?,
+        secret_env: secrets.secret_env()?,
         env,
         workdir: non_empty(&spec.dir),
         user: non_empty(&spec.user),

@@ -5,6 +5,7 @@ use clap::Args;
 use swarm_api::limits::SECRET_SIZE_LIMIT;
 use swarm_api::{Annotations, CreateSecretRequest, Secret, SecretSpec};
 
+use super::sops::SopsFlags;
 use crate::client::{Client, call};
 use crate::commands::data_object::read_data;
 use crate::error::reject_unsupported;
@@ -22,6 +23,8 @@ pub struct CreateFlags {
     /// Template driver ("golang" expands the data as a template for each task)
     #[arg(long, value_name = "DRIVER")]
     template_driver: Option<String>,
+    #[command(flatten)]
+    sops: SopsFlags,
     /// Secret name
     #[arg(value_name = "SECRET")]
     name: String,
@@ -41,7 +44,7 @@ impl CreateFlags {
                 annotations: Some(annotations),
                 data,
                 template_driver: self.template_driver.unwrap_or_default(),
-                sops: None,
+                sops: self.sops.into_source(self.file.as_deref().unwrap_or_default()),
             }),
         };
         let secret = call!(client, create_secret, request)?.secret.unwrap_or_default();

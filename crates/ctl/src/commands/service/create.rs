@@ -57,7 +57,8 @@ pub struct CreateFlags {
     /// published=...,target=...,protocol=...,mode=ingress|host|local, with optional host_ip=...,name=...,proxy=v2)
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
-    /// Mount a secret in each task (format: NAME or source=...,target=...,uid=...,gid=...,mode=...)
+    /// Mount a secret in each task (format: NAME or source=...,target=...,uid=...,gid=...,mode=...), or set a
+    /// variable to it (format: source=...,env=...)
     #[arg(long, value_name = "SECRET")]
     secret: Vec<String>,
     /// Mount a config in each task (format: NAME or source=...,target=...,uid=...,gid=...,mode=...)
@@ -233,7 +234,8 @@ impl CreateFlags {
 
 /// Fails if two secrets, configs or mounts have the same target path.
 pub fn check_unique_targets(container: &ContainerSpec) -> Result<()> {
-    let secrets = container.secrets.iter().map(|s| (s.secret_name.as_str(), s.file.as_ref()));
+    let secrets = container.secrets.iter().filter(|s| s.env.is_none());
+    let secrets = secrets.map(|s| (s.secret_name.as_str(), s.file.as_ref()));
     lists::ensure_unique_targets("secret", secrets)?;
     let configs = container.configs.iter().map(|c| (c.config_name.as_str(), c.file.as_ref()));
     lists::ensure_unique_targets("config", configs)?;

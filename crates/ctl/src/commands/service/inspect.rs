@@ -214,9 +214,13 @@ fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {
     for (title, names) in [
         (
             "Secrets",
-            container.secrets.iter().map(|s| (&s.secret_name, &s.file)).collect::<Vec<_>>(),
+            container
+                .secrets
+                .iter()
+                .map(|s| (&s.secret_name, s.encoded_target()))
+                .collect::<Vec<_>>(),
         ),
-        ("Configs", container.configs.iter().map(|s| (&s.config_name, &s.file)).collect()),
+        ("Configs", container.configs.iter().map(|s| (&s.config_name, s.file.clone())).collect()),
     ] {
         if !names.is_empty() {
             out.0.push(format!("{title}:"));

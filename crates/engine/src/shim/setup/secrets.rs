@@ -15,6 +15,11 @@ use crate::spec::SecretEnv;
 /// Maximum file size in bytes. The cluster's limits are much lower.
 const MAX_FILE_SIZE: usize = 16 << 20;
 
+/// Mount point of the tmpfs, relative to the run directory.
+const DIR: &str = "files";
+/// File on the tmpfs that holds the secret variables for later commands. It is not mounted in the container.
+const ENV_FILE: &str = "env";
+
 /// A file on the tmpfs.
 pub struct SecretFile {
     /// Path within the container.
@@ -33,15 +38,31 @@ pub fn read_env(mut input: impl BufRead) -> Result<SecretEnv, String> {
     Ok(SecretEnv(Zeroizing::new(env)))
 }
 
+/// Returns the variables that [`mount`] has stored. The caller must be in the shim's mount namespace and run directory.
+pub fn stored_env() -> Result<SecretEnv, String> {
+    match fs::read(Path::new(DIR).join(ENV_FILE)).map(Zeroizing::new) {
+        Ok(data) => read_env(data.as_slice()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(SecretEnv::default()),
+        Err(error) => Err(format!("failed to read secret variables: {error}")),
+    }
+}
+
 /// Reads secrets and configs until EOF. The engine closes the pipe only after the container's other resources, such as
-/// its network, are ready. The tmpfs is only mounted if there is at least one file.
+/// its network, are ready. The tmpfs is only mounted if there is at least one file or variable.
 pub fn mount(
     plan: &Plan,
     run_dir: &Path,
+    env: &SecretEnv,
     mut input: impl BufRead,
 ) -> Result<Vec<SecretFile>, String> {
     let mut files = Vec::new();
-    let dir = run_dir.join("files");
+    let dir = run_dir.join(DIR);
+    let has_env = !env.0.is_empty();
+    if has_env {
+        mount_tmpfs(&dir)?;
+        write_env(&dir.join(ENV_FILE), env)
+            .map_err(|e| format!("failed to store secret variables: {e}"))?;
+    }
     loop {
         let mut line = String::new();
         let bytes_read =
@@ -58,7 +79,7 @@ pub fn mount(
         if header.len > MAX_FILE_SIZE {
             return Err(format!("file for {} is larger than 16 MiB", header.target.display()));
         }
-        if files.is_empty() {
+        if files.is_empty() && !has_env {
             mount_tmpfs(&dir)?;
         }
         let mut data = Zeroizing::new(vec![0; header.len]);
@@ -68,7 +89,7 @@ pub fn mount(
             .map_err(|e| format!("failed to write file for {}: {e}", header.target.display()))?;
         files.push(SecretFile { target: header.target, source: path });
     }
-    if !files.is_empty() {
+    if has_env || !files.is_empty() {
         remount_read_only(&dir)?;
     }
     Ok(files)
@@ -79,6 +100,11 @@ fn write(path: &Path, header: &FileHeader, data: &[u8]) -> std::io::Result<()> {
     file.write_all(data)?;
     fchown(&file, Some(header.uid), Some(header.gid))?;
     file.set_permissions(Permissions::from_mode(header.mode & 0o7777))
+}
+
+fn write_env(path: &Path, env: &SecretEnv) -> std::io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o400).open(path)?;
+    file.write_all(&Zeroizing::new(serde_json::to_vec(&*env.0)?))
 }
 
 fn tmpfs_flags() -> MsFlags {

@@ -241,6 +241,20 @@ fn parse_mode(text: &str) -> Result<u32> {
 
 /// Parses a value of `--secret`.
 pub fn parse_secret(flag: &str) -> Result<SecretReference> {
+    let fields = flag.split(',').filter_map(|field| field.split_once('='));
+    let fields: Vec<_> = fields.map(|(key, value)| (key.trim().to_lowercase(), value)).collect();
+    if let Some((_, name)) = fields.iter().rfind(|(key, _)| key == "env") {
+        let is_source = |key: &str| key == "source" || key == "src";
+        let source = fields.iter().rfind(|(key, _)| is_source(key)).map_or("", |(_, value)| *value);
+        let known = fields.iter().filter(|(key, _)| key == "env" || is_source(key)).count();
+        if source.is_empty() || known != flag.split(',').count() {
+            bail!("--secret {flag}: expected source=SECRET,env=VARIABLE without other fields");
+        }
+        let target = swarm_api::EnvTarget { name: (*name).to_owned(), from_dotenv: false };
+        target.check_name()?;
+        let secret_name = source.to_owned();
+        return Ok(SecretReference { secret_name, env: Some(target), ..Default::default() });
+    }
     let FileReference { source, file } = parse_reference("secret", flag)?;
     Ok(SecretReference { secret_name: source, file: Some(file), ..SecretReference::default() })
 }

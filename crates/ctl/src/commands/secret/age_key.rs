@@ -1,0 +1,41 @@
+//! `swarmctl secret age-key`.
+
+use anyhow::Result;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use swarm_api::EnsureAgeKeyRequest;
+
+use crate::client::{Client, call};
+use crate::output;
+
+/// Options for `secret age-key`.
+#[derive(Args, Debug)]
+pub struct AgeKeyFlags {
+    /// Use the key that decrypts only the files of this stack (default: the cluster-wide key)
+    #[arg(long, value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
+    stack: Option<String>,
+    /// Create a new key; files that are encrypted to previous keys can still be decrypted
+    #[arg(long)]
+    rotate: bool,
+    /// Delete the previous keys; files that are encrypted only to them can no longer be decrypted
+    #[arg(long)]
+    remove_previous: bool,
+    /// Also print the previous public keys, newest first
+    #[arg(short, long)]
+    all: bool,
+}
+
+impl AgeKeyFlags {
+    /// Prints the public key, which the managers create on first use.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let Self { stack, rotate, remove_previous, all } = self;
+        let request =
+            EnsureAgeKeyRequest { stack: stack.unwrap_or_default(), rotate, remove_previous };
+        let response = call!(client, ensure_age_key, request)?;
+        output::line(response.recipient)?;
+        for recipient in response.previous_recipients.into_iter().rev().filter(|_| all) {
+            output::line(recipient)?;
+        }
+        Ok(())
+    }
+}
