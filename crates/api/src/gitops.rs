@@ -7,7 +7,7 @@ use std::time::Duration;
 pub use validate::{InvalidFollow, Transport};
 
 use crate::object::Stored;
-use crate::{ApiClient, ClientRole, FollowSpec, Stack, StackFollow, SyncState, time};
+use crate::{ApiClient, ClientRole, FollowSpec, FollowStatus, Stack, StackFollow, SyncState, time};
 
 /// Default time between polls.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(3 * 60);
@@ -54,6 +54,21 @@ impl StackFollow {
     /// Returns the sync state.
     pub fn state(&self) -> SyncState {
         self.status.as_ref().map_or(SyncState::Pending, |status| status.state())
+    }
+}
+
+impl FollowStatus {
+    /// Describes the error if the state is failed or retrying.
+    pub fn problem(&self) -> Option<String> {
+        match self.state() {
+            SyncState::Failed => self.failure.as_ref().map(|failure| {
+                format!("commit {} failed: {}", short_commit(&failure.commit), failure.message)
+            }),
+            SyncState::Retrying => {
+                self.outage.as_ref().map(|outage| format!("sync failed: {}", outage.message))
+            }
+            _ => None,
+        }
     }
 }
 

@@ -6,8 +6,8 @@ use swarm_api::quota::Resource;
 use swarm_api::volume_credentials::REDACTED;
 use swarm_api::{
     DiagnoseRequest, DiagnoseResponse, Finding, InfoResponse, ListServicesRequest,
-    ListServicesResponse, ListStackQuotasRequest, ListTasksRequest, RunState, StackQuotaStatus,
-    Task, TaskState,
+    ListServicesResponse, ListStackQuotasRequest, ListStacksRequest, ListTasksRequest, RunState,
+    StackQuotaStatus, StackSummary, SyncState, Task, TaskState,
 };
 use tonic::Status;
 
@@ -73,6 +73,14 @@ impl Client {
             Ok(response) => report.findings.extend(response.quotas.iter().flat_map(quota_findings)),
             Err(error) => report.skipped_checks.push(format!("stack quotas: {error}")),
         }
+        match call!(self, list_stacks, ListStacksRequest {}) {
+            Ok(response) => {
+                let stacks = response.stacks.iter();
+                report.findings.extend(stacks.filter_map(|s| sync_finding(s, task_errors)));
+                notes.extend(response.stacks.iter().filter_map(sync_note));
+            }
+            Err(error) => report.skipped_checks.push(format!("followed stacks: {error}")),
+        }
     }
 }
 
@@ -126,6 +134,33 @@ fn quota_findings(quota: &StackQuotaStatus) -> impl Iterator<Item = Finding> {
             remedy: format!("reduce it, or run 'swarmctl stack quota set --{name} LIMIT {stack}'"),
         }
     })
+}
+
+/// Returns a finding if the last sync of a followed stack failed. Its error can quote files and the output of a build.
+fn sync_finding(stack: &StackSummary, errors: TaskErrors) -> Option<Finding> {
+    let (name, status) = (&stack.name, stack.follow.as_ref()?.status.as_ref()?);
+    let problem = status.problem()?;
+    let cause = match status.state() {
+        SyncState::Failed => "push a corrected commit",
+        _ => "check the server, the ref and the credentials",
+    };
+    Some(Finding {
+        subject: format!("stack {name}"),
+        problem: match errors {
+            TaskErrors::Include => problem,
+            TaskErrors::Redact => format!("sync failed: {REDACTED}"),
+        },
+        remedy: format!("{cause}; 'swarmctl stack sync {name}' retries immediately"),
+    })
+}
+
+/// Returns a note if a followed stack is suspended or has drifted. Either can be intended.
+fn sync_note(stack: &StackSummary) -> Option<String> {
+    let (name, status) = (&stack.name, stack.follow.as_ref()?.status.as_ref()?);
+    if status.state() == SyncState::Suspended {
+        return Some(format!("following is suspended for stack {name}: {}", status.suspend_reason));
+    }
+    stack.drifted.then(|| format!("stack {name} differs from its applied commit"))
 }
 
 /// Returns whether the report has no findings.

@@ -13,6 +13,7 @@ mod cluster;
 mod container;
 mod event;
 mod managed_volume;
+mod stack_sync;
 mod volume;
 
 use std::collections::VecDeque;

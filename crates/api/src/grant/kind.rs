@@ -5,8 +5,7 @@ use crate::{ApiClient, GrantKind};
 
 impl GrantKind {
     /// All kinds that can be granted.
-    pub const ALL: [Self; 9] = [
-        Self::Build,
+    pub const ALL: [Self; 8] = [
         Self::HostAccess,
         Self::DockerSocket,
         Self::Ports,
@@ -29,7 +28,6 @@ impl GrantKind {
             Self::ConcurrentRuns => "concurrent-runs",
             Self::DockerSocket => "docker-socket",
             Self::LogDriver => "log-driver",
-            Self::Build => "build",
         }
     }
 }

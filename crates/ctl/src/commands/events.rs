@@ -42,6 +42,7 @@ const FILTERS: FilterKeys = FilterKeys(&[
             "plugin",
             "secret",
             "service",
+            "stack",
             "volume",
         ],
     ),

@@ -6,6 +6,7 @@ mod config;
 mod convert;
 mod deploy;
 mod diff;
+mod follow;
 mod history;
 pub(super) mod images;
 mod inspect;
@@ -16,6 +17,7 @@ mod quota;
 mod rm;
 mod rollback;
 mod services;
+mod sync;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -45,6 +47,8 @@ pub enum StackCommand {
     Deploy(deploy::DeployFlags),
     /// Show the fields that differ between two revisions of a stack
     Diff(diff::DiffFlags),
+    /// Keep a stack in sync with a Git repository, replacing the options of an earlier call
+    Follow(Box<follow::FollowFlags>),
     /// List a stack's revisions
     History(history::HistoryFlags),
     /// Show the objects and Compose files of stacks
@@ -59,6 +63,8 @@ pub enum StackCommand {
     /// Manage stack resource quotas for clients with the operator role
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    /// Resume following a repository, and deploy its latest commit
+    Resume(sync::SyncFlags),
     /// Remove stacks
     #[command(aliases = ["remove", "down"])]
     Rm(rm::RmFlags),
@@ -66,6 +72,12 @@ pub enum StackCommand {
     Rollback(rollback::RollbackFlags),
     /// List a stack's services
     Services(services::ServicesFlags),
+    /// Pause following a repository
+    Suspend(sync::StopFlags),
+    /// Deploy the latest commit of a followed stack now, even if it was already applied or has failed
+    Sync(sync::SyncFlags),
+    /// Stop following a repository, and leave the stack running
+    Unfollow(sync::StopFlags),
 }
 
 impl StackCommand {
@@ -76,15 +88,20 @@ impl StackCommand {
             Self::Convert(flags) => flags.run().await,
             Self::Deploy(flags) => flags.run(client).await,
             Self::Diff(flags) => flags.run(client).await,
+            Self::Follow(flags) => flags.run(client).await,
             Self::History(flags) => flags.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Logs(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Ps(flags) => flags.run(client).await,
             Self::Quota(command) => command.run(client).await,
+            Self::Resume(flags) => flags.resume(client).await,
             Self::Rm(flags) => flags.run(client).await,
             Self::Rollback(flags) => flags.run(client).await,
             Self::Services(flags) => flags.run(client).await,
+            Self::Suspend(flags) => flags.suspend(client).await,
+            Self::Sync(flags) => flags.sync(client).await,
+            Self::Unfollow(flags) => flags.unfollow(client).await,
         }
     }
 }

@@ -31,6 +31,11 @@ pub struct WaitOptions {
 }
 
 impl TimeoutFlag {
+    /// Returns the time limit, if the user specified one.
+    pub fn limit(self) -> Option<Duration> {
+        self.timeout.filter(|limit| !limit.is_zero())
+    }
+
     /// Returns the wait options. `quiet` suppresses progress output.
     pub fn to_wait_options(self, quiet: bool) -> WaitOptions {
         let deadline = match self.timeout {

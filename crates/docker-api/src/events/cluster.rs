@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use swarm_api::object::Stored;
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_api::{
-    ChangeAction, Config, Kind, Meta, Network, Node, NodeSpec, NodeStatus, Secret, Service,
+    ChangeAction, Config, Kind, Meta, Network, Node, NodeSpec, NodeStatus, Secret, Service, Stack,
     WatchEvent, WatchRequest, WatchSelector,
 };
 use swarm_client::Client;
@@ -14,7 +14,7 @@ use swarm_docker_types as json;
 use tonic::Code;
 
 use super::managed_volume::VolumeEvents;
-use super::{Event, EventBus, Scope};
+use super::{Event, EventBus, Scope, stack_sync};
 
 /// Delay before retrying the watch. A worker keeps retrying because it may be promoted.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -50,8 +50,15 @@ pub async fn forward_events(client: &Client, events: &EventBus) {
 }
 
 fn object_selectors() -> impl Iterator<Item = WatchSelector> {
-    let kinds =
-        [Kind::Node, Kind::Service, Kind::Network, Kind::Secret, Kind::Config, Kind::Volume];
+    let kinds = [
+        Kind::Node,
+        Kind::Service,
+        Kind::Network,
+        Kind::Secret,
+        Kind::Config,
+        Kind::Volume,
+        Kind::Stack,
+    ];
     kinds.into_iter().map(select_all)
 }
 
@@ -96,6 +103,14 @@ fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
     }
     if let Some(secret) = Secret::from_object(object) {
         return new_event("secret", &secret.id, secret.name(), &secret.meta);
+    }
+    if let Some(stack) = Stack::from_object(object) {
+        return stack_sync::event(
+            event.action(),
+            previous.and_then(Stack::from_object),
+            stack,
+            now,
+        );
     }
     let config = Config::from_object(object)?;
     new_event("config", &config.id, config.name(), &config.meta)

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    Config, Network, Node, NodeAvailability, NodeRole, NodeState, NotificationTarget, Secret,
-    Service, ServiceCounts, Stack, StackQuotaStatus, Task, TaskState, UpdateState, UsageSample,
-    Volume,
+    Config, FollowStatus, Network, Node, NodeAvailability, NodeRole, NodeState, NotificationTarget,
+    Secret, Service, ServiceCounts, Stack, StackQuotaStatus, Task, TaskState, UpdateState,
+    UsageSample, Volume,
 };
 use swarm_raft_store::{ReplicaMetrics, View};
 
 use super::operator::quota;
+use super::stack::drift::has_drifted;
 use super::status::task_counts;
 use super::volume::health;
 pub use super::volume::health::Health;
@@ -40,7 +41,26 @@ pub struct Metrics {
     pub quotas: Vec<StackQuotaStatus>,
     /// Notification targets without their endpoints.
     pub notification_targets: Vec<NotificationTarget>,
+    pub followed: Vec<FollowMetrics>,
     pub raft: RaftMetrics,
+}
+
+/// Metrics for one followed stack.
+#[derive(Debug)]
+pub struct FollowMetrics {
+    pub name: String,
+    pub status: FollowStatus,
+    pub has_drifted: bool,
+}
+
+impl FollowMetrics {
+    fn collect(view: &View) -> Vec<Self> {
+        let metrics = |stack: &Stack| {
+            let status = stack.follow.as_ref()?.status.clone()?;
+            Some(Self { name: stack.name().into(), status, has_drifted: has_drifted(view, stack) })
+        };
+        view.all::<Stack>().filter_map(metrics).collect()
+    }
 }
 
 /// Metrics for one service.
@@ -154,6 +174,7 @@ impl Metrics {
                 object_count::<Volume>(view),
             ]),
             quotas: quota::statuses(view),
+            followed: FollowMetrics::collect(view),
             notification_targets: view.all().map(super::redact::notification_target).collect(),
             raft,
         }

@@ -2,11 +2,13 @@
 
 use swarm_api::object::Stored;
 use swarm_api::quota::{Resource, UNLIMITED};
-use swarm_api::{NotificationTarget, StackQuotaStatus, UpdateState, UsageSample};
+use swarm_api::{NotificationTarget, StackQuotaStatus, SyncState, UpdateState, UsageSample};
 use swarm_docker_types::node::{availability, role, state};
 use swarm_docker_types::service::update_state;
 use swarm_docker_types::task;
-use swarm_manager::control::metrics::{Health, Metrics, ServiceMetrics, VolumeMetrics};
+use swarm_manager::control::metrics::{
+    FollowMetrics, Health, Metrics, ServiceMetrics, VolumeMetrics,
+};
 
 use super::metric::Metric;
 
@@ -21,6 +23,7 @@ pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     metrics.extend(backup_metrics(stats));
     metrics.extend(quota_metrics(&stats.quotas));
     metrics.extend(notification_metrics(&stats.notification_targets));
+    metrics.extend(follow_metrics(&stats.followed));
     metrics.extend(raft_metrics(stats));
     metrics
 }
@@ -174,6 +177,28 @@ fn quota_metrics(quotas: &[StackQuotaStatus]) -> Vec<Metric> {
             .with_labels(["stack", "resource"], samples(StackQuotaStatus::limit)),
         Metric::gauge("swarm_stack_quota_used", "Usage that counts against a stack's quota.")
             .with_labels(["stack", "resource"], samples(StackQuotaStatus::usage)),
+    ]
+}
+
+fn follow_metrics(stacks: &[FollowMetrics]) -> Vec<Metric> {
+    let states = stacks.iter().flat_map(|stack| {
+        SyncState::ALL.map(|state| {
+            ([stack.name.as_str(), state.as_str()], f64::from(stack.status.state() == state))
+        })
+    });
+    let drifted = stacks.iter().map(|stack| ([&stack.name], f64::from(stack.has_drifted)));
+    let applied =
+        stacks.iter().filter_map(|s| Some(([&s.name], s.status.applied_at?.seconds as f64)));
+    vec![
+        Metric::gauge("swarm_stack_sync_state", "Whether a followed stack is in this sync state.")
+            .with_labels(["stack", "state"], states),
+        Metric::gauge("swarm_stack_drifted", "Whether a followed stack differs from its commit.")
+            .with_labels(["stack"], drifted),
+        Metric::gauge(
+            "swarm_stack_last_applied_timestamp_seconds",
+            "Time at which a commit of a followed stack was last applied.",
+        )
+        .with_labels(["stack"], applied),
     ]
 }
 

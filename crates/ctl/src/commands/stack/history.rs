@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::gitops::short_commit;
 use swarm_api::{GetStackRequest, StackRevision};
 use swarm_docker_types::display::format_ago;
 
@@ -17,6 +18,7 @@ const COLUMNS: &[Column] = &[
     ("CREATED", "Created"),
     ("AUTHOR", "Author"),
     ("ACTION", "Action"),
+    ("COMMIT", "_Commit"),
     ("CHANGED", "Changed"),
 ];
 
@@ -41,6 +43,8 @@ impl HistoryFlags {
                 .set("Created", format_ago(revision.created_at.as_ref(), now))
                 .set("Author", &revision.author)
                 .set("Action", &revision.action)
+                .set("Commit", &revision.commit)
+                .set("_Commit", short_commit(&revision.commit))
                 .set("Changed", &revision.changed)
         };
         let rows = stack.revisions.iter().rev().map(to_row).collect();

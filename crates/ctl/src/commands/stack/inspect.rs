@@ -1,11 +1,14 @@
 //! `swarmctl stack inspect`.
 
+mod follow;
+
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use swarm_api::{ComposeFile, GetStackRequest, GetStackResponse};
 use swarm_docker_types::time::rfc3339;
 
+use self::follow::FollowDetails;
 use super::revision_parser;
 use crate::client::{Client, call};
 use crate::view::inspect::{self, FormatFlags};
@@ -31,6 +34,10 @@ struct StackDetails {
     author: String,
     created_at: String,
     action: String,
+    /// Git commit of the revision. Empty for a manual deployment.
+    commit: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    follow: Option<FollowDetails>,
     /// Whether the current objects differ from the latest revision.
     modified: bool,
     services: Vec<String>,
@@ -70,6 +77,8 @@ fn details(name: String, stack: GetStackResponse, number: Option<u64>) -> StackD
     let revision = revision.unwrap_or_default();
     let to_source = |ComposeFile { name, text }| SourceDetails { name, text };
     StackDetails {
+        follow: stack.follow.map(|follow| FollowDetails::new(&name, follow, stack.drifted)),
+        commit: revision.commit,
         name,
         revision: revision.number,
         author: revision.author,

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::gitops::short_commit;
 use swarm_api::{ListStacksRequest, StackSummary};
 
 use crate::client::{Client, call};
@@ -9,6 +10,14 @@ use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
+/// Columns if any stack follows a repository. Otherwise, the table matches Docker's.
+const SYNC_COLUMNS: &[Column] = &[
+    ("NAME", "Name"),
+    ("SERVICES", "Services"),
+    ("SYNC", "Sync"),
+    ("COMMIT", "_Commit"),
+    ("DRIFT", "_Drift"),
+];
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 
 /// Options for `stack ls`.
@@ -23,14 +32,29 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut stacks = call!(client, list_stacks, ListStacksRequest {})?.stacks;
         stacks.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+        let is_any_followed = stacks.iter().any(|stack| stack.follow.is_some());
+        let columns = if is_any_followed { SYNC_COLUMNS } else { COLUMNS };
         let row = |stack| {
-            let StackSummary { name, services, revision, .. } = stack;
+            let StackSummary { name, services, revision, follow, drifted } = stack;
+            let state = follow.as_ref().map_or("", |follow| follow.state().as_str());
+            let status = follow.and_then(|follow| follow.status).unwrap_or_default();
+            let drift = match drifted {
+                _ if status.applied_commit.is_empty() => "",
+                true => "yes",
+                false => "no",
+            };
             Record::new()
                 .set("Name", name)
                 .set("Services", services.to_string())
                 .set("Revision", revision)
+                .set("Sync", state)
+                .set("Commit", &status.applied_commit)
+                .set("Drifted", drifted)
+                .set("Error", status.problem().unwrap_or_default())
+                .set("_Commit", short_commit(&status.applied_commit))
+                .set("_Drift", drift)
         };
         let rows = stacks.into_iter().map(row).collect();
-        Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
+        Listing { columns, rows, quiet_field: "Name" }.print(&self.list)
     }
 }

@@ -105,11 +105,8 @@ async fn commit<'t>(
         let mut writer = StackWriter::new(context, tx, stack);
         let origin = write(&mut writer)?;
         let revision = revision::record(&mut writer, &before, origin)?;
-        let StackWriter { services, warnings, .. } = writer;
-        let is_followed = before.by_name::<Stack>(stack).is_some_and(|s| s.follow.is_some());
-        if let Some(transition) = transition(revision).filter(|_| is_followed) {
-            follow::advance(context, tx, stack, transition)?;
-        }
+        let StackWriter { services, mut warnings, .. } = writer;
+        warnings.extend(follow::record_change(context, tx, stack, transition(revision))?);
         let result = StackResult { revision, changes: Vec::new(), services, warnings, base_state };
         Ok((result, before, tx.view().clone()))
     });

@@ -145,8 +145,33 @@ pub(super) fn check_attempt(
     Ok(())
 }
 
+/// Records a deployment or rollback if the stack is followed. Returns a warning about its effect on following.
+pub(super) fn record_change(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    name: &str,
+    transition: Option<Transition<'_>>,
+) -> Result<Option<String>, ApiError> {
+    let Ok(state) = find(tx.view(), name).map(|(_, follow)| follow.state()) else {
+        return Ok(None);
+    };
+    let Some(transition) = transition else {
+        let is_manual = !authorize::is_controller(context.client.as_ref(), name);
+        return Ok((is_manual && state != SyncState::Suspended).then(|| {
+            format!(
+                "stack {name} follows a repository, so a later sync replaces this deployment: to \
+                 keep it, run 'swarmctl stack suspend {name}'"
+            )
+        }));
+    };
+    advance(context, tx, name, transition)?;
+    Ok(matches!(transition, Transition::Suspend(_)).then(|| {
+        format!("a rollback suspends following: to continue, run 'swarmctl stack resume {name}'")
+    }))
+}
+
 /// Applies `transition` to a followed stack.
-pub(super) fn advance(
+fn advance(
     context: &ControlContext,
     tx: &mut Transaction,
     name: &str,

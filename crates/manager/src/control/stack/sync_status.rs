@@ -25,7 +25,9 @@ pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &st
         Transition::Restart | Transition::Redeploy => (true, true),
         Transition::Poll => (true, false),
         Transition::Suspend(_) | Transition::Applied(..) => (false, true),
-        Transition::Reported(_, outcome, _) => (false, outcome == SyncOutcome::Rejected),
+        // A previous leader may still be deploying a commit that the ref no longer points to.
+        Transition::Reported(_, SyncOutcome::Rejected | SyncOutcome::Unchanged, _) => (false, true),
+        Transition::Reported(..) => (false, false),
     };
     follow.requests += u64::from(is_request);
     if invalidates {

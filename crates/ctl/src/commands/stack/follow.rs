@@ -1,0 +1,119 @@
+//! `swarmctl stack follow`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use swarm_api::{FollowSpec, FollowStackRequest, GrantKind, time};
+
+use super::sync::WaitFlags;
+use super::validate_name;
+use crate::client::{Client, call};
+use crate::input;
+
+/// Options for `stack follow`.
+#[derive(Args, Debug)]
+pub struct FollowFlags {
+    /// Branch, tag or commit ID (default: the repository's default branch)
+    #[arg(long = "ref", value_name = "REF")]
+    git_ref: Option<String>,
+    /// Compose file in the repository (repeatable; default: compose.yaml and its override file)
+    #[arg(long, value_name = "PATH")]
+    path: Vec<String>,
+    /// Time between polls (default: 3m)
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    interval: Option<Duration>,
+    /// Compose profile to enable (repeatable)
+    #[arg(long, value_name = "PROFILE")]
+    profile: Vec<String>,
+    /// Variable for interpolation (repeatable; without a value, it is read from the environment)
+    #[arg(short, long, value_name = "NAME[=VALUE]")]
+    env: Vec<String>,
+    /// Secret with an access token, USER:PASSWORD or an SSH private key
+    #[arg(long, value_name = "SECRET")]
+    credentials: Option<String>,
+    /// File with the host keys of the SSH server, as printed by ssh-keyscan
+    #[arg(long, value_name = "FILE")]
+    known_hosts: Option<String>,
+    /// File with the CA certificates of the HTTPS server (default: the leader's system certificates)
+    #[arg(long, value_name = "FILE")]
+    ca: Option<String>,
+    /// Enable the webhook, and authenticate its requests with this secret
+    #[arg(long, value_name = "SECRET")]
+    webhook_secret: Option<String>,
+    /// Deploy the commit again if a poll finds that the stack was changed
+    #[arg(long)]
+    repair_drift: bool,
+    /// Remove the stack's services that a commit does not define
+    #[arg(long)]
+    prune: bool,
+    /// Grant the repository a right that operators do not have (repeatable; admins only)
+    #[arg(long, value_name = "GRANT", value_delimiter = ',', value_parser = grant_parser())]
+    allow: Vec<GrantKind>,
+    /// Allow an image repository outside the stack, like 'client create --image' (repeatable)
+    #[arg(long, value_name = "PATTERN")]
+    allow_image: Vec<String>,
+    #[command(flatten)]
+    wait: WaitFlags,
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    stack: String,
+    /// Repository: https://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH
+    #[arg(value_name = "URL")]
+    #[allow(rustdoc::bare_urls, reason = "the comment is help text")]
+    url: String,
+}
+
+fn grant_parser() -> impl TypedValueParser<Value = GrantKind> {
+    PossibleValuesParser::new(GrantKind::ALL.map(GrantKind::as_str)).map(|name: String| {
+        GrantKind::ALL.into_iter().find(|kind| kind.as_str() == name).unwrap_or_default()
+    })
+}
+
+impl FollowFlags {
+    /// Stores the spec and waits for the first sync.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        validate_name(&self.stack)?;
+        let spec = FollowSpec {
+            url: self.url,
+            git_ref: self.git_ref.unwrap_or_default(),
+            paths: self.path,
+            interval: self.interval.map(time::to_proto),
+            profiles: self.profile,
+            env: parse_variables(&self.env)?,
+            credentials_secret: self.credentials.unwrap_or_default(),
+            known_hosts: read_text(self.known_hosts).await?,
+            ca_pem: read_text(self.ca).await?,
+            webhook_secret: self.webhook_secret.unwrap_or_default(),
+            repair_drift: self.repair_drift,
+            prune: self.prune,
+            grants: self.allow.into_iter().map(Into::into).collect(),
+            images: self.allow_image,
+        };
+        // A URL with a password is not sent to the daemon.
+        spec.validate()?;
+        let request = FollowStackRequest { stack: self.stack.clone(), spec: Some(spec) };
+        self.wait.run(client, &self.stack, async { call!(client, follow_stack, request) }).await
+    }
+}
+
+fn parse_variables(flags: &[String]) -> Result<BTreeMap<String, String>> {
+    let parse = |flag: &String| -> Result<(String, String)> {
+        if let Some((name, value)) = flag.split_once('=') {
+            return Ok((name.to_owned(), value.to_owned()));
+        }
+        let value = std::env::var(flag).ok().with_context(|| {
+            format!("--env {flag}: the variable is not set: specify {flag}=VALUE")
+        })?;
+        Ok((flag.clone(), value))
+    };
+    flags.iter().map(parse).collect()
+}
+
+async fn read_text(file: Option<String>) -> Result<String> {
+    let Some(file) = file else { return Ok(String::new()) };
+    let text = String::from_utf8(input::read(&file).await?).ok().filter(|text| !text.is_empty());
+    text.with_context(|| format!("{file} is empty or not a text file"))
+}

@@ -1,0 +1,89 @@
+//! The `Follow` section of `swarmctl stack inspect`.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use swarm_api::gitops::WEBHOOK_PATH;
+use swarm_api::{GrantKind, StackFollow, SyncError, duration};
+use swarm_docker_types::time::rfc3339;
+
+/// Spec and status of a followed stack.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct FollowDetails {
+    #[serde(rename = "URL")]
+    url: String,
+    r#ref: String,
+    paths: Vec<String>,
+    interval: String,
+    profiles: Vec<String>,
+    env: BTreeMap<String, String>,
+    credentials: String,
+    known_hosts: String,
+    #[serde(rename = "CA")]
+    ca: String,
+    webhook_secret: String,
+    webhook_path: Option<String>,
+    repair_drift: bool,
+    prune: bool,
+    allow: Vec<&'static str>,
+    allow_images: Vec<String>,
+    state: &'static str,
+    state_changed_at: String,
+    drifted: bool,
+    applied_commit: String,
+    applied_at: Option<String>,
+    applied_revision: u64,
+    syncing_commit: String,
+    failure: Option<ErrorDetails>,
+    outage: Option<ErrorDetails>,
+    suspend_reason: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ErrorDetails {
+    commit: String,
+    message: String,
+    occurred_at: String,
+}
+
+impl FollowDetails {
+    /// Converts the follow state of `stack`.
+    pub fn new(stack: &str, follow: StackFollow, drifted: bool) -> Self {
+        let (spec, status) = (follow.spec.unwrap_or_default(), follow.status.unwrap_or_default());
+        let to_details = |SyncError { commit, message, occurred_at }| ErrorDetails {
+            commit,
+            message,
+            occurred_at: rfc3339(occurred_at.as_ref()),
+        };
+        let has_webhook = !spec.webhook_secret.is_empty();
+        Self {
+            interval: duration::format(spec.poll_interval()),
+            allow: spec.grants().map(GrantKind::as_str).collect(),
+            state: status.state().as_str(),
+            url: spec.url,
+            r#ref: spec.git_ref,
+            paths: spec.paths,
+            profiles: spec.profiles,
+            env: spec.env,
+            credentials: spec.credentials_secret,
+            known_hosts: spec.known_hosts,
+            ca: spec.ca_pem,
+            webhook_secret: spec.webhook_secret,
+            webhook_path: has_webhook.then(|| format!("{WEBHOOK_PATH}{stack}")),
+            repair_drift: spec.repair_drift,
+            prune: spec.prune,
+            allow_images: spec.images,
+            state_changed_at: rfc3339(status.changed_at.as_ref()),
+            drifted,
+            applied_commit: status.applied_commit,
+            applied_at: status.applied_at.map(|time| rfc3339(Some(&time))),
+            applied_revision: status.applied_revision,
+            syncing_commit: status.syncing_commit,
+            failure: status.failure.map(to_details),
+            outage: status.outage.map(to_details),
+            suspend_reason: status.suspend_reason,
+        }
+    }
+}

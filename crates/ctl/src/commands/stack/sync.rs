@@ -1,0 +1,170 @@
+//! `swarmctl stack sync`, `resume`, `suspend` and `unfollow`, and waiting for a requested sync.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use swarm_api::gitops::short_commit;
+use swarm_api::{
+    FollowResponse, FollowStatus, GetStackRequest, Kind, ResumeStackRequest, Service,
+    SuspendStackRequest, SyncStackRequest, SyncState, UnfollowStackRequest, WatchRequest,
+};
+use swarm_client::rollout::WaitTarget;
+use swarm_client::watch::{Watch, select_all};
+use tokio::time::{sleep, timeout};
+
+use super::list_stack_services;
+use crate::client::{Client, call};
+use crate::commands::service::print_warnings;
+use crate::output;
+use crate::view::progress::{self, TimeoutFlag};
+
+/// Time after which the status is read again if the watch reports nothing or fails.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Options shared by the commands that request a sync.
+#[derive(Args, Debug)]
+pub struct WaitFlags {
+    /// Return without waiting for the sync and for the tasks to converge
+    #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
+    detach: Option<bool>,
+    #[command(flatten)]
+    timeout: TimeoutFlag,
+    /// Suppress progress output
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// Options for `stack sync` and `stack resume`.
+#[derive(Args, Debug)]
+pub struct SyncFlags {
+    #[command(flatten)]
+    wait: WaitFlags,
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    stack: String,
+}
+
+/// Options for `stack suspend` and `stack unfollow`.
+#[derive(Args, Debug)]
+pub struct StopFlags {
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    stack: String,
+}
+
+impl SyncFlags {
+    /// Deploys the latest commit.
+    pub async fn sync(self, client: &Client) -> Result<()> {
+        let request = SyncStackRequest { stack: self.stack.clone() };
+        self.wait.run(client, &self.stack, async { call!(client, sync_stack, request) }).await
+    }
+
+    /// Ends a suspension and deploys the latest commit.
+    pub async fn resume(self, client: &Client) -> Result<()> {
+        let request = ResumeStackRequest { stack: self.stack.clone() };
+        self.wait.run(client, &self.stack, async { call!(client, resume_stack, request) }).await
+    }
+}
+
+impl StopFlags {
+    /// Suspends following.
+    pub async fn suspend(self, client: &Client) -> Result<()> {
+        call!(client, suspend_stack, SuspendStackRequest { stack: self.stack.clone() })?;
+        Ok(output::line(&self.stack)?)
+    }
+
+    /// Ends following.
+    pub async fn unfollow(self, client: &Client) -> Result<()> {
+        call!(client, unfollow_stack, UnfollowStackRequest { stack: self.stack.clone() })?;
+        Ok(output::line(&self.stack)?)
+    }
+}
+
+impl WaitFlags {
+    /// Sends `request`, and waits for its sync and for the services to converge.
+    pub async fn run(
+        &self,
+        client: &Client,
+        stack: &str,
+        request: impl Future<Output = Result<FollowResponse>>,
+    ) -> Result<()> {
+        let before = list_stack_services(client, stack).await?;
+        let response = request.await?;
+        print_warnings(&response.warnings);
+        if self.detach.unwrap_or(false) {
+            return Ok(output::line(stack)?);
+        }
+        let number = response.follow.map_or(0, |follow| follow.requests);
+        let limit = self.timeout.limit().unwrap_or(Duration::MAX);
+        let status = timeout(limit, self.wait_for_sync(client, stack, number)).await.ok();
+        let status = status.context("timed out: the sync continues in the background")??;
+        report(stack, &status)?;
+        let to_target = |service: &Service| {
+            let is_unchanged =
+                before.iter().any(|old| old.id == service.id && old.spec == service.spec);
+            match is_unchanged {
+                true => WaitTarget::already_running(&service.id, service.spec_name()),
+                false => WaitTarget::converge(&service.id, service.spec_name()),
+            }
+        };
+        let services = list_stack_services(client, stack).await?;
+        let targets: Vec<WaitTarget> = services.iter().map(to_target).collect();
+        if targets.is_empty() {
+            return Ok(());
+        }
+        progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
+    }
+
+    /// Returns the status after the sync for request `number`.
+    async fn wait_for_sync(
+        &self,
+        client: &Client,
+        stack: &str,
+        number: u64,
+    ) -> Result<FollowStatus> {
+        let client = &client.with_leader_wait(self.timeout.limit());
+        let selectors = vec![select_all(Kind::Stack)];
+        let mut watch = Watch::new(WatchRequest { selectors, ..WatchRequest::default() });
+        let mut shown_commit = String::new();
+        loop {
+            let request = GetStackRequest { stack: stack.to_owned(), revision: 0 };
+            let follow = call!(client, get_stack, request)?.follow;
+            let follow = follow.filter(|follow| follow.requests >= number);
+            let status = follow.and_then(|follow| follow.status);
+            let status = status.with_context(|| format!("stack {stack} is no longer followed"))?;
+            match status.state() {
+                SyncState::Suspended => {
+                    bail!("stack {stack} was suspended: {}", status.suspend_reason)
+                }
+                SyncState::Syncing if !self.quiet && shown_commit != status.syncing_commit => {
+                    shown_commit = status.syncing_commit;
+                    output::line(format_args!("Syncing commit {}", short_commit(&shown_commit)))?;
+                }
+                SyncState::Pending | SyncState::Syncing => {}
+                _ if status.completed_requests >= number => return Ok(status),
+                _ => {}
+            }
+            if let Ok(Err(_)) = timeout(REFRESH_INTERVAL, watch.next(client)).await {
+                sleep(REFRESH_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Prints the result of a successful sync, or returns its error.
+fn report(stack: &str, status: &FollowStatus) -> Result<()> {
+    if let Some(problem) = status.problem() {
+        let next = match status.state() {
+            SyncState::Failed => "the next commit is deployed",
+            _ => "the sync is retried",
+        };
+        bail!(
+            "stack {stack}: {problem}\nThe stack is still followed, and {next} automatically. To \
+             stop, run 'swarmctl stack unfollow {stack}'"
+        );
+    }
+    let (commit, revision) = (short_commit(&status.applied_commit), status.applied_revision);
+    Ok(output::line(format_args!("The stack is at commit {commit}, revision {revision}"))?)
+}
