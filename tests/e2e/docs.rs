@@ -167,7 +167,9 @@ fn remote_guide_commands_succeed() {
 
 #[test]
 fn monitoring_guide_commands_succeed() {
-    run_page("docs/guide/monitoring.md", &Cluster::with_busybox(1, 1));
+    let cluster = Cluster::with_busybox(1, 1);
+    run_page("docs/guide/monitoring.md", &cluster);
+    run_page("docs/guide/notifications.md", &cluster);
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod addresses;
 mod ansible;
 mod attachments;
+mod auto_update;
 mod autoscale;
 mod bad_input;
 mod budgets;
@@ -59,6 +60,7 @@ mod mesh;
 mod monitoring;
 mod network;
 mod network_connect;
+mod notifications;
 mod package;
 mod parity;
 mod placement;

@@ -1,9 +1,6 @@
 //! Automatic image updates. The leader polls the registry of each service that has a policy, and updates the service as
 //! `service update --image` would, so its update and rollback settings apply. A check that finds nothing writes nothing.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,6 @@
 
 mod delivery;
 mod incident;
-#[cfg(test)]
-mod tests;
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -16,6 +16,7 @@ mod feature_gates;
 mod image_access;
 mod networks;
 mod nodes;
+mod notifications;
 mod operators;
 mod placement;
 mod requests;

@@ -106,6 +106,16 @@ impl Collector {
     }
 
     fn add_stack(&mut self, stack: &Stack) {
+        if let Some(status) = stack.follow.as_ref().and_then(|follow| follow.status.as_ref()) {
+            if let Some(SyncError { commit, message, .. }) = &status.failure {
+                let message = format!("failed to deploy commit {commit:.12}: {message}");
+                self.add(EventType::DeployFailed, stack, commit, message);
+            }
+            if let Some(outage) = &status.outage {
+                let message = format!("failed to sync, retrying: {}", outage.message);
+                self.add(EventType::DeployFailed, stack, "", message);
+            }
+        }
         for revision in stack.revisions.iter().filter(|revision| revision.restored > 0) {
             let message =
                 format!("rolled back to revision {} by {}", revision.restored, revision.author);

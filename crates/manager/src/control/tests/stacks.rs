@@ -1,6 +1,7 @@
 //! Stack deployment: planning, atomicity, networks, adoption and removal.
 
 mod authorization;
+mod auto_update;
 mod revisions;
 mod uploads;
 

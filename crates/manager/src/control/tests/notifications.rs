@@ -1,0 +1,135 @@
+//! Notification targets: detection, queuing and delivery to a fake receiver.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::*;
+use crate::job_runner;
+use crate::notify::{self, Delivery, MAX_PENDING, SendError, WebhookSender};
+
+/// Time after which every retry has been attempted. The clock of these tests is paused.
+const SETTLE: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+struct FakeReceiver {
+    failure: Mutex<Option<SendError>>,
+    attempts: Mutex<Vec<Notification>>,
+}
+
+#[tonic::async_trait]
+impl WebhookSender for FakeReceiver {
+    async fn send(&self, _: &NotificationTarget, sent: &Notification) -> Result<(), SendError> {
+        self.attempts.lock().push(sent.clone());
+        self.failure.lock().clone().map_or(Ok(()), Err)
+    }
+}
+
+impl FakeReceiver {
+    fn take_names(&self) -> Vec<String> {
+        self.attempts.lock().drain(..).map(|notification| notification.name).collect()
+    }
+}
+
+/// Runs the leader's components until the result is dropped.
+fn lead(context: &ControlContext, receiver: &Arc<FakeReceiver>) -> JoinSet<()> {
+    let (store, clock) = (context.store.clone(), context.clock.clone());
+    let delivery =
+        Delivery { store: store.clone(), clock: clock.clone(), sender: receiver.clone() };
+    let mut tasks = JoinSet::new();
+    tasks.spawn(async move {
+        let _ = tokio::join!(job_runner::run(&store, &delivery), notify::detect(&store, &clock));
+    });
+    tasks
+}
+
+async fn create_target(context: &ControlContext, events: &[EventType]) {
+    let url = "https://chat.example/token".into();
+    let request = CreateNotificationTargetRequest {
+        name: "ops".into(),
+        endpoint: Some(WebhookEndpoint { url, ..Default::default() }),
+        events: events.iter().map(|event| (*event).into()).collect(),
+        ..Default::default()
+    };
+    notification::create(context, request).await.unwrap();
+}
+
+async fn target(context: &ControlContext) -> NotificationTarget {
+    let request = ListNotificationTargetsRequest {};
+    notification::list(context, request).await.unwrap().targets.remove(0)
+}
+
+async fn set_node(context: &ControlContext, id: &str, state: NodeState) {
+    let status = Some(NodeStatus { state: state.into(), ..Default::default() });
+    let write = |tx: &mut Transaction| match tx.view().get::<Node>(id).cloned() {
+        Some(node) => tx.update(Node { status: status.clone(), ..node }),
+        None => tx.create(Node { id: id.into(), status: status.clone(), ..Default::default() }),
+    };
+    context.store.transact(0, write).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_incident_is_sent_once_across_leader_changes() {
+    let (context, receiver) = (test_context().await, Arc::<FakeReceiver>::default());
+    set_node(&context, "old", NodeState::NodeDown).await;
+    create_target(&context, &[]).await;
+    assert_eq!(target(&context).await.endpoint, None);
+    // The incident begins while no leader is running.
+    set_node(&context, "w1", NodeState::NodeDown).await;
+    for expected in [&["w1"][..], &[]] {
+        let _leader = lead(&context, &receiver);
+        sleep(SETTLE).await;
+        assert_eq!(receiver.take_names(), expected);
+    }
+    let _leader = lead(&context, &receiver);
+    for state in [NodeState::NodeReady, NodeState::NodeDown] {
+        set_node(&context, "w1", state).await;
+        sleep(SETTLE).await;
+    }
+    assert_eq!(receiver.take_names(), ["w1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_is_retried_with_backoff_and_rejection_is_not() {
+    let (context, receiver) = (test_context().await, Arc::<FakeReceiver>::default());
+    create_target(&context, &[EventType::NodeDown]).await;
+    *receiver.failure.lock() = Some(SendError::Unavailable("connection refused".into()));
+    let _leader = lead(&context, &receiver);
+    set_node(&context, "w1", NodeState::NodeDown).await;
+    sleep(SETTLE).await;
+    assert_eq!(receiver.take_names().len(), 10);
+    assert_eq!(notify::findings(&context.store.view()).len(), 1);
+    let request = TestNotificationTargetRequest { target: "ops".into() };
+    let error = notification::test(&context, request).await.unwrap_err();
+    assert_eq!(error.to_string(), "failed to notify ops: connection refused");
+
+    for index in 0..MAX_PENDING {
+        set_node(&context, &format!("n{index}"), NodeState::NodeDown).await;
+    }
+    sleep(SETTLE).await;
+    let full = target(&context).await;
+    assert_eq!((full.pending.len(), full.dropped), (MAX_PENDING, 1));
+    receiver.take_names();
+    *receiver.failure.lock() = Some(SendError::Rejected("400".into()));
+    sleep(SETTLE).await;
+    assert_eq!(receiver.take_names().len(), MAX_PENDING);
+    assert!(target(&context).await.pending.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_selected_events_are_sent() {
+    let (context, receiver) = (test_context().await, Arc::<FakeReceiver>::default());
+    create_target(&context, &[EventType::BackupFailed]).await;
+    let _leader = lead(&context, &receiver);
+    set_node(&context, "w1", NodeState::NodeDown).await;
+    let backup = Some(BackupStatus { error: "no space\nleft".into(), ..Default::default() });
+    let volume =
+        Volume { id: "v".into(), annotations: annotations("db"), backup, ..Default::default() };
+    context.store.transact(0, |tx| tx.create(volume.clone())).await.unwrap();
+    sleep(SETTLE).await;
+    let summaries: Vec<String> =
+        receiver.attempts.lock().iter().map(Notification::summary).collect();
+    assert_eq!(summaries, ["volume db: the backup failed: no space\\nleft"]);
+}

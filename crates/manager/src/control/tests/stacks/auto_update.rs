@@ -1,0 +1,152 @@
+//! Automatic image updates of a stack's service, against a fake registry.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::*;
+use crate::audit::Recorder;
+use crate::auto_update::{ImageQuery, ImageRegistry, ImageUpdater, findings};
+use crate::job_runner::Job;
+
+/// Maps each tag to the digit that makes up its digest.
+#[derive(Default)]
+struct FakeRegistry(Mutex<BTreeMap<String, char>>);
+
+#[tonic::async_trait]
+impl ImageRegistry for FakeRegistry {
+    async fn list_tags(&self, _: &ImageQuery) -> Result<Vec<String>, String> {
+        Ok(self.0.lock().keys().cloned().collect())
+    }
+
+    async fn digest(&self, image: &ImageQuery) -> Result<String, String> {
+        let digit = self.0.lock().get(image.reference.tag.as_ref().unwrap()).copied();
+        digit.map(digest).ok_or_else(|| "manifest unknown".into())
+    }
+
+    async fn platforms(&self, _: &ImageQuery) -> Result<Vec<Platform>, String> {
+        Ok(vec![Platform { os: "linux".into(), architecture: "arm64".into() }])
+    }
+}
+
+fn digest(digit: char) -> String {
+    format!("sha256:{}", digit.to_string().repeat(64))
+}
+
+fn pinned(tag: &str, digit: char) -> String {
+    format!("app:{tag}@{}", digest(digit))
+}
+
+fn following(policy: &str, image: String) -> StackSpec {
+    shop_with(|stack| {
+        web(stack).auto_update = Some(AutoUpdate::parse(policy).unwrap());
+        container(web(stack)).image = image;
+    })
+}
+
+fn current_image(context: &ControlContext) -> String {
+    container(&mut stored::<Service>(context, "shop_web").spec.unwrap()).image.clone()
+}
+
+/// Runs one check against a registry with these tags, and returns the resulting image.
+async fn check(context: &ControlContext, tags: &[(&str, char)]) -> String {
+    let tags = tags.iter().map(|(tag, digit)| ((*tag).to_owned(), *digit)).collect();
+    let updater = ImageUpdater {
+        store: context.store.clone(),
+        clock: context.clock.clone(),
+        registry: Arc::new(FakeRegistry(Mutex::new(tags))),
+        recorder: Recorder::default(),
+        node_id: String::new(),
+    };
+    for (id, input) in ImageUpdater::inputs(&context.store.view()) {
+        updater.run(&id, input, 0).await;
+    }
+    current_image(context)
+}
+
+/// Rolls the service back and marks the rollback as completed, as the reconciler would.
+async fn roll_back_service(context: &ControlContext) {
+    let web = stored::<Service>(context, "shop_web");
+    let request = UpdateServiceRequest { rollback: true, ..update_request(&web, spec("shop_web")) };
+    service::update(context, request).await.unwrap();
+    let mut web = stored::<Service>(context, "shop_web");
+    web.update_status.as_mut().unwrap().set_state(UpdateState::RollbackCompleted);
+    context.store.transact(0, |tx| tx.update(web.clone())).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn update_is_not_drift_and_survives_deployments() {
+    let context = test_context().await;
+    deploy(&context, following("^1", pinned("1.0.0", 'a'))).await.unwrap();
+    let version = context.store.view().version();
+    assert_eq!(check(&context, &[("1.0.0", 'a'), ("2.0.0", 'f')]).await, pinned("1.0.0", 'a'));
+    assert_eq!(context.store.view().version(), version, "an unchanged check writes nothing");
+
+    assert_eq!(check(&context, &[("1.1.0", 'b')]).await, pinned("1.1.0", 'b'));
+    assert_eq!(check(&context, &[("1.2.0", 'c')]).await, pinned("1.2.0", 'c'));
+    assert!(!get(&context).await.modified);
+    let result = deploy(&context, following("^1", pinned("1.0.0", 'd'))).await.unwrap();
+    assert_eq!((result.revision, current_image(&context)), (1, pinned("1.2.0", 'c')));
+
+    deploy(&context, following("~1.0", pinned("1.0.0", 'a'))).await.unwrap();
+    assert_eq!(current_image(&context), pinned("1.0.0", 'a'), "a new range starts over");
+}
+
+#[tokio::test(start_paused = true)]
+async fn rolled_back_image_is_skipped_until_the_tag_moves() {
+    let context = test_context().await;
+    deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
+    assert_eq!(check(&context, &[("1", 'b')]).await, pinned("1", 'b'));
+    roll_back_service(&context).await;
+    assert_eq!(check(&context, &[("1", 'b')]).await, pinned("1", 'a'));
+    deploy(&context, following("digest", pinned("1", 'b'))).await.unwrap();
+    assert_eq!(current_image(&context), pinned("1", 'a'));
+    assert_eq!(check(&context, &[("1", 'c')]).await, pinned("1", 'c'));
+
+    // Rollbacks of deployments count too.
+    deploy(&context, following("digest", pinned("1", 'd'))).await.unwrap();
+    assert_eq!(current_image(&context), pinned("1", 'd'));
+    roll_back(&context, 0).await.unwrap();
+    let restored = current_image(&context);
+    assert_ne!(restored, pinned("1", 'd'));
+    assert_eq!(check(&context, &[("1", 'd')]).await, restored);
+    assert!(!get(&context).await.modified);
+    deploy(&context, following("digest", pinned("1", 'e'))).await.unwrap();
+    roll_back_service(&context).await;
+    assert_eq!(check(&context, &[("1", 'e')]).await, restored);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_check_is_reported_until_one_succeeds() {
+    let context = test_context().await;
+    deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
+    assert_eq!(check(&context, &[]).await, pinned("1", 'a'));
+    assert!(findings(&context.store.view())[0].problem.ends_with("manifest unknown"));
+    check(&context, &[("1", 'a')]).await;
+    assert!(findings(&context.store.view()).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn operator_restrictions_apply_to_the_new_image() {
+    let context = test_context().await;
+    deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
+    let mut web = stored::<Service>(&context, "shop_web");
+    web.image_access.insert(pinned("1", 'a'), ImageAccess::Registry.into());
+    context.store.transact(0, |tx| tx.update(web.clone())).await.unwrap();
+    let image = check(&context, &[("1", 'b')]).await;
+    let access = stored::<Service>(&context, "shop_web").image_access[&image];
+    assert_eq!(access, i32::from(ImageAccess::Registry));
+}
+
+#[tokio::test]
+async fn rejects_images_that_cannot_be_followed() {
+    let context = test_context().await;
+    for (policy, image, expected) in [
+        ("^1", "app".to_owned(), "requires an image tag such as 1.2.3"),
+        ("digest", format!("app@{}", digest('a')), "requires an image with a tag"),
+    ] {
+        let error = deploy(&context, following(policy, image)).await.unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
