@@ -22,7 +22,8 @@ fn follows_range_and_rolls_back_broken_version() {
     let push = |tag: &str, command: &str| {
         let image = format!("127.0.0.1:5000/app:{tag}");
         shell(&format!(
-            "printf 'FROM busybox\\nENV V={tag}\\nCMD {command}\\n' | swarmctl build -q -t {image} - \
+            "printf 'FROM busybox\\nENV V={tag}\\nCMD {command}\\n' \
+             | swarmctl build -q -t {image} - \
              && swarmctl push {image} && swarmctl image rm {image}"
         ))
     };

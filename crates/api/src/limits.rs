@@ -4,6 +4,8 @@ use std::ops::RangeInclusive;
 
 /// Maximum number of notification targets.
 pub const MAX_NOTIFICATION_TARGETS: usize = 16;
+/// Maximum number of undelivered notifications per target.
+pub const MAX_PENDING_NOTIFICATIONS: usize = 100;
 /// Maximum encoded size of an object's spec, including its labels and data, in bytes.
 pub const MAX_OBJECT_BYTES: usize = 1 << 20;
 /// Maximum encoded size of a stack spec in bytes. A deployment is one Raft transaction, which is limited to 4 MiB. Secret

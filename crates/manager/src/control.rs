@@ -25,6 +25,7 @@ mod dry_run;
 mod filter;
 pub(crate) mod image_authorization;
 mod in_use;
+pub(crate) mod incident;
 pub mod metrics;
 mod network;
 mod node;
@@ -42,7 +43,7 @@ pub(crate) mod snapshot;
 mod sops;
 mod stack;
 mod stack_quota;
-pub(crate) mod status;
+mod status;
 mod task;
 #[cfg(test)]
 mod tests;

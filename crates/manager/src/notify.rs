@@ -2,11 +2,11 @@
 //! them in order. Queues are replicated, so delivery is at least once across leader changes. See docs/adr/0079.
 
 mod delivery;
-mod incident;
 
 use std::convert::Infallible;
 use std::time::Duration;
 
+use swarm_api::limits::MAX_PENDING_NOTIFICATIONS;
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::{Finding, Notification, NotificationTarget, id};
@@ -16,13 +16,11 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use delivery::Delivery;
 pub use delivery::{SendError, WebhookSender};
-pub(crate) use incident::{Incidents, find as find_incidents};
 
 use crate::changes::{affects, wait_for_change};
 use crate::clock::Clock;
+use crate::control::incident::{self, Incidents};
 
-/// Maximum number of undelivered notifications per target.
-pub(crate) const MAX_PENDING: usize = 100;
 /// Minimum interval between scans, which coalesces bursts of changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum pause after a scan.
@@ -44,7 +42,7 @@ pub(crate) async fn detect(store: &Store, clock: &Clock) -> Result<Infallible, J
         }
         let started = Instant::now();
         let version = view.version();
-        let incidents = tokio::task::spawn_blocking(move || find_incidents(&view)).await?;
+        let incidents = tokio::task::spawn_blocking(move || incident::find(&view)).await?;
         let pause = MIN_INTERVAL.max(started.elapsed() * IDLE_RATIO).min(MAX_INTERVAL);
         let result = store_incidents(store, &incidents, version, clock.now_nanos()).await;
         sleep(pause).await;
@@ -89,7 +87,7 @@ fn enqueue(
             target.pending.push(Notification { id, created_at, ..incident.clone() });
         }
     }
-    let excess = target.pending.len().saturating_sub(MAX_PENDING);
+    let excess = target.pending.len().saturating_sub(MAX_PENDING_NOTIFICATIONS);
     target.pending.drain(..excess);
     target.dropped += excess as u64;
     target.known_incidents = incidents.keys().copied().collect();

@@ -1,17 +1,16 @@
-//! Notification target handlers. [`crate::notify`] fills and delivers the queues.
+//! Notification target handlers. The `notify` module fills and delivers the queues.
 
 use std::time::Duration;
 
-use swarm_api::limits::MAX_NOTIFICATION_TARGETS;
+use swarm_api::limits::{MAX_NOTIFICATION_TARGETS, MAX_PENDING_NOTIFICATIONS};
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Action, Subscription};
 
 use super::context::ControlContext;
-use super::redact;
+use super::{incident, redact};
 use crate::error::ApiError;
 use crate::feature_gate::require_support;
-use crate::notify::{MAX_PENDING, find_incidents};
 
 /// Time allowed for a test, which may have to wait for one delivery in progress.
 const TEST_TIMEOUT: Duration = Duration::from_secs(25);
@@ -23,7 +22,7 @@ pub(super) async fn create(
     let mut target = new_target(context.nth_new_id(0), request)?;
     // Incidents that began before the target existed are not sent.
     let view = context.view().await?;
-    let incidents = tokio::task::spawn_blocking(move || find_incidents(&view)).await;
+    let incidents = tokio::task::spawn_blocking(move || incident::find(&view)).await;
     let incidents = incidents.map_err(|error| ApiError::Internal(error.to_string()))?;
     target.known_incidents = incidents.into_keys().collect();
     let name = target.name();
@@ -99,7 +98,7 @@ pub(super) async fn test(
     let (id, mut commits) = (id::random_id(), context.store.subscribe());
     let commit = context.write(|tx| {
         let mut target = tx.view().resolve::<NotificationTarget>(&request.target)?.clone();
-        if target.pending.len() > MAX_PENDING {
+        if target.pending.len() > MAX_PENDING_NOTIFICATIONS {
             return Err(ApiError::Conflict("another test is in progress".into()));
         }
         let notification = Notification {

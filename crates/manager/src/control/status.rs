@@ -18,7 +18,7 @@ use crate::reconcile;
 const MAX_ERRORS: usize = 8;
 
 /// Computes the status of a service. The cost is proportional to its number of tasks.
-pub(crate) fn service_status(view: &View, service: &Service) -> ServiceStatus {
+pub(super) fn service_status(view: &View, service: &Service) -> ServiceStatus {
     let counts = task_counts(view, service);
     ServiceStatus {
         counts: Some(counts),

@@ -33,7 +33,9 @@ impl Manager {
                         () = term_ended.cancelled() => {}
                         never = job_runner::run(&store, &updater) => match never {},
                         never = job_runner::run(&store, &delivery) => match never {},
-                        Err(error) = notify::detect(&store, &clock) => return Err(error.to_string()),
+                        Err(error) = notify::detect(&store, &clock) => {
+                            return Err(error.to_string());
+                        }
                     }
                 }
                 if leader_state.changed().await.is_err() {

@@ -18,7 +18,10 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("age", &["swarm-sops"]),
     ("libcontainer", &["swarm-engine"]),
     ("libcgroups", &["swarm-engine"]),
-    ("reqwest", &["swarm-image", "swarm-builder", "swarm-engine", "swarm-log-forwarder"]),
+    (
+        "reqwest",
+        &["swarm-image", "swarm-builder", "swarm-engine", "swarm-log-forwarder", "swarm-node"],
+    ),
     ("hickory-*", &["swarm-dns", "swarm-fuzz"]),
     ("rcgen", &["swarm-ca", "swarm-log-forwarder", "swarm-tests"]),
     ("ratatui", &["swarm-tui"]),

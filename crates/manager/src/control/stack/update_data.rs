@@ -195,6 +195,7 @@ fn record(
             && !latest.file_ids().any(|id| stale.contains(id));
         let previous = stored.and_then(|stored| stored.revisions.last()).filter(|_| matches_commit);
         let origin = Origin {
+            restored: 0,
             commit: previous.map(|revision| revision.commit.clone()).unwrap_or_default(),
             action: action.clone(),
             sources: latest.sources.clone(),

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::job_runner;
-use crate::notify::{self, Delivery, MAX_PENDING, SendError, WebhookSender};
+use crate::notify::{self, Delivery, SendError, WebhookSender};
 
 /// Time after which every retry has been attempted. The clock of these tests is paused.
 const SETTLE: Duration = Duration::from_secs(600);
@@ -105,16 +105,16 @@ async fn outage_is_retried_with_backoff_and_rejection_is_not() {
     let error = notification::test(&context, request).await.unwrap_err();
     assert_eq!(error.to_string(), "failed to notify ops: connection refused");
 
-    for index in 0..MAX_PENDING {
+    for index in 0..limits::MAX_PENDING_NOTIFICATIONS {
         set_node(&context, &format!("n{index}"), NodeState::NodeDown).await;
     }
     sleep(SETTLE).await;
     let full = target(&context).await;
-    assert_eq!((full.pending.len(), full.dropped), (MAX_PENDING, 1));
+    assert_eq!((full.pending.len(), full.dropped), (limits::MAX_PENDING_NOTIFICATIONS, 1));
     receiver.take_names();
     *receiver.failure.lock() = Some(SendError::Rejected("400".into()));
     sleep(SETTLE).await;
-    assert_eq!(receiver.take_names().len(), MAX_PENDING);
+    assert_eq!(receiver.take_names().len(), limits::MAX_PENDING_NOTIFICATIONS);
     assert!(target(&context).await.pending.is_empty());
 }
 

@@ -10,7 +10,7 @@ use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_api::*;
 use swarm_raft_store::{Change, View};
 
-use crate::control::status::service_status;
+use super::status::service_status;
 
 /// Maximum number of concurrent incidents. Each takes 8 bytes in every target.
 const MAX_INCIDENTS: usize = 10_000;
