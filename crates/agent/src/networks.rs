@@ -8,6 +8,7 @@ pub mod connections;
 pub(crate) mod dns;
 pub mod drain;
 pub(crate) mod host_network;
+pub mod interface;
 pub mod plan;
 mod refcount;
 mod repair;
@@ -80,6 +81,8 @@ struct Shared {
 pub struct SandboxSpec {
     /// Network IDs with the task's address in each network, or `None` if this node allocates it.
     pub attachments: Vec<(String, Option<Ipv4Addr>)>,
+    /// Interface settings by network ID.
+    pub interfaces: BTreeMap<String, swarm_api::InterfaceConfig>,
     /// The container's private user namespace, which owns the sandbox.
     pub userns: Option<UsernsConfig>,
     /// The kind of address that the task needs on the `bridge` network, if any.

@@ -50,14 +50,11 @@ pub enum CgroupError {
     #[error("block I/O limits can be set for at most {MAX_BLKIO_DEVICES} devices")]
     TooManyDevices,
     /// The swap limit is set without a memory limit.
-    #[error("memswap_limit requires a memory limit")]
+    #[error("a swap limit requires a memory limit")]
     SwapWithoutMemory,
-    /// The swap limit is below the memory limit.
-    #[error(
-        "memswap_limit includes the memory, so it must be at least the memory limit, or -1 for \
-         unlimited swap"
-    )]
-    SwapBelowMemory,
+    /// The swap limit is below -1.
+    #[error("the swap limit must not be negative, except -1 for unlimited swap")]
+    NegativeSwap,
     /// The CPU time per period is less than the kernel's minimum.
     #[error("the CPU quota must be at least 1ms per period: increase the CPU limit or cpu_period")]
     QuotaTooSmall,
@@ -84,10 +81,9 @@ impl CgroupOptions {
     /// Validates the options together with the task's resource limits.
     pub fn check(&self, limits: &Resources) -> Result<(), CgroupError> {
         check_range("mem_swappiness", self.memory_swappiness().into(), SWAPPINESS)?;
-        match self.memory_swap_bytes {
-            0 | -1 => {}
-            _ if limits.memory_bytes <= 0 => return Err(CgroupError::SwapWithoutMemory),
-            swap if swap < limits.memory_bytes => return Err(CgroupError::SwapBelowMemory),
+        match self.swap_bytes {
+            Some(..-1) => return Err(CgroupError::NegativeSwap),
+            Some(0..) if limits.memory_bytes <= 0 => return Err(CgroupError::SwapWithoutMemory),
             _ => {}
         }
         self.check_cpu(limits)?;
@@ -196,9 +192,9 @@ mod tests {
             options.check(&limits).map_or_else(|error| error.to_string(), |()| String::new())
         };
         assert_eq!(check(|o| o.cpuset_cpus = "0-3,8".into()), "");
-        assert_eq!(check(|o| o.memory_swap_bytes = -1), "");
+        assert_eq!(check(|o| o.swap_bytes = Some(-1)), "");
         assert_eq!(check(|o| o.cpu_shares = 1), "cpu_shares must be from 2 to 262144, not 1");
-        assert!(check(|o| o.memory_swap_bytes = 1 << 20).contains("at least the memory limit"));
+        assert!(check(|o| o.swap_bytes = Some(-2)).contains("must not be negative"));
         assert!(check(|o| o.memory_swappiness = Some(101)).contains("from 0 to 100"));
         assert!(check(|o| o.cpu_period = 1_000).contains("at least 1ms"));
         assert!(check(|o| o.cpu_rt_runtime = 2_000_000).contains("must not exceed"));

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::peer_client::PeerClient;
-use swarm_api::{FindImageRequest, ImageAccess, PeerAssignment, RegistryAuth, Task, stack};
+use swarm_api::{
+    ContainerSpec, FindImageRequest, ImageAccess, PeerAssignment, PullPolicy, RegistryAuth, Task,
+    stack,
+};
 use swarm_ca::Credentials;
 use swarm_image::{Image, ImageError, ImageStore, PullOptions, Restriction};
 use tokio::sync::watch;
@@ -62,6 +65,8 @@ pub enum FetchError {
          'swarmctl client create --image' and --with-registry-auth)"
     )]
     Restricted { registry_error: ImageError },
+    #[error("no reachable node has the image {0}, and the pull policy is never")]
+    PullDisabled(String),
     #[error(transparent)]
     Store(#[from] ImageError),
 }
@@ -120,13 +125,57 @@ impl Fetcher {
         let stack = stack::namespace(task.service_annotations.as_ref());
         let restriction = restriction::from_access(access, stack);
         let request = ImageRequest { reference, task_id: &task.id, restriction };
-        let image = self.get_or_fetch(&request, auth, progress).await?;
+        let policy = task.container().map(ContainerSpec::pull_policy).unwrap_or_default();
+        let image = match policy {
+            PullPolicy::Always if !reference.contains('@') => {
+                self.refresh(&request, auth, progress).await?
+            }
+            PullPolicy::Always | PullPolicy::Missing => {
+                self.get_or_fetch(&request, auth, progress).await?
+            }
+            PullPolicy::Never => self.get_from_cluster(&request, progress).await?,
+        };
         if request.restriction.is_none() || reference.contains('@') {
             return Ok(reference.to_owned());
         }
         // Pin the digest, because a restricted fetch does not create the tag and an existing local tag with that name
         // may refer to another image.
         Ok(format!("{reference}@{}", image.digest))
+    }
+
+    /// Pulls the current image of a tag. Uses the local image if that fails, so that tasks restart during a registry outage.
+    async fn refresh(
+        &self,
+        request: &ImageRequest<'_>,
+        auth: Option<&RegistryAuth>,
+        progress: &watch::Sender<String>,
+    ) -> Result<Image, FetchError> {
+        let lock = self.lock_for(request.reference);
+        let _fetching = lock.lock().await;
+        match self.fetch(request, auth, progress).await {
+            Ok(image) => Ok(image),
+            Err(error) => {
+                tracing::warn!(task = request.task_id, %error, "failed to refresh image");
+                self.find_local(request).await?.ok_or(error)
+            }
+        }
+    }
+
+    /// Returns the local image, or copies it from another node.
+    async fn get_from_cluster(
+        &self,
+        request: &ImageRequest<'_>,
+        progress: &watch::Sender<String>,
+    ) -> Result<Image, FetchError> {
+        let lock = self.lock_for(request.reference);
+        let _fetching = lock.lock().await;
+        if let Some(image) = self.find_local(request).await? {
+            return Ok(image);
+        }
+        self.images.check_disk_space()?;
+        let progress = Progress::new(progress);
+        let fetched = self.fetch_from_peers(request, MinThroughput::SLOW, &progress).await;
+        fetched.ok_or_else(|| FetchError::PullDisabled(request.reference.to_owned()))
     }
 
     async fn get_or_fetch(
@@ -143,6 +192,16 @@ impl Fetcher {
         if let Some(image) = self.find_local(request).await? {
             return Ok(image);
         }
+        self.fetch(request, auth, progress).await
+    }
+
+    /// Fetches the image from its registry or from another node.
+    async fn fetch(
+        &self,
+        request: &ImageRequest<'_>,
+        auth: Option<&RegistryAuth>,
+        progress: &watch::Sender<String>,
+    ) -> Result<Image, FetchError> {
         self.images.check_disk_space()?;
         let progress = Progress::new(progress);
         let has_digest = request.reference.contains('@');

@@ -8,6 +8,7 @@ use swarm_api::{NetworkAssignment, NetworkAttachment, Task};
 use swarm_overlay_net::{Attachment, LanNetwork, LanOptions, NetError};
 use swarm_sandbox::{AddressRequest, InstanceSpec, SandboxError};
 
+use super::interface::configure;
 use super::{Networks, NetworksError, SandboxSpec, plan};
 
 /// A network that has no kernel state until a task is attached.
@@ -75,13 +76,14 @@ impl Networks {
             let is_instance = matches!(network, Some(OnDemandNetwork::Instance(_)))
                 || self.sandboxes().instance(id).is_some();
             let Some(address) = address.filter(|_| !is_instance) else {
-                attachments.push(self.attach_instance((id, network), task_id, *address).await?);
+                let attachment = self.attach_instance((id, network), task_id, *address).await?;
+                attachments.push(configure(attachment, spec.interfaces.get(id)));
                 continue;
             };
             // Earlier versions did not record the network's ID.
             let current = existing.iter().find(|a| a.network_id == *id);
             let current = current.or_else(|| existing.iter().find(|a| a.address == address));
-            let attachment = Attachment::new(id, address);
+            let attachment = configure(Attachment::new(id, address), spec.interfaces.get(id));
             match (current, network) {
                 _ if routed.contains(id) => attachments.push(attachment),
                 (Some(current), _) => attachments.push(current.clone()),

@@ -2,6 +2,7 @@
 //!
 //! Containers are looked up by name (`service.slot.taskid`), so every method can be repeated after a restart.
 
+mod access;
 mod create;
 mod device_volumes;
 mod docker_sockets;
@@ -9,6 +10,8 @@ mod error;
 mod files;
 mod hook;
 mod images;
+mod joined;
+mod resources;
 mod spec;
 mod start;
 mod userns;
@@ -37,6 +40,7 @@ use crate::describe::NodeInfo;
 use crate::images::fetch::Fetcher;
 use crate::networks::connections::ConnectionMonitor;
 use crate::networks::drain::DrainWaiter;
+use crate::networks::interface::interfaces;
 use crate::networks::plan;
 use crate::networks::{HostNetwork, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
@@ -90,6 +94,7 @@ impl Executor for NodeExecutor {
             host_ports: host.tcp_ports,
             host_udp_ports: host.udp_ports,
             firewall_blocks: host.firewall_blocks,
+            cdi_devices: access::cdi_devices(&self.0.engine).await,
             ..self.0.node_info.describe()
         }
     }
@@ -179,21 +184,15 @@ impl Controller for ContainerController {
                 std::future::pending::<()>().await;
             }
         };
-        let outcome = tokio::select! {
-            exit = engine.wait(&container.id) => Some(exit?),
-            () = unhealthy => None,
+        // Capture the reason first, because health checks fail once the container is stopping.
+        let reason = tokio::select! {
+            exit = engine.wait(&container.id) => return Ok(to_exit(&exit?)),
+            () = unhealthy => self.unhealthy_message(),
+            reason = self.joined_container_exit(&container) => reason,
         };
-        let exit = match outcome {
-            Some(exit) => exit,
-            None => {
-                // Capture the reason first, because health checks fail once the container is stopping.
-                let reason = self.unhealthy_message();
-                self.stop(&container).await?;
-                let mut exit = engine.wait(&container.id).await?;
-                exit.error = Some(reason);
-                exit
-            }
-        };
+        self.stop(&container).await?;
+        let mut exit = engine.wait(&container.id).await?;
+        exit.error = Some(reason);
         Ok(to_exit(&exit))
     }
 
@@ -312,7 +311,7 @@ impl ContainerController {
     }
 
     fn has_sandbox(&self) -> bool {
-        !matches!(self.first_network_target(), "host" | "none")
+        !matches!(self.first_network_target(), "host" | "none") && !self.joins_network()
     }
 
     fn first_network_target(&self) -> &str {
@@ -333,6 +332,7 @@ impl ContainerController {
     ) -> Result<Sandbox, CreateError> {
         let spec = SandboxSpec {
             attachments: self.attachments()?,
+            interfaces: self.task.spec.as_deref().map(interfaces).unwrap_or_default(),
             userns,
             bridge_address: self.bridge_address(),
             // Do not publish the ports before the container starts, because the previous task may still hold them.

@@ -11,7 +11,7 @@ pub(super) fn grants(task: &TaskSpec) -> Vec<Grant> {
         return Vec::new();
     };
     let CgroupOptions {
-        memory_swap_bytes: swap,
+        swap_bytes,
         memory_swappiness: _,
         oom_kill_disable,
         cpu_shares,
@@ -26,12 +26,11 @@ pub(super) fn grants(task: &TaskSpec) -> Vec<Grant> {
         blkio_devices,
     } = options;
     let limits = task.resources.as_ref().and_then(|resources| resources.limits.as_ref());
-    let default_swap = limits.map_or(0, |limits| limits.memory_bytes.saturating_mul(2));
+    let (swap, memory) = (swap_bytes.unwrap_or(0), limits.map_or(0, |limits| limits.memory_bytes));
     let weight = blkio_devices.iter().map(device_weight).fold(*blkio_weight, u32::max);
     let settings = [
-        (*swap < 0).then(|| "unlimited swap".to_owned()),
-        (*swap > default_swap)
-            .then(|| format!("memswap_limit {swap} (above twice the memory limit)")),
+        (swap < 0).then(|| "unlimited swap".to_owned()),
+        (swap > memory).then(|| format!("{swap} bytes of swap (above the memory limit)")),
         oom_kill_disable.then(|| "oom_kill_disable".to_owned()),
         (*cpu_shares > DEFAULT_CPU_SHARES)
             .then(|| format!("cpu_shares {cpu_shares} (above {DEFAULT_CPU_SHARES})")),
@@ -71,11 +70,11 @@ mod tests {
 
     #[test]
     fn only_values_above_the_defaults_need_a_grant() {
-        assert!(!needs_grant(|o| (o.cpu_shares, o.memory_swap_bytes) = (1024, 200)));
+        assert!(!needs_grant(|o| (o.cpu_shares, o.swap_bytes) = (1024, Some(100))));
         assert!(!needs_grant(|o| o.blkio_device("/dev/sda").read_bps = 1));
         assert!(needs_grant(|o| o.cpu_shares = 1025));
-        assert!(needs_grant(|o| o.memory_swap_bytes = 201));
-        assert!(needs_grant(|o| o.memory_swap_bytes = -1));
+        assert!(needs_grant(|o| o.swap_bytes = Some(101)));
+        assert!(needs_grant(|o| o.swap_bytes = Some(-1)));
         assert!(needs_grant(|o| o.oom_kill_disable = true));
         assert!(needs_grant(|o| o.cpu_rt_runtime = 1));
         assert!(needs_grant(|o| o.blkio_device("/dev/sda").weight = 501));

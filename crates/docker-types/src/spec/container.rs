@@ -79,7 +79,7 @@ objects! {
 
     /// The cgroup settings of a container. Docker services do not support these.
     pub struct CgroupOptions mirrors api::CgroupOptions {
-        memory_swap_bytes: i64 as "MemorySwap" [omitempty],
+        swap_bytes: Option<i64> [omitempty],
         memory_swappiness: Option<u32> [omitempty],
         oom_kill_disable: bool [omitempty],
         cpu_shares: u64 [omitempty],

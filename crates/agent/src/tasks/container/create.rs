@@ -10,7 +10,7 @@ use swarm_overlay_net::{IdMappings, UsernsConfig};
 
 use super::images::FetchedImages;
 use super::userns::{self, MountFacts, Selection};
-use super::{ContainerController, device_volumes, fatal, spec};
+use super::{ContainerController, access, device_volumes, fatal, resources, spec};
 use crate::tasks::controller::StepError;
 
 /// Error returned when a container cannot be created.
@@ -107,6 +107,12 @@ impl ContainerController {
         let host_gateway = host_gateway.map(|address| address.to_string());
         let node_address = host_gateway.as_ref().unwrap_or(&self.node.node_info.data_path_addr);
         spec.hosts = spec::parse_hosts(self.container_spec()?, node_address).map_err(fatal)?;
+        let host_access = self.container_spec()?.host_access.as_ref();
+        spec.cdi =
+            access::resolve_cdi_devices(&self.node.engine, host_access).await.map_err(fatal)?;
+        for setting in resources::discard_unsupported(&mut spec.resources) {
+            tracing::warn!(task = %self.task.id, setting, "the kernel does not support a setting");
+        }
         spec.volume_copies = crate::volumes::required_copies(&self.task.volumes);
         Ok(spec)
     }
@@ -119,6 +125,7 @@ impl ContainerController {
     ) -> Result<(), CreateError> {
         (spec.network, spec.users) = self.prepare_network(userns).await?;
         spec.address = self.hostname_address(&spec.network);
+        self.join_services(&mut spec).await?;
         let missing_volumes = self.missing_volumes(&spec).await;
         // Spawn a task so that cancellation cannot interrupt the creation.
         let creating = self.create_lock.clone().lock_owned().await;
@@ -172,6 +179,8 @@ impl ContainerController {
             }
             "host" => Ok((NetworkMode::Host, None)),
             "none" if !is_private => Ok((NetworkMode::None, None)),
+            // `join_services` sets the namespace.
+            _ if self.joins_network() => Ok((NetworkMode::None, None)),
             _ => {
                 let sandbox = self.ensure_sandbox(false, userns).await?;
                 // A user namespace cannot be added to a sandbox that a previous daemon created without one.

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use swarm_api::gpu::MissingDevice;
 use swarm_api::template::TemplateError;
 
 /// Error returned when a task spec cannot be converted to a container spec.
@@ -9,6 +10,8 @@ use swarm_api::template::TemplateError;
 pub enum SpecError {
     #[error(transparent)]
     Template(#[from] TemplateError),
+    #[error(transparent)]
+    Device(#[from] MissingDevice),
     /// A secret or config was not sent with the task. `kind` is `secret` or `config`.
     #[error("{kind} {name} is not available on this node")]
     MissingFile { kind: &'static str, name: String },

@@ -9,21 +9,23 @@ use swarm_api::mount::Type;
 use swarm_api::template::{Context, Expander, TemplateError};
 use swarm_api::time::to_std;
 use swarm_api::{
-    ContainerSpec, GenericResource, HealthConfig, LogDriver, Mount, ResourceRequirements,
-    SeccompOptions, TASK_LABEL, Task, host_access, hosts, name, seccomp_options,
+    ContainerSpec, GenericResource, HealthConfig, LogDriver, Mount, SeccompOptions, TASK_LABEL,
+    Task, hosts, name, seccomp_options,
 };
 use swarm_dns::resolv_conf::{DnsOverrides, ResolvConf};
 use swarm_engine::spec as engine;
 
+use super::access::to_engine_access;
 use super::error::SpecError;
 use super::files::FileBuilder;
 use super::hook::to_engine_hook;
+use super::resources::to_engine_resources;
 use crate::assignment::Assignments;
 use crate::networks::dns::dns_overrides;
 use crate::tasks::lease;
 use crate::tasks::shutdown_gate::DEPENDS_ON_LABEL;
 
-/// Builds the container spec for `task`. The caller must add the network and the hosts entries.
+/// Builds the container spec for `task`. The caller must add the network, the hosts entries and the CDI devices.
 pub fn container_spec(
     task: &Task,
     assignments: &Assignments,
@@ -39,23 +41,15 @@ pub fn container_spec(
     let env = env
         .chain(task.assigned_generic_resources.iter().map(|claim| Ok(generic_resource_env(claim))));
     let env: Vec<String> = env.collect::<Result<_, _>>()?;
+    let access = to_engine_access(&spec)?;
     let hostname = if spec.hostname.is_empty() {
-        uses_host_network(&task_spec).then(|| context.node_hostname.clone())
+        let is_host = uses_host_network(&task_spec) || access.uts == engine::Sharing::Host;
+        is_host.then(|| context.node_hostname.clone())
     } else {
         Some(expand_hostname(&spec.hostname, expander)?)
     };
-    let access = spec.host_access.clone().unwrap_or_default();
-    let (cdi_devices, devices): (Vec<_>, Vec<_>) =
-        access.devices.into_iter().partition(host_access::is_cdi_device);
-    let sharing_mode =
-        |shared| if shared { engine::Sharing::Host } else { engine::Sharing::Private };
     let secrets = FileBuilder { spec: &spec, assignments, expander, env: &env };
     Ok(engine::ContainerSpec {
-        privileged: access.privileged,
-        devices: devices.into_iter().map(to_engine_device).collect(),
-        cdi: cdi_devices.into_iter().map(|device| device.source).collect(),
-        pid: sharing_mode(access.pid),
-        ipc: sharing_mode(access.ipc),
         id_prefix: swarm_api::id::container_prefix(&task.id),
         name: task.full_name(),
         labels: labels(task, &spec, context),
@@ -69,13 +63,15 @@ pub fn container_spec(
         user: non_empty(&spec.user),
         groups: spec.groups.clone(),
         hostname,
+        domainname: non_empty(&spec.domainname),
+        annotations: spec.annotations.clone(),
         resolv_conf: resolv_conf(&spec, &task_spec, host_resolv_conf),
         mounts: spec
             .mounts
             .iter()
             .map(|m| to_engine_mount(m, expander))
             .collect::<Result<_, _>>()?,
-        resources: to_engine_resources(task_spec.resources.as_ref()),
+        resources: to_engine_resources(&task_spec),
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),
         ulimits: spec.ulimits.iter().map(to_engine_ulimit).collect(),
@@ -94,7 +90,7 @@ pub fn container_spec(
         seccomp: to_engine_seccomp(privileges.seccomp.as_ref()),
         apparmor: privileges.apparmor.and_then(|options| non_empty(&options.profile)),
         log_config: log_config(task_spec.log_driver.clone().unwrap_or_default()),
-        ..engine::ContainerSpec::default()
+        ..access
     })
 }
 
@@ -105,12 +101,6 @@ fn expand_hostname(template: &str, expander: &Expander<'_>) -> Result<String, Sp
         Ok(()) => Ok(name),
         Err(_) => Err(SpecError::Invalid { field: "hostname", value: name }),
     }
-}
-
-fn to_engine_device(to_engine_device: swarm_api::Device) -> engine::Device {
-    let swarm_api::Device { source, target, access } = to_engine_device;
-    let file = engine::DeviceFile::default();
-    engine::Device { source: source.into(), target: target.into(), access, file }
 }
 
 /// Returns `None` to use the image's entrypoint. A single empty string clears the entrypoint.
@@ -257,19 +247,6 @@ fn parse_propagation(text: &str) -> Result<engine::Propagation, SpecError> {
     let name = if text.is_empty() { "rprivate" } else { text };
     engine::Propagation::from_mount_option(name)
         .ok_or_else(|| SpecError::Invalid { field: "bind propagation", value: text.to_owned() })
-}
-
-fn to_engine_resources(requirements: Option<&ResourceRequirements>) -> engine::Resources {
-    let limits = requirements.and_then(|r| r.limits.clone()).unwrap_or_default();
-    let reserved = requirements.and_then(|r| r.reservations.clone()).unwrap_or_default();
-    let positive = |value: i64| u64::try_from(value).ok().filter(|v| *v > 0);
-    engine::Resources {
-        nano_cpus: positive(limits.nano_cpus),
-        memory: positive(limits.memory_bytes),
-        memory_reservation: positive(reserved.memory_bytes),
-        pids: Some(limits.pids).filter(|p| *p > 0),
-        ..engine::Resources::default()
-    }
 }
 
 fn to_engine_seccomp(options: Option<&SeccompOptions>) -> engine::Seccomp {

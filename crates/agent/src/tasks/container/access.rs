@@ -1,0 +1,59 @@
+//! Converts the host access of a task, and resolves its GPUs and CDI devices on this node.
+
+use swarm_api::{ContainerSpec, Device, HostAccess, IpcMode, host_access};
+use swarm_engine::{Engine, cdi, spec as engine};
+
+use super::error::SpecError;
+
+/// Returns an engine spec that has only the host access and namespace modes of `spec`. Performs no I/O.
+pub(super) fn to_engine_access(spec: &ContainerSpec) -> Result<engine::ContainerSpec, SpecError> {
+    let access = spec.host_access.clone().unwrap_or_default();
+    let sharing = |is_host| if is_host { engine::Sharing::Host } else { engine::Sharing::Private };
+    let devices = access.devices.into_iter().filter(|device| !host_access::is_cdi_device(device));
+    let rules = access.device_cgroup_rules.iter().map(|rule| to_engine_rule(rule));
+    Ok(engine::ContainerSpec {
+        privileged: access.privileged,
+        devices: devices.map(to_engine_device).collect(),
+        device_rules: rules.collect::<Result<_, _>>()?,
+        pid: sharing(access.pid),
+        ipc: sharing(access.ipc),
+        uts: sharing(access.uts),
+        cgroup: sharing(access.cgroupns),
+        cgroup_parent: access.cgroup_parent,
+        shm: match spec.ipc_mode() {
+            IpcMode::Private => engine::SharedMemory::Private,
+            IpcMode::Shareable => engine::SharedMemory::Shareable,
+            IpcMode::None => engine::SharedMemory::None,
+        },
+        ..engine::ContainerSpec::default()
+    })
+}
+
+fn to_engine_device(Device { source, target, access }: Device) -> engine::Device {
+    let file = engine::DeviceFile::default();
+    engine::Device { source: source.into(), target: target.into(), access, file }
+}
+
+fn to_engine_rule(text: &str) -> Result<engine::DeviceRule, SpecError> {
+    let invalid = |_| SpecError::Invalid { field: "device cgroup rule", value: text.to_owned() };
+    let host_access::DeviceRule { kind, major, minor, access } =
+        host_access::parse_device_rule(text).map_err(invalid)?;
+    Ok(engine::DeviceRule { kind, major, minor, access })
+}
+
+/// Returns the names of this node's CDI devices.
+pub(super) async fn cdi_devices(engine: &Engine) -> Vec<String> {
+    let dirs = engine.runtime_config().cdi_spec_dirs.clone();
+    tokio::task::spawn_blocking(move || cdi::device_names(&dirs)).await.unwrap_or_default()
+}
+
+/// Returns the names of the CDI devices and GPUs that `access` requests.
+pub(super) async fn resolve_cdi_devices(
+    engine: &Engine,
+    access: Option<&HostAccess>,
+) -> Result<Vec<String>, SpecError> {
+    let Some(access) = access.filter(|access| access.has_cdi_devices()) else {
+        return Ok(Vec::new());
+    };
+    Ok(access.resolve_cdi_devices(&cdi_devices(engine).await)?)
+}

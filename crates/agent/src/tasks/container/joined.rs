@@ -1,0 +1,104 @@
+//! Tasks that join the network, PID or IPC namespace of a task of another service (ADR 72). A process cannot be moved to
+//! another namespace, so such a task fails when the joined task exits, and its replacement joins the next one.
+
+use std::time::Duration;
+
+use futures::future::select_all;
+use swarm_api::{HostAccess, Task};
+use swarm_engine::spec::{ContainerSpec, NetworkMode, SharedMemory, Sharing};
+use swarm_engine::{ContainerState, Owner, Phase};
+
+use super::{ContainerController, fatal};
+use crate::tasks::controller::StepError;
+
+/// Label with the IDs of the joined containers, separated by commas. It lets a restarted daemon resume watching them.
+const JOINED_LABEL: &str = "com.docker.swarm.joined-containers";
+/// Interval between checks for a running container of the joined service.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl ContainerController {
+    fn joining_access(&self) -> Option<&HostAccess> {
+        let access = self.task.container()?.host_access.as_ref();
+        access.filter(|access| !access.joined_services().is_empty())
+    }
+
+    /// Returns whether the task uses the network namespace of another service, and therefore has no sandbox.
+    pub(super) fn joins_network(&self) -> bool {
+        self.joining_access().is_some_and(|access| !access.network_service.is_empty())
+    }
+
+    /// Waits for the joined services to run on this node, and sets their namespaces in `spec`.
+    pub(super) async fn join_services(&self, spec: &mut ContainerSpec) -> Result<(), StepError> {
+        let Some(access) = self.joining_access() else { return Ok(()) };
+        let mut ids = Vec::new();
+        for service in access.joined_services() {
+            let (other, pid) = self.wait_for_container(service).await?;
+            if service == access.network_service {
+                join_network(spec, &other, pid);
+            }
+            if service == access.pid_service {
+                spec.pid = Sharing::Other(format!("/proc/{pid}/ns/pid").into());
+            }
+            if service == access.ipc_service {
+                spec.shm = SharedMemory::Container(other.id.clone());
+            }
+            ids.push(other.id);
+        }
+        spec.labels.insert(JOINED_LABEL.into(), ids.join(","));
+        self.progress.send_replace(String::new());
+        Ok(())
+    }
+
+    /// Returns a running container of `service` and its PID. Fails if this node no longer has a task of the service.
+    async fn wait_for_container(&self, service: &str) -> Result<(ContainerState, i32), StepError> {
+        self.progress.send_replace(format!("waiting for a task of {service} to start"));
+        loop {
+            let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
+            let is_candidate = |task: &&Task| {
+                let name = task.service_annotations.as_ref().map_or("", |a| &a.name);
+                name == service && task.should_run() && !task.is_terminal()
+            };
+            let mut tasks: Vec<&Task> =
+                assignments.tasks.values().map(|task| &**task).filter(is_candidate).collect();
+            if tasks.is_empty() {
+                return Err(fatal(format!("service {service} no longer has a task on this node")));
+            }
+            // Pair the replicas by slot if several run on this node.
+            tasks.sort_by_key(|task| task.slot != self.task.slot);
+            if let Some(running) = tasks.into_iter().find_map(|task| self.running_container(task)) {
+                return Ok(running);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn running_container(&self, task: &Task) -> Option<(ContainerState, i32)> {
+        let container = self.node.engine.inspect(&task.full_name()).ok()?;
+        let is_running = container.owner() == Owner::Task && container.phase == Phase::Running;
+        let pid = container.pid.filter(|_| is_running)?;
+        Some((container, pid))
+    }
+
+    /// Resolves to the task's error when a container that `container` has joined exits. Never resolves for other tasks.
+    pub(super) async fn joined_container_exit(&self, container: &ContainerState) -> String {
+        let ids = container.labels().get(JOINED_LABEL).filter(|_| self.joining_access().is_some());
+        let Some(ids) = ids else { return std::future::pending().await };
+        // An error means that the container has already been removed.
+        let _ = select_all(ids.split(',').map(|id| Box::pin(self.node.engine.wait(id)))).await;
+        "the task whose namespaces this task shares has exited".to_owned()
+    }
+}
+
+/// As in Docker, a container that joins a network namespace also gets the hostname, hosts file and DNS configuration.
+fn join_network(spec: &mut ContainerSpec, other: &ContainerState, pid: i32) {
+    spec.network = match &other.plan().network {
+        NetworkMode::None => NetworkMode::Namespace(format!("/proc/{pid}/ns/net").into()),
+        network => network.clone(),
+    };
+    if spec.uts == Sharing::Private {
+        spec.hostname = Some(other.plan().hostname.clone());
+    }
+    spec.address = other.spec().address;
+    spec.hosts.clone_from(&other.spec().hosts);
+    spec.resolv_conf.clone_from(&other.spec().resolv_conf);
+}

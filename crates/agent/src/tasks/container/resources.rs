@@ -1,0 +1,98 @@
+//! Converts a task's resource limits and cgroup options to the engine's limits.
+
+use swarm_api::cgroup::nano_cpus_to_quota;
+use swarm_api::{BlockDeviceLimits, TaskSpec};
+use swarm_engine::cgroup;
+use swarm_engine::spec::{DeviceLimit, LimitKind, Resources};
+
+/// Returns the limits of the task's container. Performs no I/O.
+pub(super) fn to_engine_resources(task: &TaskSpec) -> Resources {
+    let requirements = task.resources.clone().unwrap_or_default();
+    let limits = requirements.limits.unwrap_or_default();
+    let reserved = requirements.reservations.unwrap_or_default();
+    let options = task.container.as_ref().and_then(|c| c.cgroup.clone()).unwrap_or_default();
+    let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
+    let non_zero = |value: u64| Some(value).filter(|value| *value > 0);
+    let non_empty = |list: String| Some(list).filter(|list| !list.is_empty());
+    let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    let (nano_cpus, cpu_period) = (positive(limits.nano_cpus), non_zero(options.cpu_period));
+    // The engine applies `nano_cpus` with the default period.
+    let quota = nano_cpus.zip(cpu_period).map(|(cpus, period)| nano_cpus_to_quota(cpus, period));
+    let with_memory =
+        |swap: i64| if swap < 0 { -1 } else { limits.memory_bytes.saturating_add(swap) };
+    Resources {
+        nano_cpus: nano_cpus.filter(|_| quota.is_none()),
+        cpu_quota: quota.map(signed),
+        cpu_period,
+        cpu_shares: non_zero(options.cpu_shares),
+        cpu_rt_runtime: non_zero(options.cpu_rt_runtime).map(signed),
+        cpu_rt_period: non_zero(options.cpu_rt_period),
+        cpuset_cpus: non_empty(options.cpuset_cpus),
+        cpuset_mems: non_empty(options.cpuset_mems),
+        memory: positive(limits.memory_bytes),
+        memory_reservation: positive(reserved.memory_bytes),
+        memory_swap: options.swap_bytes.map(with_memory),
+        swappiness: options.memory_swappiness.map(u64::from),
+        oom_kill_disable: options.oom_kill_disable,
+        pids: Some(limits.pids).filter(|pids| *pids > 0),
+        blkio_weight: u16::try_from(options.blkio_weight).ok().filter(|weight| *weight > 0),
+        block_io: options.blkio_devices.iter().flat_map(device_limits).collect(),
+    }
+}
+
+fn device_limits(device: &BlockDeviceLimits) -> Vec<DeviceLimit> {
+    let values = [
+        (LimitKind::Weight, u64::from(device.weight)),
+        (LimitKind::ReadBps, device.read_bps),
+        (LimitKind::WriteBps, device.write_bps),
+        (LimitKind::ReadIops, device.read_iops),
+        (LimitKind::WriteIops, device.write_iops),
+    ];
+    let limit = |(kind, value)| DeviceLimit { kind, path: device.path.clone().into(), value };
+    values.into_iter().filter(|(_, value)| *value > 0).map(limit).collect()
+}
+
+/// Removes the limits that this node's kernel does not support, as Docker does, and returns their names.
+pub(super) fn discard_unsupported(limits: &mut Resources) -> Vec<&'static str> {
+    let mut discarded = Vec::new();
+    if limits.swappiness.take_if(|_| !cgroup::supports_swappiness()).is_some() {
+        discarded.push("memory swappiness");
+    }
+    if limits.blkio_weight.take_if(|_| !cgroup::supports_io_weight()).is_some() {
+        discarded.push("block I/O weight");
+    }
+    if limits.oom_kill_disable && !cgroup::supports_oom_kill_disable() {
+        limits.oom_kill_disable = false;
+        discarded.push("disabling the OOM killer");
+    }
+    if limits.block_io.iter().any(|limit| !limit.kind.is_supported()) {
+        limits.block_io.retain(|limit| limit.kind.is_supported());
+        discarded.push("per-device block I/O settings");
+    }
+    discarded
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{ContainerSpec, ResourceRequirements};
+
+    use super::*;
+
+    #[test]
+    fn scales_the_quota_to_the_period_and_adds_swap_to_memory() {
+        let mut container = ContainerSpec::default();
+        container.edit_cgroup(|options| {
+            (options.cpu_period, options.swap_bytes) = (20_000, Some(0));
+            options.blkio_device("/dev/sda").write_iops = 7;
+        });
+        let limits =
+            swarm_api::Resources { nano_cpus: 500_000_000, memory_bytes: 64, ..Default::default() };
+        let resources = Some(ResourceRequirements { limits: Some(limits), reservations: None });
+        let task = TaskSpec { container: Some(container), resources, ..TaskSpec::default() };
+        let actual = to_engine_resources(&task);
+        assert_eq!((actual.nano_cpus, actual.cpu_quota), (None, Some(10_000)));
+        assert_eq!(actual.memory_swap, Some(64));
+        let limit = DeviceLimit { kind: LimitKind::WriteIops, path: "/dev/sda".into(), value: 7 };
+        assert_eq!(actual.block_io, [limit]);
+    }
+}
