@@ -43,8 +43,15 @@ impl DpkgRoot {
 }
 
 /// The installed binaries other than `swarmctl`.
-const DAEMON_BINARIES: [&str; 6] =
-    ["swarmd", "swarmd-dns", "swarmd-shim", "swarmd-sockets", "swarmd-volume", "swarmd-wireguard"];
+const DAEMON_BINARIES: [&str; 7] = [
+    "swarmd",
+    "swarmd-dns",
+    "swarmd-shim",
+    "swarmd-sockets",
+    "swarmd-stack",
+    "swarmd-volume",
+    "swarmd-wireguard",
+];
 
 /// Packages the binaries in `bin_dir` with as little compression as possible.
 fn build_packages(bin_dir: &Path, output: &Path, formats: &[&str]) {

@@ -10,6 +10,8 @@ use crate::limits::MAX_STACK_BYTES;
 
 /// Label that holds the stack name.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+/// Service label that records the image as specified in the Compose file.
+pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 /// Marks the service and secrets of the cluster registry, which are system objects.
 pub const REGISTRY_LABEL: &str = "swarm.registry";
 /// Name of the cluster registry's service and default volume. Its secrets are `registry.*`.

@@ -7,21 +7,26 @@
 //! - [`watch`], [`cache`]: the resumable change stream, and the cache of cluster objects that is built on it.
 //! - [`operation`]: updates that are retried on conflict, such as scale, restart, roll back and drain.
 //! - [`rollout`]: waiting for services to converge.
-//! - [`stack`]: stack deployment.
+//! - [`stack`], [`deploy`]: stack changes, and the pipeline that builds and pins the images of a deployment.
+//! - [`image`], [`build`], [`frontend`]: image resolution, transfers and builds, and their interface to the user.
 //! - [`volume`]: the state of volume operations.
 //! - [`doctor`]: cluster diagnostics.
 //! - [`engine`]: the Docker Engine API of any node.
 #![forbid(unsafe_code)]
 
+pub mod build;
 pub mod cache;
 mod call;
 pub mod config;
 mod connection;
+pub mod deploy;
 pub mod dial;
 pub mod doctor;
 pub mod endpoint;
 pub mod engine;
 mod error;
+pub mod frontend;
+pub mod image;
 pub mod operation;
 pub mod rollout;
 pub mod ssh;

@@ -2,14 +2,36 @@
 //! leaves either the old or the new stack. The caller converts Compose files to a spec.
 
 use aws_lc_rs::digest::{SHA256, digest};
+use swarm_api::object::Stored;
 use swarm_api::simulate_change_request::Change;
+use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_api::{
-    ApplyStackRequest, RollbackStackRequest, SimulateChangeRequest, SimulateChangeResponse,
-    StackResult, StackSpec, UploadStackFilesRequest,
+    ApplyStackRequest, Filters, ListServicesRequest, RollbackStackRequest, Service,
+    SimulateChangeRequest, SimulateChangeResponse, StackResult, StackSpec, UploadStackFilesRequest,
 };
 use tonic::Status;
 
 use crate::{CallError, Client, call};
+
+/// Returns a filter that matches the objects of `stack`.
+pub fn filter(stack: &str) -> Filters {
+    let labels = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
+    Filters { labels, ..Filters::default() }
+}
+
+/// Lists the services of `stack`, without their history.
+pub async fn list_services(client: &Client, stack: &str) -> Result<Vec<Service>, CallError> {
+    let request = ListServicesRequest {
+        filters: Some(filter(stack)),
+        omit_history: true,
+        ..ListServicesRequest::default()
+    };
+    let mut services = call!(client, list_services, request)?.services;
+    services.retain(|service| {
+        service.labels().and_then(|labels| labels.get(NAMESPACE_LABEL)).is_some_and(|s| s == stack)
+    });
+    Ok(services)
+}
 
 /// A change to all objects of a stack.
 #[derive(Debug, Clone)]

@@ -12,10 +12,10 @@ use swarm_api::{
 
 use crate::diagnostic::{Diagnostic, Position};
 
+/// Service label that records the image as specified in the Compose file.
+pub use swarm_api::stack::IMAGE_LABEL;
 /// Label set on every object in a stack. The value is the stack name.
 pub use swarm_api::stack::NAMESPACE_LABEL;
-/// Service label that records the image as specified in the Compose file.
-pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// Source of a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]

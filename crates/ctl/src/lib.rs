@@ -10,6 +10,7 @@ mod client;
 mod commands;
 mod completion;
 pub mod error;
+mod frontend;
 mod input;
 mod output;
 mod provision;

@@ -87,6 +87,10 @@ pub struct Args {
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub volume_path: Option<PathBuf>,
+    /// Path to the binary that reads stacks from Git and the web UI (default: swarmd-stack next to swarmd)
+    #[arg(long)]
+    #[arg(value_name = "PATH")]
+    pub stack_path: Option<PathBuf>,
     /// Serve the Docker API on a socket in addition to docker.sock in --run-dir, unless another engine uses the path
     /// (format: PATH[,read-only]; repeatable)
     #[arg(long, value_name = "PATH")]
@@ -284,6 +288,11 @@ impl Args {
     /// Returns the path of the `swarmd-volume` binary. Fails if it does not exist.
     pub fn volume_program(&self) -> anyhow::Result<PathBuf> {
         self.helper_path(self.volume_path.as_ref(), swarm_volume::worker::PROGRAM, "--volume-path")
+    }
+
+    /// Returns the path of the `swarmd-stack` binary. Fails if it does not exist.
+    pub fn stack_program(&self) -> anyhow::Result<PathBuf> {
+        self.helper_path(self.stack_path.as_ref(), swarm_stack_source::PROGRAM, "--stack-path")
     }
 
     /// Returns the path of a helper binary: `explicit` if set with `flag`, otherwise `name` in the directory of the

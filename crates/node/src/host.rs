@@ -58,6 +58,8 @@ pub struct Host {
     pub logs: Arc<LogForwarder>,
     /// Path to the `swarmd-volume` binary.
     pub volume_program: PathBuf,
+    /// Reads stacks from Git repositories and the web UI.
+    pub stack_helper: swarm_stack_source::StackHelper,
     pub state_dir: StateDir,
     pub manager_routes: ManagerRoutes,
     /// Session with the managers. Empty while the node is not in a cluster.
@@ -115,6 +117,7 @@ impl Host {
             plugin_dirs: args.plugin_dir.clone(),
         };
         let volume_program = args.volume_program()?;
+        let stack_helper = swarm_stack_source::StackHelper::new(args.stack_program()?);
         let private = PRIVATE_DIRS.map(|name| args.run_dir.join(name));
         for dir in std::iter::once(&args.state_dir).chain(&private) {
             create_private_dir(dir)
@@ -139,6 +142,7 @@ impl Host {
             generic_resources,
             engine,
             volume_program,
+            stack_helper,
             manager_routes: ManagerRoutes::rejecting(NO_CLUSTER),
             audit: NodeAudit::new(session.subscribe()),
             session,

@@ -23,6 +23,7 @@ pub fn run(config: &Config) -> Result<()> {
         ("dns-path", &args.dns_path),
         ("sockets-path", &args.sockets_path),
         ("volume-path", &args.volume_path),
+        ("stack-path", &args.stack_path),
     ];
     for (key, path) in programs {
         check(key, path.as_deref().map_or(Ok(()), check_executable))?;

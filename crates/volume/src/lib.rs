@@ -3,12 +3,11 @@
 //!
 //! - [`job`]: the messages between the daemon and the process.
 //! - [`worker`]: the daemon's handle to the process.
-//! - [`process`]: the entry point of the process, which applies `confine`.
+//! - [`process`]: the entry point of the process, which applies `swarm-confine`.
 //! - [`copy`]: transfers between nodes, and reflink copies.
 #![forbid(unsafe_code)]
 
 mod backup;
-mod confine;
 mod control;
 pub mod copy;
 pub mod job;

@@ -6,8 +6,9 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use swarm_confine::{self as confine, Confinement, Directory};
+
 use crate::backup;
-use crate::confine::{self, Directory};
 use crate::control::Control;
 use crate::copy;
 use crate::job::{ErrorKind, Event, Job, JobError, Snapshot, Storage};
@@ -58,10 +59,11 @@ fn confine_and_run(
     if job.storage_mut().is_some() {
         backup::limit_cpus();
     }
-    let uses_network = matches!(job.storage_mut(), Some(Storage::S3(_)));
-    confine::enter(&relocate(&mut job), uses_network).map_err(|error| {
-        JobError::new(ErrorKind::Other, format!("failed to confine the process: {error}"))
-    })?;
+    let allow_network = matches!(job.storage_mut(), Some(Storage::S3(_)));
+    let directories = relocate(&mut job);
+    Confinement { directories, allow_network, ..Confinement::default() }.enter().map_err(
+        |error| JobError::new(ErrorKind::Other, format!("failed to confine the process: {error}")),
+    )?;
     let follower = control.clone();
     std::thread::spawn(move || follow_commands(commands, &follower));
     let _lock = lock_destination(&job).map_err(|error| {

@@ -1,6 +1,6 @@
 //! `swarmctl image`: manages images on the connected node or another node, through the Docker API.
 
-pub mod build;
+mod build;
 mod history;
 mod import;
 mod inspect;
@@ -20,10 +20,8 @@ use swarm_client::engine::Engine;
 
 use crate::client::Client;
 
-pub use build::BuildFlags;
 pub use load::load;
 pub use prune::prune;
-pub use tag::tag;
 pub use transfer::{copy_image, find_image_source, pull, push};
 
 /// `--node` option of the image commands.
@@ -35,10 +33,6 @@ pub struct NodeFlag {
 }
 
 impl NodeFlag {
-    fn is_set(&self) -> bool {
-        self.node.is_some()
-    }
-
     fn engine(&self, client: &Client) -> Engine {
         Engine::new(client, self.node.as_deref())
     }

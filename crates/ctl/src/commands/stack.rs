@@ -1,14 +1,12 @@
 //! `swarmctl stack`: manages stacks. A stack is the set of services, networks, secrets and configs with its namespace label.
 
-mod build;
 pub(super) mod change;
 mod config;
-mod convert;
+pub(super) mod convert;
 mod deploy;
 mod diff;
 mod follow;
 mod history;
-pub(super) mod images;
 mod inspect;
 mod logs;
 mod ls;
@@ -25,11 +23,11 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Subcommand;
 use clap::builder::RangedU64ValueParser;
+use swarm_api::Service;
 use swarm_api::object::Stored;
-use swarm_api::{Filters, ListServicesRequest, Service};
 use swarm_compose::{NAMESPACE_LABEL, Source};
 
-use crate::client::{Client, call};
+use crate::client::Client;
 use crate::commands::service::print_warnings;
 use crate::error::join_errors;
 use crate::input;
@@ -119,12 +117,6 @@ fn revision_parser() -> RangedU64ValueParser {
     RangedU64ValueParser::new().range(1..)
 }
 
-/// Returns a filter that matches the objects of `stack`.
-fn stack_filter(stack: &str) -> Option<Filters> {
-    let labels = BTreeMap::from([(NAMESPACE_LABEL.to_owned(), stack.to_owned())]);
-    Some(Filters { labels, ..Filters::default() })
-}
-
 /// Returns the name of the stack that `object` belongs to.
 fn stack_name<T: Stored>(object: &T) -> Option<&str> {
     object.labels()?.get(NAMESPACE_LABEL).map(String::as_str)
@@ -132,14 +124,8 @@ fn stack_name<T: Stored>(object: &T) -> Option<&str> {
 
 /// Lists the services of `stack`.
 async fn list_stack_services(client: &Client, stack: &str) -> Result<Vec<Service>> {
-    let request = ListServicesRequest {
-        filters: stack_filter(stack),
-        omit_history: true,
-        ..ListServicesRequest::default()
-    };
-    let mut services = call!(client, list_services, request)?.services;
-    services.retain(|s| stack_name(s) == Some(stack));
-    Ok(services)
+    let services = swarm_client::stack::list_services(client, stack).await;
+    services.map_err(|error| client.convert_error(error))
 }
 
 /// Prints Compose file warnings, or returns them as errors if `strict` is set.

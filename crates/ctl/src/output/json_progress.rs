@@ -1,14 +1,17 @@
 //! Displays the JSON progress stream of image operations. On a terminal, each layer's line is updated in place.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Result, bail};
-use futures::TryStreamExt;
+use anyhow::Result;
 use hyper::Response;
 use hyper::body::Incoming;
 use swarm_api::sanitize::{escape_control, escape_single_line};
-use swarm_client::engine::read_json_lines;
+use swarm_client::frontend::Frontend;
+use swarm_client::image::transfer::follow_progress;
 use swarm_docker_types::progress::{Aux, ProgressMessage, strip_stderr_color};
+
+use crate::error::from_image_error;
 
 /// Destination of progress output.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -45,17 +48,28 @@ pub async fn display_progress(
     response: Response<Incoming>,
     output: ProgressOutput,
 ) -> Result<Vec<Aux>> {
-    let mut messages = read_json_lines::<ProgressMessage>(response);
-    let mut renderer = Renderer { terminal_size: output.terminal_size(), ..Renderer::default() };
-    let mut aux_messages = Vec::new();
-    while let Some(message) = messages.try_next().await? {
-        if let Some(error) = message.error {
-            bail!("{}", error.trim_end());
-        }
-        output.write(&renderer.render_message(&message))?;
-        aux_messages.extend(message.aux);
+    follow_progress(response, &ProgressDisplay::new(output)).await.map_err(from_image_error)
+}
+
+/// Displays progress messages.
+pub struct ProgressDisplay {
+    output: ProgressOutput,
+    renderer: Mutex<Renderer>,
+}
+
+impl ProgressDisplay {
+    /// Creates a display that writes to `output`.
+    pub fn new(output: ProgressOutput) -> Self {
+        let renderer = Renderer { terminal_size: output.terminal_size(), ..Renderer::default() };
+        Self { output, renderer: Mutex::new(renderer) }
     }
-    Ok(aux_messages)
+}
+
+impl Frontend for ProgressDisplay {
+    fn progress(&self, message: &ProgressMessage) -> io::Result<()> {
+        let mut renderer = self.renderer.lock().unwrap_or_else(PoisonError::into_inner);
+        self.output.write(&renderer.render_message(message))
+    }
 }
 
 /// Tracks the layer lines that may still be updated.

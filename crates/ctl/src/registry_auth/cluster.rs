@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use swarm_api::{ClusterRegistry, GetRegistryRequest};
-use swarm_reference::ImageRef;
+use swarm_client::image::registry::{has_registry, push_reference};
 
 use crate::client::{Client, call};
 
@@ -30,51 +30,6 @@ impl RegistryRef {
         }
         let registry = cluster_registry(client).await;
         let registry = registry.with_context(|| format!("{image} does not specify a registry"))?;
-        Self::qualify(&registry, image)
-    }
-
-    /// Returns the reference in the cluster registry, or `None` if there is no cluster registry or `image` specifies a
-    /// different one.
-    pub async fn in_cluster_registry(client: &Client, image: &str) -> Result<Option<Self>> {
-        let registry = call!(client, get_registry, GetRegistryRequest {})?.registry;
-        match registry {
-            Some(registry) if registry.hosts.contains(&ImageRef::parse(image)?.registry) => {
-                Ok(Some(Self(image.to_owned())))
-            }
-            Some(registry) if !has_registry(image)? => Self::qualify(&registry, image).map(Some),
-            _ => Ok(None),
-        }
-    }
-
-    fn qualify(registry: &ClusterRegistry, image: &str) -> Result<Self> {
-        let image = ImageRef::parse(image)?;
-        let host = registry.hosts.first().context("cluster registry has no hostname")?;
-        let tag = image.tag.as_deref().unwrap_or("latest");
-        Ok(Self(format!("{host}/{}:{tag}", image.familiar_name())))
-    }
-}
-
-/// Returns whether `image` explicitly specifies a registry, including Docker Hub.
-fn has_registry(image: &str) -> Result<bool> {
-    let parsed = ImageRef::parse(image)?;
-    Ok(image.starts_with(&format!("{}/", parsed.registry)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn qualifies_image_with_cluster_registry() {
-        let registry =
-            ClusterRegistry { hosts: vec!["localhost:5000".into()], ..Default::default() };
-        let qualify = |image| RegistryRef::qualify(&registry, image).unwrap().0;
-        assert_eq!(qualify("web"), "localhost:5000/web:latest");
-        assert_eq!(qualify("shop/web:1"), "localhost:5000/shop/web:1");
-        for (image, expected) in
-            [("web", false), ("shop/web", false), ("docker.io/web", true), ("r.example/a", true)]
-        {
-            assert_eq!(has_registry(image).unwrap(), expected, "{image}");
-        }
+        Ok(Self(push_reference(&registry, image)?.unwrap_or_else(|| image.to_owned())))
     }
 }

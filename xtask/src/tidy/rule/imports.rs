@@ -9,7 +9,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-reference", &[]),
     ("swarm-api", &["swarm-reference"]),
     ("swarm-budget", &[]),
-    ("swarm-client", &["swarm-api", "swarm-ca", "swarm-docker-types"]),
+    ("swarm-client", CLIENT_DEPS),
     ("swarm-disk", &[]),
     ("swarm-image", &["swarm-disk", "swarm-reference"]),
     ("swarm-engine", &["swarm-disk", "swarm-image"]),
@@ -17,7 +17,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-wireguard", &["swarm-supervisor"]),
     ("swarm-overlay-net", &["swarm-supervisor", "swarm-wireguard", "swarm-disk"]),
     ("swarm-proxy", &[]),
-    ("swarm-volume", &[]),
+    ("swarm-confine", &[]),
+    ("swarm-volume", &["swarm-confine"]),
+    ("swarm-stack-source", STACK_SOURCE_DEPS),
+    ("swarm-gitops", &["swarm-api", "swarm-client", "swarm-raft-store", "swarm-stack-source"]),
     ("swarm-dns", &["swarm-proxy", "swarm-supervisor"]),
     ("swarm-ca", &["swarm-api", "swarm-disk"]),
     ("swarm-scheduler", &["swarm-api"]),
@@ -50,6 +53,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("demo-web", &[]),
     ("xtask", &[]),
 ];
+
+const CLIENT_DEPS: &[&str] =
+    &["swarm-api", "swarm-ca", "swarm-docker-types", "swarm-dockerfile", "swarm-reference"];
+
+const STACK_SOURCE_DEPS: &[&str] =
+    &["swarm-api", "swarm-client", "swarm-compose", "swarm-confine", "swarm-sops"];
 
 const BUILDER_DEPS: &[&str] = &[
     "swarm-disk",
@@ -85,8 +94,8 @@ const CTL_DEPS: &[&str] = &[
     "swarm-client",
     "swarm-compose",
     "swarm-docker-types",
-    "swarm-dockerfile",
     "swarm-lab",
+    "swarm-stack-source",
     "swarm-tui",
     "swarm-web-ui",
 ];
@@ -157,6 +166,8 @@ const NODE_DEPS: &[&str] = &[
     "swarm-docker-api",
     "swarm-disk",
     "swarm-plugin",
+    "swarm-gitops",
+    "swarm-stack-source",
     "swarm-supervisor",
     "swarm-web-ui",
 ];

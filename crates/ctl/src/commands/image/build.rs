@@ -1,42 +1,22 @@
 //! `swarmctl build`: builds an image from a Dockerfile on the connected node or another node.
 
-pub mod context;
-mod platforms;
 mod secrets;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE;
 use clap::Args;
-use hyper::Request;
-use hyper::header::CONTENT_TYPE;
-use swarm_client::engine::{Engine, api_path, empty_body, stream_body};
-use swarm_docker_types::auth::AuthConfig;
-use swarm_docker_types::progress::Aux;
-use swarm_dockerfile::Dockerfile;
-use swarm_reference::ImageRef;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use swarm_client::build::{BuildOptions, ImageBuild, LocalContexts, STDIN_PATH, build_image};
 
-use self::context::BuildContext;
 use super::NodeFlag;
 use super::transfer::push;
 use crate::client::Client;
-use crate::output::json_progress::{ProgressOutput, display_progress};
+use crate::error::from_image_error;
+use crate::frontend::Terminal;
+use crate::output::json_progress::ProgressOutput;
 use crate::registry_auth::RegistryRef;
-use crate::{input, output, registry_auth};
-
-/// Path argument that selects stdin.
-const STDIN_PATH: &str = "-";
-/// Prefixes that identify a remote build context.
-const REMOTE_PREFIXES: [&str; 5] = ["git://", "git@", "http://", "https://", "ssh://"];
-/// Default Dockerfile name.
-const DOCKERFILE: &str = "Dockerfile";
-/// Number of context chunks buffered for the upload.
-const QUEUE_CAPACITY: usize = 16;
+use crate::{input, output};
 
 /// Options for `build`.
 #[derive(Args, Debug, Default)]
@@ -135,126 +115,38 @@ impl BuildFlags {
     }
 
     /// Builds the image and displays progress. Returns the image ID, or the index digest for a multi-platform build.
-    pub async fn build(&self, client: &Client, progress: ProgressOutput) -> Result<String> {
+    async fn build(&self, client: &Client, progress: ProgressOutput) -> Result<String> {
+        let build = ImageBuild {
+            client,
+            frontend: &Terminal::new(progress),
+            contexts: &LocalContexts,
+            options: &self.to_options(),
+            secrets: secrets::read_secrets(&self.secret)?,
+            restriction: None,
+        };
+        build_image(&build, self.node.node.as_deref()).await.map_err(from_image_error)
+    }
+
+    fn to_options(&self) -> BuildOptions {
         let platforms = self.platform.split(',').map(str::trim).filter(|text| !text.is_empty());
-        match platforms.collect::<Vec<_>>().as_slice() {
-            multiple @ [_, _, ..] => platforms::build(self, client, multiple, progress).await,
-            _ => {
-                self.build_on(&self.node.engine(client), &self.platform, &self.tag, progress).await
-            }
+        let labels = parse_pairs(&self.label, |_| None).into_iter();
+        BuildOptions {
+            context: self.context_dir.clone(),
+            dockerfile: self.file.clone(),
+            dockerfile_inline: self.stdin_dockerfile.clone(),
+            tags: self.tag.clone(),
+            target: self.target.clone(),
+            args: parse_pairs(&self.build_arg, |name| std::env::var(name).ok()),
+            labels: labels.map(|(name, value)| (name, value.unwrap_or_default())).collect(),
+            platforms: platforms.map(str::to_owned).collect(),
+            network: self.network.clone(),
+            entitlements: self.allow.clone(),
+            extra_hosts: self.add_host.clone(),
+            cache_from: self.cache_from.clone(),
+            no_cache: self.no_cache,
+            pull: self.pull,
         }
     }
-
-    /// Builds the image on one node, uploading the context unless it is remote.
-    async fn build_on(
-        &self,
-        engine: &Engine,
-        platform: &str,
-        tags: &[String],
-        progress: ProgressOutput,
-    ) -> Result<String> {
-        if let Some(url) = remote_url(&self.context_dir) {
-            return self.build_remote(engine, url, platform, tags, progress).await;
-        }
-        let context = BuildContext::open(
-            &self.context_dir,
-            self.file.as_deref(),
-            self.stdin_dockerfile.as_deref(),
-        )?;
-        let request = self.request_builder(self.request_path(
-            &context.dockerfile_name,
-            "",
-            platform,
-            tags,
-        )?)?;
-        let request =
-            request.header("X-Registry-Config", registry_config_header(&context.dockerfile).await?);
-        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        let pack_task = tokio::task::spawn_blocking(move || context.pack(sender));
-        let response = engine.send(request.body(stream_body(ReceiverStream::new(receiver)))?).await;
-        // Report a read error first, because it also causes the request to fail.
-        pack_task.await?.context("failed to read build context")?;
-        Ok(image_id(&display_progress(response?, progress).await?))
-    }
-
-    /// Builds the image from a context URL that the node fetches.
-    async fn build_remote(
-        &self,
-        engine: &Engine,
-        context_url: &str,
-        platform: &str,
-        tags: &[String],
-        progress: ProgressOutput,
-    ) -> Result<String> {
-        if self.stdin_dockerfile.is_some() {
-            bail!("cannot read a Dockerfile from stdin with the remote context {context_url}");
-        }
-        let file = self.file.as_deref().unwrap_or(Path::new(DOCKERFILE)).display().to_string();
-        let request =
-            self.request_builder(self.request_path(&file, context_url, platform, tags)?)?;
-        let response = engine.send(request.body(empty_body())?).await?;
-        Ok(image_id(&display_progress(response, progress).await?))
-    }
-
-    /// Returns a builder for the build request, with the secrets in the `X-Build-Secrets` header.
-    fn request_builder(&self, path: String) -> Result<hyper::http::request::Builder> {
-        let secrets = secrets::read_secrets(&self.secret)?;
-        let request = Request::post(path).header(CONTENT_TYPE, "application/x-tar");
-        Ok(match secrets.is_empty() {
-            true => request,
-            false => {
-                request.header("X-Build-Secrets", URL_SAFE.encode(serde_json::to_vec(&secrets)?))
-            }
-        })
-    }
-
-    /// Returns the path and query of the build request. `remote` is empty for an uploaded context.
-    fn request_path(
-        &self,
-        dockerfile: &str,
-        remote: &str,
-        platform: &str,
-        tags: &[String],
-    ) -> Result<String> {
-        let build_args =
-            serde_json::to_string(&parse_pairs(&self.build_arg, |name| std::env::var(name).ok()))?;
-        let labels = serde_json::to_string(&parse_pairs(&self.label, |_| Some(String::new())))?;
-        let cache_from = serde_json::to_string(&self.cache_from)?;
-        let bool_param = |is_set: bool| if is_set { "1" } else { "" };
-        let mut query = vec![
-            ("dockerfile", dockerfile),
-            ("dialect", "buildkit"),
-            ("remote", remote),
-            ("target", &self.target),
-            ("buildargs", &build_args),
-            ("labels", &labels),
-            ("nocache", bool_param(self.no_cache)),
-            ("pull", bool_param(self.pull)),
-            ("platform", platform),
-            ("networkmode", &self.network),
-        ];
-        if !self.cache_from.is_empty() {
-            query.push(("cachefrom", &cache_from));
-        }
-        for tag in tags {
-            ImageRef::parse(tag)?;
-            query.push(("t", tag));
-        }
-        query.extend(self.allow.iter().map(|name| ("allow", name.as_str())));
-        query.extend(self.add_host.iter().map(|line| ("extrahosts", line.as_str())));
-        Ok(api_path(&["build"], &query))
-    }
-}
-
-/// Returns the context path as a URL, if it refers to a remote context.
-fn remote_url(dir: &Path) -> Option<&str> {
-    let text = dir.to_str()?;
-    REMOTE_PREFIXES.iter().any(|prefix| text.starts_with(prefix)).then_some(text)
-}
-
-/// Returns the ID of the built image from the `aux` messages.
-fn image_id(messages: &[Aux]) -> String {
-    messages.last().map(|message| message.id.clone()).unwrap_or_default()
 }
 
 /// Reads a Dockerfile from stdin.
@@ -280,26 +172,6 @@ fn parse_pairs(
     args.iter().map(pair).collect()
 }
 
-/// Encodes the user's credentials for the base images' registries as an `X-Registry-Config` value.
-async fn registry_config_header(dockerfile: &str) -> Result<String> {
-    let mut auths = BTreeMap::new();
-    // Ignore parse errors; the node reports them.
-    let stages = Dockerfile::parse(dockerfile).map(|file| file.stages).unwrap_or_default();
-    for stage in stages {
-        let is_skipped = stage.base.contains('$') || stage.base == "scratch";
-        let Some(image) = ImageRef::parse(&stage.base).ok().filter(|_| !is_skipped) else {
-            continue;
-        };
-        if auths.contains_key(&image.registry) {
-            continue;
-        }
-        if let Some(auth) = registry_auth::try_auth_for(&stage.base).await {
-            auths.insert(image.registry, AuthConfig::from(auth));
-        }
-    }
-    Ok(URL_SAFE.encode(serde_json::to_vec(&auths)?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -310,12 +182,5 @@ mod tests {
         let pairs = parse_pairs(&args, |name| Some(format!("default {name}")));
         assert_eq!(pairs["A"].as_deref(), Some("1=2"));
         assert_eq!(pairs["B"].as_deref(), Some("default B"));
-    }
-
-    #[test]
-    fn detects_remote_context_url() {
-        let text = "https://git.example/app.git#v1:web";
-        assert_eq!(remote_url(Path::new(text)), Some(text));
-        assert_eq!((remote_url(Path::new(".")), remote_url(Path::new("/http://x"))), (None, None));
     }
 }

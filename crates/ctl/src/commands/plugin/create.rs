@@ -1,21 +1,18 @@
 //! `swarmctl plugin create`.
 
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
+use futures::TryStreamExt;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, StatusCode};
+use swarm_client::build::context::BuildContext;
 use swarm_client::engine::{Engine, api_path, stream_body};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::NodeSelection;
 use crate::client::Client;
-use crate::commands::image::build::context::BuildContext;
-
-/// Number of chunks to read ahead of the upload.
-const READ_AHEAD: usize = 8;
 
 /// Options for `plugin create`.
 #[derive(Args, Debug)]
@@ -41,14 +38,19 @@ impl CreateFlags {
 
     async fn upload(&self, engine: &Engine) -> Result<String> {
         let (name, context) = (&self.name, BuildContext::unfiltered(&self.dir));
-        let (sender, receiver) = mpsc::channel(READ_AHEAD);
+        let read_error = Arc::new(OnceLock::new());
+        let recorded = read_error.clone();
+        let chunks = context.into_chunks().inspect_err(move |error| {
+            recorded.get_or_init(|| error.to_string());
+        });
         let request = Request::post(api_path(&["plugins", "create"], &[("name", name)]))
             .header(CONTENT_TYPE, "application/x-tar")
-            .body(stream_body(ReceiverStream::new(receiver)))?;
-        let pack_task = tokio::task::spawn_blocking(move || context.pack(sender));
+            .body(stream_body(chunks))?;
         let result = engine.send(request).await.map(drop);
         // Report a read error first, because it also causes the request to fail.
-        pack_task.await?.with_context(|| format!("failed to read {}", self.dir.display()))?;
+        if let Some(error) = read_error.get() {
+            bail!("failed to read {}: {error}", self.dir.display());
+        }
         let unchanged =
             (StatusCode::CONFLICT, format!("{name} already exists and was not replaced"));
         self.nodes.outcome(result, format!("created {name}"), unchanged)

@@ -1,16 +1,45 @@
 //! `swarmctl stack deploy`: converts Compose files to a stack spec, which the managers apply in one transaction.
 
 use anyhow::{Result, bail};
-use clap::Args;
-use swarm_api::{ApplyStackRequest, StackSpec};
+use clap::{Args, ValueEnum};
+use swarm_api::ApplyStackRequest;
+use swarm_client::build::LocalContexts;
+use swarm_client::deploy::{
+    DeployError, Pipeline, Prepared, ResolveImage, ServiceBuild, StackBuilds,
+};
 use swarm_client::stack::StackChange;
+use swarm_stack_source::ConvertedStack;
+use swarm_stack_source::convert::from_stack;
 
 use super::change::ChangeFlags;
-use super::images::{ResolveImage, pin_images};
-use super::{build, process_environment, read_sources, report_warnings, validate_name};
+use super::{process_environment, read_sources, report_warnings, validate_name};
 use crate::client::Client;
 use crate::commands::service::image::{image_mut, warn_unpinned};
+use crate::commands::service::print_warnings;
+use crate::frontend::Terminal;
+use crate::output::json_progress::ProgressOutput;
 use crate::registry_auth;
+
+/// Values of `--resolve-image`.
+#[derive(ValueEnum, Clone, Copy, Debug)]
+enum ResolvePolicy {
+    /// Resolve on every deployment
+    Always,
+    /// Resolve only if the image in the Compose file has changed
+    Changed,
+    /// Never query the registry
+    Never,
+}
+
+impl From<ResolvePolicy> for ResolveImage {
+    fn from(policy: ResolvePolicy) -> Self {
+        match policy {
+            ResolvePolicy::Always => Self::Always,
+            ResolvePolicy::Changed => Self::Changed,
+            ResolvePolicy::Never => Self::Never,
+        }
+    }
+}
 
 /// Options for `stack deploy`.
 #[derive(Args, Debug)]
@@ -23,7 +52,7 @@ pub struct DeployFlags {
     prune: bool,
     /// When to look up image digests and platforms in the registry
     #[arg(long, value_enum, default_value = "always", value_name = "POLICY")]
-    resolve_image: ResolveImage,
+    resolve_image: ResolvePolicy,
     /// Do not build images before deploying
     #[arg(long)]
     no_build: bool,
@@ -61,26 +90,42 @@ impl DeployFlags {
             true => swarm_compose::load_isolated(&sources, &self.stack)?,
             false => swarm_compose::load(&sources, &process_environment(), &self.stack)?,
         };
-        report_warnings(&stack.warnings, self.strict)?;
-        let mut spec = stack.to_spec();
-        let prune = self.prune;
-        let deploy = |spec: StackSpec| {
-            StackChange::Deploy(ApplyStackRequest { spec: Some(spec), prune, ..Default::default() })
+        let ConvertedStack { spec, builds, warnings } = from_stack(&stack);
+        report_warnings(&warnings, self.strict)?;
+        let request =
+            ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };
+        let request = self.prepare(client, request, &builds).await?;
+        self.change.run(client, StackChange::Deploy(request)).await
+    }
+
+    /// Builds and pins the images, and adds the registry credentials.
+    async fn prepare(
+        &self,
+        client: &Client,
+        request: ApplyStackRequest,
+        services: &[ServiceBuild],
+    ) -> Result<ApplyStackRequest> {
+        let output = if self.change.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
+        let builds = StackBuilds { client, services, contexts: &LocalContexts, restriction: None };
+        let pipeline = Pipeline {
+            client,
+            frontend: &Terminal::new(output),
+            resolve_image: self.resolve_image.into(),
+            builds: (!self.no_build && !self.change.dry_run).then_some(builds),
         };
-        let has_builds = stack.services.iter().any(|service| service.build.is_some());
-        if has_builds && !self.no_build && !self.change.dry_run {
-            // Builds are slow, so report an invalid stack first.
-            deploy(spec.clone()).validate(client).await.map_err(|e| client.convert_error(e))?;
-            build::build_images(client, &stack, &mut spec.services, self.change.quiet).await?;
-        }
-        let unresolved = pin_images(client, &mut spec, self.resolve_image).await?;
-        unresolved.iter().for_each(|image| warn_unpinned(image));
+        let Prepared { mut request, unpinned, warnings } =
+            pipeline.prepare(request).await.map_err(|error| match error {
+                DeployError::Call(error) => client.convert_error(error),
+                other => other.into(),
+            })?;
+        print_warnings(&warnings);
+        unpinned.iter().for_each(|image| warn_unpinned(image));
         if self.with_registry_auth {
-            for service in &mut spec.services {
+            for service in &mut request.spec.get_or_insert_default().services {
                 let image = image_mut(service.spec.get_or_insert_default());
                 service.registry_auth = registry_auth::auth_for(image).await?;
             }
         }
-        self.change.run(client, deploy(spec)).await
+        Ok(request)
     }
 }

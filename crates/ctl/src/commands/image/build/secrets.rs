@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE;
 
 /// Maximum total size of secrets in bytes, limited because they are sent in a request header.
 const MAX_TOTAL_SIZE: usize = 32 << 10;
 
 /// Reads secrets specified as `id=NAME,src=FILE` or `id=NAME,env=VARIABLE`. A bare `id=NAME` refers to the variable or
 /// file of that name.
-pub fn read_secrets(args: &[String]) -> Result<BTreeMap<String, String>> {
+pub fn read_secrets(args: &[String]) -> Result<BTreeMap<String, Vec<u8>>> {
     let (mut secrets, mut total_size) = (BTreeMap::new(), 0);
     for text in args {
         let (mut id, mut file, mut variable) = ("", None, None);
@@ -46,7 +44,7 @@ pub fn read_secrets(args: &[String]) -> Result<BTreeMap<String, String>> {
         if total_size > MAX_TOTAL_SIZE {
             bail!("total size of secrets exceeds {MAX_TOTAL_SIZE} bytes");
         }
-        secrets.insert(id.to_owned(), URL_SAFE.encode(value));
+        secrets.insert(id.to_owned(), value);
     }
     Ok(secrets)
 }
@@ -61,7 +59,7 @@ mod tests {
         let file = dir.path().join("key");
         std::fs::write(&file, "k").unwrap();
         let text = format!("id=a,src={}", file.display());
-        assert_eq!(read_secrets(&[text]).unwrap()["a"], URL_SAFE.encode("k"));
+        assert_eq!(read_secrets(&[text]).unwrap()["a"], b"k");
         for (invalid, expected) in [
             ("a", "expected id"),
             ("src=x", "id is required"),

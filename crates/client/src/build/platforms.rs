@@ -1,70 +1,80 @@
 //! Multi-platform builds. Each image is built on a node with a matching platform, or else on the connected node, which
 //! requires an emulator for `RUN` instructions. The images are then combined into a manifest list.
 
-use anyhow::{Result, bail};
 use swarm_api::constraint::normalize_arch;
-use swarm_api::{CreateManifestListRequest, ListNodesRequest, ManifestListEntry, Node, NodeRole};
-use swarm_client::engine::Engine;
+use swarm_api::{
+    CreateManifestListRequest, InfoRequest, ListNodesRequest, ManifestListEntry, Node, NodeRole,
+};
 use swarm_docker_types::image::ImageInspect;
+use swarm_docker_types::progress::ProgressMessage;
+use swarm_reference::ImageRef;
 
-use super::BuildFlags;
-use crate::client::{Client, call, into_local_response};
-use crate::commands::image::{copy_image, tag};
-use crate::output;
-use crate::output::json_progress::ProgressOutput;
+use super::request::ImageBuild;
+use crate::engine::Engine;
+use crate::image::ImageError;
+use crate::image::transfer::copy_image;
+use crate::{CallError, call};
 
 /// Builds an image for each platform and returns the digest of the index.
-pub async fn build(
-    flags: &BuildFlags,
-    client: &Client,
-    platforms: &[&str],
-    progress: ProgressOutput,
-) -> Result<String> {
-    if flags.node.is_set() {
-        bail!(
-            "--node cannot be used with multiple platforms: a node is selected for each platform"
-        );
-    }
-    let Some((name, extra_tags)) = flags.tag.split_first() else {
-        bail!("a multi-platform image requires a name: specify one with --tag");
+pub(super) async fn build(build: &ImageBuild<'_>) -> Result<String, ImageError> {
+    let (client, options) = (build.client, build.options);
+    let Some((name, extra_tags)) = options.tags.split_first() else {
+        let message = "a multi-platform image requires a name: specify one with --tag";
+        return Err(ImageError::Failed(message.to_owned()));
     };
-    let (local_id, local_engine) = (client.info().await?.node_id, Engine::new(client, None));
+    options.tags.iter().try_for_each(|tag| ImageRef::parse(tag).map(drop))?;
+    let info = client.node().info(InfoRequest {}).await.map_err(CallError::Rejected)?;
+    let local_id = info.into_inner().node_id;
     // If the nodes cannot be listed, as on a worker, build every platform on the connected node.
     let nodes = match call!(client, list_nodes, ListNodesRequest::default()) {
         Ok(response) => response.nodes,
         Err(_) => Vec::new(),
     };
     let mut images = Vec::new();
-    for platform in platforms {
-        let node = select_node(&nodes, platform, &local_id);
-        if progress != ProgressOutput::Quiet {
-            let hostname = node.map_or("this node", Node::hostname);
-            output::line(format_args!("Building for {platform} on {hostname}"))?;
-        }
-        let engine = Engine::new(client, node.map(|node| node.id.as_str()));
-        let image = flags.build_on(&engine, platform, &[], progress).await?;
-        if let Some(node) = node {
-            if !copy_image(&engine, &local_engine, &image, false).await? {
-                bail!("the image for {platform} was removed before it could be fetched");
-            }
-            let inspect = local_engine.inspect_image(&image).await?;
-            check_platform(&inspect, platform, node.hostname())?;
-        }
+    for platform in &options.platforms {
+        let image =
+            build_platform(build, platform, select_node(&nodes, platform, &local_id)).await?;
         images.push(ManifestListEntry { image, ..ManifestListEntry::default() });
     }
     let request = CreateManifestListRequest { name: name.clone(), images, amend: false };
-    let response = into_local_response(client.images().create_manifest_list(request).await)?;
+    let response = client.images().create_manifest_list(request).await;
+    let digest = response.map_err(CallError::Rejected)?.into_inner().digest;
     for extra_tag in extra_tags {
-        tag(&local_engine, name, extra_tag).await?;
+        Engine::new(client, None).tag_image(name, extra_tag).await?;
     }
-    Ok(response.digest)
+    Ok(digest)
+}
+
+/// Builds the image of one platform on `node`, and copies it to the connected node. Returns its ID.
+async fn build_platform(
+    build: &ImageBuild<'_>,
+    platform: &str,
+    node: Option<&Node>,
+) -> Result<String, ImageError> {
+    let hostname = node.map_or("this node", Node::hostname);
+    let heading = ProgressMessage::stream(format!("Building for {platform} on {hostname}\n"));
+    build.frontend.progress(&heading).map_err(ImageError::Output)?;
+    let engine = Engine::new(build.client, node.map(|node| node.id.as_str()));
+    let image = build.run_on(&engine, platform, &[]).await?;
+    if node.is_some() {
+        let local_engine = Engine::new(build.client, None);
+        if !copy_image(&engine, &local_engine, &image, false).await? {
+            let message =
+                format!("the image for {platform} was removed before it could be fetched");
+            return Err(ImageError::Interrupted(message));
+        }
+        let inspect = local_engine.inspect_image(&image).await?;
+        check_platform(&inspect, platform, hostname)?;
+    }
+    Ok(image)
 }
 
 /// Rejects an image that does not match the requested platform, because it would replace another platform's image in the index.
-fn check_platform(image: &ImageInspect, platform: &str, node: &str) -> Result<()> {
+fn check_platform(image: &ImageInspect, platform: &str, node: &str) -> Result<(), ImageError> {
     if !platform_matches(platform, &image.os, &image.architecture) {
         let actual = format!("{}/{}", image.os, image.architecture);
-        bail!("node {node} returned an image for {actual:?} instead of {platform}");
+        let message = format!("node {node} returned an image for {actual:?} instead of {platform}");
+        return Err(ImageError::Failed(message));
     }
     Ok(())
 }

@@ -2,24 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
-use clap::ValueEnum;
 use swarm_api::object::Stored;
-use swarm_api::{Service, ServiceSpec, StackSpec};
-use swarm_compose::IMAGE_LABEL;
+use swarm_api::stack::IMAGE_LABEL;
+use swarm_api::{Service, ServiceSpec};
 
-use super::list_stack_services;
-use crate::client::Client;
-use crate::commands::service::image::{self, PinnedImage, image_mut};
+use crate::frontend::Frontend;
+use crate::image::{self, PinnedImage, image_mut};
+use crate::{CallError, Client};
 
 /// Policy for registry lookups.
-#[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ResolveImage {
-    /// Resolve on every deployment
+    /// Resolve on every deployment.
     Always,
-    /// Resolve only if the image in the Compose file has changed
+    /// Resolve only if the image in the Compose file has changed.
     Changed,
-    /// Never query the registry
+    /// Never query the registry.
     Never,
 }
 
@@ -27,23 +25,23 @@ pub enum ResolveImage {
 ///
 /// If the Compose file still names the image of the last deployment, the service's current digest is the fallback for an
 /// unreachable registry and for an image that this client is not allowed to use.
-pub async fn pin_images(
+pub(super) async fn pin_images(
     client: &Client,
-    stack: &mut StackSpec,
+    frontend: &dyn Frontend,
+    specs: Vec<&mut ServiceSpec>,
+    existing: &[Service],
     policy: ResolveImage,
-) -> Result<BTreeSet<String>> {
-    let existing = list_stack_services(client, &stack.name).await?;
+) -> Result<BTreeSet<String>, CallError> {
     let (mut cache, mut unresolved) = (BTreeMap::new(), BTreeSet::new());
-    for service in &mut stack.services {
-        let spec = service.spec.get_or_insert_default();
-        let (current, name) = (unchanged_image(spec, &existing), image_mut(spec).clone());
+    for spec in specs {
+        let (current, name) = (unchanged_image(spec, existing), image_mut(spec).clone());
         let should_resolve = match policy {
             ResolveImage::Always => true,
             ResolveImage::Changed => current.is_none(),
             ResolveImage::Never => false,
         };
         if should_resolve && !cache.contains_key(&name) {
-            match image::resolve(client, &name).await {
+            match image::resolve(client, frontend, &name).await {
                 Ok(resolved) => drop(cache.insert(name.clone(), resolved)),
                 Err(_) if current.is_some() => {}
                 Err(error) => return Err(error),

@@ -2,16 +2,19 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
+use std::mem::ManuallyDrop;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use swarm_dockerfile::Ignore;
-use tar::{Builder, Header};
+use tar::{Builder, Header, HeaderMode};
 use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 
-use super::{DOCKERFILE, STDIN_PATH};
+use super::options::{BuildOptions, DOCKERFILE, STDIN_PATH};
 
+/// Number of chunks buffered for the upload.
+const QUEUE_CAPACITY: usize = 16;
 /// Upload buffer size in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
 /// Extended attribute that stores file capabilities.
@@ -34,31 +37,26 @@ pub struct BuildContext {
 }
 
 impl BuildContext {
-    /// Opens the context. `inline` is a Dockerfile that was read from stdin.
-    pub fn open(dir: &Path, file: Option<&Path>, inline: Option<&str>) -> Result<Self> {
+    /// Opens the context of a build, and reads its Dockerfile and ignore file.
+    pub fn open(options: &BuildOptions) -> io::Result<Self> {
+        let (dir, inline) = (&options.context, options.dockerfile_inline.as_deref());
         if dir == Path::new(STDIN_PATH) {
             let dockerfile = inline.unwrap_or_default().to_owned();
             let (ignore, dockerfile_name) = (Ignore::default(), EXTERNAL_DOCKERFILE.to_owned());
             return Ok(Self { dir: None, ignore, dockerfile, dockerfile_name });
         }
         if !dir.is_dir() {
-            bail!("{} is not a directory", dir.display());
+            return Err(io::Error::other(format!("{} is not a directory", dir.display())));
         }
-        let default = dir.join(DOCKERFILE);
-        let file = file.unwrap_or(&default);
-        let dockerfile = match inline {
-            Some(text) => text.to_owned(),
-            None => fs::read_to_string(file)
-                .with_context(|| format!("failed to read {}", file.display()))?,
-        };
+        let read = |path: &Path| fs::read_to_string(path).map_err(|e| with_path("read", path, &e));
+        let file = options.dockerfile.clone().unwrap_or_else(|| dir.join(DOCKERFILE));
+        let dockerfile = inline.map_or_else(|| read(&file), |text| Ok(text.to_owned()))?;
         let dockerfile_ignore = PathBuf::from(format!("{}{IGNORE_FILE}", file.display()));
         let patterns =
             [dockerfile_ignore, dir.join(IGNORE_FILE)].into_iter().find(|path| path.exists());
-        let patterns = match patterns {
-            Some(path) => fs::read_to_string(&path).with_context(|| path.display().to_string())?,
-            None => String::new(),
-        };
-        let ignore = Ignore::parse(&patterns).map_err(anyhow::Error::msg).context(IGNORE_FILE)?;
+        let patterns = patterns.map(|path| read(&path)).transpose()?.unwrap_or_default();
+        let ignore = Ignore::parse(&patterns)
+            .map_err(|error| io::Error::other(format!("{IGNORE_FILE}: {error}")))?;
         let dir = dir.canonicalize()?;
         let canonical_file = if inline.is_none() { Some(file.canonicalize()?) } else { None };
         let relative = canonical_file.as_deref().and_then(|real| real.strip_prefix(&dir).ok());
@@ -74,24 +72,37 @@ impl BuildContext {
         Self { dir: Some(dir.to_owned()), ignore: Ignore::default(), dockerfile, dockerfile_name }
     }
 
-    /// Streams the archive to `sender`, blocking while the channel is full.
-    pub fn pack(self, sender: mpsc::Sender<io::Result<Bytes>>) -> Result<()> {
-        let mut archive =
-            Builder::new(BufWriter::with_capacity(BUFFER_SIZE, ChannelWriter(sender.clone())));
-        archive.follow_symlinks(false);
-        let result = self.append_all(&mut archive);
-        if result.as_ref().is_err_and(|error| !is_broken_pipe(error)) {
-            // Fail the body explicitly: the builder finishes the archive on drop, so the node would accept a partial context.
-            let _ = sender.blocking_send(Err(io::Error::other("failed to read build context")));
-        }
-        match result.and_then(|()| Ok(archive.into_inner()?.flush()?)) {
-            // The node rejected the build; its response contains the error.
-            Err(error) if is_broken_pipe(&error) => Ok(()),
-            result => result,
-        }
+    /// Returns whether the archive would contain the absolute path `path`, if it existed.
+    pub fn includes(&self, path: &Path) -> bool {
+        let relative = self.dir.as_ref().and_then(|dir| path.strip_prefix(dir).ok());
+        relative.is_some_and(|path| !self.ignore.is_ignored(&path.to_string_lossy()))
     }
 
-    fn append_all(&self, archive: &mut Builder<impl Write>) -> Result<()> {
+    /// Archives the context on the blocking thread pool, until the stream is dropped. A read error is the last item.
+    pub fn into_chunks(self) -> ReceiverStream<io::Result<Bytes>> {
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = self.write(ChannelWriter(sender.clone()), HeaderMode::Complete) {
+                // Fails if the node has rejected the request, whose response then contains the error.
+                let _ = sender.blocking_send(Err(error));
+            }
+        });
+        ReceiverStream::new(receiver)
+    }
+
+    /// Writes the archive. After an error, the archive has no end marker.
+    pub fn write(&self, output: impl Write, mode: HeaderMode) -> io::Result<()> {
+        let mut output = BufWriter::with_capacity(BUFFER_SIZE, output);
+        // Dropping the builder would finish a partial archive, which the node would accept.
+        let mut archive = ManuallyDrop::new(Builder::new(&mut output));
+        archive.follow_symlinks(false);
+        archive.mode(mode);
+        self.append_all(&mut *archive)?;
+        archive.finish()?;
+        output.flush()
+    }
+
+    fn append_all(&self, archive: &mut Builder<impl Write>) -> io::Result<()> {
         if let Some(dir) = &self.dir {
             self.append_dir(archive, dir)?;
         }
@@ -101,7 +112,7 @@ impl BuildContext {
         Ok(())
     }
 
-    fn append_dir(&self, archive: &mut Builder<impl Write>, root: &Path) -> Result<()> {
+    fn append_dir(&self, archive: &mut Builder<impl Write>, root: &Path) -> io::Result<()> {
         let mut pending = vec![PathBuf::new()];
         while let Some(dir) = pending.pop() {
             let mut entries = fs::read_dir(root.join(&dir))?.collect::<io::Result<Vec<_>>>()?;
@@ -131,21 +142,21 @@ impl BuildContext {
                     // Skip sockets and devices, which are specific to this host.
                     false => Ok(()),
                 };
-                result.with_context(|| format!("failed to archive {}", source.display()))?;
+                result.map_err(|error| with_path("archive", &source, &error))?;
             }
         }
         Ok(())
     }
 }
 
-fn append_text_file(archive: &mut Builder<impl Write>, name: &str, text: &str) -> Result<()> {
+fn append_text_file(archive: &mut Builder<impl Write>, name: &str, text: &str) -> io::Result<()> {
     let mut header = Header::new_gnu();
     header.set_size(text.len() as u64);
     header.set_mode(0o644);
     header.set_uid(0);
     header.set_gid(0);
     header.set_mtime(0);
-    Ok(archive.append_data(&mut header, name, text.as_bytes())?)
+    archive.append_data(&mut header, name, text.as_bytes())
 }
 
 fn read_capability_xattr(file: &File) -> Option<Vec<u8>> {
@@ -155,9 +166,8 @@ fn read_capability_xattr(file: &File) -> Option<Vec<u8>> {
     Some(value)
 }
 
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    let broken = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
-    error.chain().any(|cause| cause.downcast_ref().is_some_and(broken))
+fn with_path(action: &str, path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("failed to {action} {}: {error}", path.display()))
 }
 
 struct ChannelWriter(mpsc::Sender<io::Result<Bytes>>);
@@ -175,13 +185,22 @@ impl Write for ChannelWriter {
 
 #[cfg(test)]
 mod tests {
+    use futures::StreamExt;
+
     use super::*;
 
+    fn open(dir: &Path, file: Option<&Path>, inline: Option<&str>) -> io::Result<BuildContext> {
+        BuildContext::open(&BuildOptions {
+            context: dir.to_owned(),
+            dockerfile: file.map(Path::to_owned),
+            dockerfile_inline: inline.map(str::to_owned),
+            ..BuildOptions::default()
+        })
+    }
+
     fn entry_names(context: &BuildContext) -> Vec<String> {
-        let mut archive = Builder::new(Vec::new());
-        archive.follow_symlinks(false);
-        context.append_all(&mut archive).unwrap();
-        let bytes = archive.into_inner().unwrap();
+        let mut bytes = Vec::new();
+        context.write(&mut bytes, HeaderMode::Complete).unwrap();
         let mut archive = tar::Archive::new(&bytes[..]);
         let entries = archive.entries().unwrap();
         entries.map(|entry| entry.unwrap().path().unwrap().display().to_string()).collect()
@@ -201,28 +220,24 @@ mod tests {
         ] {
             fs::write(root.join(name), text).unwrap();
         }
-        let default = BuildContext::open(&root, None, None).unwrap();
+        let default = open(&root, None, None).unwrap();
         assert_eq!(default.dockerfile_name, DOCKERFILE);
         assert_eq!(entry_names(&default), [IGNORE_FILE, DOCKERFILE, "big/kept", "big/kept/y"]);
         fs::write(dir.path().join("other"), "FROM b").unwrap();
-        let other = BuildContext::open(&root, Some(&dir.path().join("other")), None).unwrap();
+        let other = open(&root, Some(&dir.path().join("other")), None).unwrap();
         assert_eq!((other.dockerfile.as_str(), entry_names(&other).len()), ("FROM b", 5));
-        let inline =
-            BuildContext::open(&root, Some(Path::new(STDIN_PATH)), Some("FROM c")).unwrap();
+        let inline = open(&root, Some(Path::new(STDIN_PATH)), Some("FROM c")).unwrap();
         assert_eq!((inline.dockerfile.as_str(), entry_names(&inline).len()), ("FROM c", 5));
-        let dockerfile_only =
-            BuildContext::open(Path::new(STDIN_PATH), None, Some("FROM c")).unwrap();
+        let dockerfile_only = open(Path::new(STDIN_PATH), None, Some("FROM c")).unwrap();
         assert_eq!(entry_names(&dockerfile_only), [EXTERNAL_DOCKERFILE]);
     }
 
-    #[test]
-    fn read_error_fails_upload() {
+    #[tokio::test]
+    async fn read_error_fails_upload() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(DOCKERFILE), "FROM a").unwrap();
-        let context = BuildContext::open(dir.path(), None, None).unwrap();
+        let context = open(dir.path(), None, None).unwrap();
         drop(dir);
-        let (sender, mut receiver) = mpsc::channel(8);
-        assert!(context.pack(sender).is_err());
-        assert!(receiver.blocking_recv().unwrap().is_err());
+        assert!(context.into_chunks().next().await.unwrap().is_err());
     }
 }

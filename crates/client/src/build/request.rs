@@ -1,0 +1,160 @@
+//! The `POST /build` request.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE;
+use futures::TryStreamExt;
+use hyper::Request;
+use hyper::header::CONTENT_TYPE;
+use hyper::http::request::Builder;
+use swarm_docker_types::auth::AuthConfig;
+use swarm_dockerfile::Dockerfile;
+use swarm_reference::ImageRef;
+
+use super::options::{BuildOptions, DOCKERFILE};
+use super::restriction::{BuildRestriction, RESTRICTION_HEADER};
+use super::source::ContextSource;
+use crate::Client;
+use crate::engine::{Body, Engine, EngineError, api_path, empty_body, stream_body};
+use crate::frontend::Frontend;
+use crate::image::ImageError;
+use crate::image::transfer::{follow_progress, with_json_header};
+
+/// A build and its environment.
+pub struct ImageBuild<'a> {
+    /// A client with the admin role.
+    pub client: &'a Client,
+    pub frontend: &'a dyn Frontend,
+    pub contexts: &'a dyn ContextSource,
+    pub options: &'a BuildOptions,
+    /// Secrets for `RUN --mount=type=secret`, by ID.
+    pub secrets: BTreeMap<String, Vec<u8>>,
+    pub restriction: Option<&'a BuildRestriction>,
+}
+
+impl ImageBuild<'_> {
+    /// Builds the image on one node, uploading the context unless it is remote. Returns the image ID.
+    pub(super) async fn run_on(
+        &self,
+        engine: &Engine,
+        platform: &str,
+        tags: &[String],
+    ) -> Result<String, ImageError> {
+        tags.iter().try_for_each(|tag| ImageRef::parse(tag).map(drop))?;
+        if let Some(url) = self.options.remote_url() {
+            if self.options.dockerfile_inline.is_some() {
+                let message =
+                    format!("cannot read a Dockerfile from stdin with the remote context {url}");
+                return Err(ImageError::Failed(message));
+            }
+            let file = self.options.dockerfile.as_ref().map(|path| path.display().to_string());
+            let request = self.request(file.as_deref().unwrap_or(DOCKERFILE), platform, tags)?;
+            return self.send(engine, request, empty_body()).await;
+        }
+        let archive = self.contexts.open(self.options).await?;
+        let auths = self.base_image_credentials(&archive.dockerfile).await;
+        let request = self.request(&archive.dockerfile_name, platform, tags)?;
+        let request = with_json_header(request, "X-Registry-Config", &auths)?;
+        let read_error = Arc::new(OnceLock::new());
+        let recorded = read_error.clone();
+        let chunks = archive.chunks.inspect_err(move |error| {
+            recorded.get_or_init(|| error.to_string());
+        });
+        let result = self.send(engine, request, stream_body(chunks)).await;
+        // Report a read error first, because it also causes the request to fail.
+        match read_error.get() {
+            Some(error) => {
+                Err(ImageError::Failed(format!("failed to read build context: {error}")))
+            }
+            None => result,
+        }
+    }
+
+    async fn send(
+        &self,
+        engine: &Engine,
+        request: Builder,
+        body: Body,
+    ) -> Result<String, ImageError> {
+        let response = engine.send(request.body(body).map_err(EngineError::from)?).await?;
+        let results = follow_progress(response, self.frontend).await?;
+        Ok(results.last().map(|result| result.id.clone()).unwrap_or_default())
+    }
+
+    fn request(
+        &self,
+        dockerfile: &str,
+        platform: &str,
+        tags: &[String],
+    ) -> Result<Builder, EngineError> {
+        let path = request_path(self.options, dockerfile, platform, tags)?;
+        let mut request = Request::post(path).header(CONTENT_TYPE, "application/x-tar");
+        if !self.secrets.is_empty() {
+            let encoded: BTreeMap<_, _> =
+                self.secrets.iter().map(|(id, value)| (id, URL_SAFE.encode(value))).collect();
+            request = with_json_header(request, "X-Build-Secrets", &encoded)?;
+        }
+        match self.restriction {
+            Some(restriction) => with_json_header(request, RESTRICTION_HEADER, restriction),
+            None => Ok(request),
+        }
+    }
+
+    /// Returns the user's credentials for the registries of the base images.
+    async fn base_image_credentials(&self, dockerfile: &str) -> BTreeMap<String, AuthConfig> {
+        let mut auths = BTreeMap::new();
+        // The author of a restricted Dockerfile is not the owner of the credentials.
+        if self.restriction.is_some() {
+            return auths;
+        }
+        // Ignore parse errors; the node reports them.
+        let stages = Dockerfile::parse(dockerfile).map(|file| file.stages).unwrap_or_default();
+        for stage in stages {
+            let is_skipped = stage.base.contains('$') || stage.base == "scratch";
+            let Some(image) = ImageRef::parse(&stage.base).ok().filter(|_| !is_skipped) else {
+                continue;
+            };
+            if auths.contains_key(&image.registry) {
+                continue;
+            }
+            if let Some(auth) = self.frontend.registry_auth(&stage.base).await {
+                auths.insert(image.registry, AuthConfig::from(auth));
+            }
+        }
+        auths
+    }
+}
+
+/// Returns the path and query of a build request.
+fn request_path(
+    options: &BuildOptions,
+    dockerfile: &str,
+    platform: &str,
+    tags: &[String],
+) -> Result<String, serde_json::Error> {
+    let build_args = serde_json::to_string(&options.args)?;
+    let labels = serde_json::to_string(&options.labels)?;
+    let cache_from = serde_json::to_string(&options.cache_from)?;
+    let bool_param = |is_set: bool| if is_set { "1" } else { "" };
+    let mut query = vec![
+        ("dockerfile", dockerfile),
+        ("dialect", "buildkit"),
+        ("remote", options.remote_url().unwrap_or_default()),
+        ("target", &options.target),
+        ("buildargs", &build_args),
+        ("labels", &labels),
+        ("nocache", bool_param(options.no_cache)),
+        ("pull", bool_param(options.pull)),
+        ("platform", platform),
+        ("networkmode", &options.network),
+    ];
+    if !options.cache_from.is_empty() {
+        query.push(("cachefrom", &cache_from));
+    }
+    query.extend(tags.iter().map(|tag| ("t", tag.as_str())));
+    query.extend(options.entitlements.iter().map(|name| ("allow", name.as_str())));
+    query.extend(options.extra_hosts.iter().map(|line| ("extrahosts", line.as_str())));
+    Ok(api_path(&["build"], &query))
+}

@@ -1,0 +1,220 @@
+//! Builds the images of a stack on the connected node. Images are pushed to the cluster registry if one exists;
+//! otherwise other nodes fetch them from this node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use swarm_api::object::Stored;
+use swarm_api::stack::IMAGE_LABEL;
+use swarm_api::{ClusterRegistry, GetRegistryRequest, Service, ServiceSpec, StackSpec};
+use swarm_docker_types::progress::ProgressMessage;
+use swarm_reference::ImageRef;
+
+use super::error::DeployError;
+use crate::build::{BuildOptions, BuildRestriction, ContextSource, ImageBuild, build_image};
+use crate::engine::Engine;
+use crate::frontend::Frontend;
+use crate::image::{self, ImageError, PinnedImage, image_mut, registry, transfer};
+use crate::{Client, call};
+
+/// Service label with the digest of a build's input and the image that it produced, separated by a space.
+pub const BUILD_LABEL: &str = "swarm.build";
+/// Tag of the images of restricted builds. A local image shadows the one on Docker Hub, so the stack must not choose the tag.
+const RESTRICTED_TAG: &str = "swarm-build";
+
+/// The `build` section of a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceBuild {
+    /// Index of the service in the stack spec.
+    pub index: usize,
+    /// Key of the service in the Compose file.
+    pub key: String,
+    /// Position and path of the section, for messages.
+    pub location: String,
+    /// The options. The tags are those in addition to the image of the service.
+    pub options: BuildOptions,
+    /// Digest of the context and the options. If it is the same as in the last deployment, the image is not built again.
+    pub input_digest: Option<String>,
+}
+
+/// The images that a deployment builds.
+pub struct StackBuilds<'a> {
+    /// A client with the admin role, which builds and pushes require.
+    pub client: &'a Client,
+    pub services: &'a [ServiceBuild],
+    pub contexts: &'a dyn ContextSource,
+    /// Must be set unless an admin controls the stack's files. Images are then named `STACK/SERVICE:swarm-build`.
+    pub restriction: Option<BuildRestriction>,
+}
+
+impl StackBuilds<'_> {
+    /// Rejects the options that the restriction excludes, and returns warnings for those that have no effect under it.
+    pub(super) fn check(&self) -> Result<Vec<String>, DeployError> {
+        let mut warnings = Vec::new();
+        let Some(restriction) = &self.restriction else { return Ok(warnings) };
+        for build in self.services {
+            let (name, options) = (restricted_name(restriction, build), &build.options);
+            check_restricted(&name, options).map_err(|error| build.error(error))?;
+            for (key, values) in [("tags", &options.tags), ("cache_from", &options.cache_from)] {
+                if !values.is_empty() {
+                    warnings.push(format!(
+                        "{}.{key}: ignored: the build can only use and create images of its stack",
+                        build.location
+                    ));
+                }
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Sets the image names of restricted builds.
+    pub(super) fn rename(&self, stack: &mut StackSpec) {
+        let Some(restriction) = &self.restriction else { return };
+        for build in self.services {
+            if let Some(service) = stack.services.get_mut(build.index) {
+                *image_mut(service.spec.get_or_insert_default()) =
+                    restricted_name(restriction, build);
+            }
+        }
+    }
+
+    /// Builds each image and pins it in `stack`. Returns the indexes of the services.
+    pub(super) async fn run(
+        &self,
+        frontend: &dyn Frontend,
+        stack: &mut StackSpec,
+        existing: &[Service],
+    ) -> Result<BTreeSet<usize>, DeployError> {
+        self.rename(stack);
+        let registry = call!(self.client, get_registry, GetRegistryRequest {})?.registry;
+        for build in self.services {
+            let Some(service) = stack.services.get_mut(build.index) else { continue };
+            let spec = service.spec.get_or_insert_default();
+            let pinned = match self.reusable_image(frontend, build, spec, existing).await {
+                Some(pinned) => pinned,
+                None => self.build(frontend, build, image_mut(spec), registry.as_ref()).await?,
+            };
+            pinned.apply(spec);
+            let labels = &mut spec.annotations.get_or_insert_default().labels;
+            labels.extend(build.label(&pinned).map(|value| (BUILD_LABEL.to_owned(), value)));
+            // The next deployment compares this label with its own build result.
+            labels.insert(IMAGE_LABEL.to_owned(), pinned.reference);
+        }
+        Ok(self.services.iter().map(|build| build.index).collect())
+    }
+
+    /// Returns the service's current image if it was built from the same input and still exists. A second build would differ on a
+    /// node without the build cache, such as a new leader, and restart the service.
+    async fn reusable_image(
+        &self,
+        frontend: &dyn Frontend,
+        build: &ServiceBuild,
+        spec: &ServiceSpec,
+        existing: &[Service],
+    ) -> Option<PinnedImage> {
+        let name = &spec.annotations.as_ref()?.name;
+        let stored = existing.iter().find(|service| service.spec_name() == *name)?;
+        let current = PinnedImage::from_spec(stored.spec.as_ref()?)?;
+        let is_unchanged = *stored.labels()?.get(BUILD_LABEL)? == build.label(&current)?;
+        if !is_unchanged || build.options.no_cache || build.options.pull {
+            return None;
+        }
+        image::resolve(self.client, frontend, &current.reference).await.ok()?.map(|_| current)
+    }
+
+    async fn build(
+        &self,
+        frontend: &dyn Frontend,
+        build: &ServiceBuild,
+        image: &str,
+        registry: Option<&ClusterRegistry>,
+    ) -> Result<PinnedImage, DeployError> {
+        let failed = |error| build.error(error);
+        let push_ref = registry.map(|registry| registry::push_reference(registry, image));
+        let push_ref = push_ref.transpose().map_err(failed)?.flatten();
+        let name = push_ref.as_deref().unwrap_or(image);
+        let heading = ProgressMessage::stream(format!("Building image {name}\n"));
+        frontend.progress(&heading).map_err(ImageError::Output).map_err(failed)?;
+        let mut options = build.options.clone();
+        if self.restriction.is_some() {
+            (options.tags, options.cache_from) = (Vec::new(), Vec::new());
+        }
+        options.tags.insert(0, name.to_owned());
+        let request = ImageBuild {
+            client: self.client,
+            frontend,
+            contexts: self.contexts,
+            options: &options,
+            secrets: BTreeMap::new(),
+            restriction: self.restriction.as_ref(),
+        };
+        build_image(&request, None).await.map_err(failed)?;
+        if push_ref.is_some() {
+            let pushed = transfer::push(&Engine::new(self.client, None), name, frontend).await;
+            pushed.map_err(|error| DeployError::Push { image: name.to_owned(), error })?;
+        }
+        let missing = || ImageError::Interrupted(format!("image {name} not found after build"));
+        image::resolve_local(self.client, name).await.ok_or_else(missing).map_err(failed)
+    }
+}
+
+impl ServiceBuild {
+    fn error(&self, error: ImageError) -> DeployError {
+        DeployError::Build { location: self.location.clone(), error }
+    }
+
+    /// Returns the value of [`BUILD_LABEL`].
+    fn label(&self, image: &PinnedImage) -> Option<String> {
+        Some(format!("{} {}", self.input_digest.as_ref()?, image.reference))
+    }
+}
+
+/// Returns a name that only this stack owns, because stack names cannot contain a slash.
+fn restricted_name(restriction: &BuildRestriction, build: &ServiceBuild) -> String {
+    format!("{}/{}:{RESTRICTED_TAG}", restriction.stack, build.key.to_lowercase())
+}
+
+/// Checks the options before any image is built. The node enforces the same rules.
+fn check_restricted(name: &str, options: &BuildOptions) -> Result<(), ImageError> {
+    let message = match ImageRef::parse(name) {
+        Err(error) => {
+            format!("the names of the stack and service must form an image name: {error}")
+        }
+        Ok(image) if image.has_registry_host() => {
+            format!(
+                "invalid image name {name}: the stack name must be lowercase and not a host name"
+            )
+        }
+        Ok(_) if !["", "default", "none"].contains(&options.network.as_str()) => {
+            format!("network {} is not allowed: use default or none", options.network)
+        }
+        Ok(_) if !options.entitlements.is_empty() => "entitlements are not allowed".to_owned(),
+        Ok(_) if options.remote_url().is_some() => "a remote context is not allowed".to_owned(),
+        // Another platform may be built on a worker, which would receive the context.
+        Ok(_) if options.platforms.len() > 1 => "only one platform is allowed".to_owned(),
+        Ok(_) => return Ok(()),
+    };
+    Err(ImageError::Failed(message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restriction_rejects_privileged_options_and_foreign_names() {
+        let (name, plain) = ("shop/web:swarm-build", BuildOptions::default);
+        check_restricted(name, &BuildOptions { network: "none".into(), ..plain() }).unwrap();
+        for (name, options) in [
+            (name, BuildOptions { network: "host".into(), ..plain() }),
+            (name, BuildOptions { network: "bank_default".into(), ..plain() }),
+            (name, BuildOptions { entitlements: vec!["network.host".into()], ..plain() }),
+            (name, BuildOptions { context: "http://127.0.0.1/x.tar".into(), ..plain() }),
+            (name, BuildOptions { platforms: vec!["a/b".into(), "a/c".into()], ..plain() }),
+            ("localhost/web:swarm-build", plain()),
+            ("Shop/web:swarm-build", plain()),
+        ] {
+            assert!(check_restricted(name, &options).is_err(), "{name} {options:?}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Images of services: pinning to a digest, so that all nodes run the same image, and names in the cluster registry.
+
+mod error;
+pub mod registry;
+pub mod transfer;
+
+use swarm_api::{ErrorReason, Platform, ResolveImageRequest, ResolveImageResponse, ServiceSpec};
+use swarm_reference::ImageRef;
+
+pub use error::ImageError;
+
+use crate::frontend::Frontend;
+use crate::{CallError, Client};
+
+/// An image digest and its platforms, resolved from a registry or the connected node.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PinnedImage {
+    /// Image reference, including the digest.
+    pub reference: String,
+    pub platforms: Vec<Platform>,
+}
+
+impl From<ResolveImageResponse> for PinnedImage {
+    fn from(response: ResolveImageResponse) -> Self {
+        Self { reference: response.pinned, platforms: response.platforms }
+    }
+}
+
+impl PinnedImage {
+    /// Returns the image and platforms stored in `spec`.
+    pub fn from_spec(spec: &ServiceSpec) -> Option<Self> {
+        let task = spec.task.as_ref()?;
+        let reference = task.container.as_ref()?.image.clone();
+        let platforms = task.placement.as_ref().map(|p| p.platforms.clone()).unwrap_or_default();
+        Some(PinnedImage { reference, platforms })
+    }
+
+    /// Sets the image reference and platforms in `spec`.
+    pub fn apply(&self, spec: &mut ServiceSpec) {
+        image_mut(spec).clone_from(&self.reference);
+        let task = spec.task.get_or_insert_default();
+        if !self.platforms.is_empty() || task.placement.is_some() {
+            task.placement.get_or_insert_default().platforms.clone_from(&self.platforms);
+        }
+    }
+}
+
+/// Returns a mutable reference to the image of `spec`.
+pub fn image_mut(spec: &mut ServiceSpec) -> &mut String {
+    &mut spec.task.get_or_insert_default().container.get_or_insert_default().image
+}
+
+/// Appends `:latest` to an untagged image.
+pub fn add_default_tag(spec: &mut ServiceSpec) {
+    let image = image_mut(spec);
+    if let Ok(parsed) = ImageRef::parse(image) {
+        *image = parsed.familiar();
+    }
+}
+
+/// Resolves `image` to a digest. Returns `None` instead of an error if that fails, because other nodes may still be able
+/// to reach the registry. Returns an error if this client is not allowed to use the image.
+pub async fn resolve(
+    client: &Client,
+    frontend: &dyn Frontend,
+    image: &str,
+) -> Result<Option<PinnedImage>, CallError> {
+    let auth = frontend.registry_auth(image).await;
+    let request = ResolveImageRequest { reference: image.to_owned(), auth, local_only: false };
+    match client.images().resolve_image(request).await {
+        Err(status) if ErrorReason::from_status(&status) == ErrorReason::ImageDenied => {
+            Err(CallError::Rejected(status))
+        }
+        response => Ok(response.ok().map(|response| response.into_inner().into())),
+    }
+}
+
+/// Resolves `image` among the images of the connected node, without contacting a registry.
+pub async fn resolve_local(client: &Client, image: &str) -> Option<PinnedImage> {
+    let request = ResolveImageRequest { reference: image.to_owned(), auth: None, local_only: true };
+    Some(client.images().resolve_image(request).await.ok()?.into_inner().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pinned_image_round_trips_with_platforms() {
+        let platform = Platform { architecture: "amd64".into(), os: "linux".into() };
+        let pinned = PinnedImage { reference: "web:1@sha256:0".into(), platforms: vec![platform] };
+        let mut spec = ServiceSpec::default();
+        pinned.apply(&mut spec);
+        assert_eq!(PinnedImage::from_spec(&spec), Some(pinned));
+    }
+
+    #[test]
+    fn untagged_image_defaults_to_latest() {
+        let mut spec = ServiceSpec::default();
+        *image_mut(&mut spec) = "web".into();
+        add_default_tag(&mut spec);
+        assert_eq!(image_mut(&mut spec), "web:latest");
+    }
+}

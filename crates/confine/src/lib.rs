@@ -1,0 +1,160 @@
+//! Confinement of a helper process to the directories of its job.
+//!
+//! The root directory becomes a read-only tmpfs that contains only those directories, mounted so that devices cannot be opened
+//! and, by default, symbolic links are not followed. A process may remain root in order to preserve owners and extended
+//! attributes, and `syscalls` prevents any other use of its capabilities.
+#![forbid(unsafe_code)]
+
+mod mounts;
+mod programs;
+mod syscalls;
+
+use std::fs;
+use std::io;
+use std::os::fd::{OwnedFd, RawFd};
+use std::path::{Path, PathBuf};
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
+use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+
+use crate::mounts::{STAGING_ROOT, set_mount_flags, staged};
+
+/// `MS_NOSYMFOLLOW`, which nix does not define.
+const NO_SYMLINKS: MsFlags = MsFlags::from_bits_retain(256);
+/// Files needed to resolve host names and verify certificates on common distributions.
+const NETWORK_FILES: [&str; 5] = [
+    "/etc/resolv.conf",
+    "/etc/hosts",
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+];
+
+/// A directory that remains accessible.
+#[derive(Debug)]
+pub struct Directory {
+    pub host_path: PathBuf,
+    /// Part of `host_path` to mount, as for [`open_beneath`]. Empty selects all of it.
+    pub subdirectory: PathBuf,
+    /// Absolute path after confinement, with one component.
+    pub path: &'static str,
+    pub writable: bool,
+}
+
+/// Closes all descriptors except the standard streams, because an inherited one could lead out of the new root. Must be called
+/// before the process opens a file.
+pub fn close_inherited_descriptors() -> io::Result<()> {
+    let mut descriptors: Vec<RawFd> = Vec::new();
+    for entry in fs::read_dir("/proc/self/fd")? {
+        descriptors.extend(entry?.file_name().to_string_lossy().parse::<RawFd>().ok());
+    }
+    for descriptor in descriptors.into_iter().filter(|fd| *fd > libc::STDERR_FILENO) {
+        // The descriptor of the listing is already closed.
+        let _ = nix::unistd::close(descriptor);
+    }
+    Ok(())
+}
+
+/// What a confined process can access. The default is nothing.
+#[derive(Debug, Default)]
+pub struct Confinement {
+    pub directories: Vec<Directory>,
+    /// Read-only files to create, with their contents.
+    pub files: Vec<(PathBuf, Vec<u8>)>,
+    /// Whether TCP and UDP clients can use the host's network.
+    pub allow_network: bool,
+    /// Whether the host's programs can be run. Requires `user`, and a PID namespace of the process's own.
+    pub allow_programs: bool,
+    /// Whether symbolic links in `directories` are followed.
+    pub follow_symlinks: bool,
+    /// User and group ID to switch to. If `None`, the process remains root.
+    pub user: Option<u32>,
+}
+
+impl Confinement {
+    /// Confines the process, which must have only one thread.
+    pub fn enter(&self) -> io::Result<()> {
+        let mut namespaces = CloneFlags::CLONE_NEWNS;
+        namespaces.set(CloneFlags::CLONE_NEWNET, !self.allow_network);
+        let network_files = if self.allow_network { read_network_files() } else { Vec::new() };
+        unshare(namespaces)?;
+        set_mount_flags(Path::new("/"), MsFlags::MS_REC | MsFlags::MS_PRIVATE)?;
+        mount(Some("tmpfs"), STAGING_ROOT, Some("tmpfs"), MsFlags::empty(), Some("mode=0755"))?;
+        for (path, contents) in network_files.iter().chain(&self.files) {
+            fs::write(staged(path)?, contents)?;
+        }
+        if self.allow_programs {
+            programs::mount_all()?;
+        }
+        // All are opened first, because `bind` changes the working directory.
+        let sources = self.directories.iter().map(open_source).collect::<io::Result<Vec<_>>>()?;
+        for (directory, source) in self.directories.iter().zip(sources) {
+            self.bind(directory, source)?;
+        }
+        self.restrict(Path::new(STAGING_ROOT), false)?;
+        std::env::set_current_dir(STAGING_ROOT)?;
+        nix::unistd::pivot_root(".", ".")?;
+        umount2(".", MntFlags::MNT_DETACH)?;
+        std::env::set_current_dir("/")?;
+        self.user.map(switch_user).transpose()?;
+        syscalls::restrict(self.allow_network, self.allow_programs).map_err(io::Error::other)
+    }
+
+    fn bind(&self, directory: &Directory, source: OwnedFd) -> io::Result<()> {
+        let target = staged(Path::new(directory.path))?;
+        fs::create_dir_all(&target)?;
+        rustix::process::fchdir(source)?;
+        // Not recursive: filesystems mounted below the directory are not part of it.
+        mount(Some("."), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        self.restrict(&target, directory.writable)
+    }
+
+    fn restrict(&self, mount_point: &Path, writable: bool) -> io::Result<()> {
+        let mut flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC;
+        flags.set(NO_SYMLINKS, !self.follow_symlinks);
+        flags.set(MsFlags::MS_RDONLY, !writable);
+        set_mount_flags(mount_point, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | flags)
+    }
+}
+
+fn switch_user(id: u32) -> nix::Result<()> {
+    let (uid, gid) = (Uid::from_raw(id), Gid::from_raw(id));
+    setgroups(&[])?;
+    setresgid(gid, gid, gid)?;
+    setresuid(uid, uid, uid)
+}
+
+fn read_network_files() -> Vec<(PathBuf, Vec<u8>)> {
+    let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let paths = NETWORK_FILES.into_iter().map(PathBuf::from).chain(configured);
+    paths.filter_map(|path| fs::read(&path).ok().map(|contents| (path, contents))).collect()
+}
+
+/// Opens the directory `relative` in `base`, and optionally creates it. Symbolic links in `relative` are rejected, because
+/// other nodes can write to a shared backup target.
+pub fn open_beneath(base: &Path, relative: &Path, create: bool) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let mut dir = rustix::fs::open(base, flags, Mode::empty())?;
+    for name in relative {
+        if name == ".." || name == "/" {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        if create {
+            match rustix::fs::mkdirat(&dir, name, Mode::from_raw_mode(0o777)) {
+                Ok(()) | Err(Errno::EXIST) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        dir = rustix::fs::openat(&dir, name, flags | OFlags::NOFOLLOW, Mode::empty())?;
+    }
+    Ok(dir)
+}
+
+fn open_source(directory: &Directory) -> io::Result<OwnedFd> {
+    let Directory { host_path, subdirectory, .. } = directory;
+    open_beneath(host_path, subdirectory, false)
+        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", host_path.display())))
+}

@@ -1,0 +1,50 @@
+//! The `checkout` subcommand, which converts the Compose files of a commit and archives its build contexts.
+
+use std::io;
+use std::path::Path;
+
+use swarm_stack_source::limits::FETCH_TIMEOUT;
+use swarm_stack_source::protocol::{Channel, LoadRequest, OmittedPath};
+use swarm_stack_source::{ConvertedStack, SourceError, convert};
+
+use crate::context;
+use crate::sandbox::{self, CHECKOUT_DIR};
+
+/// Serves requests until the daemon closes the connection.
+pub fn serve() -> io::Result<()> {
+    if !sandbox::run_git_process(FETCH_TIMEOUT)? {
+        return Err(io::Error::other("the commit was not checked out"));
+    }
+    sandbox::enter_checkout()?;
+    let mut channel = Channel::open()?;
+    let request: LoadRequest = channel.read()?;
+    channel.respond_stack(&load(&request))?;
+    loop {
+        let options = channel.read()?;
+        context::send(&mut channel, &options)?;
+    }
+}
+
+fn load(LoadRequest { options, omitted }: &LoadRequest) -> Result<ConvertedStack, SourceError> {
+    let mut stack = convert::load_directory(Path::new(CHECKOUT_DIR), options).map_err(|error| {
+        let lines: Vec<_> =
+            [error.message.clone()].into_iter().chain(notes(&error.message, omitted)).collect();
+        SourceError::new(error.kind, lines.join("\n"))
+    })?;
+    let notes = notes(&stack.warnings.join("\n"), omitted);
+    stack.warnings.extend(notes);
+    for build in &mut stack.builds {
+        let digest = context::input_digest(&build.options, omitted);
+        let located = |error| SourceError::invalid_stack(format!("{}: {error}", build.location));
+        build.input_digest = Some(digest.map_err(located)?);
+    }
+    Ok(stack)
+}
+
+/// Explains the omitted paths that `message` may refer to.
+fn notes(message: &str, omitted: &[OmittedPath]) -> Vec<String> {
+    let is_mentioned = |omitted: &&OmittedPath| {
+        omitted.path.file_name().is_some_and(|name| message.contains(&*name.to_string_lossy()))
+    };
+    omitted.iter().filter(is_mentioned).map(OmittedPath::to_string).collect()
+}

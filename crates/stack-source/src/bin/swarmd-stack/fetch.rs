@@ -1,0 +1,176 @@
+//! The child process that resolves a ref or checks out a commit.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use nix::sys::statvfs::statvfs;
+use swarm_stack_source::limits::{MAX_CHECKOUT_BYTES, MAX_CHECKOUT_FILES};
+use swarm_stack_source::protocol::{Channel, GitRequest, GitResponse, OmittedPath};
+use swarm_stack_source::url::GitUrl;
+use swarm_stack_source::{ErrorKind, Repository, SourceError, is_commit_id};
+
+use crate::git::{GIT_DIR, Git, HOME};
+use crate::sandbox::{self, TREE_DIR, WORK_DIR};
+use crate::{http, ssh};
+
+/// Length of a SHA-256 object ID.
+const SHA256_ID_LEN: usize = 64;
+/// File mode of a submodule in the index.
+const SUBMODULE_MODE: &str = "160000";
+/// Start of the file that represents a Git LFS object in the repository.
+const LFS_POINTER_PREFIX: &[u8] = b"version https://git-lfs.github.com/spec/";
+const MAX_LFS_POINTER_BYTES: u64 = 1024;
+
+/// Serves one [`GitRequest`]. Fails if the response is an error, which ends the parent process too.
+pub fn serve() -> io::Result<()> {
+    sandbox::enter_git()?;
+    let mut channel = Channel::open()?;
+    let GitRequest { repository, commit } = channel.read()?;
+    let response = Remote::new(&repository).and_then(|remote| match commit {
+        None => Ok(GitResponse { commit: remote.resolve()?.1, ..GitResponse::default() }),
+        Some(commit) => remote.check_out(commit).map_err(explain_full_filesystem),
+    });
+    channel.respond(&response)?;
+    response.map(drop).map_err(io::Error::other)
+}
+
+struct Remote<'a> {
+    repository: &'a Repository,
+    url: GitUrl,
+    git: Git,
+}
+
+impl<'a> Remote<'a> {
+    fn new(repository: &'a Repository) -> Result<Self, SourceError> {
+        let url = repository.validate()?;
+        let git = match url.is_ssh() {
+            true => ssh::configure(repository)?,
+            false => http::configure(repository, &url)?,
+        };
+        Ok(Self { repository, url, git })
+    }
+
+    /// Runs a command that contacts the server. `refs` follow the URL.
+    fn request(&self, command: &[&str], refs: &[&str]) -> Result<Vec<u8>, SourceError> {
+        let args = [command, &["--", self.url.address.as_str()][..], refs].concat();
+        self.git.run(&args, ErrorKind::Unavailable).map_err(|error| match error.kind {
+            ErrorKind::Unavailable if self.url.is_ssh() => ssh::explain(self.repository, error),
+            ErrorKind::Unavailable => http::explain(self.repository, error),
+            _ => error,
+        })
+    }
+
+    /// Returns the full name of the ref and its commit.
+    fn resolve(&self) -> Result<(String, String), SourceError> {
+        let name = self.repository.git_ref.as_str();
+        // Version 2 of the protocol needs a second request, which only pays off if the server can omit the other refs.
+        let unfiltered = ["-c", "protocol.version=0", "ls-remote"];
+        let (command, names) = match name {
+            "" | "HEAD" => (unfiltered, vec!["HEAD".to_owned()]),
+            _ if name.starts_with("refs/") => (unfiltered, vec![name.to_owned()]),
+            _ => (
+                ["ls-remote", "--heads", "--tags"],
+                vec![format!("refs/heads/{name}"), format!("refs/tags/{name}")],
+            ),
+        };
+        let patterns: Vec<_> =
+            names.iter().flat_map(|n| [format!("{n}^{{}}"), n.clone()]).collect();
+        let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
+        let output = self.request(&command, &patterns)?;
+        let output = String::from_utf8_lossy(&output);
+        // The patterns also match longer names. An annotated tag has a second line, with its commit and the suffix `^{}`.
+        let find = |pattern: &&str| {
+            let mut refs = output.lines().filter_map(|line| line.split_once('\t'));
+            let (id, name) = refs.find(|(_, name)| name == pattern)?;
+            Some((name.trim_end_matches("^{}").to_owned(), id.to_owned()))
+        };
+        patterns.iter().find_map(find).ok_or_else(|| {
+            let message = match name {
+                "" => "the repository is empty or has no default branch".to_owned(),
+                _ => format!("no branch or tag is named {name} (a commit requires its full ID)"),
+            };
+            SourceError::new(ErrorKind::RefNotFound, message)
+        })
+    }
+
+    fn check_out(&self, commit: String) -> Result<GitResponse, SourceError> {
+        if !is_commit_id(&commit) {
+            return Err(SourceError::new(ErrorKind::InvalidRepository, "invalid commit ID"));
+        }
+        let mut init = vec!["init", "-q", "--bare", "--template="];
+        init.extend((commit.len() == SHA256_ID_LEN).then_some("--object-format=sha256"));
+        self.git.run(&init, ErrorKind::Internal)?;
+        self.fetch(&commit)?;
+        let io_error = |error| SourceError::internal("check out the commit", error);
+        fs::create_dir(TREE_DIR).map_err(io_error)?;
+        let peeled = format!("{commit}^{{commit}}");
+        self.run_in_tree(&["read-tree", "--reset", "-u", &peeled])?;
+        let omitted = self.remove_placeholders()?;
+        [GIT_DIR, HOME].into_iter().try_for_each(fs::remove_dir_all).map_err(io_error)?;
+        let usage = statvfs(WORK_DIR).map_err(|error| io_error(error.into()))?;
+        let used_bytes = (usage.blocks() - usage.blocks_free()) * usage.fragment_size();
+        Ok(GitResponse { commit, used_bytes, omitted })
+    }
+
+    fn fetch(&self, commit: &str) -> Result<(), SourceError> {
+        let fetch = |name: &str| self.request(&["fetch", "-q", "--depth=1", "--no-tags"], &[name]);
+        let Err(error) = fetch(commit) else { return Ok(()) };
+        let has_name = !is_commit_id(&self.repository.git_ref);
+        if error.kind != ErrorKind::Unavailable || !has_name || is_filesystem_full() {
+            return Err(error);
+        }
+        // Some servers only deliver commits by the name of a ref.
+        let (name, _) = self.resolve()?;
+        fetch(&name)?;
+        let exists = self.git.run(&["cat-file", "-e", commit], ErrorKind::Unavailable);
+        let moved = format!("{name} no longer points to {commit}");
+        exists.map(drop).map_err(|error| SourceError::new(error.kind, moved))
+    }
+
+    fn run_in_tree(&self, args: &[&str]) -> Result<Vec<u8>, SourceError> {
+        let args = [&["-C", TREE_DIR, "--work-tree=."][..], args].concat();
+        self.git.run(&args, ErrorKind::InvalidStack)
+    }
+
+    /// Removes the empty directories of submodules and the pointers of LFS files, so that neither is deployed as content.
+    fn remove_placeholders(&self) -> Result<Vec<OmittedPath>, SourceError> {
+        let (index, mut omitted) = (self.run_in_tree(&["ls-files", "-z", "--stage"])?, Vec::new());
+        for entry in String::from_utf8_lossy(&index).split('\0') {
+            let Some((attributes, path)) = entry.split_once('\t') else { continue };
+            let (is_submodule, file) =
+                (attributes.starts_with(SUBMODULE_MODE), Path::new(TREE_DIR).join(path));
+            let removed = match is_submodule {
+                true => fs::remove_dir(&file),
+                false if is_lfs_pointer(&file) => fs::remove_file(&file),
+                false => continue,
+            };
+            omitted.extend(removed.ok().map(|()| OmittedPath { path: path.into(), is_submodule }));
+        }
+        Ok(omitted)
+    }
+}
+
+fn is_lfs_pointer(path: &Path) -> bool {
+    let is_small = |file: fs::Metadata| file.is_file() && file.len() < MAX_LFS_POINTER_BYTES;
+    path.symlink_metadata().is_ok_and(is_small)
+        && fs::read(path).is_ok_and(|contents| contents.starts_with(LFS_POINTER_PREFIX))
+}
+
+/// Returns whether the tmpfs is full, allowing for the lock files that a failing `git` removes.
+fn is_filesystem_full() -> bool {
+    statvfs(WORK_DIR).is_ok_and(|usage| {
+        usage.blocks_free() < usage.blocks() / 100 || usage.files_free() < usage.files() / 100
+    })
+}
+
+fn explain_full_filesystem(error: SourceError) -> SourceError {
+    if !is_filesystem_full() {
+        return error;
+    }
+    SourceError::invalid_stack(format!(
+        "the commit is too large: the limits are {} MiB, including the download, and \
+         {MAX_CHECKOUT_FILES} files",
+        MAX_CHECKOUT_BYTES >> 20
+    ))
+}

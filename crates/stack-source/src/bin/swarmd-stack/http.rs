@@ -1,0 +1,62 @@
+//! The HTTP and HTTPS transports.
+
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use swarm_stack_source::url::{GitUrl, Scheme};
+use swarm_stack_source::{ErrorKind, Repository, SourceError};
+
+use crate::git::{Git, HOME, write_private};
+
+/// User name for a token, unless the URL has one. GitHub requires it for the tokens of apps, and other servers accept any name.
+const TOKEN_USER: &str = "x-access-token";
+/// File that the credential helper creates. Git only calls the helper after the server has responded with status 401.
+const UNAUTHORIZED_MARKER: &str = "unauthorized";
+
+/// Configures `git` for the repository.
+pub fn configure(repository: &Repository, url: &GitUrl) -> Result<Git, SourceError> {
+    let http = if url.scheme == Scheme::Http { "always" } else { "never" };
+    let mut config = format!(
+        "[protocol \"https\"]\nallow = always\n[protocol \"http\"]\nallow = {http}\n\
+         [credential]\nhelper = \"!: > {HOME}/{UNAUTHORIZED_MARKER}; echo quit=1; :\"\n\
+         [http]\nlowSpeedLimit = 1000\nlowSpeedTime = 60\nsslCAPath = {HOME}/certs\n"
+    );
+    // An empty directory replaces the default one, which would add the certificates of the system to those of the repository.
+    let created = std::fs::create_dir_all(Path::new(HOME).join("certs"));
+    created.map_err(|error| SourceError::internal("create a directory", error))?;
+    let system_ca = || std::fs::read_to_string(std::env::var_os("SSL_CERT_FILE")?).ok();
+    if let Some(ca) = Some(repository.ca_pem.clone()).filter(|ca| !ca.is_empty()).or_else(system_ca)
+    {
+        write_private("ca.pem", &ca)?;
+        config += &format!("sslCAInfo = {HOME}/ca.pem\n");
+    }
+    let Some(credentials) = &repository.credentials else { return Git::new(&config, Vec::new()) };
+    let text = credentials.0.trim();
+    let (user, password) =
+        text.split_once(':').unwrap_or((url.user.as_deref().unwrap_or(TOKEN_USER), text));
+    let encoded = STANDARD.encode(format!("{user}:{password}"));
+    // After a redirect, git would send the header to the new server.
+    config += &format!("followRedirects = false\nextraHeader = Authorization: Basic {encoded}\n");
+    let secret = if password.is_empty() { text } else { password };
+    Git::new(&config, vec![encoded, secret.to_owned()])
+}
+
+/// Adds the cause to the error of a command that contacted the server.
+pub fn explain(repository: &Repository, error: SourceError) -> SourceError {
+    let is_unauthorized = Path::new(HOME).join(UNAUTHORIZED_MARKER).exists();
+    match (is_unauthorized, repository.credentials.is_some()) {
+        (true, true) => {
+            SourceError::new(ErrorKind::Unauthorized, "the server rejected the credentials")
+        }
+        (true, false) => SourceError::new(
+            ErrorKind::Unauthorized,
+            "the server requires credentials, or the repository does not exist",
+        ),
+        (false, true) => {
+            let hint = "redirects are not followed with credentials";
+            SourceError::new(error.kind, format!("{error} ({hint})"))
+        }
+        (false, false) => error,
+    }
+}

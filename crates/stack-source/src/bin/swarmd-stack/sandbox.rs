@@ -1,0 +1,112 @@
+//! Confinement of the process and of `git`.
+//!
+//! A checkout is a size-limited tmpfs in the mount namespace of one process, so it is invisible to others and disappears when the
+//! process exits. A child process fills it. Only that child receives the credentials and has network access.
+
+use std::fs;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::Signal;
+use nix::sys::stat::{Mode, umask};
+use nix::unistd::alarm;
+use swarm_confine::{Confinement, Directory};
+use swarm_stack_source::PROGRAM;
+use swarm_stack_source::limits::{self, MAX_CHECKOUT_BYTES, MAX_CHECKOUT_FILES};
+
+/// Subcommand of the child process.
+pub const GIT_SUBCOMMAND: &str = "git";
+/// Location of the tmpfs in the child process.
+pub const WORK_DIR: &str = "/work";
+/// Directory of the commit's files in the tmpfs.
+pub const TREE_DIR: &str = "tree";
+/// Location of the commit's files during the conversion.
+pub const CHECKOUT_DIR: &str = "/checkout";
+/// Mount point of the tmpfs before confinement. It exists on every host, and neither process needs its contents.
+const TMPFS_MOUNT_POINT: &str = "/sys";
+/// User and group ID. No distribution assigns it, unlike `nobody`, whose other processes could trace this one.
+const USER_ID: u32 = 65529;
+/// Time after the daemon's timeout at which the process exits by itself, in case the daemon was killed.
+const GRACE_SECONDS: u32 = 10;
+
+/// Applies the settings that all subcommands share.
+pub fn prepare() -> io::Result<()> {
+    swarm_confine::close_inherited_descriptors()?;
+    umask(Mode::from_bits_truncate(0o022));
+    // If the host runs out of memory, kill this process rather than the daemon or a container.
+    fs::write("/proc/self/oom_score_adj", "1000")?;
+    limits::apply()
+}
+
+/// Confines the process to an empty directory, without network access.
+pub fn enter_empty() -> io::Result<()> {
+    enter(Confinement::default())
+}
+
+/// Confines the process to the files of the commit, read-only and without network access.
+pub fn enter_checkout() -> io::Result<()> {
+    let directories = vec![tmpfs(TREE_DIR, CHECKOUT_DIR, false)];
+    enter(Confinement { directories, ..Confinement::default() })?;
+    std::env::set_current_dir(CHECKOUT_DIR)
+}
+
+/// Confines the child process to the tmpfs and the system's programs.
+pub fn enter_git() -> io::Result<()> {
+    let files = [
+        // `ssh` requires an entry for its user.
+        ("/etc/passwd", format!("git:x:{USER_ID}:{USER_ID}::{WORK_DIR}:/bin/sh\n")),
+        ("/etc/nsswitch.conf", "passwd: files\nhosts: files dns\n".to_owned()),
+    ];
+    enter(Confinement {
+        directories: vec![tmpfs("", WORK_DIR, true)],
+        files: files.map(|(path, text)| (PathBuf::from(path), text.into_bytes())).into(),
+        allow_network: true,
+        allow_programs: true,
+        ..Confinement::default()
+    })?;
+    // Set last, because a change of the user clears it.
+    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
+    std::env::set_current_dir(WORK_DIR)
+}
+
+/// Mounts the tmpfs and runs the child process, which serves one request. Returns whether it succeeded.
+pub fn run_git_process(timeout: Duration) -> io::Result<bool> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
+    let options = format!(
+        "size={MAX_CHECKOUT_BYTES},nr_inodes={MAX_CHECKOUT_FILES},uid={USER_ID},gid={USER_ID},mode=0700"
+    );
+    mount(Some("tmpfs"), TMPFS_MOUNT_POINT, Some("tmpfs"), MsFlags::empty(), Some(&*options))?;
+    alarm::set(timeout.as_secs() as u32 + GRACE_SECONDS);
+    // The child is the first process of a PID namespace, so its exit kills all others. A thread that has unshared the
+    // namespace cannot create threads, so the main thread must not be the one.
+    let parent = std::thread::spawn(|| {
+        unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC)?;
+        Command::new("/proc/self/exe").arg0(PROGRAM).arg(GIT_SUBCOMMAND).status()
+    });
+    let status = parent.join().map_err(|_| io::Error::other("failed to start git"))??;
+    alarm::cancel();
+    Ok(status.success())
+}
+
+fn tmpfs(subdirectory: &str, path: &'static str, writable: bool) -> Directory {
+    Directory {
+        host_path: TMPFS_MOUNT_POINT.into(),
+        subdirectory: subdirectory.into(),
+        path,
+        writable,
+    }
+}
+
+fn enter(confinement: Confinement) -> io::Result<()> {
+    // Links within a repository are common, and there is nothing else in the root directory for them to reach.
+    let confinement = Confinement { user: Some(USER_ID), follow_symlinks: true, ..confinement };
+    confinement
+        .enter()
+        .map_err(|error| io::Error::other(format!("failed to confine the process: {error}")))
+}

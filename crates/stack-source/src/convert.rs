@@ -1,0 +1,67 @@
+//! Conversion of Compose files. The daemon never calls this module, so its binary does not contain the parser.
+
+use std::io;
+use std::path::Path;
+
+use swarm_client::build::BuildOptions;
+use swarm_client::deploy::ServiceBuild;
+use swarm_compose::{Source, Stack, StackBuild};
+
+use crate::error::SourceError;
+use crate::limits;
+use crate::protocol::Channel;
+use crate::stack::{ConvertRequest, ConvertedStack, LoadOptions};
+
+/// Serves one [`ConvertRequest`] on the standard input and output, after limiting the resources of this process.
+pub fn serve() -> io::Result<()> {
+    limits::apply()?;
+    let mut channel = Channel::open()?;
+    let ConvertRequest { options, contents } = channel.read()?;
+    let sources: Vec<_> = contents.into_values().map(Source::Stdin).collect();
+    let stack = swarm_compose::load_isolated(&sources, &options.stack);
+    channel
+        .respond_stack(&stack.map(|stack| from_stack(&stack)).map_err(SourceError::invalid_stack))
+}
+
+/// Converts the Compose files in `dir`, which can only read files beneath it.
+pub fn load_directory(dir: &Path, options: &LoadOptions) -> Result<ConvertedStack, SourceError> {
+    let sources: Vec<_> = options.files.iter().map(|file| Source::File(dir.join(file))).collect();
+    let stack = swarm_compose::load(&sources, &options.variables, &options.stack);
+    stack.map(|stack| from_stack(&stack)).map_err(SourceError::invalid_stack)
+}
+
+/// Returns the input of the deployment pipeline for a loaded stack.
+pub fn from_stack(stack: &Stack) -> ConvertedStack {
+    let spec = stack.to_spec();
+    let services = stack.services.iter().zip(&spec.services).enumerate();
+    let builds = services.filter_map(|(index, (service, declaration))| {
+        Some(ServiceBuild {
+            index,
+            key: service.key.clone(),
+            location: format!("{}.build", declaration.location),
+            options: build_options(service.build.clone()?),
+            input_digest: None,
+        })
+    });
+    let builds = builds.collect();
+    ConvertedStack { spec, builds, warnings: stack.warnings.clone() }
+}
+
+fn build_options(build: StackBuild) -> BuildOptions {
+    BuildOptions {
+        context: build.context,
+        dockerfile: build.dockerfile_inline.is_none().then_some(build.dockerfile),
+        dockerfile_inline: build.dockerfile_inline,
+        tags: build.tags,
+        target: build.target,
+        args: build.args.into_iter().map(|(name, value)| (name, Some(value))).collect(),
+        labels: build.labels,
+        platforms: build.platforms,
+        network: build.network,
+        entitlements: build.entitlements,
+        extra_hosts: build.extra_hosts.iter().map(|line| line.replacen('=', ":", 1)).collect(),
+        cache_from: build.cache_from,
+        no_cache: build.no_cache,
+        pull: build.pull,
+    }
+}

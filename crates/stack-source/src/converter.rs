@@ -1,0 +1,35 @@
+//! Conversion of untrusted in-memory Compose files in a subprocess.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use crate::error::SourceError;
+use crate::process::Process;
+use crate::stack::{ConvertRequest, ConvertedStack};
+
+/// Maximum number of concurrent conversions, which bounds their total memory.
+const MAX_CONCURRENCY: usize = 2;
+
+/// Converts in-memory files. The subprocess has an empty environment and resource limits, because a small file can expand to a
+/// very large stack. Clones share the limit on concurrency.
+#[derive(Debug, Clone)]
+pub struct Converter {
+    program: PathBuf,
+    args: &'static [&'static str],
+    slots: Arc<Semaphore>,
+}
+
+impl Converter {
+    /// Creates a converter for a command that calls [`crate::convert::serve`].
+    pub fn new(program: PathBuf, args: &'static [&'static str]) -> Self {
+        Self { program, args, slots: Arc::new(Semaphore::new(MAX_CONCURRENCY)) }
+    }
+
+    /// Converts the files. Dropping the future kills the subprocess.
+    pub async fn convert(&self, request: &ConvertRequest) -> Result<ConvertedStack, SourceError> {
+        let _slot = self.slots.acquire().await;
+        Process::spawn(&self.program, self.args, false)?.convert(request).await
+    }
+}

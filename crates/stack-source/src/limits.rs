@@ -1,0 +1,36 @@
+//! Resource limits of `swarmd-stack`.
+
+use std::io;
+use std::time::Duration;
+
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+/// Memory limit of each process.
+pub const MAX_MEMORY_BYTES: u64 = 1 << 30;
+/// CPU time limit of each process.
+pub const MAX_CPU_SECONDS: u64 = 60;
+/// Maximum size of a commit: the compressed download plus the files.
+pub const MAX_CHECKOUT_BYTES: u64 = 512 << 20;
+/// Maximum number of files and directories in a commit.
+pub const MAX_CHECKOUT_FILES: u64 = 100_000;
+/// Timeout for resolving a ref.
+pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for fetching a commit.
+pub const FETCH_TIMEOUT: Duration = Duration::from_secs(300);
+/// Timeout for any other response. It exceeds the CPU time limit, so that only a busy host reaches it.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Limits the memory and CPU time of this process and its children, and disables core dumps.
+pub fn apply() -> io::Result<()> {
+    for (resource, max) in [
+        (Resource::RLIMIT_DATA, MAX_MEMORY_BYTES),
+        (Resource::RLIMIT_CPU, MAX_CPU_SECONDS),
+        (Resource::RLIMIT_CORE, 0),
+    ] {
+        let hard = getrlimit(resource)?.1;
+        // The soft limit on CPU time sends SIGXCPU, which identifies the cause. The hard limit sends SIGKILL.
+        let margin = u64::from(resource == Resource::RLIMIT_CPU);
+        setrlimit(resource, hard.min(max), hard.min(max + margin))?;
+    }
+    Ok(())
+}

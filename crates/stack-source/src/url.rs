@@ -1,0 +1,131 @@
+//! Repository URLs. Only forms that cannot select another transport or pass an option to `git` or `ssh` are accepted.
+
+use std::net::Ipv6Addr;
+
+use crate::error::{ErrorKind, SourceError};
+
+/// Maximum length of a URL, in bytes.
+const MAX_URL_LEN: usize = 2048;
+
+/// An allowed transport.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scheme {
+    Https,
+    Http,
+    Ssh,
+}
+
+/// A validated URL.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GitUrl {
+    pub scheme: Scheme,
+    pub user: Option<String>,
+    /// The argument for `git`. For HTTP, it omits the user.
+    pub address: String,
+}
+
+impl GitUrl {
+    /// Parses a URL. The error does not repeat it, because it may contain a password.
+    pub fn parse(text: &str) -> Result<Self, SourceError> {
+        parse(text).map_err(|reason| {
+            let message = format!(
+                "invalid repository URL: {reason}; expected https://HOST/PATH, http://HOST/PATH, \
+                 ssh://USER@HOST/PATH or USER@HOST:PATH"
+            );
+            SourceError::new(ErrorKind::InvalidRepository, message)
+        })
+    }
+
+    /// Returns whether the transport is SSH.
+    pub fn is_ssh(&self) -> bool {
+        self.scheme == Scheme::Ssh
+    }
+}
+
+fn parse(text: &str) -> Result<GitUrl, &'static str> {
+    if text.len() > MAX_URL_LEN {
+        return Err("it is too long");
+    }
+    if !text.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#\\'\"".contains(&byte)) {
+        return Err("it contains a space, a quote, a query, a fragment or a non-ASCII character");
+    }
+    let (scheme, authority, path) = split(text)?;
+    let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(u, h)| (Some(u), h));
+    if user.is_some_and(|user| user.contains(':')) {
+        return Err("it contains a password, which must be stored in a secret");
+    }
+    if user.is_some_and(|user| !is_name(user)) || !is_host_and_port(host) {
+        return Err("its user, host or port is invalid");
+    }
+    if path.starts_with(['-', ':']) || (path.is_empty() && scheme == Scheme::Ssh) {
+        return Err("its path is invalid");
+    }
+    let address = match scheme {
+        Scheme::Https => format!("https://{host}/{path}"),
+        Scheme::Http => format!("http://{host}/{path}"),
+        Scheme::Ssh => text.to_owned(),
+    };
+    Ok(GitUrl { scheme, user: user.map(str::to_owned), address })
+}
+
+/// Returns the scheme, the authority and the path.
+fn split(text: &str) -> Result<(Scheme, &str, &str), &'static str> {
+    let Some((scheme, rest)) = text.split_once("://") else {
+        let after_host = text.find(']').unwrap_or(0);
+        let colon = after_host + text[after_host..].find(':').ok_or("it has no host")?;
+        return Ok((Scheme::Ssh, &text[..colon], &text[colon + 1..]));
+    };
+    let scheme = match scheme {
+        "https" => Scheme::Https,
+        "http" => Scheme::Http,
+        "ssh" => Scheme::Ssh,
+        _ => return Err("its protocol is not supported"),
+    };
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    Ok((scheme, authority, path))
+}
+
+fn is_host_and_port(text: &str) -> bool {
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) if !text.ends_with(']') => (host, Some(port)),
+        _ => (text, None),
+    };
+    let ipv6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    ipv6.map_or(is_name(host), |address| address.parse::<Ipv6Addr>().is_ok())
+        && port.is_none_or(|port| !port.starts_with('+') && port.parse::<u16>().is_ok())
+}
+
+fn is_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    !text.is_empty() && !text.starts_with('-') && text.bytes().all(is_allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_http_ssh_and_scp_syntax() {
+        for (text, scheme, address) in [
+            ("https://me@example.com/a/b.git", Scheme::Https, "https://example.com/a/b.git"),
+            ("http://[::1]:8080/a", Scheme::Http, "http://[::1]:8080/a"),
+            ("ssh://git@example.com:22/~me/a", Scheme::Ssh, "ssh://git@example.com:22/~me/a"),
+            ("git@example.com:team/a.git", Scheme::Ssh, "git@example.com:team/a.git"),
+            ("git@[::1]:/srv/a", Scheme::Ssh, "git@[::1]:/srv/a"),
+        ] {
+            let url = GitUrl::parse(text).unwrap();
+            assert_eq!((url.scheme, url.address.as_str()), (scheme, address));
+        }
+    }
+
+    #[test]
+    fn rejects_other_transports_options_and_passwords() {
+        let urls = "/srv/a ./a:b file:///srv/a git://h/a ext::sh ext::ssh://h/a fd::3 -oProxyCommand=x:a \
+                    ssh://-oProxyCommand=x/a ssh://-u@h/a h:-a ssh://%2dx/a https://u:hunter2@h/a \
+                    https://h:x/a https://h/a?token=hunter2 https:///a ssh://h `x`@h:a";
+        for text in urls.split(' ').chain(["", "https://h/a\nb", "https://h/a b"]) {
+            let error = GitUrl::parse(text).expect_err(text);
+            assert!(!error.message.contains("hunter2"), "{error}");
+        }
+    }
+}
