@@ -212,7 +212,7 @@ fn parse_container(input: &Value) -> Option<ContainerSpec> {
         secret_id: text(object, "id"),
         secret_name: text(object, "id"),
         file: Some(FileTarget { name: text(object, "File"), ..FileTarget::default() }),
-        env: String::new(),
+        env: None,
     };
     Some(ContainerSpec {
         image: text(input, "Image"),

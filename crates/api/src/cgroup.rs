@@ -82,7 +82,7 @@ impl CgroupOptions {
     pub fn check(&self, limits: &Resources) -> Result<(), CgroupError> {
         check_range("mem_swappiness", self.memory_swappiness().into(), SWAPPINESS)?;
         match self.swap_bytes {
-            Some(..-1) => return Err(CgroupError::NegativeSwap),
+            Some(..=-2) => return Err(CgroupError::NegativeSwap),
             Some(0..) if limits.memory_bytes <= 0 => return Err(CgroupError::SwapWithoutMemory),
             _ => {}
         }

@@ -33,7 +33,6 @@ impl Permissions {
     }
 
     /// Returns whether the user may change `stack`. An empty name stands for the objects outside stacks.
-    #[allow(dead_code)]
     pub fn may_change(&self, stack: &str) -> bool {
         self.0.may_change(stack)
     }
