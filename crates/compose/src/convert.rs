@@ -16,6 +16,7 @@ mod network;
 mod port;
 mod resources;
 mod service;
+mod sops;
 mod start_order;
 mod volume_policy;
 
@@ -47,15 +48,21 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
         published_ports: BTreeMap::new(),
         warned_docker_socket: false,
         volume_policies: BTreeMap::new(),
+        env_file_secrets: Vec::new(),
     };
     converter.parse_volume_policies();
-    let secrets = converter.secrets();
+    let mut secrets = converter.secrets();
     let configs = converter.configs();
     let services = converter.services();
     let networks = converter.networks();
     converter.check_volumes();
     converter.warn_unused_backups();
-    let positions = object_positions(&converter.root);
+    let mut positions = object_positions(&converter.root);
+    for (secret, position) in std::mem::take(&mut converter.env_file_secrets) {
+        positions.entry(format!("secrets.{}", secret.key)).or_insert(position);
+        secrets.push(secret);
+    }
+    secrets.sort_by(|a, b| a.key.cmp(&b.key));
     let mut check_names =
         |section, names| check_duplicate_names(section, names, &positions, converter.report);
     check_names(
@@ -126,6 +133,8 @@ struct Converter<'a> {
     warned_docker_socket: bool,
     /// Policies of the top-level volumes, by key.
     volume_policies: BTreeMap<String, VolumePolicy>,
+    /// Secrets that hold the encrypted env files of the services.
+    env_file_secrets: Vec<sops::EnvFileSecret>,
 }
 
 /// Handling of creation options that are set on an external object.

@@ -144,6 +144,14 @@ const TOP_LEVEL_KEYS: &[Key] = &[
     supported("secrets.*.environment"),
     supported("secrets.*.external"),
     supported("secrets.*.labels"),
+    supported_with_note(
+        "secrets.*.x-sops",
+        "whether the managers decrypt the data; detected for files, see [secrets](guide/secrets.md)",
+    ),
+    supported_with_note(
+        "secrets.*.x-sops-extract",
+        "the value of a SOPS file to store: a top-level key, or a path as for `sops --extract`",
+    ),
     unsupported(
         "secrets.*.driver",
         "secret drivers are not implemented; use file, environment or external",

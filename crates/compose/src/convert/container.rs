@@ -23,11 +23,12 @@ impl<'a> Converter<'a> {
         let mut labels = self.container_labels(service);
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
         let (cap_add, cap_drop) = self.capabilities(service);
+        let mut secrets = self.secret_references(service);
         let mut container = ContainerSpec {
             labels,
-            env: self.environment(service),
+            env: self.environment(service, &mut secrets),
             mounts: self.mounts(service),
-            secrets: self.secret_references(service),
+            secrets,
             configs: self.config_references(service),
             healthcheck: self.healthcheck(service),
             ulimits: self.ulimits(service),

@@ -1,9 +1,9 @@
 //! Conversion of environment variables and container labels. Values in the Compose file override values from env files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use swarm_api::template;
+use swarm_api::{SecretReference, template};
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;
@@ -11,15 +11,23 @@ use crate::env_file::{self, EnvFile};
 use crate::view::View;
 
 impl<'a> Converter<'a> {
-    /// Returns sorted `KEY=value` entries. A variable without a value is returned as `KEY`.
-    pub fn environment(&mut self, service: &View<'a>) -> Vec<String> {
-        let mut variables = BTreeMap::new();
-        for item in self.report.list_items(service, "env_file") {
-            let file = self.load_env_file(&item);
-            let file = self.report.ok_or_record(file).unwrap_or_default();
-            variables.extend(file.into_iter().map(|(name, value)| (name, Some(value))));
-        }
+    /// Returns sorted `KEY=value` entries. A variable without a value is returned as `KEY`. Adds the variables of encrypted
+    /// env files to `secrets`.
+    pub fn environment(
+        &mut self,
+        service: &View<'a>,
+        secrets: &mut Vec<SecretReference>,
+    ) -> Vec<String> {
+        let (mut variables, mut encrypted) = self.env_files(service);
+        let targets = secrets.iter().filter_map(|secret| secret.env.as_ref());
+        let secret_names: BTreeSet<String> = targets.map(|target| target.name.clone()).collect();
+        variables.retain(|name, _| !secret_names.contains(name));
+        encrypted.retain(|name, _| !secret_names.contains(name));
         for (entry, view) in self.report.map_entries(service, "environment") {
+            encrypted.remove(&entry.key);
+            if secret_names.contains(&entry.key) {
+                self.report.errors.push(view.error("the variable is also set by a secret's x-env"));
+            }
             let value = if entry.node.is_null() {
                 self.context.env.get(&entry.key).cloned()
             } else {
@@ -46,7 +54,34 @@ impl<'a> Converter<'a> {
             Some(value) => format!("{key}={value}"),
             None => key,
         };
+        secrets.extend(encrypted.into_values());
         variables.into_iter().map(line).collect()
+    }
+
+    /// Returns the variables of the plain and of the encrypted env files. The last file that defines a name takes precedence.
+    fn env_files(
+        &mut self,
+        service: &View<'a>,
+    ) -> (BTreeMap<String, Option<String>>, BTreeMap<String, SecretReference>) {
+        let (mut variables, mut encrypted) = (BTreeMap::new(), BTreeMap::<String, _>::new());
+        for (index, item) in self.report.list_items(service, "env_file").iter().enumerate() {
+            let references = self.encrypted_env_file(service, item, index);
+            match self.report.ok_or_record(references) {
+                Some(Some(references)) => {
+                    variables.retain(|name: &String, _| !references.contains_key(name));
+                    encrypted.extend(references);
+                }
+                Some(None) => {
+                    let file = self.load_env_file(item);
+                    for (name, value) in self.report.ok_or_record(file).unwrap_or_default() {
+                        encrypted.remove(&name);
+                        variables.insert(name, Some(value));
+                    }
+                }
+                None => {}
+            }
+        }
+        (variables, encrypted)
     }
 
     fn load_env_file(&mut self, item: &View<'a>) -> Result<Vec<(String, String)>, Diagnostic> {

@@ -1,8 +1,8 @@
 //! Conversion of top-level secrets and configs and of service references to them.
 
 use swarm_api::{
-    ConfigReference, ConfigSpec, FileTarget, SecretReference, SecretSpec, defaults, limits, name,
-    template,
+    ConfigReference, ConfigSpec, EnvTarget, FileTarget, SecretReference, SecretSpec, defaults,
+    limits, name, template,
 };
 
 use super::{Converter, ExternalConflict, ObjectMeta, file_mode};
@@ -40,7 +40,9 @@ impl<'a> Converter<'a> {
             .into_iter()
             .map(|(key, meta, data, template_driver)| {
                 let annotations = Some(meta.annotations());
-                let spec = SecretSpec { annotations, data, template_driver, sops: None };
+                let view = self.top_level_object(SECRET.section, &key).filter(|_| !meta.external);
+                let sops = view.and_then(|view| self.sops_source(&view, &data));
+                let spec = SecretSpec { annotations, data, template_driver, sops };
                 StackSecret { key, name: meta.name, external: meta.external, spec }
             })
             .collect();
@@ -68,7 +70,7 @@ impl<'a> Converter<'a> {
         let mut objects = Vec::new();
         for (entry, view) in self.report.map_entries(&self.root.clone(), kind.section) {
             let mut creation_only_keys = kind.source_keys.to_vec();
-            creation_only_keys.extend(["labels", "template_driver"]);
+            creation_only_keys.extend(["labels", "template_driver", "x-sops", "x-sops-extract"]);
             let meta =
                 self.object_meta(entry, &view, &creation_only_keys, ExternalConflict::Ignore);
             self.check_name(entry, &view, &meta, name::validate_secret_or_config);
@@ -140,11 +142,11 @@ impl<'a> Converter<'a> {
     pub fn secret_references(&mut self, service: &View<'a>) -> Vec<SecretReference> {
         self.references(service, &SECRET)
             .into_iter()
-            .map(|(secret_name, file)| SecretReference {
-                secret_id: String::new(),
-                secret_name,
-                file: Some(file),
-                env: None,
+            .map(|(secret_name, file)| {
+                let mut secret =
+                    SecretReference { secret_name, file: Some(file), ..Default::default() };
+                secret.decode_env_target();
+                secret
             })
             .collect()
     }
@@ -197,6 +199,10 @@ impl<'a> Converter<'a> {
         } else {
             super::scoped_name(self.stack, key, explicit_name.as_deref())
         };
+        if let Some(variable) = item.get("x-env").filter(|_| kind.section == SECRET.section) {
+            let target = env_target(item, &variable)?.to_file_name();
+            return Ok((name, FileTarget { name: target, ..FileTarget::default() }));
+        }
         let target = self.report.parse_field(item, "target", View::string);
         let mode = self.report.parse_field(item, "mode", file_mode::parse);
         let mut owner =
@@ -210,4 +216,16 @@ impl<'a> Converter<'a> {
         file_mode::warn_if_decimal(item, self.report);
         Ok((name, file))
     }
+}
+
+/// Parses the `x-env` key of the secret reference `item`.
+fn env_target(item: &View<'_>, variable: &View<'_>) -> Result<EnvTarget, Diagnostic> {
+    if let Some(other) = ["target", "uid", "gid", "mode"].into_iter().find_map(|key| item.get(key))
+    {
+        return Err(
+            other.error("cannot be used with x-env: list the secret again to also mount it")
+        );
+    }
+    let target = EnvTarget { name: variable.string()?, from_dotenv: false };
+    target.check_name().map(|()| target).map_err(|error| variable.error(error))
 }

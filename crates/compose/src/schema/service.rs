@@ -200,6 +200,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.secrets.[].uid"),
     supported("services.*.secrets.[].gid"),
     supported("services.*.secrets.[].mode"),
+    supported_with_note(
+        "services.*.secrets.[].x-env",
+        "the name of an environment variable that receives the secret instead of a file",
+    ),
     supported_with_note("services.*.security_opt", "`no-new-privileges`, `seccomp` and `apparmor`"),
     supported_with_note("services.*.shm_size", "size of /dev/shm"),
     supported("services.*.stdin_open"),

@@ -22,7 +22,7 @@ services:
     entrypoint: [e]
     depends_on: {agent: {condition: service_healthy}, elsewhere: {required: false}}
     configs: [{source: conf, target: /c, uid: "1", gid: "2", mode: "0400"}]
-    secrets: [{source: key, target: k, uid: "1", gid: "2", mode: "0400"}]
+    secrets: [{source: key, target: k, uid: "1", gid: "2", mode: "0400"}, {source: sealed, x-env: SEALED}]
     dns: [1.1.1.1]
     dns_opt: [ndots:1]
     dns_search: [example.com]
@@ -152,6 +152,7 @@ volumes:
 secrets:
   key: {name: real-key, file: data, labels: {m: n}, template_driver: golang}
   variable: {environment: VAR}
+  sealed: {file: data, x-sops: true, x-sops-extract: k}
   there: {external: true}
 configs:
   conf: {name: real-conf, file: data, labels: {o: p}, template_driver: golang}

@@ -1,0 +1,104 @@
+//! SOPS-encrypted secrets and env files. They are sent as ciphertext, which the managers decrypt.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use swarm_api::{Annotations, EnvTarget, SecretReference, SecretSpec, SopsSource, sops};
+
+use super::Converter;
+use crate::diagnostic::{Diagnostic, Position};
+use crate::stack::{NAMESPACE_LABEL, StackSecret};
+use crate::view::View;
+
+/// Prefix of the metadata entries in an encrypted dotenv file.
+const METADATA_PREFIX: &str = "sops_";
+/// Maximum length of a secret's name without the suffix that marks it as an env file.
+const MAX_BASE_NAME_LEN: usize = 56;
+
+/// The secret that holds an encrypted env file, and the position of its `env_file` entry.
+pub type EnvFileSecret = (StackSecret, Position);
+
+impl<'a> Converter<'a> {
+    /// Returns how to decrypt `data`, the data of the secret at `view`. `None` if it is stored as is.
+    pub fn sops_source(&mut self, view: &View<'a>, data: &[u8]) -> Option<SopsSource> {
+        let explicit = self.report.parse_field(view, "x-sops", View::boolean);
+        let extract = self.report.parse_field(view, "x-sops-extract", View::string);
+        let file = view.get("file").and_then(|file| file.str().ok());
+        let is_detected = file.is_some() && sops::is_encrypted(data);
+        if !explicit.unwrap_or(is_detected) {
+            // Missing data has already been reported.
+            if let Some(key) = view.get("x-sops-extract").filter(|_| !data.is_empty()) {
+                self.report.errors.push(key.error("requires a file that is encrypted with SOPS"));
+            }
+            return None;
+        }
+        let file_name = file.map(|file| self.display_name(&self.context.resolve_path(file)));
+        let file_name = file_name.unwrap_or_else(|| "environment".to_owned());
+        Some(SopsSource { file_name, extract: extract.unwrap_or_default() })
+    }
+
+    /// If the `env_file` entry `item` is encrypted, declares a secret for it and returns a reference for each variable. SOPS
+    /// does not encrypt the names. `index` is the position of the entry in the service's list.
+    pub fn encrypted_env_file(
+        &mut self,
+        service: &View<'a>,
+        item: &View<'a>,
+        index: usize,
+    ) -> Result<Option<BTreeMap<String, SecretReference>>, Diagnostic> {
+        let Some(view) = item.get("path") else { return Ok(None) };
+        let path = self.context.resolve_path(view.str()?);
+        // The caller reads the file again, and reports errors.
+        let text = self.context.read_text(&path).unwrap_or_default();
+        if !sops::is_encrypted(text.as_bytes()) {
+            return Ok(None);
+        }
+        let file_name = self.display_name(&path);
+        let targets =
+            variables(&text).map_err(|error| view.error(format!("{file_name}:{error}")))?;
+        let service = service.path.strip_prefix("services.").unwrap_or_default();
+        let suffix = if index == 0 { ".env".to_owned() } else { format!(".env{}", index + 1) };
+        let base = super::scoped_name(self.stack, service, None);
+        let name = format!("{base:.MAX_BASE_NAME_LEN$}{suffix}");
+        let to_reference = |target: EnvTarget| {
+            let (variable, secret_name) = (target.name.clone(), name.clone());
+            (variable, SecretReference { secret_name, env: Some(target), ..Default::default() })
+        };
+        let references = targets.into_iter().map(to_reference).collect();
+        let labels = [(NAMESPACE_LABEL.to_owned(), self.stack.to_owned())].into();
+        let spec = SecretSpec {
+            annotations: Some(Annotations { name: name.clone(), labels }),
+            data: text.into_bytes(),
+            sops: Some(SopsSource { file_name, extract: String::new() }),
+            ..SecretSpec::default()
+        };
+        let secret = StackSecret { key: format!("{service}{suffix}"), name, external: false, spec };
+        self.env_file_secrets.push((secret, view.node.position.clone()));
+        Ok(Some(references))
+    }
+
+    fn display_name(&self, path: &Path) -> String {
+        let project_dir = self.context.resolve_path(".");
+        path.strip_prefix(project_dir).unwrap_or(path).display().to_string()
+    }
+}
+
+/// Returns the variables of an encrypted dotenv file. An error starts with the line number.
+fn variables(text: &str) -> Result<Vec<EnvTarget>, String> {
+    if !text.lines().any(|line| line.starts_with(METADATA_PREFIX)) {
+        return Err(
+            "1: an encrypted env file must have the dotenv format: use the extension .env, \
+                    or run sops with --input-type dotenv --output-type dotenv"
+                .to_owned(),
+        );
+    }
+    let is_variable = |line: &str| {
+        !line.is_empty() && !line.starts_with('#') && !line.starts_with(METADATA_PREFIX)
+    };
+    let to_target = |(index, line): (usize, &str)| {
+        let number = index + 1;
+        let (name, _) = line.split_once('=').ok_or(format!("{number}: expected NAME=VALUE"))?;
+        let target = EnvTarget { name: name.to_owned(), from_dotenv: true };
+        target.check_name().map(|()| target).map_err(|error| format!("{number}: {error}"))
+    };
+    text.lines().enumerate().filter(|(_, line)| is_variable(line)).map(to_target).collect()
+}
