@@ -14,7 +14,7 @@ use swarm_api::{
     ConfigSpec, CreateConfigRequest, CreateNetworkRequest, CreateSecretRequest, Mount, NetworkSpec,
     PortConfig, SecretSpec, ServiceSpec, name,
 };
-use swarm_compose::{Source, Stack};
+use swarm_compose::{HostFiles, LoadOptions, Source, Stack};
 use swarm_manager::control::Control;
 use tonic::{Request, Status};
 
@@ -62,7 +62,10 @@ pub fn check(path: &Path) -> Result<Outcome, String> {
     let sources: Vec<Source> =
         [Source::File(path.to_owned())].into_iter().chain(extra_files).collect();
     let id = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let deployed = swarm_compose::load(&sources, &env, STACK_NAME)
+    let name = Some(STACK_NAME.to_owned());
+    let options =
+        LoadOptions { name, files: sources, variables: env, ..LoadOptions::new(HostFiles) };
+    let deployed = swarm_compose::load(&options)
         .map_err(|errors| errors.to_string())
         .and_then(|stack| deploy(&stack).map(|()| stack).map_err(|s| s.message().to_owned()));
     let (summary, result) = match deployed {

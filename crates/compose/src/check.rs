@@ -6,39 +6,51 @@ use crate::node::{Entry, Node, Value};
 use crate::schema::{Status, find, has_children};
 use crate::view::join_path;
 
-/// Validates the keys of one file against the schema.
+/// What a pass over a tree reports.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Names,
+    All,
+}
+
+/// Validates the keys of the merged tree against the schema.
 pub fn check(root: &Node, report: &mut Report) {
-    check_node(root, "", "", report);
+    check_node(root, "", "", Pass::All, report);
+}
+
+/// Rejects the unknown keys of one document. Its unsupported keys matter only if they remain after merging and selecting profiles.
+pub fn check_names(root: &Node, report: &mut Report) {
+    check_node(root, "", "", Pass::Names, report);
 }
 
 /// Validates `node` recursively. `pattern` is its schema path, with `*` and `[]` wildcards.
-fn check_node(node: &Node, pattern: &str, path: &str, report: &mut Report) {
+fn check_node(node: &Node, pattern: &str, path: &str, pass: Pass, report: &mut Report) {
     if !has_children(pattern) {
         return;
     }
     match &node.value {
         Value::Map(entries) => {
             for entry in entries {
-                check_entry(entry, pattern, path, report);
+                check_entry(entry, pattern, path, pass, report);
             }
         }
         Value::List(items) => {
             let pattern = join_path(pattern, "[]");
             for item in items {
-                check_node(item, &pattern, path, report);
+                check_node(item, &pattern, path, pass, report);
             }
         }
         Value::Null | Value::Scalar(_) => {}
     }
 }
 
-fn check_entry(entry: &Entry, pattern: &str, path: &str, report: &mut Report) {
+fn check_entry(entry: &Entry, pattern: &str, path: &str, pass: Pass, report: &mut Report) {
     let path = join_path(path, &entry.key);
     let key_pattern = join_path(pattern, &entry.key);
     let wildcard = join_path(pattern, "*");
     // User-defined names may start with `x-` or equal a schema key.
     if find(&wildcard).is_some() {
-        return check_node(&entry.node, &wildcard, &path, report);
+        return check_node(&entry.node, &wildcard, &path, pass, report);
     }
     let diagnostic = |message: String| Diagnostic {
         position: Some(entry.position.clone()),
@@ -47,8 +59,9 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, report: &mut Report) {
     };
     match find(&key_pattern) {
         Some(key) => match key.status {
-            Status::Supported => check_node(&entry.node, &key_pattern, &path, report),
+            Status::Supported => check_node(&entry.node, &key_pattern, &path, pass, report),
             Status::SilentlyIgnored => {}
+            _ if pass == Pass::Names => {}
             _ if is_default(&key_pattern, &entry.node) => {}
             Status::Ignored => {
                 report.warn(&entry.position, &path, format!("ignored: {}", key.note))
@@ -58,7 +71,7 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, report: &mut Report) {
             }
         },
         None if entry.key.starts_with("x-") => {
-            if let Some(name) = suggest_key(pattern, &entry.key) {
+            if let Some(name) = suggest_key(pattern, &entry.key).filter(|_| pass == Pass::All) {
                 let message = format!("ignored as an extension key: did you mean \"{name}\"?");
                 report.warn(&entry.position, &path, message);
             }

@@ -78,7 +78,8 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
         configs.iter().filter(|c| !c.external).map(|c| (&*c.key, &*c.name)).collect(),
     );
     let (name, warnings) = (stack.to_owned(), Vec::new());
-    Stack { name, networks, secrets, configs, services, positions, warnings, sources: Vec::new() }
+    let (sources, profiles) = (Vec::new(), Vec::new());
+    Stack { name, networks, secrets, configs, services, positions, warnings, sources, profiles }
 }
 
 /// Reports objects in a section that would be created with the same name. `names` contains pairs of key and cluster name.

@@ -27,7 +27,7 @@ impl Display for Position {
 const MAX_MESSAGE_CHARS: usize = 2000;
 
 /// An error or warning about a Compose file.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Diagnostic {
     /// Source position, if the diagnostic refers to one.
     pub position: Option<Position>,
@@ -35,6 +35,13 @@ pub struct Diagnostic {
     pub path: String,
     /// Description of the problem and how to fix it.
     pub message: String,
+}
+
+impl Diagnostic {
+    /// Creates a diagnostic that does not refer to a place in a file.
+    pub(crate) fn global(message: String) -> Self {
+        Self { position: None, path: String::new(), message }
+    }
 }
 
 /// Formats as `compose.yaml:12:7: services.web.foo: unknown key …`.
@@ -106,7 +113,12 @@ impl Report {
     }
 
     /// Returns `value` and the warnings, or fails if any errors were recorded.
-    pub fn finish<T>(mut self, value: T) -> Result<(T, Vec<String>), ComposeErrors> {
+    pub fn finish<T>(self, value: T) -> Result<(T, Vec<String>), ComposeErrors> {
+        if self.errors.is_empty() { Ok((value, self.warnings)) } else { Err(self.into_errors()) }
+    }
+
+    /// Returns the recorded errors, of which there must be at least one.
+    pub fn into_errors(mut self) -> ComposeErrors {
         for diagnostic in &mut self.errors {
             // An unset variable is a common cause of an invalid value.
             let missing = diagnostic
@@ -124,11 +136,8 @@ impl Report {
                 .map(|position| (position.file.clone(), position.line, position.column))
         });
         // Networks, secrets and configs are parsed once per referencing service, which duplicates errors.
-        self.errors.dedup();
-        if self.errors.is_empty() {
-            Ok((value, self.warnings))
-        } else {
-            Err(ComposeErrors(self.errors))
-        }
+        let mut seen = HashSet::new();
+        self.errors.retain(|diagnostic| seen.insert(diagnostic.clone()));
+        ComposeErrors(self.errors)
     }
 }

@@ -1,57 +1,82 @@
-//! Merges an override file into a base file. Both must be normalized to long syntax.
+//! Merges an overriding value into a base value, for override files, `include` and `extends`. Both must be in long syntax.
 //!
 //! By default, scalars are overridden, maps are merged and lists are appended. Some keys are replaced entirely, and some
-//! lists are merged by a unique key.
+//! lists are merged by a unique key. The result keeps the `!reset` and `!override` tags of the overriding value, because a service
+//! that was merged with its base may still be merged into an earlier file.
+
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
 
 use crate::node::{Entry, MergeMode, Node, Value};
 use crate::view::join_path;
+use crate::{path, render, schema};
 
-/// Keys that an override file replaces instead of merging.
-const REPLACED_KEYS: [&str; 5] = [
+/// Keys that are replaced instead of merged, even by null.
+const REPLACED_KEYS: [&str; 4] = [
     "services.*.command",
     "services.*.entrypoint",
     "services.*.healthcheck.test",
-    "services.*.networks.*.aliases",
     "services.*.ulimits.*",
 ];
 
-/// Maps in which a null value overrides the base value instead of leaving it unchanged.
-const NULLABLE_MAPS: [&str; 1] = ["services.*.environment"];
+/// Maps that can also be written as `KEY=value` lists. A null value overrides the base value instead of leaving it unchanged.
+const NULLABLE_MAPS: [&str; 9] = [
+    "networks.*.labels",
+    "services.*.annotations",
+    "services.*.build.args",
+    "services.*.build.labels",
+    "services.*.deploy.labels",
+    "services.*.environment",
+    "services.*.labels",
+    "services.*.sysctls",
+    "volumes.*.labels",
+];
 
-/// Merges `override_file` into `base`. Values in `override_file` take precedence.
-pub fn merge(base: &mut Node, override_file: Node) {
-    merge_at(base, override_file, "");
-}
+/// Lists of strings that are merged as sets.
+const SETS: [&str; 14] = [
+    "services.*.build.tags",
+    "services.*.cap_add",
+    "services.*.cap_drop",
+    "services.*.device_cgroup_rules",
+    "services.*.dns",
+    "services.*.dns_opt",
+    "services.*.dns_search",
+    "services.*.expose",
+    "services.*.group_add",
+    "services.*.links",
+    "services.*.networks.*.aliases",
+    "services.*.networks.*.link_local_ips",
+    "services.*.profiles",
+    "services.*.security_opt",
+];
 
-/// Removes `!reset` values that remain because no earlier file defined the key.
-pub fn remove_resets(node: &mut Node) {
-    match &mut node.value {
-        Value::Map(entries) => {
-            entries.retain(|entry| entry.node.merge_mode != MergeMode::Reset);
-            entries.iter_mut().for_each(|entry| remove_resets(&mut entry.node));
-        }
-        Value::List(items) => {
-            items.retain(|item| item.merge_mode != MergeMode::Reset);
-            items.iter_mut().for_each(remove_resets);
-        }
-        Value::Null | Value::Scalar(_) => {}
-    }
+/// Merges `document` into the preceding documents, if any, and returns the result.
+pub fn merge_document(merged: &mut Option<Node>, document: Node) -> &mut Node {
+    let base = merged.get_or_insert_with(|| Node::new(Value::Null, &document.position));
+    merge(base, Node { merge_mode: MergeMode::Merge, ..document }, "");
+    base
 }
 
 /// Merges two values whose location matches the schema pattern `pattern`, such as `services.*.ports`.
-fn merge_at(base: &mut Node, overriding: Node, pattern: &str) {
-    let replaces = overriding.merge_mode == MergeMode::Override
+pub fn merge(base: &mut Node, overriding: Node, pattern: &str) {
+    if overriding.merge_mode != MergeMode::Merge
         || REPLACED_KEYS.contains(&pattern)
-        || (pattern == "services.*.logging" && changes_driver(base, &overriding));
+        || (pattern == "services.*.logging" && changes_driver(base, &overriding))
+    {
+        *base = overriding;
+        return;
+    }
     match (&mut base.value, overriding.value) {
-        (Value::Map(entries), Value::Map(incoming)) if !replaces => {
-            incoming.into_iter().for_each(|entry| merge_entry(entries, entry, pattern));
+        (Value::Map(entries), Value::Map(incoming)) => merge_map(entries, incoming, pattern),
+        (Value::List(items), Value::List(incoming)) if pattern == "networks.*.ipam.config" => {
+            *items = merge_subnets(std::mem::take(items), incoming);
         }
-        (Value::List(items), Value::List(incoming)) if !replaces => {
-            merge_list(items, incoming, pattern)
+        (Value::List(items), Value::List(incoming)) => merge_list(items, incoming, pattern),
+        // The short syntax stands for the default condition and for a required dependency.
+        (Value::Map(entries), Value::Null) if pattern == "services.*.depends_on.*" => {
+            entries.retain(|entry| !["condition", "required"].contains(&entry.key.as_str()));
         }
-        // A null value leaves the base unchanged.
-        (Value::Map(_) | Value::List(_), Value::Null) if !replaces => {}
+        (_, Value::Null) => {}
         (value, incoming) => {
             *value = incoming;
             base.position = overriding.position;
@@ -59,56 +84,99 @@ fn merge_at(base: &mut Node, overriding: Node, pattern: &str) {
     }
 }
 
-fn merge_entry(entries: &mut Vec<Entry>, entry: Entry, parent_pattern: &str) {
-    if entry.node.merge_mode == MergeMode::Reset {
-        entries.retain(|existing| existing.key != entry.key);
-        return;
-    }
-    let pattern = child_pattern(parent_pattern, &entry.key);
-    let is_noop = entry.node.is_null() && !NULLABLE_MAPS.contains(&parent_pattern);
-    match entries.iter_mut().find(|existing| existing.key == entry.key) {
-        Some(_) if is_noop => {}
-        Some(existing) => merge_at(&mut existing.node, entry.node, &pattern),
-        None => entries.push(entry),
+fn merge_map(entries: &mut Vec<Entry>, incoming: Vec<Entry>, pattern: &str) {
+    let indices: HashMap<String, usize> =
+        entries.iter().enumerate().map(|(index, entry)| (entry.key.clone(), index)).collect();
+    for entry in incoming {
+        match indices.get(&entry.key).map(|index| &mut entries[*index]) {
+            Some(existing) if NULLABLE_MAPS.contains(&pattern) => *existing = entry,
+            // Two projects include the same file.
+            Some(existing) if *existing == entry => {}
+            Some(existing) => {
+                merge(&mut existing.node, entry.node, &child_pattern(pattern, &entry.key));
+            }
+            None => entries.push(entry),
+        }
     }
 }
 
 /// Returns the schema pattern for `key`, using `*` for user-defined names.
 fn child_pattern(parent_pattern: &str, key: &str) -> String {
     let wildcard = join_path(parent_pattern, "*");
-    if crate::schema::find(&wildcard).is_some() { wildcard } else { join_path(parent_pattern, key) }
+    if schema::find(&wildcard).is_some() { wildcard } else { join_path(parent_pattern, key) }
 }
 
 fn merge_list(items: &mut Vec<Node>, incoming: Vec<Node>, pattern: &str) {
+    let identities = items.iter().map(|item| item_identity(item, pattern)).enumerate();
+    let mut indices: HashMap<String, usize> =
+        identities.filter_map(|(index, identity)| Some((identity?, index))).collect();
     for node in incoming {
-        let key = item_identity(&node, pattern);
-        match items
-            .iter_mut()
-            .find(|existing| key.is_some() && self::item_identity(existing, pattern) == key)
-        {
-            Some(existing) => *existing = node,
+        match item_identity(&node, pattern).and_then(|identity| indices.remove(&identity)) {
+            Some(index) => items[index] = node,
             None => items.push(node),
         }
     }
 }
 
+/// The overriding list selects the subnets. Each inherits the settings of the same subnet in `base`.
+fn merge_subnets(base: Vec<Node>, incoming: Vec<Node>) -> Vec<Node> {
+    let subnet = |pool: &Node| pool.get("subnet").and_then(Node::scalar).map(str::to_owned);
+    let mut base: HashMap<_, _> = base.into_iter().map(|pool| (subnet(&pool), pool)).collect();
+    let inherit = |pool: Node| match base.remove(&subnet(&pool)) {
+        Some(mut merged) => {
+            merge(&mut merged, pool, "networks.*.ipam.config.[]");
+            merged
+        }
+        None => pool,
+    };
+    incoming.into_iter().map(inherit).collect()
+}
+
+/// Removes exact repetitions from the lists below `node` that are merged by a unique key. Conflicting items in one file remain, and
+/// are rejected during conversion.
+pub fn remove_repeated_items(node: &mut Node, pattern: &str) {
+    match &mut node.value {
+        Value::Map(entries) if schema::has_children(pattern) => {
+            for entry in entries {
+                remove_repeated_items(&mut entry.node, &child_pattern(pattern, &entry.key));
+            }
+        }
+        Value::List(items) if items.len() > 1 => {
+            let mut seen = HashSet::new();
+            items.retain(|item| {
+                item_identity(item, pattern).is_none()
+                    || seen.insert(item.scalar().map_or_else(|| render::render(item), Into::into))
+            });
+        }
+        _ => {}
+    }
+}
+
 /// Returns the key that identifies a list item for merging, or `None` if the item is always appended.
 fn item_identity(node: &Node, pattern: &str) -> Option<String> {
-    let text = |key: &str| node.get(key).and_then(Node::scalar).unwrap_or_default();
-    let protocol = match text("protocol") {
-        "" => "tcp",
-        protocol => protocol,
-    };
-    let item_key = match pattern {
-        "services.*.ports" => match text("published") {
-            "" | "0" => format!("{protocol}->{}", text("target")),
-            published => format!("{protocol}:{published}"),
-        },
-        "services.*.volumes" => text("target").to_owned(),
-        "services.*.secrets" | "services.*.configs" => text("source").to_owned(),
+    let field = |key: &str| node.get(key).and_then(Node::scalar).filter(|text| !text.is_empty());
+    let clean = |dir: &str, text: &str| path::join(Path::new(dir), text).display().to_string();
+    Some(match (pattern.strip_prefix("services.*.")?, node.scalar()) {
+        (_, Some(text)) if SETS.contains(&pattern) => text.to_owned(),
+        ("extra_hosts" | "build.extra_hosts", Some(text)) => text.replacen(['=', ':'], "=", 1),
+        ("tmpfs", Some(text)) => clean("/", text.split(':').next()?),
+        ("devices", Some(text)) => text.split(':').take(2).last()?.to_owned(),
+        ("devices", None) => field("target").or(field("source"))?.to_owned(),
+        ("env_file", None) => clean("", field("path")?),
+        ("volumes", None) => clean("/", field("target")?),
+        ("secrets", None) => clean("/run/secrets", field("target").or(field("source"))?),
+        ("configs", None) => clean("/", field("target").or(field("source"))?),
+        ("ports", None) => {
+            let (address, protocol) = (field("host_ip").unwrap_or("0.0.0.0"), field("protocol"));
+            let protocol = protocol.unwrap_or("tcp");
+            // Docker Compose also compares the target, but one port cannot be published twice. Docker Swarm replaces it as well.
+            match field("published").filter(|port| *port != "0") {
+                Some(published) => format!("{address} {protocol} {published}"),
+                None => format!("{address} {protocol} ->{}", field("target")?),
+            }
+        }
         _ => return None,
-    };
-    matches!(node.value, Value::Map(_)).then_some(item_key)
+    })
 }
 
 /// Returns whether both `logging` sections specify a driver and the drivers differ.

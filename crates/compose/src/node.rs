@@ -2,6 +2,9 @@
 
 use crate::diagnostic::Position;
 
+/// Estimated memory overhead per node in bytes, excluding its text.
+pub const NODE_OVERHEAD_BYTES: usize = 128;
+
 /// Strategy for merging a value with the value from an earlier file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MergeMode {
@@ -99,6 +102,69 @@ impl Node {
         match &mut self.value {
             Value::Map(entries) => entries,
             _ => &mut [],
+        }
+    }
+
+    /// Returns the entries of the map under `key`, or an empty slice if there is none.
+    pub fn children_mut(&mut self, key: &str) -> &mut [Entry] {
+        self.get_mut(key).map(Self::entries_mut).unwrap_or_default()
+    }
+
+    /// Removes and returns the value for `key`.
+    pub fn remove(&mut self, key: &str) -> Option<Node> {
+        let Value::Map(entries) = &mut self.value else { return None };
+        let index = entries.iter().position(|entry| entry.key == key)?;
+        Some(entries.remove(index).node)
+    }
+
+    /// Appends an entry with a new key, if this node is a map.
+    pub fn push(&mut self, entry: Entry) {
+        if let Value::Map(entries) = &mut self.value {
+            entries.push(entry);
+        }
+    }
+
+    /// Returns the estimated memory use of the tree.
+    pub fn memory_bytes(&self) -> usize {
+        let entry_bytes = |e: &Entry| NODE_OVERHEAD_BYTES + e.key.len() + e.node.memory_bytes();
+        let content_bytes: usize = match &self.value {
+            Value::Null => 0,
+            Value::Scalar(scalar) => scalar.text.len(),
+            Value::List(items) => items.iter().map(Self::memory_bytes).sum(),
+            Value::Map(entries) => entries.iter().map(entry_bytes).sum(),
+        };
+        NODE_OVERHEAD_BYTES + content_bytes
+    }
+
+    /// Discards the values that are tagged `!reset`, which are only placeholders. Map entries keep their key and tag.
+    pub fn clear_reset_values(&mut self) {
+        match &mut self.value {
+            Value::Map(entries) => {
+                for Entry { node, .. } in entries {
+                    match node.merge_mode {
+                        MergeMode::Reset => node.value = Value::Null,
+                        _ => node.clear_reset_values(),
+                    }
+                }
+            }
+            Value::List(items) => {
+                items.retain(|item| item.merge_mode != MergeMode::Reset);
+                items.iter_mut().for_each(Self::clear_reset_values);
+            }
+            Value::Null | Value::Scalar(_) => {}
+        }
+    }
+
+    /// Removes the `!reset` entries and the `!override` tags, after they have taken effect.
+    pub fn remove_tags(&mut self) {
+        self.merge_mode = MergeMode::Merge;
+        match &mut self.value {
+            Value::Map(entries) => {
+                entries.retain(|entry| entry.node.merge_mode != MergeMode::Reset);
+                entries.iter_mut().for_each(|entry| entry.node.remove_tags());
+            }
+            Value::List(items) => items.iter_mut().for_each(Self::remove_tags),
+            Value::Null | Value::Scalar(_) => {}
         }
     }
 

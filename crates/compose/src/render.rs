@@ -38,6 +38,25 @@ pub fn from_json(json: &Json) -> Node {
     }
 }
 
+/// Converts a tree to JSON. Only unquoted scalars that JSON spells the same way become numbers and booleans.
+pub fn to_json(node: &Node) -> Json {
+    match &node.value {
+        Value::Null => Json::Null,
+        Value::Scalar(Scalar { text, quoted }) => {
+            let literal = (!quoted).then(|| serde_json::from_str::<Json>(text).ok()).flatten();
+            let is_exact = |json: &Json| match json {
+                Json::Number(number) => *text == format!("{number}"),
+                other => other.is_boolean(),
+            };
+            literal.filter(is_exact).unwrap_or_else(|| Json::String(text.clone()))
+        }
+        Value::List(items) => items.iter().map(to_json).collect(),
+        Value::Map(entries) => {
+            Json::Object(entries.iter().map(|e| (e.key.clone(), to_json(&e.node))).collect())
+        }
+    }
+}
+
 /// Output order of map keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KeyOrder {

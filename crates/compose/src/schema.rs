@@ -60,8 +60,11 @@ const NOT_IMPLEMENTED: &str = "not implemented yet; remove the key";
 /// Top-level keys and the keys of networks, volumes, secrets and configs.
 const TOP_LEVEL_KEYS: &[Key] = &[
     silently_ignored("version", "all files are parsed according to the current specification"),
-    ignored("name", "the stack name is set on the command line"),
-    unsupported("include", "pass each file with -c instead"),
+    supported_with_note("name", "the stack name, unless one is given on the command line"),
+    supported_with_note("include", "local files only"),
+    supported("include.[].path"),
+    supported("include.[].project_directory"),
+    supported("include.[].env_file"),
     unsupported("models", NOT_IMPLEMENTED),
     supported("services"),
     supported("services.*"),

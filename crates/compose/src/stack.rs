@@ -20,7 +20,7 @@ pub use swarm_api::stack::NAMESPACE_LABEL;
 /// Source of a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// A file on disk. Relative paths are resolved against the directory of the first source.
+    /// A file that is read through the [`FileAccess`](crate::FileAccess) of the options.
     File(PathBuf),
     /// Contents read from standard input. Relative paths are resolved against the working directory.
     Stdin(String),
@@ -29,7 +29,7 @@ pub enum Source {
 /// A stack, ready to be deployed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stack {
-    /// Stack name passed to `load`.
+    /// Stack name.
     pub name: String,
     /// Networks used by services, sorted by key.
     pub networks: Vec<StackNetwork>,
@@ -43,8 +43,10 @@ pub struct Stack {
     pub positions: BTreeMap<String, Position>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
-    /// The Compose files before interpolation.
+    /// Every Compose file that was read, before interpolation: the top-level files in order, and then those they reference.
     pub sources: Vec<ComposeFile>,
+    /// The enabled profiles, sorted.
+    pub profiles: Vec<String>,
 }
 
 impl Stack {
@@ -77,6 +79,7 @@ impl Stack {
             secrets: declarations!(secrets, SecretDeclaration, sha256).collect(),
             configs: declarations!(configs, ConfigDeclaration, sha256).collect(),
             sources: self.sources.clone(),
+            profiles: self.profiles.clone(),
         }
     }
 

@@ -9,12 +9,38 @@ mod properties;
 mod rendering;
 mod volume_policy;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
 use swarm_api::{ContainerSpec, ServiceSpec};
 
 use super::*;
+use crate::files::LoadContext;
+use crate::node::Value;
+use crate::normalize::Normalizer;
+
+/// Returns options that read `sources` from the host.
+fn host_options(sources: &[Source], env: &BTreeMap<String, String>, name: &str) -> LoadOptions {
+    let (name, files, variables) = (Some(name.to_owned()), sources.to_vec(), env.clone());
+    LoadOptions { name, files, variables, ..LoadOptions::new(HostFiles) }
+}
+
+pub fn load(
+    sources: &[Source],
+    env: &BTreeMap<String, String>,
+    name: &str,
+) -> Result<Stack, ComposeErrors> {
+    crate::load(&host_options(sources, env, name))
+}
+
+pub fn render(
+    sources: &[Source],
+    env: &BTreeMap<String, String>,
+    interpolate: bool,
+) -> Result<Rendered, ComposeErrors> {
+    crate::render(&host_options(sources, env, "shop"), interpolate)
+}
 
 /// A temporary directory of test files, removed on drop.
 pub struct TestDir(tempfile::TempDir);
@@ -23,6 +49,7 @@ impl TestDir {
     pub fn new(files: &[(&str, &str)]) -> Self {
         let dir = Self(tempfile::tempdir().unwrap());
         for (name, text) in files {
+            fs::create_dir_all(dir.path(name).parent().unwrap()).unwrap();
             fs::write(dir.path(name), text).unwrap();
         }
         dir

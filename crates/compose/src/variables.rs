@@ -23,6 +23,24 @@ pub fn interpolate_tree(
     TreeInterpolator { env, report, remaining_bytes: Some(MAX_TOTAL_SIZE) }.visit(node, path)
 }
 
+/// Like [`interpolate_tree`], but only for the `include` and `extends` keys of a document, which are needed to merge it.
+#[must_use]
+pub fn interpolate_references(
+    document: &mut Node,
+    env: &BTreeMap<String, String>,
+    report: &mut Report,
+) -> bool {
+    let mut interpolator = TreeInterpolator { env, report, remaining_bytes: Some(MAX_TOTAL_SIZE) };
+    let include = document.get_mut("include");
+    let mut all_succeeded = include.is_none_or(|node| interpolator.visit(node, "include"));
+    for service in document.children_mut("services") {
+        let path = format!("services.{}.extends", service.key);
+        let extends = service.node.get_mut("extends");
+        all_succeeded &= extends.is_none_or(|node| interpolator.visit(node, &path));
+    }
+    all_succeeded
+}
+
 struct TreeInterpolator<'a> {
     env: &'a BTreeMap<String, String>,
     report: &'a mut Report,

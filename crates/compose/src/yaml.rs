@@ -1,5 +1,5 @@
 //! Parses YAML into a tree, independently of the Compose schema. Expands aliases and applies merge keys (`<<`). Rejects
-//! duplicate keys, multiple non-empty documents and application-specific tags.
+//! duplicate keys and application-specific tags.
 
 mod indentation;
 
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use granit_parser::{Event, Parser, ScalarStyle, Span, Tag};
 
 use crate::diagnostic::{Diagnostic, Position};
-use crate::node::{Entry, MergeMode, Node, Scalar, Value};
+use crate::node::{Entry, MergeMode, NODE_OVERHEAD_BYTES, Node, Scalar, Value};
 
 /// Maximum nesting depth. The deepest key in the Compose specification is at level 10.
 const MAX_DEPTH: usize = 64;
@@ -17,11 +17,9 @@ const MAX_DEPTH: usize = 64;
 const MAX_VALUES: usize = 100_000;
 /// Maximum estimated memory use of a document after alias expansion, in bytes.
 const MAX_MEMORY_BYTES: usize = 32 << 20;
-/// Estimated memory overhead per node in bytes, excluding its text.
-const NODE_OVERHEAD_BYTES: usize = 128;
 
-/// Parses a single document. Empty input yields an empty map.
-pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Diagnostic> {
+/// Parses the documents of a file and skips the empty ones. If none remains, the result is one empty map.
+pub fn parse_documents(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Diagnostic> {
     let mut builder = Builder { file: file.clone(), ..Builder::default() };
     // Strip the byte order mark.
     let text = text.trim_start_matches('\u{feff}');
@@ -39,8 +37,16 @@ pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Diagnostic> {
         })?;
         builder.handle_event(event, &span)?;
     }
-    let start = builder.position_at(1, 0);
-    Ok(builder.root.unwrap_or_else(|| Node::new(Value::Map(Vec::new()), &start)))
+    if builder.documents.is_empty() {
+        return Ok(vec![Node::new(Value::Map(Vec::new()), &builder.position_at(1, 0))]);
+    }
+    Ok(builder.documents)
+}
+
+/// Parses the first document.
+#[cfg(test)]
+pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Diagnostic> {
+    parse_documents(file, text).map(|mut documents| documents.swap_remove(0))
 }
 
 /// A fully parsed node, with its size and depth for limit checks.
@@ -73,7 +79,7 @@ struct Builder {
     /// Stack of the enclosing collections, innermost last.
     open_collections: Vec<OpenCollection>,
     anchors: HashMap<usize, ParsedNode>,
-    root: Option<Node>,
+    documents: Vec<Node>,
     value_count: usize,
     /// Estimated memory use of all nodes parsed so far.
     memory_bytes: usize,
@@ -160,7 +166,7 @@ impl Builder {
         self.finish_node(ParsedNode { node, memory_bytes, depth, is_merge_key: false }, anchor_id)
     }
 
-    /// Registers a completed node under its anchor, if any, and adds it to the enclosing collection or sets it as the root.
+    /// Registers a completed node under its anchor, if any, and adds it to the enclosing collection or to the documents.
     fn finish_node(&mut self, parsed: ParsedNode, anchor_id: usize) -> Result<(), Diagnostic> {
         let position = parsed.node.position.clone();
         // An anchor stores a second copy of the value.
@@ -175,7 +181,8 @@ impl Builder {
             self.anchors.insert(anchor_id, parsed.clone());
         }
         let Some(open) = self.open_collections.last_mut() else {
-            return self.set_root(parsed.node);
+            self.documents.extend(Some(parsed.node).filter(|root| !root.is_null()));
+            return Ok(());
         };
         open.memory_bytes += parsed.memory_bytes;
         open.depth = open.depth.max(parsed.depth + 1);
@@ -189,23 +196,6 @@ impl Builder {
             Some(key) => open.insert_entry(&key.node, parsed.node)?,
         }
         Ok(())
-    }
-
-    /// Sets the root document. Additional empty documents are allowed because generated files often have leading or
-    /// trailing separators.
-    fn set_root(&mut self, node: Node) -> Result<(), Diagnostic> {
-        match &self.root {
-            Some(_) if node.is_null() => Ok(()),
-            Some(root) if !root.is_null() => {
-                let message = "multiple YAML documents are not supported: use one file per \
-                               document and pass each with -c";
-                Err(syntax_error(&node.position, message))
-            }
-            _ => {
-                self.root = Some(node);
-                Ok(())
-            }
-        }
     }
 }
 

@@ -1,11 +1,11 @@
 //! Conversion of Compose files. The daemon never calls this module, so its binary does not contain the parser.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use swarm_client::build::BuildOptions;
 use swarm_client::deploy::ServiceBuild;
-use swarm_compose::{Source, Stack, StackBuild};
+use swarm_compose::{ConfinedDirectory, FileAccess, MemoryFiles, Source, Stack, StackBuild};
 
 use crate::error::SourceError;
 use crate::limits;
@@ -17,16 +17,29 @@ pub fn serve() -> io::Result<()> {
     limits::apply()?;
     let mut channel = Channel::open()?;
     let ConvertRequest { options, contents } = channel.read()?;
-    let sources: Vec<_> = contents.into_values().map(Source::Stdin).collect();
-    let stack = swarm_compose::load_isolated(&sources, &options.stack);
-    channel
-        .respond_stack(&stack.map(|stack| from_stack(&stack)).map_err(SourceError::invalid_stack))
+    let files: MemoryFiles = contents.into_iter().collect();
+    // The names of stored sources are relative to their project directory.
+    channel.respond_stack(&load(files, Some(PathBuf::new()), &options))
 }
 
 /// Converts the Compose files in `dir`, which can only read files beneath it.
 pub fn load_directory(dir: &Path, options: &LoadOptions) -> Result<ConvertedStack, SourceError> {
-    let sources: Vec<_> = options.files.iter().map(|file| Source::File(dir.join(file))).collect();
-    let stack = swarm_compose::load(&sources, &options.variables, &options.stack);
+    load(ConfinedDirectory::open(dir).map_err(SourceError::invalid_stack)?, None, options)
+}
+
+fn load(
+    access: impl FileAccess + 'static,
+    project_directory: Option<PathBuf>,
+    options: &LoadOptions,
+) -> Result<ConvertedStack, SourceError> {
+    let stack = swarm_compose::load(&swarm_compose::LoadOptions {
+        name: Some(options.stack.clone()),
+        files: options.files.iter().map(|file| Source::File(file.into())).collect(),
+        profiles: options.profiles.clone(),
+        variables: options.variables.clone(),
+        project_directory,
+        ..swarm_compose::LoadOptions::new(access)
+    });
     stack.map(|stack| from_stack(&stack)).map_err(SourceError::invalid_stack)
 }
 

@@ -1,30 +1,29 @@
-//! Fuzzes the Compose loader. Any text yields a stack or errors, and a rendered stack loads as the same stack. Input
-//! after a NUL byte is the `.env` file.
+//! Fuzzes the Compose loader. Any files yield a stack or errors, and a rendered stack loads as the same stack.
+//! NUL bytes separate the files in `NAMES`.
 #![no_main]
 
-use std::collections::BTreeMap;
-use std::fs;
-
 use libfuzzer_sys::fuzz_target;
-use swarm_compose::{Source, env_file, load, render};
+use swarm_compose::{LoadOptions, MemoryFiles, Source, env_file, load, render};
+
+const NAMES: [&str; 6] = ["compose.yaml", ".env", "compose.override.yaml", "a", "d/b", "d/.env"];
 
 fuzz_target!(|text: &str| {
-    let (file, dotenv) = text.split_once('\0').unwrap_or((text, ""));
-    let _ = env_file::parse(dotenv, |_| None);
-    // The Compose file has no path, so `.env` is read from the working directory.
-    if !dotenv.is_empty() {
-        fs::write(".env", dotenv).expect("failed to write .env");
-    }
-    let env = BTreeMap::from([("TAG".to_owned(), "1".to_owned())]);
-    let load_text = |text: &str| load(&[Source::Stdin(text.to_owned())], &env, "s");
-    let render_file = |variables| render(&[Source::Stdin(file.to_owned())], &env, variables);
-    let _ = render_file(false);
-    if let Ok(stack) = load_text(file) {
-        let rendered = render_file(true).expect("loaded stack should render");
-        let reloaded = load_text(&rendered.text).expect("rendered stack should load");
+    let files: MemoryFiles = NAMES.into_iter().zip(text.split('\0')).collect();
+    let _ = env_file::parse(text, |_| None);
+    let options = LoadOptions {
+        name: Some("s".to_owned()),
+        profiles: vec!["p".to_owned()],
+        variables: [("TAG".to_owned(), "1".to_owned())].into(),
+        ..LoadOptions::new(files)
+    };
+    let _ = render(&options, false);
+    let Ok(stack) = load(&options) else { return };
+    let rendered = render(&options, true).expect("loaded stack should render");
+    let files = vec![Source::Stdin(rendered.text.clone())];
+    // The output never contains the data of a secret or config, which may be a variable of an included project.
+    if stack.secrets.is_empty() && stack.configs.is_empty() {
+        let reloaded = load(&LoadOptions { files, ..options.clone() });
+        let reloaded = reloaded.expect("rendered stack should load");
         assert!(stack.services == reloaded.services, "{}", rendered.text);
-    }
-    if !dotenv.is_empty() {
-        fs::remove_file(".env").expect("failed to remove .env");
     }
 });

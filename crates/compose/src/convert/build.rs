@@ -1,6 +1,9 @@
 //! Conversion of the `build` section. Docker Swarm ignores this section and uses the image name; the same applies here
 //! if the Dockerfile is not available at deploy time.
 
+use std::io;
+use std::path::{Path, PathBuf};
+
 use super::Converter;
 use crate::stack::StackBuild;
 use crate::view::View;
@@ -12,8 +15,6 @@ impl<'a> Converter<'a> {
     pub fn build_config(&mut self, service: &View<'a>) -> Option<StackBuild> {
         let build = service.get("build")?;
         self.report.ok_or_record(build.entries())?;
-        self.report
-            .ok_or_record(self.context.check_file_access().map_err(|error| build.error(error)))?;
         let (load_context, report) = (self.context, &mut *self.report);
         let mut text = |key| report.parse_field(&build, key, View::string);
         let context = load_context.resolve_path(text("context").as_deref().unwrap_or("."));
@@ -38,16 +39,8 @@ impl<'a> Converter<'a> {
                 );
             }
         }
-        let (required_path, exists) = match dockerfile_inline {
-            Some(_) => (&context, context.is_dir()),
-            None => (&dockerfile, dockerfile.is_file()),
-        };
-        if !exists {
-            let message =
-                format!("ignored: build skipped because {} was not found", required_path.display());
-            report.warn(&build.node.position, &build.path, message);
-            return None;
-        }
+        let (context, dockerfile) =
+            self.locate_build(&build, &context, &dockerfile, dockerfile_inline.is_some())?;
         Some(StackBuild {
             context,
             dockerfile,
@@ -64,5 +57,38 @@ impl<'a> Converter<'a> {
             no_cache,
             pull,
         })
+    }
+
+    /// Returns the host paths of the build context and the Dockerfile, or `None` with a diagnostic if they are not available.
+    fn locate_build(
+        &mut self,
+        build: &View<'a>,
+        context: &Path,
+        dockerfile: &Path,
+        is_inline: bool,
+    ) -> Option<(PathBuf, PathBuf)> {
+        let access = &self.context.access;
+        let required_path = if is_inline { context } else { dockerfile };
+        let located = access.host_path(context).and_then(|context| match is_inline {
+            true => Ok((context.join(DEFAULT_DOCKERFILE), context)),
+            false => Ok((access.host_path(dockerfile)?, context)),
+        });
+        match located {
+            Ok((dockerfile, context))
+                if context.is_dir() && (is_inline || dockerfile.is_file()) =>
+            {
+                return Some((context, dockerfile));
+            }
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                let message = format!("failed to read {}: {error}", required_path.display());
+                self.report.errors.push(build.error(message));
+            }
+            _ => {
+                let path = required_path.display();
+                let message = format!("ignored: build skipped because {path} was not found");
+                self.report.warn(&build.node.position, &build.path, message);
+            }
+        }
+        None
     }
 }

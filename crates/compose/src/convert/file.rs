@@ -121,7 +121,7 @@ impl<'a> Converter<'a> {
                     view.error(format!("failed to read {}: {error}", path.display()))
                 })?
             }
-            "environment" => match self.context.env.get(text) {
+            "environment" => match self.context.variable(text, &view.node.position) {
                 Some(value) => value.clone().into_bytes(),
                 None => return Err(view.error(format!("variable {text} is not set"))),
             },

@@ -117,18 +117,7 @@ impl<'a> Converter<'a> {
             return Err(item
                 .error(format!("invalid bind source \"{source}\": expected a path on the node")));
         }
-        if !source.starts_with('/') {
-            self.context.check_file_access().map_err(|error| {
-                item.error(format!("bind source \"{source}\" must be absolute: {error}"))
-            })?;
-        }
-        let path = self.context.resolve_path(source);
-        path.to_str().map(str::to_owned).ok_or_else(|| {
-            item.error(format!(
-                "bind source \"{source}\" resolves to a path that is not valid UTF-8: {}",
-                path.display()
-            ))
-        })
+        self.context.resolve_bind_source(source).map_err(|error| item.error(error))
     }
 
     fn apply_named_volume(

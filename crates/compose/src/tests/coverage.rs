@@ -12,6 +12,9 @@ const SAMPLE: &str = include_str!("sample.yaml");
 const DEFAULT_ONLY_KEYS: [&str; 3] =
     ["networks.*.driver", "networks.*.ipam.driver", "networks.*.enable_ipv4"];
 
+/// Prefixes of the keys that the loader applies before conversion. They have their own tests.
+const LOADER_KEYS: [&str; 4] = ["name", "include", "services.*.extends", "services.*.profiles"];
+
 /// Location of an entry, as a sequence of map and list indices.
 type IndexPath = Vec<usize>;
 
@@ -79,8 +82,8 @@ fn load_node(context: &LoadContext, node: &Node) -> Result<Stack, ComposeErrors>
 fn supported_keys_take_effect_and_reject_invalid_values() {
     let dir = TestDir::new(&[("some.env", "A='1'\n"), ("some.labels", "l=1\n"), ("data", "d")]);
     let env = [("VAR".to_owned(), "v".to_owned())].into();
-    let source = Source::File(dir.path("c.yaml"));
-    let context = LoadContext::new(&[source], &env, &mut Report::default()).unwrap();
+    let context = LoadContext::new(std::sync::Arc::new(HostFiles), &dir.path("")).unwrap();
+    let context = LoadContext { env, ..context };
     let sample = yaml::parse(&"sample".into(), SAMPLE).unwrap();
     let baseline = load_node(&context, &sample).unwrap_or_else(|errors| panic!("{errors}"));
     let mut locations = Vec::new();
@@ -102,7 +105,8 @@ fn supported_keys_take_effect_and_reject_invalid_values() {
         });
         assert!(load_node(&context, &with_invalid_value).is_err(), "{pattern} should reject [[x]]");
     }
-    for key in keys().filter(|key| key.status == Status::Supported) {
+    let is_converted = |key: &Key| !LOADER_KEYS.iter().any(|prefix| key.path.starts_with(prefix));
+    for key in keys().filter(|key| key.status == Status::Supported && is_converted(key)) {
         assert!(
             locations.iter().any(|(pattern, _)| pattern == key.path),
             "{} is missing",

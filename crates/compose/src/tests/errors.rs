@@ -215,7 +215,10 @@ fn reports_invalid_object_references() {
             "4:24: services.web.configs.source: undefined config \"nope\": declare it in the \
              top-level configs section",
         ),
-        ("secrets: [key, {source: key}]", "4:20: services.web.secrets: duplicate target \"key\""),
+        (
+            "secrets: [key, {source: key, uid: 1}]",
+            "4:20: services.web.secrets: duplicate target \"key\"",
+        ),
         (
             "secrets: [{source: key, mode: \"9\"}]",
             "4:35: services.web.secrets.mode: invalid mode \"9\": expected an octal value such \

@@ -2,6 +2,11 @@
 
 use super::*;
 
+fn load_isolated(sources: &[Source], name: &str) -> Result<Stack, ComposeErrors> {
+    let (name, files) = (Some(name.to_owned()), sources.to_vec());
+    crate::load(&LoadOptions { name, files, ..LoadOptions::new(MemoryFiles::default()) })
+}
+
 #[test]
 fn isolated_source_cannot_reference_local_files() {
     let dir = TestDir::new(&[
@@ -11,7 +16,6 @@ fn isolated_source_cannot_reference_local_files() {
     ]);
     for (service, top_level) in [
         ("env_file: DIR/data", ""),
-        ("env_file: [{path: DIR/data, required: false}]", ""),
         ("label_file: DIR/data", ""),
         ("security_opt: ['seccomp=DIR/profile']", ""),
         ("build: DIR", ""),
@@ -32,7 +36,6 @@ fn isolated_source_cannot_reference_local_files() {
 #[test]
 fn isolated_source_has_no_variables() {
     let text = "services: {web: {image: i, environment: [A, 'B=${A}${PATH}']}}";
-    let dir = TestDir::new(&[(".env", "A=private\n"), ("c.yaml", text)]);
-    let mut stack = load_isolated(&[Source::File(dir.path("c.yaml"))], "shop").unwrap();
+    let mut stack = load_isolated(&[Source::Stdin(text.into())], "shop").unwrap();
     assert_eq!(stack.services.remove(0).spec.container().unwrap().env, ["A", "B="]);
 }

@@ -4,7 +4,6 @@ use super::*;
 
 /// Merges two service definitions and returns the resulting `web` node.
 fn merge_service(base: &str, overriding: &str) -> Node {
-    let context = LoadContext::isolated();
     let sources = [base, overriding].map(|text| {
         Source::Stdin(format!(
             "services:\n  web:\n    image: i\n    {}\n",
@@ -12,7 +11,8 @@ fn merge_service(base: &str, overriding: &str) -> Node {
         ))
     });
     let mut report = Report::default();
-    let (root, _) = read_merged(&sources, &context, true, &mut report).unwrap();
+    let options = host_options(&sources, &BTreeMap::new(), "shop");
+    let root = Project::read(&options, true, &mut report).unwrap().root;
     assert!(report.errors.is_empty(), "{:?}", report.errors);
     root.get("services").unwrap().get("web").unwrap().clone()
 }
@@ -41,7 +41,7 @@ fn applies_merge_rule_for_each_key_type() {
         (
             "networks: {a: {aliases: [x]}}",
             "networks: {a: {aliases: [y]}, b: }",
-            "networks: {a: {aliases: [y]}, b: }",
+            "networks: {a: {aliases: [x, y]}, b: }",
         ),
         ("networks: [a]", "networks: {a: {aliases: [y]}}", "networks: {a: {aliases: [y]}}"),
         (
@@ -53,8 +53,24 @@ fn applies_merge_rule_for_each_key_type() {
         (
             "secrets: [a]",
             "secrets: [{source: a, target: t}, b]",
-            "secrets: [{source: a, target: t}, {source: b}]",
+            "secrets: [{source: a}, {source: a, target: t}, {source: b}]",
         ),
+        (
+            "secrets: [a]",
+            "secrets: [{source: b, target: /run/secrets/a}]",
+            "secrets: [{source: b, target: /run/secrets/a}]",
+        ),
+        ("cap_add: [A, B]", "cap_add: [B, C, C]", "cap_add: [A, B, C]"),
+        ("devices: ['/a:/x', /b]", "devices: ['/c:/x:r']", "devices: ['/c:/x:r', /b]"),
+        ("tmpfs: /run", "tmpfs: ['/run:size=1m']", "tmpfs: ['/run:size=1m']"),
+        ("extra_hosts: ['a:1']", "extra_hosts: {a: [1, 2]}", "extra_hosts: [a=1, a=2]"),
+        ("labels: {a: b}", "labels: [a]", "labels: {a: }"),
+        ("command: a", "command:", "command:"),
+        ("depends_on: {a: {condition: service_healthy}}", "depends_on: [a]", "depends_on: {a: {}}"),
+        ("environment: [A=1, B=2]", "environment: {A: !reset }", "environment: {B: 2}"),
+        ("ports: ['80:80']", "ports: !reset [invalid]", ""),
+        ("volumes_from: [a]", "volumes_from: !reset []", ""),
+        ("user: a", "user: !override", "user:"),
         ("dns: [1.1.1.1]", "dns: !override [2.2.2.2]", "dns: [2.2.2.2]"),
         ("user: a", "user: !reset null", ""),
     ] {

@@ -39,6 +39,7 @@ fn render_sample(interpolate: bool) -> String {
 #[test]
 fn renders_merged_files_in_long_syntax() {
     expect![[r#"
+        name: shop
         secrets:
           key:
             external: true

@@ -54,11 +54,6 @@ fn tags_set_merge_mode() {
 fn errors_include_position() {
     for (text, expected) in [
         ("a: 1\na: 2\n", "f.yaml:2:1: duplicate key \"a\""),
-        (
-            "a: 1\n---\nb: 2\n",
-            "f.yaml:3:1: multiple YAML documents are not supported: use one file per document \
-             and pass each with -c",
-        ),
         ("<<: 3\n", "f.yaml:1:5: value of << must be a map or a list of maps"),
         ("? [a]\n: b\n", "f.yaml:1:3: map key must be a string, not a list"),
         (

@@ -10,6 +10,7 @@ mod history;
 mod inspect;
 mod logs;
 mod ls;
+mod project;
 mod ps;
 mod quota;
 mod rm;
@@ -18,19 +19,17 @@ mod services;
 mod sync;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
 use clap::builder::RangedU64ValueParser;
 use swarm_api::Service;
 use swarm_api::object::Stored;
-use swarm_compose::{NAMESPACE_LABEL, Source};
+use swarm_compose::NAMESPACE_LABEL;
 
 use crate::client::Client;
 use crate::commands::service::print_warnings;
 use crate::error::join_errors;
-use crate::input;
 
 /// Subcommands of `swarmctl stack`.
 #[derive(Subcommand, Debug)]
@@ -135,26 +134,4 @@ fn report_warnings(warnings: &[String], strict: bool) -> Result<()> {
     }
     print_warnings(warnings);
     Ok(())
-}
-
-/// Converts Compose file arguments to sources. `-` and `<(command)` are read immediately and treated as stdin.
-async fn read_sources(files: &[String]) -> Result<Vec<Source>> {
-    let mut sources = Vec::new();
-    for file in files {
-        sources.push(match file.as_str() {
-            path if path == "-" || input::is_stream(path) => {
-                let text = input::read(path).await?;
-                Source::Stdin(String::from_utf8(text).context("stdin is not valid UTF-8")?)
-            }
-            path => Source::File(PathBuf::from(path)),
-        });
-    }
-    Ok(sources)
-}
-
-/// Returns the process environment for Compose variable interpolation.
-fn process_environment() -> BTreeMap<String, String> {
-    std::env::vars_os()
-        .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
-        .collect()
 }

@@ -12,7 +12,8 @@ use swarm_stack_source::ConvertedStack;
 use swarm_stack_source::convert::from_stack;
 
 use super::change::ChangeFlags;
-use super::{process_environment, read_sources, report_warnings, validate_name};
+use super::project::ProjectFlags;
+use super::{report_warnings, validate_name};
 use crate::client::Client;
 use crate::commands::service::image::{image_mut, warn_unpinned};
 use crate::commands::service::print_warnings;
@@ -44,10 +45,9 @@ impl From<ResolvePolicy> for ResolveImage {
 /// Options for `stack deploy`.
 #[derive(Args, Debug)]
 pub struct DeployFlags {
-    /// Compose file ("-" for STDIN; later files are merged over earlier ones)
-    #[arg(short, long, value_name = "FILE|-", required_unless_present = "second")]
-    compose_file: Vec<String>,
-    /// Remove the stack's services that the Compose files do not define
+    #[command(flatten)]
+    project: ProjectFlags,
+    /// Remove the stack's services that the Compose files do not define or enable
     #[arg(long)]
     prune: bool,
     /// When to look up image digests and platforms in the registry
@@ -57,7 +57,7 @@ pub struct DeployFlags {
     #[arg(long)]
     no_build: bool,
     /// Treat the Compose files as untrusted: deny access to other local files and the environment
-    #[arg(long)]
+    #[arg(long, requires = "compose_file", conflicts_with_all = ["env_file", "project_directory"])]
     isolated: bool,
     #[command(flatten)]
     change: ChangeFlags,
@@ -67,9 +67,9 @@ pub struct DeployFlags {
     /// Pass your registry credentials to the nodes for image pulls (see 'swarmctl login')
     #[arg(long)]
     with_registry_auth: bool,
-    /// Stack name
+    /// Stack name (default: $COMPOSE_PROJECT_NAME, the top-level name, or the directory name)
     #[arg(value_name = "STACK")]
-    stack: String,
+    stack: Option<String>,
     /// Captures a file name passed without `-c`, for a more helpful error.
     #[arg(hide = true)]
     second: Option<String>,
@@ -78,19 +78,18 @@ pub struct DeployFlags {
 impl DeployFlags {
     /// Deploys the stack.
     pub async fn run(self, client: &Client) -> Result<()> {
-        if let Some(second) = &self.second {
+        if let (Some(first), Some(second)) = (&self.stack, &self.second) {
             bail!(
-                "expected exactly one stack name; specify Compose files with -c: -c {} {second}",
-                self.stack
+                "expected exactly one stack name; specify Compose files with -c: -c {first} \
+                 {second}"
             );
         }
-        validate_name(&self.stack)?;
-        let sources = read_sources(&self.compose_file).await?;
-        let stack = match self.isolated {
-            true => swarm_compose::load_isolated(&sources, &self.stack)?,
-            false => swarm_compose::load(&sources, &process_environment(), &self.stack)?,
+        self.stack.as_deref().map(validate_name).transpose()?;
+        let options = match self.isolated {
+            true => self.project.isolated_load_options(self.stack.clone()).await?,
+            false => self.project.load_options(self.stack.clone()).await?,
         };
-        let ConvertedStack { spec, builds, warnings } = from_stack(&stack);
+        let ConvertedStack { spec, builds, warnings } = from_stack(&swarm_compose::load(&options)?);
         report_warnings(&warnings, self.strict)?;
         let request =
             ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };

@@ -45,6 +45,7 @@ struct StackDetails {
     secrets: Vec<String>,
     configs: Vec<String>,
     sources: Vec<SourceDetails>,
+    profiles: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -52,6 +53,8 @@ struct StackDetails {
 struct SourceDetails {
     name: String,
     text: String,
+    /// Whether the file was only read through `include` or `extends`.
+    referenced: bool,
 }
 
 impl InspectFlags {
@@ -75,7 +78,8 @@ impl InspectFlags {
 fn details(name: String, stack: GetStackResponse, number: Option<u64>) -> StackDetails {
     let revision = stack.revisions.into_iter().rfind(|r| number.is_none_or(|n| n == r.number));
     let revision = revision.unwrap_or_default();
-    let to_source = |ComposeFile { name, text }| SourceDetails { name, text };
+    let to_source =
+        |ComposeFile { name, text, referenced }| SourceDetails { name, text, referenced };
     StackDetails {
         follow: stack.follow.map(|follow| FollowDetails::new(&name, follow, stack.drifted)),
         commit: revision.commit,
@@ -90,5 +94,6 @@ fn details(name: String, stack: GetStackResponse, number: Option<u64>) -> StackD
         secrets: stack.secrets,
         configs: stack.configs,
         sources: stack.sources.into_iter().map(to_source).collect(),
+        profiles: stack.profiles,
     }
 }

@@ -156,6 +156,7 @@ fn deploy(
         action: "deploy".into(),
         restored: 0,
         sources: stack.sources.clone(),
+        profiles: stack.profiles.clone(),
         source_client_id: client.map(|client| client.id.clone()).unwrap_or_default(),
         commit: String::new(),
     })
@@ -187,6 +188,7 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
         action: format!("rollback to {number}"),
         restored: number,
         sources: manifest.sources.clone(),
+        profiles: manifest.profiles.clone(),
         source_client_id: manifest.source_client_id.clone(),
     })
 }

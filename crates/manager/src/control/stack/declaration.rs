@@ -32,6 +32,7 @@ pub struct DeclaredStack {
     pub secrets: Vec<Declared<Secret>>,
     pub configs: Vec<Declared<Config>>,
     pub sources: Vec<ComposeFile>,
+    pub profiles: Vec<String>,
 }
 
 impl DeclaredStack {
@@ -44,7 +45,7 @@ impl DeclaredStack {
         name::validate_service(&spec.name)
             .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
         spec.check_size().map_err(|error| ApiError::Invalid(error.to_string()))?;
-        let StackSpec { name, services, networks, secrets, configs, sources } = spec;
+        let StackSpec { name, services, networks, secrets, configs, sources, profiles } = spec;
         if services.is_empty() {
             return Err(ApiError::Invalid(format!("stack {name} does not declare any services")));
         }
@@ -90,6 +91,7 @@ impl DeclaredStack {
             configs: validate_all(files!(configs, Config), validate_file)?,
             name,
             sources,
+            profiles,
         })
     }
 

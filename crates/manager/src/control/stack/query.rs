@@ -60,6 +60,7 @@ pub async fn get(
         secrets: names(&objects.secrets),
         configs: names(&objects.configs),
         sources: readable.map(|manifest| manifest.sources.clone()).unwrap_or_default(),
+        profiles: readable.map(|manifest| manifest.profiles.clone()).unwrap_or_default(),
     })
 }
 

@@ -19,6 +19,7 @@ pub struct Origin {
     /// For a rollback, the number of the restored revision. Otherwise 0.
     pub restored: u64,
     pub sources: Vec<ComposeFile>,
+    pub profiles: Vec<String>,
     pub source_client_id: String,
     /// Git commit. Empty for a manual deployment.
     pub commit: String,
@@ -50,9 +51,9 @@ pub fn record(
     }
     let latest = latest_manifest(writer.tx.view(), &stack);
     if latest.is_none_or(|latest| !manifest::has_same_specs(latest, &current)) {
-        let Origin { action, restored, sources, source_client_id, commit } = origin;
+        let Origin { action, restored, sources, profiles, source_client_id, commit } = origin;
         let (id, author) = (writer.manifest_id.clone(), writer.context.user.clone());
-        let current = StackManifest { id, sources, source_client_id, ..current };
+        let current = StackManifest { id, sources, profiles, source_client_id, ..current };
         push(
             writer,
             &mut stack,

@@ -199,6 +199,7 @@ fn record(
             commit: previous.map(|revision| revision.commit.clone()).unwrap_or_default(),
             action: action.clone(),
             sources: latest.sources.clone(),
+            profiles: latest.profiles.clone(),
             source_client_id: latest.source_client_id.clone(),
         };
         revision::record(&mut writer, before, origin)?;

@@ -44,7 +44,12 @@ fn shop(secret: &str, config: &str) -> StackSpec {
         networks: vec![NetworkDeclaration { spec: Some(network), ..Default::default() }],
         secrets: vec![SecretDeclaration { spec: Some(secret), ..Default::default() }],
         configs: vec![ConfigDeclaration { spec: Some(config), ..Default::default() }],
-        sources: vec![ComposeFile { name: "shop.yaml".into(), text: "services: ...".into() }],
+        sources: vec![ComposeFile {
+            name: "shop.yaml".into(),
+            text: "services: ...".into(),
+            referenced: false,
+        }],
+        profiles: vec!["debug".into()],
     }
 }
 

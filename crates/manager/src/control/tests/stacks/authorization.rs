@@ -98,6 +98,7 @@ async fn stack_history_hides_credentials_and_sources() {
     let (root, operator) = root_and_shop_operator().await;
     deploy(&operator, shop("a", "b")).await.unwrap();
     assert_eq!(get(&operator).await.sources.len(), 1);
+    assert_eq!(get(&operator).await.profiles, ["debug"]);
     let stack = shop_with(|stack| {
         let options = [("type", "cifs"), ("device", "//server/share"), ("o", "password=hunter2")];
         let container = container(web(stack));

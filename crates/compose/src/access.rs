@@ -1,0 +1,49 @@
+//! Access to the files that a load may read. All I/O of the crate goes through [`FileAccess`]. Errors never include file contents.
+
+mod directory;
+mod host;
+mod memory;
+
+use std::fmt::Debug;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+pub use directory::ConfinedDirectory;
+pub use host::HostFiles;
+pub use memory::MemoryFiles;
+
+/// The files that are visible to a load.
+pub trait FileAccess: Debug + Send + Sync {
+    /// Reads a regular file. Fails if it is larger than `max_bytes`.
+    fn read(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>>;
+
+    /// Returns whether `path` exists. Also returns true if it exists but cannot be read, so that reading it reports the reason.
+    fn exists(&self, path: &Path) -> bool;
+
+    /// Returns the location of `path` on this host, for build contexts and Dockerfiles, which the caller reads itself.
+    fn host_path(&self, path: &Path) -> io::Result<PathBuf>;
+
+    /// Returns whether paths refer to the user's own filesystem. Only then do the working directory, its parents and `~` apply,
+    /// and only then can a relative path be the source of a bind mount.
+    fn is_host(&self) -> bool {
+        false
+    }
+}
+
+fn read_limited(file: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    file.take(max_bytes as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > max_bytes {
+        Err(io::Error::other(format!("file is larger than {max_bytes} bytes")))
+    } else {
+        Ok(bytes)
+    }
+}
+
+fn not_regular_error(description: &str) -> io::Error {
+    io::Error::other(format!("expected a regular file, found {description}"))
+}
+
+fn directory_error() -> io::Error {
+    io::Error::new(io::ErrorKind::IsADirectory, "expected a regular file, found a directory")
+}

@@ -1,0 +1,75 @@
+//! Access to the user's own filesystem.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use super::{FileAccess, directory_error, not_regular_error, read_limited};
+
+/// Device number of `/dev/null` (1:3), which is treated as an empty file.
+const NULL_DEVICE: u64 = 0x103;
+
+/// Mount points of kernel pseudo-filesystems.
+const PSEUDO_FS_ROOTS: [&str; 2] = ["/proc", "/sys"];
+
+/// Every file that the process can read. For trusted Compose files only.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct HostFiles;
+
+impl FileAccess for HostFiles {
+    /// Rejects other file types, because reading a pipe or device may never finish.
+    fn read(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
+        let metadata = std::fs::metadata(path)?;
+        let kind = metadata.file_type();
+        if kind.is_char_device() && metadata.rdev() == NULL_DEVICE {
+            return Ok(Vec::new());
+        }
+        // Some kernel pseudo-files appear to be regular files but never reach EOF.
+        let is_pseudo_file = std::fs::canonicalize(path)
+            .is_ok_and(|real| PSEUDO_FS_ROOTS.iter().any(|root| real.starts_with(root)));
+        match kind {
+            _ if is_pseudo_file => Err(not_regular_error("a kernel pseudo-file")),
+            _ if kind.is_file() => read_limited(File::open(path)?, max_bytes),
+            _ if kind.is_dir() => Err(directory_error()),
+            _ if kind.is_fifo() => Err(not_regular_error("a pipe")),
+            _ if kind.is_socket() => Err(not_regular_error("a socket")),
+            _ => Err(not_regular_error("a device")),
+        }
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        path.exists()
+    }
+
+    fn host_path(&self, path: &Path) -> io::Result<PathBuf> {
+        Ok(path.to_owned())
+    }
+
+    fn is_host(&self) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_non_regular_files_without_blocking() {
+        let dir = tempfile::tempdir().unwrap();
+        let pipe = dir.path().join("pipe");
+        assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+        let error = |path: &Path| HostFiles.read(path, 10).unwrap_err().to_string();
+        assert_eq!(error(&pipe), "expected a regular file, found a pipe");
+        assert_eq!(error(Path::new("/dev/zero")), "expected a regular file, found a device");
+        assert_eq!(error(dir.path()), "expected a regular file, found a directory");
+        assert_eq!(
+            error(Path::new("/proc/kmsg")),
+            "expected a regular file, found a kernel pseudo-file"
+        );
+        assert_eq!(HostFiles.read(Path::new("/dev/null"), 10).unwrap(), b"");
+        std::fs::write(dir.path().join("file"), "12345678901").unwrap();
+        assert_eq!(error(&dir.path().join("file")), "file is larger than 10 bytes");
+    }
+}

@@ -1,0 +1,109 @@
+//! The merged document of a stack, which is the input of conversion and rendering.
+
+use std::path::Path;
+
+use swarm_api::ComposeFile;
+
+use crate::diagnostic::{ComposeErrors, Diagnostic, Report};
+use crate::files::LoadContext;
+use crate::interpolate::interpolate;
+use crate::loader::{self, ParsedFile};
+use crate::node::Node;
+use crate::options::LoadOptions;
+use crate::view::{View, error_at};
+use crate::{check, discovery, profiles, resolve_paths};
+
+const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+
+/// A document in long syntax, without `include`, `extends` and disabled services.
+pub struct Project {
+    pub root: Node,
+    pub context: LoadContext,
+    /// The stack name, or the reason why the project directory does not provide one.
+    pub name: Result<String, Diagnostic>,
+    pub sources: Vec<ComposeFile>,
+    pub profiles: profiles::Selection,
+}
+
+impl Project {
+    /// Reads and merges the files. Fails if that is impossible; other errors are recorded in `report`.
+    pub fn read(
+        options: &LoadOptions,
+        interpolate: bool,
+        report: &mut Report,
+    ) -> Result<Self, ComposeErrors> {
+        let explicit_name = options.name.as_deref().map(validate_name).transpose();
+        let explicit_name = explicit_name.map_err(Diagnostic::global)?;
+        let inputs = discovery::discover(options, report)?;
+        let mut context = LoadContext::new(options.access.clone(), &inputs.project_dir)?;
+        context.env = inputs.env;
+        let (files, mut state) = loader::read_top_level(&inputs.files, &context)?;
+        let name = match explicit_name {
+            Some(name) => Ok(name),
+            None => declared_name(&files, &context)?.map_or_else(|| directory_name(&context), Ok),
+        };
+        if let Ok(name) = &name {
+            context.env.insert(NAME_VARIABLE.to_owned(), name.clone());
+        }
+        let settings =
+            loader::Settings { context: &context, display_dir: &inputs.project_dir, interpolate };
+        let mut root = match loader::merge_files(files, settings, &mut state, report) {
+            Ok(root) => root,
+            Err(errors) => {
+                report.errors.extend(errors.0);
+                return Err(std::mem::take(report).into_errors());
+            }
+        };
+        context.included_variables = state.included_variables;
+        let profiles = profiles::apply(&mut root, &options.profiles, &context.env, report);
+        report.parse_field(&View::new(&root, ""), "name", View::str);
+        check::check(&root, report);
+        resolve_paths::resolve_bind_devices(&mut root, &context, interpolate, report);
+        Ok(Self { root, context, name, sources: state.sources, profiles })
+    }
+}
+
+/// Returns the name from `COMPOSE_PROJECT_NAME`, or else the last top-level `name`.
+fn declared_name(
+    files: &[ParsedFile],
+    context: &LoadContext,
+) -> Result<Option<String>, Diagnostic> {
+    if let Some(name) = context.env.get(NAME_VARIABLE).filter(|name| !name.is_empty()) {
+        let error = |message| Diagnostic::global(format!("{NAME_VARIABLE}: {message}"));
+        return validate_name(name).map(Some).map_err(error);
+    }
+    let mut nodes = files.iter().flat_map(|file| &file.documents).filter_map(|d| d.get("name"));
+    let Some(node) = nodes.rfind(|node| node.scalar().is_some_and(|text| !text.is_empty())) else {
+        return Ok(None);
+    };
+    let text = interpolate(node.scalar().unwrap_or_default(), &context.env);
+    match text.map_err(|error| error_at(node, "name", error))?.text.as_str() {
+        "" => Ok(None),
+        text => validate_name(&normalize(text)).map(Some).map_err(|e| error_at(node, "name", e)),
+    }
+}
+
+fn directory_name(context: &LoadContext) -> Result<String, Diagnostic> {
+    let name = context.base_dir.file_name().unwrap_or_default().to_string_lossy();
+    validate_name(&normalize(&name)).map_err(|_| {
+        Diagnostic::global(format!(
+            "cannot derive a stack name from the directory {}: specify a name, or set the \
+             top-level name key",
+            Path::new(".").join(&context.base_dir).display()
+        ))
+    })
+}
+
+/// Applies the rules of Docker Compose, so that volumes and networks have the same names with both tools.
+fn normalize(name: &str) -> String {
+    let mut name = name.to_lowercase();
+    name.retain(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
+    name.trim_start_matches(['_', '-']).to_owned()
+}
+
+fn validate_name(name: &str) -> Result<String, String> {
+    match swarm_api::name::validate_service(name) {
+        Ok(()) => Ok(name.to_owned()),
+        Err(error) => Err(format!("invalid stack name: {error}")),
+    }
+}
