@@ -9,8 +9,8 @@ pub use validate::{InvalidFollow, Transport};
 use crate::object::Stored;
 use crate::{ApiClient, ClientRole, FollowSpec, FollowStatus, Stack, StackFollow, SyncState, time};
 
-/// Default time between polls.
-pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(3 * 60);
+/// Default time between polls, at which 50 unchanged stacks cost less than 1% of a core.
+pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Path of a stack's webhook on the web UI's port, without the stack name.
 pub const WEBHOOK_PATH: &str = "/hooks/stacks/";
 /// Prefix of a controller's client ID and name. Those of stored clients never contain `@`.

@@ -22,7 +22,7 @@ pub struct FollowFlags {
     /// Compose file in the repository (repeatable; default: compose.yaml and its override file)
     #[arg(long, value_name = "PATH")]
     path: Vec<String>,
-    /// Time between polls (default: 3m)
+    /// Time between polls (default: 5m)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     interval: Option<Duration>,
     /// Compose profile to enable (repeatable)

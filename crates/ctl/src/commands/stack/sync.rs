@@ -165,6 +165,7 @@ fn report(stack: &str, status: &FollowStatus) -> Result<()> {
              stop, run 'swarmctl stack unfollow {stack}'"
         );
     }
+    print_warnings(&status.warnings);
     let (commit, revision) = (short_commit(&status.applied_commit), status.applied_revision);
     Ok(output::line(format_args!("The stack is at commit {commit}, revision {revision}"))?)
 }

@@ -1,7 +1,7 @@
 //! Detects changes to a followed stack that did not come from its repository.
 
-use swarm_api::Stack;
 use swarm_api::object::Stored;
+use swarm_api::{FollowStatus, Stack, StackRevision};
 use swarm_raft_store::View;
 
 use super::{manifest, revision};
@@ -11,8 +11,20 @@ use super::{manifest, revision};
 pub fn has_drifted(view: &View, stack: &Stack) -> bool {
     let status = stack.follow.as_ref().and_then(|follow| follow.status.as_ref());
     let Some(status) = status.filter(|status| status.applied_revision > 0) else { return false };
-    let Ok(applied) = revision::find(view, stack.name(), status.applied_revision) else {
+    let Ok(applied) = revision::find(view, stack.name(), baseline(stack, status)) else {
         return true;
     };
     !manifest::has_same_specs(applied, &manifest::capture(view, stack.name(), applied.file_ids()))
+}
+
+/// Returns the latest revision that matches the applied commit. An update of an external secret or config records a revision with
+/// the commit of its predecessor.
+fn baseline(stack: &Stack, status: &FollowStatus) -> u64 {
+    let applied = stack.revisions.iter().find(|r| r.number == status.applied_revision);
+    let commit = applied.map_or(&status.applied_commit, |revision| &revision.commit);
+    let is_successor = |r: &&StackRevision| {
+        r.number > status.applied_revision && r.restored == 0 && r.commit == *commit
+    };
+    let successor = stack.revisions.iter().rfind(is_successor).filter(|_| !commit.is_empty());
+    successor.map_or(status.applied_revision, |revision| revision.number)
 }

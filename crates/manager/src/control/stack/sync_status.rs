@@ -2,6 +2,11 @@
 
 use swarm_api::*;
 
+/// Limits of the messages in a status. Their text comes from the repository.
+const MAX_ERROR_BYTES: usize = 4 << 10;
+const MAX_WARNING_BYTES: usize = 400;
+const MAX_WARNINGS: usize = 20;
+
 /// A change to the state of a followed stack.
 #[derive(Clone, Copy)]
 pub enum Transition<'a> {
@@ -67,13 +72,15 @@ fn record(status: &mut FollowStatus, transition: Transition<'_>, now: i64) -> Op
             status.completed_requests = status.completed_requests.max(attempt.requests);
             status.applied_commit.clone_from(&attempt.commit);
             (status.applied_at, status.applied_revision) = (Some(time::from_nanos(now)), revision);
+            let warnings = attempt.warnings.iter().take(MAX_WARNINGS);
+            status.warnings = warnings.map(|text| to_stored(text, MAX_WARNING_BYTES)).collect();
             status.failure = None;
             SyncState::Synced
         }
         Transition::Reported(attempt, outcome, error) => {
             let error = SyncError {
                 commit: attempt.commit.clone(),
-                message: sanitize::error_message(&sanitize::escape_control(error)),
+                message: to_stored(error, MAX_ERROR_BYTES),
                 occurred_at: Some(time::from_nanos(now)),
             };
             if outcome != SyncOutcome::Started {
@@ -103,4 +110,10 @@ fn record_outcome(status: &mut FollowStatus, outcome: SyncOutcome, error: SyncEr
             if status.failure.is_some() { SyncState::Failed } else { SyncState::Synced }
         }
     }
+}
+
+fn to_stored(text: &str, max_bytes: usize) -> String {
+    let mut text = sanitize::escape_control(text).into_owned();
+    sanitize::truncate_middle(&mut text, max_bytes);
+    text
 }

@@ -1,0 +1,137 @@
+//! Followed stacks: preconditions of syncs, drift, and the rights of the repository.
+
+use super::*;
+use crate::control::tests::operators::root_and_operator;
+
+fn repository() -> FollowSpec {
+    FollowSpec { url: "https://example.com/shop.git".into(), ..FollowSpec::default() }
+}
+
+async fn follow(context: &ControlContext, spec: FollowSpec) -> Result<(), String> {
+    let request = FollowStackRequest { stack: "shop".into(), spec: Some(spec) };
+    handlers::follow::follow(context, request).await.map(drop).map_err(|error| error.to_string())
+}
+
+async fn resume(context: &ControlContext) -> Result<FollowResponse, ApiError> {
+    handlers::follow::resume(context, ResumeStackRequest { stack: "shop".into() }).await
+}
+
+fn state(context: &ControlContext) -> StackFollow {
+    stored::<Stack>(context, "shop").follow.unwrap()
+}
+
+/// Returns the context of the stack's controller, and a new sync of `commit`.
+fn begin(root: &ControlContext, commit: &str) -> (ControlContext, SyncAttempt) {
+    let mut context =
+        ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
+    context.client = stored::<Stack>(root, "shop").controller();
+    let StackFollow { sync_id, requests, .. } = state(root);
+    (context, SyncAttempt { sync_id, requests, commit: commit.into(), warnings: Vec::new() })
+}
+
+async fn finish(sync: &(ControlContext, SyncAttempt), spec: StackSpec) -> Result<(), String> {
+    let (spec, attempt) = (Some(spec), Some(sync.1.clone()));
+    let request = ApplyStackRequest { spec, sync: attempt, ..Default::default() };
+    handlers::apply(&sync.0, request).await.map(drop).map_err(|error| error.to_string())
+}
+
+async fn create_secret(context: &ControlContext, annotations: Option<Annotations>) {
+    let spec = Some(SecretSpec { annotations, data: b"x".to_vec(), ..Default::default() });
+    crate::control::secret::create(context, CreateSecretRequest { spec }).await.unwrap();
+}
+
+#[tokio::test]
+async fn stale_sync_cannot_overwrite_commit_rollback_or_unfollow() {
+    let root = test_context().await;
+    follow(&root, repository()).await.unwrap();
+    let (first, slow) = (begin(&root, "a"), begin(&root, "old"));
+    finish(&first, shop("a", "a")).await.unwrap();
+    assert!(finish(&first, shop("a", "a")).await.unwrap_err().contains("superseded"));
+    assert!(finish(&slow, shop("old", "old")).await.is_err());
+
+    let second = begin(&root, "b");
+    // A webhook does not invalidate the sync, and remains open after it.
+    handlers::follow::sync(&second.0, SyncStackRequest { stack: "shop".into() }).await.unwrap();
+    finish(&second, shop("b", "b")).await.unwrap();
+    assert_eq!((state(&root).status.unwrap().completed_requests, state(&root).requests), (1, 2));
+
+    let before_rollback = begin(&root, "c");
+    roll_back(&root, 0).await.unwrap();
+    assert_eq!(state(&root).state(), SyncState::Suspended);
+    assert!(finish(&begin(&root, "c"), shop("c", "c")).await.is_err());
+    resume(&root).await.unwrap();
+    assert!(finish(&before_rollback, shop("c", "c")).await.is_err());
+
+    let before_unfollow = begin(&root, "c");
+    handlers::follow::unfollow(&root, UnfollowStackRequest { stack: "shop".into() }).await.unwrap();
+    assert!(finish(&before_unfollow, shop("c", "c")).await.is_err());
+    follow(&root, repository()).await.unwrap();
+    assert!(finish(&before_unfollow, shop("c", "c")).await.is_err());
+    let commits: Vec<String> = get(&root).await.revisions.into_iter().map(|r| r.commit).collect();
+    assert_eq!(commits, ["a", "b", "a"]);
+}
+
+#[tokio::test]
+async fn only_the_controller_claims_a_commit_and_other_changes_are_drift() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    follow(&operator, repository()).await.unwrap();
+    let sync = begin(&root, "a");
+    let forged = (operator, sync.1.clone());
+    assert!(finish(&forged, shop("a", "a")).await.unwrap_err().contains("only the controller"));
+    finish(&sync, shop("a", "a")).await.unwrap();
+    assert!(!get(&root).await.drifted);
+    let warnings = deploy(&root, shop("a", "manual")).await.unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("follows a repository")));
+    assert!(get(&root).await.drifted);
+    finish(&begin(&root, "a"), shop("a", "a")).await.unwrap();
+    assert!(!get(&root).await.drifted);
+    remove(&root).await.unwrap();
+    assert!(names::<Stack>(&root).is_empty());
+}
+
+#[tokio::test]
+async fn operator_cannot_gain_rights_by_following() {
+    let (root, operator) = root_and_operator(&["shop", "blog"]).await;
+    let prioritized = || shop_with(|stack| web(stack).priority = 5);
+    let granted = FollowSpec { grants: vec![GrantKind::Priority.into()], ..repository() };
+    follow(&root, granted.clone()).await.unwrap();
+    let request = SuspendStackRequest { stack: "shop".into() };
+    handlers::follow::suspend(&root, request).await.unwrap();
+    assert!(resume(&operator).await.is_err());
+
+    create_secret(&root, annotations("shared")).await;
+    create_secret(&root, labeled("blog_git", "blog")).await;
+    create_secret(&root, labeled("shop_git", "shop")).await;
+    for spec in [
+        granted.clone(),
+        FollowSpec { images: vec!["*".into()], ..repository() },
+        FollowSpec { credentials_secret: "shared".into(), ..repository() },
+        FollowSpec { credentials_secret: "blog_git".into(), ..repository() },
+        FollowSpec { webhook_secret: "blog_git".into(), ..repository() },
+    ] {
+        assert!(follow(&operator, spec.clone()).await.is_err(), "{spec:?}");
+    }
+    let own = FollowSpec { credentials_secret: "shop_git".into(), ..repository() };
+    follow(&operator, own).await.unwrap();
+    let error = finish(&begin(&root, "a"), prioritized()).await.unwrap_err();
+    assert!(error.contains("--allow priority"), "{error}");
+
+    follow(&root, granted).await.unwrap();
+    finish(&begin(&root, "a"), prioritized()).await.unwrap();
+}
+
+#[tokio::test]
+async fn viewer_does_not_see_follow_variables() {
+    let mut context = test_context().await;
+    let env = [("PASSWORD".to_owned(), "hunter2".to_owned())].into();
+    follow(&context, FollowSpec { env, ..repository() }).await.unwrap();
+    context.client = Some(ApiClient::default());
+    let listed = handlers::list(&context, ListStacksRequest {}).await.unwrap();
+    let object = stored::<Stack>(&context, "shop").into_object();
+    let watched = crate::control::redact::object(&object, context.client.as_ref());
+    for text in
+        [format!("{:?}", get(&context).await), format!("{listed:?}"), format!("{watched:?}")]
+    {
+        assert!(text.contains("PASSWORD") && !text.contains("hunter2"), "{text}");
+    }
+}
