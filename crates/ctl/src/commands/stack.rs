@@ -18,8 +18,6 @@ mod rollback;
 mod services;
 mod sync;
 
-use std::collections::BTreeMap;
-
 use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
 use clap::builder::RangedU64ValueParser;
