@@ -15,7 +15,7 @@ mod repair;
 mod tunnel_keys;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,6 +83,8 @@ pub struct SandboxSpec {
     pub attachments: Vec<(String, Option<Ipv4Addr>)>,
     /// Interface settings by network ID.
     pub interfaces: BTreeMap<String, swarm_api::InterfaceConfig>,
+    /// Static IPv6 addresses by network ID.
+    pub static_ipv6: BTreeMap<String, Ipv6Addr>,
     /// The container's private user namespace, which owns the sandbox.
     pub userns: Option<UsernsConfig>,
     /// The kind of address that the task needs on the `bridge` network, if any.

@@ -3,6 +3,7 @@
 
 mod deadline;
 mod progress;
+mod restarts;
 mod tracker;
 
 use std::collections::HashMap;
@@ -189,6 +190,7 @@ impl Waiter {
                 tasks.entry(&task.service_id).or_default().push(task);
             }
         }
+        let held = restarts::awaiting_restart(&self.cache, &self.rollouts);
         for entry in self.rollouts.iter_mut().filter(|entry| !entry.progress.status.is_final()) {
             let id = entry.target.service_id.as_str();
             let Some(service) = self.cache.services.get(id) else {
@@ -206,7 +208,10 @@ impl Waiter {
             let elapsed = self.started_at.elapsed();
             let volumes = &volumes_with_operations(&self.cache, service);
             let observation = Observation { service, rollout, tasks, volumes, elapsed };
-            let progress = entry.tracker.advance(&observation);
+            let mut progress = entry.tracker.advance(&observation);
+            if progress.status == Status::Done && held.contains(id) {
+                progress.status = Status::InProgress;
+            }
             if deadline::has_active_volume_operation(&entry.progress, &progress) {
                 self.progressed_at = Instant::now();
             }

@@ -11,6 +11,7 @@ mod extension;
 mod file;
 mod file_mode;
 mod health;
+mod hook;
 mod mount;
 mod network;
 mod port;

@@ -27,6 +27,9 @@ impl Normalizer<'_> {
     }
 }
 
+/// Key in a rule's path that matches every item of a list.
+const EACH_ITEM: &str = "[]";
+
 /// Service keys that support short syntax, with their normalization functions.
 const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
     (&["environment"], pairs_to_map),
@@ -47,6 +50,10 @@ const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
     (&["env_file"], env_files_to_list),
     (&["command"], split_command),
     (&["entrypoint"], split_command),
+    (&["post_start", EACH_ITEM, "command"], split_command),
+    (&["post_start", EACH_ITEM, "environment"], pairs_to_map),
+    (&["pre_stop", EACH_ITEM, "command"], split_command),
+    (&["pre_stop", EACH_ITEM, "environment"], pairs_to_map),
     (&["healthcheck", "test"], healthcheck_test_to_list),
     (&["ports"], port::normalize),
     (&["volumes"], mount::normalize),
@@ -99,7 +106,10 @@ fn apply_rule(
         }
         return;
     };
-    if let Some(child) = node.get_mut(first) {
+    if *first == EACH_ITEM {
+        let Value::List(items) = &mut node.value else { return };
+        items.iter_mut().for_each(|item| apply_rule(item, rest, path, rule, normalizer));
+    } else if let Some(child) = node.get_mut(first) {
         apply_rule(child, rest, &join_path(path, first), rule, normalizer);
     }
 }

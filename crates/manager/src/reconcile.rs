@@ -35,7 +35,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::Service;
 use swarm_raft_store::View;
 
-pub(crate) use allocate::{address_usage, host_routes};
+pub(crate) use allocate::{address_usage, holds_address, host_routes};
 pub(crate) use connect::NetworkConnector;
 pub(crate) use explain::explain;
 pub(crate) use orchestrate::global::should_have_task;

@@ -172,6 +172,7 @@ fn table() -> NetworkTable {
             node_address: PEER_OVERLAY,
             mtu: None,
         }],
+        static_ipv6: Default::default(),
         endpoints: (0..SERVICES).flat_map(backends).map(remote).collect(),
         vips: (0..SERVICES).map(vip).collect(),
     }

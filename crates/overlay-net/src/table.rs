@@ -1,7 +1,7 @@
 //! Input and output types of the data plane: network tables, attachments and ports, with the validation that needs no
 //! kernel access.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -72,6 +72,8 @@ pub struct NetworkTable {
     pub peers: Vec<Peer>,
     /// Containers on other nodes. Connections to an endpoint are terminated when it is removed from this list.
     pub endpoints: Vec<RemoteEndpoint>,
+    /// Additional IPv6 addresses of the containers in `endpoints`, keyed by their IPv4 address.
+    pub static_ipv6: BTreeMap<Ipv4Addr, Ipv6Addr>,
     /// Virtual IPs of services.
     pub vips: Vec<Vip>,
 }

@@ -212,6 +212,7 @@ impl Network {
             ingress: false,
             encrypted: false,
             peers: Vec::new(),
+            static_ipv6: Default::default(),
             endpoints: Vec::new(),
             vips: Vec::new(),
         }

@@ -1,7 +1,7 @@
 //! Resolves a task's networks to data plane attachments, including the networks that have no table: macvlan and ipvlan
 //! networks, and networks that each node configures from its own config-only network.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 use swarm_api::{NetworkAssignment, NetworkAttachment, Task};
@@ -83,7 +83,8 @@ impl Networks {
             // Earlier versions did not record the network's ID.
             let current = existing.iter().find(|a| a.network_id == *id);
             let current = current.or_else(|| existing.iter().find(|a| a.address == address));
-            let attachment = configure(Attachment::new(id, address), spec.interfaces.get(id));
+            let mut attachment = configure(Attachment::new(id, address), spec.interfaces.get(id));
+            attachment.extra.extend(spec.static_ipv6.get(id).copied().map(IpAddr::V6));
             match (current, network) {
                 _ if routed.contains(id) => attachments.push(attachment),
                 (Some(current), _) => attachments.push(current.clone()),

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
 use swarm_api::{
@@ -74,6 +74,7 @@ pub fn network_table(
         ingress: is_ingress,
         encrypted: spec.is_none_or(NetworkSpec::is_encrypted),
         endpoints: remote_endpoints(assignments, &endpoints, local_id, &peers),
+        static_ipv6: endpoints.iter().flat_map(|endpoint| static_ipv6(endpoint)).collect(),
         peers,
         vips: endpoints.iter().filter_map(|endpoint| vip_config(endpoint, is_ingress)).collect(),
     })
@@ -150,6 +151,14 @@ pub(crate) fn ipv6_subnet(network: &NetworkAssignment) -> Result<Option<Ipv6Subn
     let subnet = parse_field(network, "subnet", &network.subnet6)?;
     let gateway = parse_field(network, "gateway", &network.gateway6)?;
     Ok(Some(Ipv6Subnet { subnet, gateway }))
+}
+
+/// Returns the IPv4 address and the static IPv6 address of each of the service's tasks that has one.
+pub(crate) fn static_ipv6(
+    endpoint: &EndpointAssignment,
+) -> impl Iterator<Item = (Ipv4Addr, Ipv6Addr)> {
+    let backends = endpoint.backends.iter().filter(|backend| !backend.static_ipv6.is_empty());
+    backends.filter_map(|b| Some((b.address.parse().ok()?, b.static_ipv6.parse().ok()?)))
 }
 
 /// Returns the ports published on every node.

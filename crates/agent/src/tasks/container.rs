@@ -14,6 +14,7 @@ mod joined;
 mod resources;
 mod spec;
 mod start;
+mod static_address;
 mod userns;
 mod volumes;
 
@@ -140,11 +141,11 @@ impl Controller for ContainerController {
         spec.map_or(Ok(()), |spec| swarm_api::runnable::check(spec, ports)).map_err(fatal)?;
         let images = self.fetch_images().await?;
         self.wait_for_volumes().await;
-        self.create_container(&images).await
+        if self.waits_for_address() { Ok(()) } else { self.create_container(&images).await }
     }
 
     async fn resume(&self) -> Result<(), StepError> {
-        if self.has_sandbox() {
+        if self.has_sandbox() && !self.is_creation_deferred() {
             self.ensure_sandbox(true, None).await?;
         }
         Ok(())
@@ -160,6 +161,9 @@ impl Controller for ContainerController {
     }
 
     async fn start(&self) -> Result<(), StepError> {
+        if self.is_creation_deferred() {
+            self.create_deferred().await?;
+        }
         let engine = &self.node.engine;
         let container =
             self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))?;
@@ -333,6 +337,7 @@ impl ContainerController {
         let spec = SandboxSpec {
             attachments: self.attachments()?,
             interfaces: self.task.spec.as_deref().map(interfaces).unwrap_or_default(),
+            static_ipv6: self.static_ipv6(),
             userns,
             bridge_address: self.bridge_address(),
             // Do not publish the ports before the container starts, because the previous task may still hold them.

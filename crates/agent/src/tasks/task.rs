@@ -348,6 +348,10 @@ impl TaskActor {
                         // The flags change only together with the message.
                         self.status.post_start_pending &= self.controller.is_post_start_pending();
                         self.status.awaiting_volumes = self.controller.is_awaiting_volumes();
+                        // A task with a static address may create its container while starting.
+                        if self.status.state() == TaskState::Starting {
+                            self.status.container = self.controller.status().await;
+                        }
                         self.set_message(&message).await;
                     }
                 }

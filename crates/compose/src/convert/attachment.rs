@@ -1,9 +1,14 @@
 //! Conversion of service network attachments.
 
+use std::fmt::Display;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::str::FromStr;
+
 use swarm_api::{NetworkAttachmentConfig, name};
 
 use super::Converter;
 use super::network::DEFAULT_NETWORK;
+use crate::diagnostic::Diagnostic;
 use crate::node::Entry;
 use crate::view::View;
 
@@ -70,7 +75,24 @@ impl<'a> Converter<'a> {
             let report = &mut *self.report;
             let aliases = report.parse_field(view, "aliases", View::strings).unwrap_or_default();
             attachment.aliases.extend(aliases.into_iter().filter(|alias| *alias != service.key));
+            let ipv4 = report.parse_field(view, "ipv4_address", parse_address::<Ipv4Addr>);
+            attachment.ipv4_address = ipv4.unwrap_or_default();
+            let ipv6 = report.parse_field(view, "ipv6_address", parse_address::<Ipv6Addr>);
+            attachment.ipv6_address = ipv6.unwrap_or_default();
         }
         Some(attachment)
     }
+}
+
+/// Returns the canonical form of a static address. An empty value, as from an unset variable, requests no address.
+fn parse_address<A: FromStr + ToString>(view: &View<'_>) -> Result<String, Diagnostic>
+where
+    A::Err: Display,
+{
+    let text = view.str()?;
+    if text.is_empty() {
+        return Ok(String::new());
+    }
+    let address = text.parse::<A>().map_err(|error| view.error(format!("\"{text}\": {error}")))?;
+    Ok(address.to_string())
 }

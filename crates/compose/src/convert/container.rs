@@ -31,6 +31,8 @@ impl<'a> Converter<'a> {
             secrets,
             configs: self.config_references(service),
             healthcheck: self.healthcheck(service),
+            post_start: self.hooks(service, "post_start"),
+            pre_stop: self.hooks(service, "pre_stop"),
             ulimits: self.ulimits(service),
             dns: self.dns(service),
             privileges: self.privileges(service),

@@ -72,6 +72,9 @@ impl<'a> Converter<'a> {
             ..ServiceSpec::default()
         };
         self.apply_extensions(&deploy, &mut spec);
+        if let Err(error) = swarm_api::static_address::validate(&spec) {
+            self.report_error(entry, view, error);
+        }
         self.apply_auto_update(view, &mut spec);
         StackService { key: entry.key.clone(), spec, build }
     }

@@ -176,10 +176,11 @@ fn reports_invalid_mounts() {
             "subpath must be a relative path within the volume",
         ),
         (
-            "volumes: [{type: image, source: i, target: /d}]",
-            "mount type 'image' is not supported: expected volume, bind or tmpfs",
+            "volumes: [{type: image, source: i, target: /d, image: {subpath: /x}}]",
+            "subpath must be a relative path",
         ),
-        ("volumes: [{source: data, target: /d}]", "type is required: volume, bind or tmpfs"),
+        ("volumes: [{type: image, target: /d}]", "source is required for an image mount"),
+        ("volumes: [{source: data, target: /d}]", "type is required: volume, bind, tmpfs or image"),
         ("volumes: [{type: bind, target: /d}]", "source is required for a bind mount"),
         (
             "volumes: [{type: tmpfs, source: x, target: /d}]",

@@ -20,7 +20,7 @@ services:
     cap_drop: [CHOWN]
     command: [a]
     entrypoint: [e]
-    depends_on: {agent: {condition: service_healthy}, elsewhere: {required: false}}
+    depends_on: {agent: {condition: service_healthy, restart: true}, elsewhere: {required: false}}
     configs: [{source: conf, target: /c, uid: "1", gid: "2", mode: "0400"}]
     secrets: [{source: key, target: k, uid: "1", gid: "2", mode: "0400"}, {source: sealed, x-env: SEALED}]
     dns: [1.1.1.1]
@@ -64,6 +64,7 @@ services:
         source: ./b
         target: /b
         bind: {propagation: rslave, recursive: disabled}
+      - {type: image, source: assets, target: /i, image: {subpath: s}}
       - {type: volume, source: kept, target: /k}
       - {type: tmpfs, target: /t, tmpfs: {size: 64m, mode: "1777"}}
     working_dir: /w
@@ -116,6 +117,13 @@ services:
   cache: {image: i, x-on-node-loss: recreate, volumes: ["cache:/c", "db:/db"]}
   fresh: {image: "i:1.2", x-auto-update: {semver: ^1, interval: 1h}}
   fresher: {image: "i:1.2", deploy: {x-auto-update: {semver: ^1, interval: 1h}}}
+  pinned:
+    image: i
+    networks: {front: {ipv4_address: 10.1.0.200, ipv6_address: "fd00::2"}}
+    post_start:
+      - {command: a b, user: u, privileged: true, working_dir: /w, environment: [A=1], x-timeout: 1m}
+    pre_stop:
+      - {command: [a], user: u, privileged: true, working_dir: /w, environment: {A: "1"}, x-timeout: 1s}
   sniffer: {image: i, network_mode: host}
   busy: {image: i, deploy: {x-autoscale: {min: 2, max: 9, cpu: 70%, cooldown: 30s}}}
 networks:

@@ -108,7 +108,10 @@ pub fn containers<'a>(
     let endpoint = |task: &Task| {
         let id = Some(container_id(task)).filter(|id| !id.is_empty() && !task.is_terminal())?;
         let attachment = task.networks.iter().find(|a| a.network_id == network.id)?;
-        let endpoint = NetworkEndpoint::new(network, task.full_name(), id, &attachment.address);
+        let mut endpoint = NetworkEndpoint::new(network, task.full_name(), id, &attachment.address);
+        if let Some((address, net)) = static_ipv6(network, task).zip(network.ipv6_subnet()) {
+            endpoint.ipv6_address = format!("{address}/{}", net.prefix_len());
+        }
         Some((id.to_owned(), endpoint))
     };
     tasks.into_iter().filter_map(endpoint).collect()
@@ -170,7 +173,8 @@ fn task_entry(network: &Network, task: &Task, node: Option<&Node>) -> Option<Net
         name: task.full_name(),
         endpoint_id: container_id(task).to_owned(),
         endpoint_ip: attachment.address.clone(),
-        endpoint_ip6: ipv6_address(network, &attachment.address),
+        endpoint_ip6: static_ipv6(network, task)
+            .map_or_else(|| ipv6_address(network, &attachment.address), |ip| ip.to_string()),
         aliases: attachment.aliases.clone(),
         node: node.map_or("", Node::hostname).to_owned(),
         state: task.state().as_str_name().to_lowercase(),
@@ -189,6 +193,10 @@ fn ipv4_with_prefix(subnets: &[Ipv4Net], address: &str) -> String {
     let parsed = address.parse::<Ipv4Addr>().ok();
     let subnet = parsed.and_then(|ip| subnets.iter().find(|subnet| subnet.contains(&ip)));
     subnet.map_or_else(String::new, |subnet| format!("{address}/{}", subnet.prefix_len()))
+}
+
+fn static_ipv6(network: &Network, task: &Task) -> Option<std::net::Ipv6Addr> {
+    task.spec.as_deref()?.static_attachment(&network.id)?.static_ipv6()
 }
 
 fn ipv6_with_prefix(network: &Network, address: &str) -> String {

@@ -28,11 +28,11 @@ fn authorize(view: &View, request: &AuthorizeImageRequest) -> AuthorizeImageResp
             && view.get::<Node>(&task.node_id).is_some()
             && task.should_run()
             && !task.is_terminal()
-            && task.container().is_some_and(|container| container.image == request.reference)
     });
-    task.map_or_else(AuthorizeImageResponse::default, |task| AuthorizeImageResponse {
+    let access = task.and_then(|task| Some((task, task.image_access_for(&request.reference)?)));
+    access.map_or_else(AuthorizeImageResponse::default, |(task, access)| AuthorizeImageResponse {
         allowed: true,
-        access: task.image_access,
+        access: access.into(),
         stack: stack::namespace(task.service_annotations.as_ref()).to_owned(),
     })
 }

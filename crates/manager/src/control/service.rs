@@ -15,6 +15,7 @@ use super::{backup_target, filter, redact};
 use crate::error::ApiError;
 use crate::reconcile::{job, revision};
 
+pub(super) mod addresses;
 pub(crate) mod auto_update;
 pub(super) mod batch;
 pub(super) mod canonical;
@@ -71,6 +72,7 @@ pub async fn batch_update(
             ids.push(id);
         }
         ids.iter().try_for_each(|id| ports::check_conflicts(&before, tx.view(), id))?;
+        ids.iter().try_for_each(|id| addresses::check(&before, tx.view(), id))?;
         Ok(ids)
     });
     // An earlier attempt of this request may have already committed the change.
@@ -291,11 +293,16 @@ fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
         .flat_map(feature_gate::required_to_store);
     let auth = service.registry_auth.as_ref().map(|_| &feature_gate::REGISTRY_AUTH);
     let mut dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
+    let restart = dependencies.clone().any(|d| d.restart);
+    let restart = restart.then_some(&feature_gate::DEPENDENCY_RESTART);
     let ordering =
         dependencies.any(|d| d.ordering_only).then_some(&feature_gate::ORDERING_DEPENDENCY);
     let auto_update = service.auto_update().map(|_| &feature_gate::AUTO_UPDATE);
     let task_features = task_features.chain(auto_update);
-    crate::feature_gate::require_support(view, task_features.chain(auth).chain(ordering))
+    crate::feature_gate::require_support(
+        view,
+        task_features.chain(auth).chain(ordering).chain(restart),
+    )
 }
 
 /// Removes a service. The reconciler then removes its tasks.

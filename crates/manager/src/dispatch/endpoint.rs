@@ -147,6 +147,9 @@ pub(crate) fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointA
     {
         backends.entry(network_id.to_owned()).or_default().push(backend);
     }
+    if view.tasks_by_service(&service.id).any(has_static_address) {
+        backends.values_mut().for_each(|backends| remove_superseded(view, backends));
+    }
     // Sort so that changes in store order do not produce spurious updates.
     backends.values_mut().for_each(|b| b.sort_by(|a, b| a.task_id.cmp(&b.task_id)));
     let mut networks = service_networks(view, service);
@@ -155,6 +158,23 @@ pub(crate) fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointA
         .into_iter()
         .map(|id| build_endpoint(view, service, backends.remove(&id).unwrap_or_default(), id))
         .collect()
+}
+
+fn has_static_address(task: &Task) -> bool {
+    task.spec.as_deref().is_some_and(|spec| spec.has_static_address())
+}
+
+/// Keeps one backend per address. The predecessor of a task with a static address can reappear along with its node.
+fn remove_superseded(view: &View, backends: &mut Vec<Backend>) {
+    let rank = |b: &Backend| view.get::<Task>(&b.task_id).map(|t| (t.should_run(), t.state()));
+    backends.sort_by_key(|backend| std::cmp::Reverse(rank(backend)));
+    let mut seen = BTreeSet::new();
+    backends.retain_mut(|backend| {
+        if !backend.static_ipv6.is_empty() && !seen.insert(backend.static_ipv6.clone()) {
+            backend.static_ipv6.clear();
+        }
+        seen.insert(backend.address.clone())
+    });
 }
 
 fn build_endpoint(
@@ -210,7 +230,9 @@ fn exported_names(service: &Service, network_id: &str) -> Vec<String> {
 /// Returns the task's backend on each network where it is reachable.
 fn task_backends<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'a str, Backend)> {
     let attached = task.networks.iter().filter(|a| !a.address.is_empty() && !a.detaching);
-    let reachable = attached.filter(|_| is_routable(view, task));
+    // A static address belongs to the previous task until this one is allowed to start.
+    let is_waiting = task.desired_state() == TaskState::Ready && has_static_address(task);
+    let reachable = attached.filter(move |_| !is_waiting && is_routable(view, task));
     reachable.map(|a| (a.network_id.as_str(), backend(view, task, a)))
 }
 

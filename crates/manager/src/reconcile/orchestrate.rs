@@ -2,6 +2,7 @@
 //! Scheduling and address allocation happen in later stages.
 
 mod clock_skew;
+pub(crate) mod dependents;
 pub(crate) mod depends_on;
 mod drain;
 pub(crate) mod enforce;
@@ -55,6 +56,7 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupT
     depends_on::request_wakeup(pass, &service, &mut wakeup);
     restart::shut_down_redundant(pass, &service);
     restart::start_prepared_tasks(pass, &service, &mut wakeup);
+    dependents::restart_if_replaced(pass, service_id);
     reap::shut_down_unassigned(pass, service_id);
     reap::reap_tasks(pass, service_id, Some(&service));
     wakeup

@@ -105,8 +105,9 @@ pub(crate) fn update_order(service: &Service, config: Option<&UpdateConfig>) -> 
 
 /// Returns the reason two tasks of a slot can never run concurrently, even on different nodes.
 pub(crate) fn exclusivity_reason(service: &Service) -> Option<&'static str> {
-    let singleton = service.task_spec().is_some_and(|spec| spec.singleton);
-    singleton.then_some("singleton tasks cannot overlap")
+    let spec = service.task_spec()?;
+    let for_address = spec.has_static_address().then_some("tasks cannot share a static address");
+    spec.singleton.then_some("singleton tasks cannot overlap").or(for_address)
 }
 
 /// Returns whether the task starts only after its predecessor has stopped.
@@ -127,7 +128,8 @@ pub(crate) fn is_prepared(pass: &Pass<'_>, task: &Task) -> bool {
 /// Returns whether two tasks of a slot can safely overlap. False for singletons, jobs, and services with host ports or
 /// writable mounts.
 pub(crate) fn may_overlap(service: &Service) -> bool {
-    let is_writable = |m: &Mount| m.r#type() != mount::Type::Tmpfs && !m.read_only;
+    let is_writable =
+        |m: &Mount| matches!(m.r#type(), mount::Type::Volume | mount::Type::Bind) && !m.read_only;
     exclusivity_reason(service).is_none()
         && !has_host_ports(service)
         && !service.is_job()

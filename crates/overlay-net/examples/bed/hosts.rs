@@ -151,6 +151,7 @@ pub fn table(network: u8, host_index: u8, remote: &[u8]) -> NetworkTable {
             node_address: address(network, 200 + other),
             mtu: None,
         }],
+        static_ipv6: Default::default(),
         endpoints: remote.iter().map(remote_endpoint).collect(),
         vips: vec![],
     }

@@ -52,6 +52,11 @@ impl Ipv6Routing {
         };
         // There may be many endpoints. Collecting sorts them once, which is faster than individual inserts.
         let mut routes: BTreeMap<_, _> = table.endpoints.iter().map(route).collect();
+        for endpoint in table.endpoints.iter().filter(|_| !table.static_ipv6.is_empty()) {
+            if let Some(address) = table.static_ipv6.get(&endpoint.address) {
+                routes.insert(Ipv6Net::from(*address), route(endpoint).1);
+            }
+        }
         routes.append(&mut self.routes);
         self.routes = routes;
     }

@@ -63,7 +63,8 @@ fn key_pairs(
 pub(super) fn desired_network(table: &NetworkTable) -> protocol::Network {
     let dual_stack = |address| {
         let ipv6 = table.ipv6.map(|ipv6| IpAddr::V6(ipv6.derive_address(address)));
-        std::iter::once(IpAddr::V4(address)).chain(ipv6)
+        let static_ipv6 = table.static_ipv6.get(&address).copied().map(IpAddr::V6);
+        std::iter::once(IpAddr::V4(address)).chain(ipv6).chain(static_ipv6)
     };
     // Container addresses, keyed by node address.
     let mut containers: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> = BTreeMap::new();

@@ -337,7 +337,29 @@ impl NetworkRecords {
                 self.add_name(&mut records, make_host_key(normalize_name(name)), address);
             }
         }
-        records
+        self.with_static_ipv6(endpoint, records)
+    }
+
+    /// Replaces the derived IPv6 addresses of the service's tasks with their static ones.
+    fn with_static_ipv6(
+        &self,
+        endpoint: &EndpointAssignment,
+        records: UnscopedRecords,
+    ) -> UnscopedRecords {
+        let Some(subnet) = self.ipv6 else { return records };
+        let replacements: HashMap<IpAddr, IpAddr> = plan::static_ipv6(endpoint)
+            .map(|(ipv4, ipv6)| (subnet.derive_address(ipv4).into(), ipv6.into()))
+            .collect();
+        if replacements.is_empty() {
+            return records;
+        }
+        let replace = |address: IpAddr| replacements.get(&address).copied().unwrap_or(address);
+        let replaced = records.into_iter().map(|record| match record {
+            (key, RecordValue::Address(address)) => (key, RecordValue::Address(replace(address))),
+            (RecordKey::Reverse(address), value) => (RecordKey::Reverse(replace(address)), value),
+            other => other,
+        });
+        replaced.collect()
     }
 
     /// Returns the tasks with running containers. If the network does not span nodes, only local tasks are included.

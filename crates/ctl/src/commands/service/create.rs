@@ -50,7 +50,7 @@ pub struct CreateFlags {
     /// Add a mount (format: type=volume|bind|tmpfs,source=...,target=...)
     #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
     mount: Vec<Mount>,
-    /// Network attachments (format: NAME or name=...,alias=...)
+    /// Network attachments (format: NAME or name=...,alias=...,ip=...,ip6=...)
     #[arg(long, value_name = "NETWORK")]
     network: Vec<String>,
     /// Publish a service port (format: [[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL] or

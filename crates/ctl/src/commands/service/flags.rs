@@ -6,6 +6,7 @@ mod autoscale;
 mod container;
 mod health;
 mod job;
+mod lifecycle;
 pub mod lists;
 mod policy;
 mod resources;
@@ -38,6 +39,8 @@ pub struct SharedFlags {
     container: container::ContainerFlags,
     #[command(flatten)]
     health: health::HealthFlags,
+    #[command(flatten)]
+    lifecycle: lifecycle::LifecycleFlags,
     #[command(flatten)]
     resources: resources::ResourceFlags,
     #[command(flatten)]
@@ -128,6 +131,7 @@ impl SharedFlags {
         self.unsupported.check()?;
         self.apply_mode(spec)?;
         self.job.apply(spec)?;
+        self.lifecycle.apply(spec)?;
         self.auto_update.apply(spec)?;
         if let Some(rule) = &self.autoscale {
             spec.autoscale = rule.0;

@@ -92,7 +92,8 @@ fn format_service(service: &Service) -> String {
     for d in &spec.depends_on {
         let condition =
             if d.ordering_only { "startup order" } else { dependency_condition(d.condition()) };
-        out.line("Depends On", format!("{} ({condition})", d.service));
+        let restart = if d.restart { ", restart" } else { "" };
+        out.line("Depends On", format!("{} ({condition}{restart})", d.service));
     }
     let task = spec.task.clone().unwrap_or_default();
     write_placement(&mut out, &task);
@@ -103,6 +104,9 @@ fn format_service(service: &Service) -> String {
     out.0.push("Resources:".into());
     write_resources(&mut out, "Reservations", resources.reservations.as_ref());
     write_resources(&mut out, "Limits", resources.limits.as_ref());
+    for address in task.networks.iter().flat_map(|network| network.static_addresses()) {
+        out.line("Static Address", address);
+    }
     write_endpoint(&mut out, service);
     out.0.join("\n") + "\n"
 }
@@ -203,12 +207,21 @@ fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {
     out.line_if_set(" Env", &container.env.join(" "));
     out.line_if_set(" Dir", &container.dir);
     out.line_if_set(" User", &container.user);
+    for (title, hooks) in
+        [(" Post-start", &container.post_start), (" Pre-stop", &container.pre_stop)]
+    {
+        hooks.iter().for_each(|hook| out.line(title, hook.command.join(" ")));
+    }
     if !container.mounts.is_empty() {
         out.0.push("Mounts:".into());
     }
     for m in &container.mounts {
         let kind = m.r#type().as_str();
-        let access = if m.read_only { " (read-only)" } else { "" };
+        let access = if m.read_only || m.r#type() == swarm_api::mount::Type::Image {
+            " (read-only)"
+        } else {
+            ""
+        };
         out.0.push(format!(" {} -> {} ({kind}){access}", m.source, m.target));
     }
     for (title, names) in [

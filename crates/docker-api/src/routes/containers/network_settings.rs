@@ -2,13 +2,15 @@
 //! settings.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, OnceLock};
 
 use swarm_api::{Network, PortConfig, TASK_LABEL, Task, port};
 use swarm_docker_types::container::{self as docker, Port};
 use swarm_engine::{ContainerState, NetworkMode, Owner, Phase};
-use swarm_sandbox::network::{DEFAULT_NETWORK_NAME, Network as LocalNetwork, default_network_id};
+use swarm_sandbox::network::{
+    DEFAULT_NETWORK_NAME, Ipv6Subnet, Network as LocalNetwork, default_network_id,
+};
 use swarm_standalone::cluster::ClusterNetwork;
 use swarm_standalone::host_config::{
     ContainerSettings, Endpoint as EndpointConfig, HostPort, NetworkMembership,
@@ -129,6 +131,7 @@ impl NetworkState {
             let subnet = subnets.iter().find(|net| address.is_some_and(|ip| net.contains(&ip)));
             let endpoint = Endpoint::new(&network.id, &container.id)
                 .with_ipv4(address, subnet.map(|subnet| subnet.prefix_len()))
+                .with_ipv6(task_ipv6(task, network, address), ipv6_subnet(network))
                 .with_own_mac(network.driver() != swarm_api::Driver::Ipvlan)
                 .with_static_ip(address)
                 .with_names(&attachment.aliases, &attachment.aliases);
@@ -260,6 +263,17 @@ impl PortBinding {
     fn port_key(&self) -> String {
         format!("{}/{}", self.target, self.protocol)
     }
+}
+
+fn ipv6_subnet(network: &Network) -> Option<Ipv6Subnet> {
+    Some(Ipv6Subnet { subnet: network.ipv6_subnet()?, gateway: network.gateway6.parse().ok()? })
+}
+
+/// Returns the task's static IPv6 address, or else the one derived from its IPv4 `address`.
+fn task_ipv6(task: &Task, network: &Network, address: Option<Ipv4Addr>) -> Option<Ipv6Addr> {
+    let config = task.spec.as_deref().and_then(|spec| spec.static_attachment(&network.id));
+    let derived = || Some(ipv6_subnet(network)?.derive_address(address?));
+    config.and_then(|config| config.static_ipv6()).or_else(derived)
 }
 
 /// Returns whether a task requests the `bridge` network or was created without networks.

@@ -31,7 +31,8 @@ fn services_by_image(view: &View) -> BTreeMap<String, &str> {
     let mut services = BTreeMap::new();
     for service in view.all::<Service>() {
         let specs = service.spec.iter().chain(&service.previous_spec);
-        let keys = specs.filter_map(|spec| spec.container()).flat_map(|c| image_keys(&c.image));
+        let images = specs.filter_map(|spec| spec.container()).flat_map(|c| c.images());
+        let keys = images.flat_map(image_keys);
         services.extend(keys.map(|key| (key, service.name())));
     }
     services

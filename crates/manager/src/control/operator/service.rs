@@ -1,5 +1,7 @@
 //! Authorizes operator writes to services and tasks, including required grants and referenced objects.
 
+use std::net::IpAddr;
+
 use swarm_api::grant::Grant;
 use swarm_api::object::Stored;
 use swarm_api::*;
@@ -36,6 +38,7 @@ impl OperatorAuthorizer<'_> {
         }
         self.check_grants(old_spec, spec)?;
         self.check_ports(before, after)?;
+        self.check_static_addresses(before, after)?;
         let is_redefined =
             changes_tasks(old_spec, spec) || before.map(stack_name) != Some(stack_name(after));
         if is_redefined {
@@ -96,6 +99,31 @@ impl OperatorAuthorizer<'_> {
             let reason = format!("port {} is used by a process on a node", port.published);
             Err(admin_only(self.client, &reason))
         })
+    }
+
+    /// Denies a new static address on a shared network, where other stacks may trust that address.
+    fn check_static_addresses(
+        &self,
+        before: Option<&Service>,
+        after: &Service,
+    ) -> Result<(), ApiError> {
+        let old_spec = before.and_then(Service::task_spec);
+        for config in after.networks() {
+            let old = old_spec.and_then(|spec| spec.static_attachment(&config.target));
+            let is_new =
+                |ip: &IpAddr| old.is_none_or(|old| old.static_addresses().all(|a| a != *ip));
+            if let Some(address) = config.static_addresses().find(is_new)
+                && let Some(network) = self.view.get::<Network>(&config.target)
+                && check_access(self.client, network).is_err()
+            {
+                let (service, network) = (after.name(), network.name());
+                let reason = format!(
+                    "service {service} requests address {address} in the shared network {network}"
+                );
+                return Err(admin_only(self.client, &reason));
+            }
+        }
+        Ok(())
     }
 
     fn check_references(&self, spec: &ServiceSpec) -> Result<(), ApiError> {

@@ -1,10 +1,10 @@
-//! Records whether an operator selected a service's image, so that nodes can restrict where the image is fetched from.
+//! Records whether an operator selected a service's images, so that nodes can restrict where each one is fetched from.
 //!
 //! There is one record per image reference, and it is kept as long as a rollback could restore that image. An unchanged
 //! image keeps its record regardless of which client updates the service.
 
 use swarm_api::image_access::ImagePolicy;
-use swarm_api::{ApiClient, ClientRole, ImageAccess, Service, ServiceSpec};
+use swarm_api::{ApiClient, ClientRole, ContainerSpec, ImageAccess, Service, ServiceSpec};
 use swarm_raft_store::View;
 use swarm_reference::ImageRef;
 
@@ -22,9 +22,9 @@ pub fn update_records(
     is_rollback: bool,
 ) -> Result<(), ApiError> {
     let stored = view.get::<Service>(&service.id);
-    let current = stored.and_then(|stored| images(stored).next());
-    let image = images(service).next().unwrap_or_default().to_owned();
-    if current != Some(&image) {
+    let is_added = |image: &&str| !stored.into_iter().flat_map(current_images).any(|i| i == *image);
+    let added: Vec<String> = current_images(service).filter(is_added).map(str::to_owned).collect();
+    for image in added {
         match context.client.as_ref().filter(|client| client.role() != ClientRole::Admin) {
             Some(operator) => record_operator_image(operator, view, stored, service, &image)?,
             None if is_rollback => {}
@@ -51,8 +51,8 @@ fn record_operator_image(
     image: &str,
 ) -> Result<(), ApiError> {
     let parsed = ImageRef::parse(image).map_err(|error| ApiError::Invalid(error.to_string()))?;
-    let current = stored.and_then(|stored| ImageRef::parse(images(stored).next()?).ok());
-    let is_same_repository = current.is_some_and(|current| {
+    let current = stored.into_iter().flat_map(current_images);
+    let is_same_repository = current.filter_map(|i| ImageRef::parse(i).ok()).any(|current| {
         current.registry == parsed.registry && current.repository == parsed.repository
     });
     if stored.is_some() && !is_same_repository {
@@ -85,9 +85,14 @@ fn image_rule(view: &View) -> Result<ImagePolicy<'_>, ApiError> {
     })
 }
 
-/// Returns the images of all specs of a service, the current one first.
+/// Returns the images of the service's current spec, including those of image mounts.
+fn current_images(service: &Service) -> impl Iterator<Item = &str> {
+    service.spec.iter().filter_map(ServiceSpec::container).flat_map(ContainerSpec::images)
+}
+
+/// Returns the images of all specs of a service.
 fn images(service: &Service) -> impl Iterator<Item = &str> {
     let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
     let specs = service.spec.iter().chain(&service.previous_spec).chain(history);
-    specs.filter_map(ServiceSpec::container).map(|container| container.image.as_str())
+    specs.filter_map(ServiceSpec::container).flat_map(ContainerSpec::images)
 }

@@ -146,6 +146,7 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
             attached.push(network);
         }
     }
+    check_unique_addresses(&task.networks)?;
     task.networks = merge_duplicates(std::mem::take(&mut task.networks));
     let is_lan = |network: &&Network| network.driver().is_lan();
     match attached.iter().find(|network| is_lan(network)) {
@@ -161,6 +162,20 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
             )))
         }
         _ => Ok(()),
+    }
+}
+
+/// Rejects a static address on a network that is listed twice, because merging the attachments could discard it.
+fn check_unique_addresses(attachments: &[NetworkAttachmentConfig]) -> Result<(), ApiError> {
+    let is_repeated = |config: &&NetworkAttachmentConfig| {
+        attachments.iter().filter(|other| other.target == config.target).count() > 1
+    };
+    let repeated = attachments.iter().filter(|c| c.has_static_address()).find(is_repeated);
+    match repeated.and_then(|config| config.static_addresses().next()) {
+        Some(address) => Err(ApiError::Invalid(format!(
+            "the network of static address {address} is listed more than once"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -111,6 +111,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_restart(task.restart.as_ref())?;
     check_log_driver(task.log_driver.as_ref())?;
     network::check(&task.networks)?;
+    static_address::validate(spec).map_err(invalid)?;
     check_userns(task)?;
     check_shared_settings(spec, replicas)?;
     let container = task.container.as_ref();
@@ -183,6 +184,9 @@ fn check_dependencies(spec: &ServiceSpec) -> Result<(), ApiError> {
     let service_name = spec.name();
     for dependency in &spec.depends_on {
         name::validate_service(&dependency.service).map_err(invalid)?;
+        if dependency.restart && dependency.ordering_only {
+            return Err(invalid("a dependency with restart requires a condition"));
+        }
         if dependency.service == service_name {
             return Err(invalid("a service cannot depend on itself"));
         }

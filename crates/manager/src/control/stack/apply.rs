@@ -228,10 +228,11 @@ fn write_services(
         writer.services.push(applier.apply(writer.tx, service).map_err(|e| e.at(location))?);
         locations.push(location);
     }
-    // Ports are checked last, so that two services can swap them.
+    // Ports and addresses are checked last, so that two services can swap them.
     let mut applied = writer.services.iter().zip(locations).filter(|(s, _)| s.action.is_some());
     applied.try_for_each(|(service, location)| {
         service::ports::check_conflicts(&before, writer.tx.view(), &service.id)
+            .and_then(|()| service::addresses::check(&before, writer.tx.view(), &service.id))
             .map_err(|error| error.at(location))
     })
 }

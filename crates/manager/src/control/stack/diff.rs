@@ -30,11 +30,16 @@ pub fn between_manifests(
     });
     if !client.may_change(stack) {
         let fields = changes.iter_mut().flat_map(|change| &mut change.fields);
-        for field in fields.filter(|field| field.path.starts_with(ENV_PREFIX)) {
+        for field in fields.filter(|field| is_environment(&field.path)) {
             field.before.iter_mut().chain(&mut field.after).for_each(|v| REDACTED.clone_into(v));
         }
     }
     changes
+}
+
+/// Returns whether the field holds environment variables of a container or of one of its hooks.
+fn is_environment(path: &str) -> bool {
+    path.starts_with(ENV_PREFIX) || (path.starts_with("task.container.") && path.ends_with("].env"))
 }
 
 /// Compares the objects before and after a transaction on `stack`.

@@ -67,8 +67,10 @@ pub fn declared_state(view: &View, service: &Service) -> Service {
         }
     }
     let image = auto_update::image(&spec);
+    let mounted = spec.container().into_iter().flat_map(ContainerSpec::mounted_images);
+    let mounted = mounted.filter_map(|i| Some((i.to_owned(), *service.image_access.get(i)?)));
     Service {
-        image_access: access.map(|access| (image.to_owned(), access)).into_iter().collect(),
+        image_access: mounted.chain(access.map(|access| (image.to_owned(), access))).collect(),
         dns_scope: service.dns_scope.clone(),
         spec: Some(spec),
         ..Service::default()

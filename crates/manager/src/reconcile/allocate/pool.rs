@@ -103,6 +103,36 @@ impl IpPools {
         Ok(())
     }
 
+    /// Returns the number of objects that hold or reserve an address. Gateways and excluded addresses count as held.
+    pub(crate) fn count_users(
+        &mut self,
+        pass: &Pass<'_>,
+        network_id: &str,
+        address: IpAddr,
+    ) -> Result<usize, String> {
+        let name = || pass.network(network_id).map_or(network_id, |n| network_name(n)).to_owned();
+        let Some(pool) = self.get(pass, network_id) else {
+            return Err(no_subnet_message(pass, &name()));
+        };
+        let (count, is_excluded) = match address {
+            IpAddr::V4(ip) => {
+                (pool.usage.in_use.get(&ip.to_bits()), pool.reserved.contains(&ip.to_bits()))
+            }
+            IpAddr::V6(ip) => (pool.usage.static_ipv6.get(&ip), false),
+        };
+        Ok(count.map_or(0, |count| *count as usize) + usize::from(is_excluded))
+    }
+
+    /// Records another user of an address whose users have been counted.
+    pub(crate) fn add_user(&mut self, network_id: &str, address: IpAddr) {
+        let Some(Some(pool)) = self.pools.get_mut(network_id) else { return };
+        let usage = Arc::make_mut(&mut pool.usage);
+        match address {
+            IpAddr::V4(ip) => adjust_count(&mut usage.in_use, ip.to_bits(), 1),
+            IpAddr::V6(ip) => adjust_count(&mut usage.static_ipv6, ip, 1),
+        }
+    }
+
     /// Releases an address that was allocated in this pass or is no longer needed.
     pub(crate) fn release(&mut self, network_id: &str, address: &str) {
         if let Some(Some(pool)) = self.pools.get_mut(network_id)

@@ -25,6 +25,8 @@ pub(crate) fn allocate_service(
     network_ids.retain(|id| {
         pass.network(id).is_none_or(|n| !n.driver().is_lan() && !n.is_configured_per_node())
     });
+    // Without a virtual IP, the service's name resolves to its static address.
+    network_ids.retain(|id| service.task_spec().and_then(|t| t.static_attachment(id)).is_none());
     let mut endpoint = service.endpoint.take().unwrap_or_default();
     endpoint.virtual_ips.retain(|vip| network_ids.contains(&vip.network_id));
     let mut vip_error = None;

@@ -4,6 +4,7 @@ use swarm_api::{NetworkAttachment, Service, Task, name};
 
 use super::node::{add_node_attachment, node_address};
 use super::pool::IpPools;
+use super::static_address;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::ingress_network;
 
@@ -17,9 +18,19 @@ pub(crate) fn attach_task(
     node_id: &str,
 ) -> Result<Vec<NetworkAttachment>, String> {
     let mut attachments = task_attachments(pass, service, task)?;
+    static_address::check_available(pass, pools, service, task)?;
     let mut error = None;
     for attachment in &mut attachments {
-        match allocate_address(pass, pools, node_id, &attachment.network_id) {
+        let network_id = attachment.network_id.as_str();
+        let config = task.spec.as_deref().and_then(|spec| spec.static_attachment(network_id));
+        let allocated = match config.and_then(|config| config.static_ipv4()) {
+            Some(address) => ensure_node_attached(pass, pools, node_id, network_id).map(|()| {
+                pools.add_user(network_id, address.into());
+                address.to_string()
+            }),
+            None => allocate_address(pass, pools, node_id, network_id),
+        };
+        match allocated {
             Ok(address) => attachment.address = address,
             Err(reason) => {
                 error = Some(reason);
@@ -27,7 +38,15 @@ pub(crate) fn attach_task(
             }
         }
     }
-    let Some(reason) = error else { return Ok(attachments) };
+    let Some(reason) = error else {
+        for config in task.spec.iter().flat_map(|spec| &spec.networks) {
+            config
+                .static_ipv6()
+                .into_iter()
+                .for_each(|ip| pools.add_user(&config.target, ip.into()));
+        }
+        return Ok(attachments);
+    };
     attachments.iter().for_each(|a| pools.release(&a.network_id, &a.address));
     Err(reason)
 }
@@ -39,9 +58,7 @@ pub(crate) fn allocate_address(
     node_id: &str,
     network_id: &str,
 ) -> Result<String, String> {
-    if node_address(pass, node_id, network_id).is_none() {
-        add_node_attachment(pass, pools, node_id, network_id)?;
-    }
+    ensure_node_attached(pass, pools, node_id, network_id)?;
     // The node allocates the address and reports it with the task's status.
     if pass.network(network_id).is_some_and(|network| network.is_configured_per_node()) {
         return Ok(String::new());
@@ -57,13 +74,23 @@ pub(crate) fn claim_address(
     (network_id, address): (&str, &str),
 ) -> Result<String, String> {
     pools.claim(pass, network_id, address)?;
-    if node_address(pass, node_id, network_id).is_none()
-        && let Err(reason) = add_node_attachment(pass, pools, node_id, network_id)
-    {
+    if let Err(reason) = ensure_node_attached(pass, pools, node_id, network_id) {
         pools.release(network_id, address);
         return Err(reason);
     }
     Ok(address.to_owned())
+}
+
+fn ensure_node_attached(
+    pass: &mut Pass<'_>,
+    pools: &mut IpPools,
+    node_id: &str,
+    network_id: &str,
+) -> Result<(), String> {
+    if node_address(pass, node_id, network_id).is_some() {
+        return Ok(());
+    }
+    add_node_attachment(pass, pools, node_id, network_id)
 }
 
 /// Returns the task's network attachments, without addresses.

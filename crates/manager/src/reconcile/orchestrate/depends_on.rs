@@ -8,6 +8,8 @@ use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskSt
 
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::WakeupTime;
+use crate::reconcile::slot::node_condition::is_node_lost;
+use crate::reconcile::slot::up_to_date::matches_spec;
 
 /// Records that the service's dependencies are met, if they are.
 pub(crate) fn mark_if_met(pass: &mut Pass<'_>, service: &Service) {
@@ -67,11 +69,16 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
     if dependency.ordering_only && !is_expected_to_start(service) {
         return None;
     }
+    if dependency.restart && has_outdated_tasks(pass, service) {
+        return Some(format!("waiting for {name} to be updated"));
+    }
     let tasks = || pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
     match dependency.condition() {
         DependencyCondition::ServiceStarted => {
-            let started =
-                |t: &Task| (TaskState::Starting..=TaskState::Complete).contains(&t.state());
+            let started = |t: &Task| {
+                (TaskState::Starting..=TaskState::Complete).contains(&t.state())
+                    && t.status.as_ref().is_none_or(|status| !status.post_start_pending)
+            };
             (!tasks().any(started)).then(|| format!("waiting for {name} to start"))
         }
         // A task with a health check reaches `Running` only when it is healthy.
@@ -88,6 +95,16 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
             _ => Some(format!("waiting for {name} to complete")),
         },
     }
+}
+
+/// Returns whether an update is still going to replace tasks of the service, which a dependent would then lose again.
+fn has_outdated_tasks(pass: &Pass<'_>, service: &Service) -> bool {
+    let is_outdated = |task: &Task| {
+        task.should_run() && !is_node_lost(pass, task) && !matches_spec(pass, service, task)
+    };
+    !service.is_job()
+        && !service.is_update_paused()
+        && pass.tasks_of_service(&service.id).any(is_outdated)
 }
 
 /// Returns whether the service starts a task without being scaled up or triggered by its schedule.

@@ -16,6 +16,7 @@ use swarm_api::{PublishMode, Service, Task, TaskState, UpdateConfig, UpdateState
 use self::slot::{SlotUpdate, slot_updates};
 use self::status::{mark_started, set_progress_message};
 use super::depends_on;
+use crate::reconcile::allocate::has_obsolete_address;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::WakeupTime;
 use crate::reconcile::slot::new_task::{create_with_state, retry_replacement};
@@ -205,9 +206,11 @@ impl<'s> RollingUpdate<'s> {
         for (slot, phase) in slots.filter(|(slot, _)| !slot.old_tasks.is_empty()) {
             let is_running = slot.new_tasks.iter().any(|t| t.state() == TaskState::Running);
             let is_ready = |t: &Task| is_prepared(pass, t) && is_stop_first(self.service, t);
-            // Avoid a deadlock when two services swap host ports and each waits for the other's old task.
-            let frees_ports = *phase == SlotPhase::Pending
-                && slot.old_tasks.iter().any(|t| self.has_obsolete_host_port(t));
+            // Avoid a deadlock when two services swap host ports or addresses and each waits for the other's old task.
+            let is_obsolete =
+                |t: &Task| self.has_obsolete_host_port(t) || has_obsolete_address(self.service, t);
+            let frees_ports =
+                *phase == SlotPhase::Pending && slot.old_tasks.iter().any(is_obsolete);
             let should_stop_first =
                 (frees_ports || slot.new_tasks.iter().any(is_ready)) && stop_first_capacity > 0;
             if !is_running && should_stop_first && !availability.try_stop(&slot.slot) {

@@ -1,7 +1,8 @@
 //! Index of used addresses by network. `cache` maintains it across passes, and clones are copy-on-write.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::Ipv4Addr;
+use std::hash::Hash;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use swarm_api::{Node, Service, Task};
@@ -17,6 +18,8 @@ pub(crate) struct AddressRefs {
     pub(crate) in_use: HashMap<u32, u32>,
     /// Addresses of terminated tasks that are retained as history.
     pub(crate) released: HashMap<u32, u32>,
+    /// Static IPv6 addresses of services and of tasks that have not terminated.
+    pub(crate) static_ipv6: HashMap<Ipv6Addr, u32>,
 }
 
 /// Network ID, address, and whether the address is in active use.
@@ -33,7 +36,11 @@ impl AddressOwner for Task {
         let live = !self.is_terminal();
         let attached = self.networks.iter().map(|a| (&a.network_id, &a.address));
         let vips = self.endpoint.iter().flat_map(|e| &e.virtual_ips);
-        let all = attached.chain(vips.map(|vip| (&vip.network_id, &vip.address)));
+        let configs = self.spec.iter().flat_map(|spec| &spec.networks);
+        let ipv6 = configs.filter(|c| !c.ipv6_address.is_empty() && self.occupies_node());
+        let all = attached
+            .chain(vips.map(|vip| (&vip.network_id, &vip.address)))
+            .chain(ipv6.map(|config| (&config.target, &config.ipv6_address)));
         all.map(move |(network, address)| (network.as_str(), address.as_str(), live))
     }
 }
@@ -51,9 +58,14 @@ impl AddressOwner for Node {
 }
 
 impl AddressOwner for Service {
+    /// Includes the static addresses, which are reserved even while the service has no task.
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let vips = self.endpoint.iter().flat_map(|e| &e.virtual_ips);
-        vips.map(|vip| (vip.network_id.as_str(), vip.address.as_str(), true))
+        let configs = self.networks().iter().filter(|config| config.has_static_address());
+        let reserved =
+            configs.flat_map(|c| [(&c.target, &c.ipv4_address), (&c.target, &c.ipv6_address)]);
+        let all = vips.map(|vip| (&vip.network_id, &vip.address)).chain(reserved);
+        all.map(|(network, address)| (network.as_str(), address.as_str(), true))
     }
 }
 
@@ -68,11 +80,15 @@ impl AddressIndex {
         }
         for (owner, delta) in [(old, -1), (new, 1)] {
             for (network, address, live) in owner.into_iter().flat_map(AddressOwner::addresses) {
-                let Ok(address) = address.parse::<Ipv4Addr>() else { continue };
+                let Ok(address) = address.parse::<IpAddr>() else { continue };
                 let refs = Arc::make_mut(self.0.entry(network.to_owned()).or_default());
-                let counts = if live { &mut refs.in_use } else { &mut refs.released };
-                adjust_count(counts, address.into(), delta);
-                if refs.in_use.is_empty() && refs.released.is_empty() {
+                match address {
+                    IpAddr::V4(ip) if live => adjust_count(&mut refs.in_use, ip.to_bits(), delta),
+                    IpAddr::V4(ip) => adjust_count(&mut refs.released, ip.to_bits(), delta),
+                    IpAddr::V6(ip) => adjust_count(&mut refs.static_ipv6, ip, delta),
+                }
+                if refs.in_use.is_empty() && refs.released.is_empty() && refs.static_ipv6.is_empty()
+                {
                     self.0.remove(network);
                 }
             }
@@ -85,7 +101,11 @@ impl AddressIndex {
 }
 
 /// Adjusts a reference count and removes the entry when it reaches zero.
-pub(crate) fn adjust_count(counts: &mut HashMap<u32, u32>, address: u32, delta: i32) {
+pub(crate) fn adjust_count<A: Copy + Eq + Hash>(
+    counts: &mut HashMap<A, u32>,
+    address: A,
+    delta: i32,
+) {
     let count = counts.entry(address).or_default();
     *count = count.saturating_add_signed(delta);
     if *count == 0 {

@@ -59,6 +59,11 @@ impl Plan {
             removed_volume_ids: pass.volumes.removed_ids,
             ..Plan::default()
         };
+        // If the plan is truncated, a service must not be recorded as having restarted dependents that were not written.
+        plan.services.sort_by_key(|service| {
+            let stored = view.get::<Service>(&service.id);
+            stored.is_some_and(|stored| stored.spec_version == service.spec_version)
+        });
         let mut tasks: Vec<(String, Option<Task>)> = pass.tasks.into_iter().collect();
         tasks.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         for (id, task) in tasks {

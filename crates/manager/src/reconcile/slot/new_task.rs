@@ -45,6 +45,9 @@ pub(crate) fn create_with_state(
     let (userns, docker_socket) = (resolve_userns(pass, &spec), resolve_docker_socket(pass, &spec));
     let image = spec.container.as_ref().map_or("", |container| &container.image);
     let image_access = service.image_access_for(image).into();
+    let mounted = spec.container.iter().flat_map(|container| container.mounted_images());
+    let restricted = mounted.filter_map(|image| service.image_access.get_key_value(image));
+    let mount_image_access = restricted.map(|(image, access)| (image.clone(), *access)).collect();
     let id = pass.new_id();
     let dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
     let timestamp = Some(from_nanos(pass.now));
@@ -64,6 +67,7 @@ pub(crate) fn create_with_state(
         docker_socket: docker_socket.into(),
         dns_scoped: service.dns_scope.is_some(),
         image_access,
+        mount_image_access,
         depends_on: dependencies.map(|dependency| dependency.service.clone()).collect(),
         ..Task::default()
     });
@@ -130,6 +134,7 @@ pub(crate) fn replace_task(
             task.spec_version = old.spec_version;
             // Image access restrictions follow the image, which may differ from the current spec's image.
             task.image_access = old.image_access;
+            task.mount_image_access.clone_from(&old.mount_image_access);
             let (userns, docker_socket) = inherited.unwrap_or_default();
             task.set_userns(userns);
             task.set_docker_socket(docker_socket);

@@ -92,6 +92,9 @@ impl VethLink<'_> {
         }
         if let Some(subnet) = self.network.ipv6.filter(|_| missing.ipv6) {
             self.configure_ipv6(container, &eth, subnet).await?;
+            for address in self.attachment.extra.iter().filter(|address| address.is_ipv6()) {
+                container.add_address_by_index(link, *address, 128, true).await?;
+            }
             changes.record(ObjectKind::Address, subnet.derive_address(self.address));
         }
         Ok(())

@@ -117,6 +117,7 @@ impl TestCluster {
                     mtu: None,
                 })
                 .collect(),
+            static_ipv6: Default::default(),
             endpoints: endpoints
                 .iter()
                 .filter(|(host, _)| *host != host_index)

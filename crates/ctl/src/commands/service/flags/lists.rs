@@ -161,7 +161,7 @@ pub fn update_ports(
     Ok(())
 }
 
-/// Parses `NAME` or `name=...,alias=...`. Rejects options that Docker accepts but ignores.
+/// Parses `NAME` or `name=...,alias=...,ip=...,ip6=...`. Rejects options that Docker accepts but ignores.
 pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
     let mut network = NetworkAttachmentConfig::default();
     if !flag.contains('=') {
@@ -173,8 +173,10 @@ pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
                 "name" => network.target = value.to_owned(),
                 "alias" => network.aliases.push(value.to_owned()),
                 "driver-opt" => bail!("--network driver-opt= is not supported yet"),
-                "ip" | "ip6" | "mac-address" | "link-local-ip" => {
-                    bail!("--network {key}= is not supported: tasks cannot have static addresses")
+                "ip" => network.ipv4_address = value.to_owned(),
+                "ip6" => network.ipv6_address = value.to_owned(),
+                "mac-address" | "link-local-ip" => {
+                    bail!("--network {key}= is not supported: expected name, alias, ip or ip6")
                 }
                 _ => bail!("invalid field \"{key}\" in --network {flag}"),
             }
@@ -183,6 +185,7 @@ pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
     if network.target.is_empty() {
         bail!("--network {flag}: network name is required")
     } else {
+        network.validate_static_addresses()?;
         Ok(network)
     }
 }

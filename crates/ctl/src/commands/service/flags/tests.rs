@@ -204,7 +204,7 @@ fn rejects_invalid_values() {
         ("--placement-pref pack=a nginx", "only spread is supported"),
         ("-p here:80:80 nginx", "invalid host address \"here\""),
         ("--lb-policy least-conn nginx", "does not track connection counts per backend"),
-        ("--network ip=1.2.3.4,name=x nginx", "--network ip= is not supported"),
+        ("--network ip=1.2.3,name=x nginx", "expected an IPv4 address"),
         ("--secret source=s,target=x --secret source=t,target=x nginx", "duplicate secret target"),
         ("--mount target=/a,source=x --mount target=/a,source=y nginx", "duplicate mount target"),
         ("--no-healthcheck --health-cmd x nginx", "--no-healthcheck conflicts"),

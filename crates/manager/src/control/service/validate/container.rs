@@ -18,9 +18,20 @@ pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
     check_duration(container.stop_grace_period.as_ref(), "stop grace period")?;
     check_mounts(&container.mounts)?;
     check_file_targets(container)?;
+    check_hook_counts(container)?;
     check_healthcheck(container.healthcheck.as_ref())?;
     container.privileges.iter().try_for_each(Privileges::check).map_err(invalid)?;
     check_devices(container)
+}
+
+fn check_hook_counts(container: &ContainerSpec) -> Result<(), ApiError> {
+    let max = hook::MAX_HOOKS;
+    match container.hooks_by_kind().into_iter().find(|(_, hooks)| hooks.len() > max) {
+        Some((kind, hooks)) => {
+            Err(invalid(format!("{} {kind} hooks exceed the limit of {max}", hooks.len())))
+        }
+        None => Ok(()),
+    }
 }
 
 fn check_devices(container: &ContainerSpec) -> Result<(), ApiError> {

@@ -8,7 +8,7 @@ use swarm_api::{FailureAction, Task, TaskState, UpdateState, defaults};
 use super::slot::SlotUpdate;
 use super::status::{set_status, stop_first_suffix};
 use super::{RollingUpdate, running_since};
-use crate::reconcile::orchestrate::reference;
+use crate::reconcile::orchestrate::{dependents, reference};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::WakeupTime;
 use crate::reconcile::revision;
@@ -81,8 +81,9 @@ impl RollingUpdate<'_> {
     pub fn roll_back_or_pause(&self, pass: &mut Pass<'_>, task_id: &str) {
         let operation = if self.rolling_back { "rollback" } else { "update" };
         let reason = format!("due to failure or early termination of task {task_id}");
-        let rolls_back =
-            !self.rolling_back && self.config.failure_action() == FailureAction::FailureRollback;
+        let rolls_back = !self.rolling_back
+            && self.config.failure_action() == FailureAction::FailureRollback
+            && !dependents::is_dependency_restart(self.service);
         let mut service = self.service.clone();
         let previous = self.service.previous_spec.as_ref().filter(|_| rolls_back);
         if let Some(missing) = previous.and_then(|spec| reference::find_missing(pass, spec)) {

@@ -1,0 +1,55 @@
+//! Tasks with a static address. The previous task of the service has that address until its replacement is allowed to start,
+//! so a replacement only fetches its images in advance, and creates its sandbox and container when it starts (ADR 73).
+
+use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
+use std::time::Duration;
+
+use swarm_api::TaskState;
+use tokio::time::timeout;
+
+use super::ContainerController;
+use crate::tasks::controller::StepError;
+
+/// Maximum time to wait for the removal of the route to the previous task.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl ContainerController {
+    /// Returns the static IPv6 addresses by network ID.
+    pub(super) fn static_ipv6(&self) -> BTreeMap<String, Ipv6Addr> {
+        let configs = self.task.spec.iter().flat_map(|spec| &spec.networks);
+        configs.filter_map(|config| Some((config.target.clone(), config.static_ipv6()?))).collect()
+    }
+
+    /// Returns whether the previous task could still be running when this one was assigned.
+    pub(super) fn waits_for_address(&self) -> bool {
+        self.has_static_address() && self.task.desired_state() == TaskState::Ready
+    }
+
+    /// Returns whether the task was prepared without a container.
+    pub(super) fn is_creation_deferred(&self) -> bool {
+        self.has_static_address() && self.find_container().is_none()
+    }
+
+    /// Creates the container that was not created during the preparation.
+    pub(super) async fn create_deferred(&self) -> Result<(), StepError> {
+        let images = self.fetch_images().await?;
+        self.wait_for_volume_handover().await;
+        let latest = self.node.assignments.borrow().clone().unwrap_or_default();
+        let mut applied = self.node.networks.applied();
+        let is_routed = async {
+            let result = applied.wait_for(|applied| {
+                applied.session_id == latest.session_id && applied.version >= latest.version
+            });
+            result.await.is_ok()
+        };
+        let _ = timeout(ROUTE_TIMEOUT, is_routed).await;
+        self.create_container(&images).await?;
+        self.progress.send_replace("starting the container".to_owned());
+        Ok(())
+    }
+
+    fn has_static_address(&self) -> bool {
+        self.task.spec.as_deref().is_some_and(|spec| spec.has_static_address())
+    }
+}
