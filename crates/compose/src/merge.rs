@@ -164,6 +164,7 @@ fn item_identity(node: &Node, pattern: &str) -> Option<String> {
         ("devices", None) => field("target").or(field("source"))?.to_owned(),
         ("env_file", None) => clean("", field("path")?),
         ("volumes", None) => clean("/", field("target")?),
+        ("secrets", None) if field("x-env").is_some() => field("x-env")?.to_owned(),
         ("secrets", None) => clean("/run/secrets", field("target").or(field("source"))?),
         ("configs", None) => clean("/", field("target").or(field("source"))?),
         ("ports", None) => {

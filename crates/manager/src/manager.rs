@@ -75,8 +75,8 @@ pub struct NodeStorage {
     pub snapshot_dir: PathBuf,
     /// Client that uploads snapshots to backup targets.
     pub repository_client: Arc<dyn RepositoryClient>,
-    /// Decryption of SOPS files. `None` disables it.
-    pub sops: Option<Arc<dyn Sops>>,
+    /// Decryption of SOPS files.
+    pub sops: Arc<dyn Sops>,
 }
 
 impl NodeStorage {
@@ -199,7 +199,7 @@ impl Manager {
             replica: replica.clone(),
             clock: config.clock.clone(),
             uploader: config.storage.as_ref().map(|s| s.uploader(&replica, &config.clock)),
-            sops: config.storage.as_ref().and_then(|s| s.sops.clone()),
+            sops: config.storage.as_ref().map(|s| s.sops.clone()),
             peers: new_peers(),
             announcer: Announcer {
                 credentials: config.credentials.clone(),

@@ -38,6 +38,7 @@ mod repository_client;
 mod server;
 mod service_manager;
 mod shutdown;
+mod sops;
 mod state;
 mod support;
 mod traces;

@@ -6,8 +6,9 @@
 //! - [`Converter`]: conversion of in-memory files, which `swarmctl ui` also uses.
 //! - [`protocol`]: the messages between the daemon and the process.
 //! - [`convert`]: the process's side of a conversion.
+//! - [`sops`]: the messages for age keys and SOPS files.
 //!
-//! Only the binary uses `swarm-confine`, so that `swarmctl` does not require libseccomp.
+//! Only the binary uses `swarm-confine`, so that `swarmctl` does not require libseccomp. The same applies to `swarm-sops`.
 #![forbid(unsafe_code)]
 
 mod checkout;
@@ -19,6 +20,7 @@ pub mod limits;
 mod process;
 pub mod protocol;
 mod repository;
+pub mod sops;
 mod stack;
 pub mod url;
 

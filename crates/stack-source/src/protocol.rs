@@ -4,6 +4,8 @@
 //! | Subcommand | Request | Response |
 //! |---|---|---|
 //! | `convert` | `ConvertRequest` | `ConvertedStack`, then a frame with the spec |
+//! | `age-key` | `()` | `sops::KeyPair` |
+//! | `decrypt` | `sops::DecryptRequest` | `sops::DecryptResponse` |
 //! | `resolve` | [`GitRequest`] | [`GitResponse`] |
 //! | `checkout` | [`GitRequest`] | [`GitResponse`] |
 //! | then | [`LoadRequest`] | `ConvertedStack`, then a frame with the spec |

@@ -96,6 +96,7 @@ const CLIENTS: &[(&str, Source)] = &[
         "rsyslog/usr/sbin/rsyslogd",
         Source::Tree { current: &["rsyslog", "libestr0", "libfastjson4"], other: None },
     ),
+    ("sops", Source::Conda("go-sops=3.13.1")),
     ("sudo/usr/bin/sudo", Source::Tree { current: &["sudo"], other: None }),
     (
         "testcontainers/bin/python",

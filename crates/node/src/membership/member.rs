@@ -40,6 +40,7 @@ use crate::membership::managers::KnownManagers;
 use crate::repository_client::ProcessClient;
 use crate::server::cluster_port::ClusterPort;
 use crate::server::router::Router;
+use crate::sops::SopsProcess;
 use crate::state::settings::{RequestedAddresses, Settings};
 use crate::webhook::HttpSender;
 
@@ -314,7 +315,7 @@ impl MemberInner {
                 key_store: Arc::new(key_store),
                 snapshot_dir: state.snapshot_dir(),
                 repository_client: Arc::new(ProcessClient::new(&self.host.args)?),
-                sops: None,
+                sops: Arc::new(SopsProcess(self.host.stack_helper.clone())),
             }),
             address_book: self.managers.address_book().clone(),
         };

@@ -58,7 +58,7 @@ const CLIENT_DEPS: &[&str] =
     &["swarm-api", "swarm-ca", "swarm-docker-types", "swarm-dockerfile", "swarm-reference"];
 
 const STACK_SOURCE_DEPS: &[&str] =
-    &["swarm-api", "swarm-client", "swarm-compose", "swarm-confine", "swarm-sops"];
+    &["swarm-api", "swarm-client", "swarm-compose", "swarm-confine", "swarm-sops", "swarm-sops"];
 
 const BUILDER_DEPS: &[&str] = &[
     "swarm-disk",
