@@ -17,7 +17,7 @@ for (const panel of findAll("[data-log]")) {
   const appendLine = (line) => {
     const time = new Date(Number(BigInt(line.timestamp) / 1000000n));
     const timestamp = createElement("small", { title: time.toLocaleString() }, time.toLocaleTimeString([], { hour12: false }));
-    const name = panel.dataset.log.startsWith("task=") ? "" : taskName(line.task);
+    const name = panel.dataset.log.includes("?service=") ? taskName(line.task) : "";
     const row = createElement("div", line.is_error ? { class: "error" } : {},
       timestamp, ...(name ? [createElement("b", {}, name)] : []), line.text.replace(ANSI_ESCAPES, ""));
     row.hidden = !matchesSearch(row);
@@ -25,7 +25,7 @@ for (const panel of findAll("[data-log]")) {
   };
 
   const connect = () => {
-    source = new EventSource(`/log?${panel.dataset.log}&key=${pageKey()}${lastEventId ? `&after=${lastEventId}` : ""}`);
+    source = new EventSource(`${panel.dataset.log}&key=${pageKey()}${lastEventId ? `&after=${lastEventId}` : ""}`);
     source.addEventListener("lines", (event) => {
       const { lines = [], read_errors: readErrors = [] } = JSON.parse(event.data);
       lines.forEach(appendLine);

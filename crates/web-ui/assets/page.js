@@ -206,6 +206,7 @@ async function loadPanel(panel) {
       patchChildren(panel, parseHtml(text));
       updateTimestamps(panel);
       panel.classList.remove("stale");
+      panel.dispatchEvent(new Event("panel-loaded", { bubbles: true }));
       return;
     }
   } catch {

@@ -1,5 +1,5 @@
 "use strict";
-// Interactive shell in a task's container.
+// Interactive shell in a container.
 
 const panel = find("#terminal");
 const [button, statusMessage, screen] = ["[data-open]", "p", ".screen"].map((selector) => panel && find(selector, panel));
@@ -20,7 +20,7 @@ function openTerminal() {
   screen.hidden = false;
   terminal.open(screen);
   const scheme = location.protocol === "https:" ? "wss" : "ws";
-  const socket = new WebSocket(`${scheme}://${location.host}/terminal/${panel.dataset.task}?key=${pageKey()}`);
+  const socket = new WebSocket(`${scheme}://${location.host}${panel.dataset.path}?key=${pageKey()}`);
   socket.binaryType = "arraybuffer";
   const encoder = new TextEncoder();
   const sendSize = () => socket.readyState === WebSocket.OPEN && socket.send(`${terminal.cols} ${terminal.rows}`);

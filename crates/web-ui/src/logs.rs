@@ -1,18 +1,20 @@
-//! Streams task logs to the browser as server-sent events. Lines that arrive close together are sorted by timestamp.
+//! Streams task and container logs to the browser as server-sent events. Lines that arrive close together are sorted by timestamp.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, stream};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, stream};
 use serde::Serialize;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_api::{
     LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsMessage, SubscribeLogsRequest,
 };
 use swarm_client::Client;
+use swarm_client::engine::{Engine, EngineError};
 use tokio::time::{Instant, sleep_until};
-use tonic::Streaming;
+use tonic::Status;
 
 use crate::live::sse_event;
 
@@ -86,8 +88,10 @@ struct LogBatch<'a> {
     read_errors: &'a [String],
 }
 
+type MessageStream = BoxStream<'static, Result<SubscribeLogsMessage, Status>>;
+
 struct LogFollower {
-    stream: Streaming<SubscribeLogsMessage>,
+    stream: MessageStream,
     lines: LineBuffer,
     read_errors: Vec<String>,
     is_closed: bool,
@@ -102,23 +106,45 @@ pub async fn follow(
     selector: LogSelector,
     after: Option<i64>,
 ) -> Result<impl Stream<Item = Bytes> + Send + use<>, swarm_client::CallError> {
-    let options = LogOptions {
+    let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options(after)) };
+    match client.logs().subscribe_logs(request).await {
+        Ok(stream) => Ok(events(stream.into_inner().boxed())),
+        Err(status) => Err(client.classify_error(status).await),
+    }
+}
+
+/// Like [`follow`], for a standalone container.
+pub async fn follow_container(
+    engine: Engine,
+    container: String,
+    after: Option<i64>,
+) -> Result<BoxStream<'static, Bytes>, EngineError> {
+    let lines = engine.container_logs(&container, &options(after)).await?;
+    // The log is never complete, because the container can be started again. The page reconnects.
+    let lines = lines.chain(stream::iter([Err(std::io::ErrorKind::UnexpectedEof.into())]));
+    Ok(events(lines.map(to_message).boxed()).boxed())
+}
+
+fn to_message(line: std::io::Result<LogMessage>) -> Result<SubscribeLogsMessage, Status> {
+    Ok(SubscribeLogsMessage { messages: vec![line?], ..SubscribeLogsMessage::default() })
+}
+
+fn options(after: Option<i64>) -> LogOptions {
+    LogOptions {
         follow: true,
         tail: if after.is_some() { -1 } else { TAIL_LINES },
         since: after.map(|after| from_nanos(after.saturating_add(1))),
         ..LogOptions::default()
-    };
-    let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
-    let stream = match client.logs().subscribe_logs(request).await {
-        Ok(stream) => stream.into_inner(),
-        Err(status) => return Err(client.classify_error(status).await),
-    };
+    }
+}
+
+fn events(stream: MessageStream) -> impl Stream<Item = Bytes> + Send + use<> {
     let (lines, read_errors) = (LineBuffer::default(), Vec::new());
     let follower = LogFollower { stream, lines, read_errors, is_closed: false, is_complete: false };
-    Ok(stream::unfold(follower, |mut follower| async move {
+    stream::unfold(follower, |mut follower| async move {
         let events = follower.next().await?;
         Some((events, follower))
-    }))
+    })
 }
 
 impl LogFollower {
@@ -128,12 +154,12 @@ impl LogFollower {
             return None;
         }
         // The reorder window starts with the first message.
-        let first = self.stream.message().await;
+        let first = self.stream.next().await.transpose();
         self.handle_message(first);
         let deadline = Instant::now() + REORDER_WINDOW;
         while !self.is_closed && self.lines.complete_lines.len() < MAX_PENDING_LINES {
             tokio::select! {
-                message = self.stream.message() => self.handle_message(message),
+                message = self.stream.next() => self.handle_message(message.transpose()),
                 () = sleep_until(deadline) => break,
             }
         }
@@ -145,7 +171,7 @@ impl LogFollower {
         Some(output.into())
     }
 
-    fn handle_message(&mut self, message: Result<Option<SubscribeLogsMessage>, tonic::Status>) {
+    fn handle_message(&mut self, message: Result<Option<SubscribeLogsMessage>, Status>) {
         match message {
             Ok(Some(message)) => {
                 message.messages.into_iter().for_each(|part| self.lines.push(part));

@@ -79,6 +79,7 @@ pub fn live_page(view: &View, title: &str, state_id: &str, content: &PageContent
         div.page-header {
             h1 { (title) }
             @if matches!(view, View::Map | View::Services | View::Events) { (filter_input()) }
+            @if *view == View::Volumes { (list_filter()) }
         }
         div #live class=(content.class) data-page=(view.path()) data-state=(state_id) {
             (PreEscaped(fragments))
@@ -90,6 +91,15 @@ fn filter_input() -> Markup {
     html! {
         input #filter type="search" placeholder="Stack or service"
             aria-label="Filter by stack or service" autocomplete="off" spellcheck="false";
+    }
+}
+
+/// Renders the input that filters the rows of an object list.
+pub fn list_filter() -> Markup {
+    html! {
+        input #list-filter type="search" placeholder="Filter this page" aria-label="Filter the list"
+            autocomplete="off" spellcheck="false";
+        span #list-count role="status" {}
     }
 }
 
@@ -106,7 +116,7 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
                 summary { "Settings" }
                 div data-load={ "/panel/settings/" (name) } data-after-change {}
             }
-            (log_panel(&format!("service={name}")))
+            (log_panel(&format!("/log?service={name}")))
             (usage_panel(&format!("service={name}")))
             section.panel {
                 h2 { "Versions" }
@@ -116,14 +126,9 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
         View::Node(id) => usage_panel(&format!("node={id}")),
         View::Task(id) => html! {
             @if cluster.tasks.get(id).is_some_and(|task| may_open_shell(task, permissions)) {
-                section.panel #terminal data-task=(id) {
-                    h2 { "Terminal" }
-                    button type="button" data-open { "Open shell" }
-                    p.muted hidden {}
-                    div.screen hidden {}
-                }
+                (terminal_panel(&format!("/terminal/{id}")))
             }
-            (log_panel(&format!("task={id}")))
+            (log_panel(&format!("/log?task={id}")))
         },
     }
 }
@@ -141,9 +146,22 @@ fn usage_panel(query: &str) -> Markup {
     }
 }
 
-fn log_panel(query: &str) -> Markup {
+/// Renders the terminal for the WebSocket at `path`.
+pub fn terminal_panel(path: &str) -> Markup {
     html! {
-        section.panel.log-panel data-log=(query) {
+        section.panel #terminal data-path=(path) {
+            h2 { "Terminal" }
+            button type="button" data-open { "Open shell" }
+            p.muted hidden {}
+            div.screen hidden {}
+        }
+    }
+}
+
+/// Renders the log viewer for the event stream at `url`, which must have a query.
+pub fn log_panel(url: &str) -> Markup {
+    html! {
+        section.panel.log-panel data-log=(url) {
             div.toolbar {
                 h2 { "Logs" }
                 input type="search" placeholder="Filter logs…"

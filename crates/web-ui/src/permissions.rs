@@ -48,6 +48,11 @@ impl Permissions {
             && (self.is_admin() || spec.and_then(grant::first_host_access).is_none())
     }
 
+    /// Returns the stacks to which an operator is limited.
+    pub fn stacks(&self) -> &[String] {
+        &self.0.stacks
+    }
+
     /// Describes the role, such as `operator of shop`.
     pub fn describe(&self) -> String {
         match (self.0.role(), self.0.stacks.as_slice()) {

@@ -6,6 +6,7 @@ pub mod challenge;
 pub mod deploy;
 mod error;
 mod login;
+mod objects;
 
 use std::io;
 use std::net::SocketAddr;
@@ -166,6 +167,7 @@ impl Server {
             .route("/login/challenge", get(login::challenge))
             .route("/logout", post(login::log_out))
             .route("/assets/{name}", get(serve_asset))
+            .merge(objects::router())
             .fallback(not_found)
             .layer(middleware::from_fn(budget::enforce))
             .layer(middleware::from_fn_with_state(self.clone(), auth::require_auth))
@@ -202,7 +204,8 @@ async fn view_page(
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
         View::Service(_) => (&["logs.js", "charts.js"], &[]),
         View::Node(_) => (&["charts.js"], &[]),
-        View::Nodes | View::Volumes => (&[], &[]),
+        View::Nodes => (&[], &[]),
+        View::Volumes => (&["objects.js"], &["objects.css"]),
         View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
     };
     let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
@@ -318,12 +321,6 @@ async fn open_terminal(
     Path(task): Path<String>,
     upgrade: WebSocketUpgrade,
 ) -> Result<Response, HttpError> {
-    let Some(permit) = server.0.terminal_permits.try_acquire(&user.name) else {
-        let reason = format!(
-            "limit of {MAX_PERMITS_PER_USER} open terminals reached; close a terminal first"
-        );
-        return Ok(upgrade.on_upgrade(|socket| terminal::close(socket, reason)));
-    };
     let target = {
         let cluster = server.0.live_views.cache().read();
         let task = cluster.tasks.get(&task).ok_or_else(HttpError::not_found)?;
@@ -333,14 +330,32 @@ async fn open_terminal(
         let container_id = container.container_id.clone();
         ContainerRef { node_id: task.node_id.clone(), container_id }
     };
-    let client = user.connection.client();
-    Ok(upgrade.on_upgrade(|socket| async move {
-        tokio::select! {
-            () = terminal::serve(socket, client, target) => {}
-            () = user.wait_revoked() => {}
-        }
-        drop(permit);
-    }))
+    Ok(server.open_terminal(user, upgrade, target))
+}
+
+impl Server {
+    /// Upgrades the connection to a shell in `target`, which is closed when the user's access is revoked.
+    fn open_terminal(
+        &self,
+        user: User,
+        upgrade: WebSocketUpgrade,
+        target: ContainerRef,
+    ) -> Response {
+        let Some(permit) = self.0.terminal_permits.try_acquire(&user.name) else {
+            let reason = format!(
+                "limit of {MAX_PERMITS_PER_USER} open terminals reached; close a terminal first"
+            );
+            return upgrade.on_upgrade(|socket| terminal::close(socket, reason));
+        };
+        let client = user.connection.client();
+        upgrade.on_upgrade(|socket| async move {
+            tokio::select! {
+                () = terminal::serve(socket, client, target) => {}
+                () = user.wait_revoked() => {}
+            }
+            drop(permit);
+        })
+    }
 }
 
 /// Form data of a service action.

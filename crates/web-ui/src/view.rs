@@ -10,7 +10,7 @@ mod nodes;
 mod service_details;
 mod services;
 mod task_details;
-mod volumes;
+pub mod volumes;
 
 pub use self::diff::PageContent;
 use crate::cluster::ClusterState;

@@ -103,6 +103,7 @@ fn key_from_query(query: Option<&str>) -> Option<&str> {
 /// these pages show the cluster state, but no specs, logs or audit events.
 fn allows_cookie_only(path: &str) -> bool {
     View::from_path(path).is_some()
+        || super::objects::is_page(path)
         || path.starts_with("/stack/")
         || ["/usage", "/deploy", "/live"].contains(&path)
 }

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use swarm_api::{Volume, VolumeOperation, VolumePhase, VolumeSummary};
+use swarm_client::engine::api_path;
 use swarm_client::volume::{describe_progress, describe_result, percent_done, retry_reason};
 
 use super::PageContent;
@@ -32,7 +33,7 @@ pub fn service_section(cluster: &ClusterState, service: &str) -> Option<Markup> 
 
 fn table(rows: &[Markup]) -> Markup {
     html! {
-        table {
+        table.objects {
             thead { tr {
                 th { "Volume" } th { "Node" } th.num { "Size" } th { "Used by" } th { "Status" }
                 th { "Last backup" } th { "Consistency" }
@@ -53,7 +54,7 @@ fn row(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
     html! {
         tr #(id) {
             th scope="row" {
-                (summary.name)
+                a href=(api_path(&["volume", &summary.name], &[])) { (summary.name) }
                 @if !matches!(summary.driver.as_str(), "" | "local") {
                     " " span.muted { (summary.driver) }
                 }
@@ -63,16 +64,17 @@ fn row(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
                     a href={ "/node/" (summary.node_id) } { (summary.hostname) }
                 } @else { (summary.hostname) }
             }
-            td.num { (format_size(summary.size_bytes)) }
+            td.num data-label="Size" { (format_size(summary.size_bytes)) }
             td { @for name in &summary.services { a href={ "/service/" (name) } { (name) } " " } }
             td { (status(cluster, summary, volume)) }
-            td.timestamp { (time_element(backup.and_then(|backup| backup.created_at.as_ref()))) }
+            td.timestamp data-label="Last backup" { (time_element(backup.and_then(|backup| backup.created_at.as_ref()))) }
             td { @if let Some(backup) = backup { (backup.consistency().name()) } }
         }
     }
 }
 
-fn status(cluster: &ClusterState, summary: &VolumeSummary, volume: Option<&Volume>) -> Markup {
+/// Renders the availability of a volume, its operation in progress and its problems.
+pub fn status(cluster: &ClusterState, summary: &VolumeSummary, volume: Option<&Volume>) -> Markup {
     let Some(volume) = volume else { return html! { span.muted { "unmanaged" } } };
     // Failed backups and verifications are among the backup problems.
     let failure = volume

@@ -1,0 +1,82 @@
+//! Pages for networks, volumes, secrets, configs, images, containers and clients, and the doctor and search pages.
+//!
+//! The session cookie alone loads only a page's frame. The content is a panel, which requires the page key and is requested
+//! from the managers or nodes as the user.
+
+mod api_client;
+mod backup;
+mod container;
+mod container_stream;
+mod context;
+mod control;
+mod doctor;
+mod file;
+mod frame;
+mod image;
+mod network;
+mod search;
+mod table;
+mod volume;
+
+use axum::Router;
+use axum::routing::{get, post};
+
+use self::file::kind::{Configs, Secrets};
+pub use self::frame::is_page;
+use super::Server;
+
+/// Returns the routes of the pages, their panels and their actions.
+pub fn router() -> Router<Server> {
+    let pages = frame::PAGES.iter();
+    let pages =
+        pages.fold(Router::new(), |router, page| router.route(page.route, get(frame::show)));
+    pages.route("/search", get(frame::show_search)).merge(panels()).merge(actions())
+}
+
+fn panels() -> Router<Server> {
+    Router::new()
+        .route("/panel/networks", get(network::list))
+        .route("/panel/local-networks", get(network::list_local))
+        .route("/panel/network/{name}", get(network::details))
+        .route("/panel/volume/{name}", get(volume::details))
+        .route("/panel/backups", get(backup::overview))
+        .route("/panel/backups/volume/{name}", get(backup::list))
+        .route("/panel/secrets", get(file::list::<Secrets>))
+        .route("/panel/secret/{name}", get(file::details::<Secrets>))
+        .route("/panel/configs", get(file::list::<Configs>))
+        .route("/panel/config/{name}", get(file::details::<Configs>))
+        .route("/panel/images", get(image::list))
+        .route("/panel/image/{id}", get(image::details))
+        .route("/panel/containers", get(container::list))
+        .route("/panel/container/{node}/{name}", get(container::details))
+        .route("/panel/clients", get(api_client::list))
+        .route("/panel/doctor", get(doctor::run))
+        .route("/panel/search", get(search::cluster_objects))
+        .route("/panel/nodes/search", get(search::node_objects))
+        .route("/log/container/{node}/{name}", get(container_stream::logs))
+        .route("/terminal/container/{node}/{name}", get(container_stream::terminal))
+}
+
+/// Objects are identified in the query, because a name that a node reports could alter the path, as `..` does.
+fn actions() -> Router<Server> {
+    Router::new()
+        .route("/networks/create", post(network::create))
+        .route("/networks/remove", post(network::remove))
+        .route("/volumes/move", post(volume::move_to))
+        .route("/volumes/cancel", post(volume::cancel))
+        .route("/volumes/remove", post(volume::remove))
+        .route("/backups/create", post(backup::create))
+        .route("/backups/restore", post(backup::restore))
+        .route("/secrets/create", post(file::action::create::<Secrets>))
+        .route("/secrets/update", post(file::action::update::<Secrets>))
+        .route("/secrets/remove", post(file::action::remove::<Secrets>))
+        .route("/configs/create", post(file::action::create::<Configs>))
+        .route("/configs/update", post(file::action::update::<Configs>))
+        .route("/configs/remove", post(file::action::remove::<Configs>))
+        .route("/images/pull", post(image::action::pull))
+        .route("/images/prune", post(image::action::prune))
+        .route("/images/remove", post(image::action::remove))
+        .route("/containers/{action}", post(container::run_action))
+        .route("/clients/create", post(api_client::create))
+        .route("/clients/revoke", post(api_client::revoke))
+}

@@ -1,0 +1,162 @@
+//! API clients. The browser generates the key of a new client and assembles its context file, so the key is never sent.
+
+use std::time::{Duration, SystemTime};
+
+use axum::extract::{Form, Query};
+use maud::{Markup, html};
+use serde::Deserialize;
+use swarm_api::natural_sort::natural_cmp;
+use swarm_api::time::{to_nanos, to_proto, unix_nanos};
+use swarm_api::{
+    ApiClient, ClientRole, CreateApiClientRequest, GetClusterRequest, ListNodesRequest,
+    RemoveApiClientRequest,
+};
+use swarm_client::call;
+use swarm_client::config::context::{Context as ClientContext, TlsFiles};
+use swarm_client::endpoint::manager_endpoints;
+
+use super::context::{Context, Panel, Target};
+use super::control::{
+    ConfirmButton, FormButton, action_url, field, optional_field, required_field,
+};
+use super::table::{ACTIONS, ago, empty, link, link_list, table, text};
+use crate::server::error::HttpError;
+use crate::server::fragment_response;
+use crate::view::format::time_element;
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// Remaining validity below which the expiry is highlighted.
+const EXPIRY_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+
+/// Renders the clients.
+pub async fn list(context: Context) -> Panel {
+    let response = call!(context.client, get_cluster, GetClusterRequest {})?;
+    let mut clients = response.cluster.unwrap_or_default().api_clients;
+    clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+    let (own_id, is_admin) =
+        (response.caller.unwrap_or_default().id, context.permissions.is_admin());
+    let row = |client: &ApiClient| {
+        let is_own = client.id == own_id;
+        [
+            html! { (client.name) @if is_own { " " span.badge.info { "you" } } },
+            text(client.role().as_str()),
+            access(client),
+            text(&client.images.join(", ")),
+            ago(client.created_at.as_ref()),
+            expiry(client, SystemTime::now()),
+            html! { @if is_admin { (revoke_button(client, is_own)) } },
+        ]
+    };
+    let headers = ["Client", "Role", "Can change", "Extra images", "Created", "Expires", ACTIONS];
+    let command = "swarmctl client create --role viewer anna";
+    Ok(fragment_response(html! {
+        div.actions { @if is_admin { (create_button()) } }
+        @if clients.is_empty() { (empty("No clients yet. To create one:", command)) }
+        @else { (table(headers, clients.iter().map(row))) }
+    }))
+}
+
+fn access(client: &ApiClient) -> Markup {
+    match client.role() {
+        ClientRole::Admin => text("everything"),
+        ClientRole::Viewer => html! { span.muted { "nothing" } },
+        ClientRole::Operator if client.stacks.is_empty() => text("all stacks"),
+        ClientRole::Operator => {
+            link_list(&Vec::from_iter(client.stacks.iter().map(|stack| link("stack", stack))))
+        }
+    }
+}
+
+fn expiry(client: &ApiClient, now: SystemTime) -> Markup {
+    let expires_at = client.expires_at.as_ref();
+    let expires_before = |time| expires_at.map_or(0, to_nanos) <= unix_nanos(time);
+    html! {
+        @if expires_before(now) { span.danger { "expired" } }
+        @else { span.warning[expires_before(now + EXPIRY_WARNING)] { (time_element(expires_at)) } }
+    }
+}
+
+fn revoke_button(client: &ApiClient, is_own: bool) -> Markup {
+    let consequence = match is_own {
+        true => "This is your own client. You will lose access to the cluster immediately.",
+        false => "The client will lose access immediately. This cannot be undone.",
+    };
+    let object = format!("client {}", client.name);
+    let url = action_url(["clients", "revoke"], &client.id, "");
+    ConfirmButton { verb: "Revoke", ..ConfirmButton::remove(&object, url, consequence) }.render()
+}
+
+fn create_button() -> Markup {
+    let roles = html! {
+        select name="role" {
+            option value="viewer" { "Viewer: read-only" }
+            option value="operator" { "Operator: deploys stacks" }
+            option value="admin" { "Admin: root on every node" }
+        }
+    };
+    let days = html! { input type="number" name="days" value="365" min="1" max="3650" required; };
+    let (title, url) = ("Add a client", "/clients/create".to_owned());
+    FormButton { verb: "Add client", title, url, class: "primary" }.render(&html! {
+        p { "Your browser generates the private key and saves it in a context file. Keep it private." }
+        (required_field("Name", "name", ""))
+        (field("Role", "", &roles))
+        (optional_field("Stacks", "stacks", "Optional. Limits an operator, as in: shop, blog"))
+        (field("Validity in days", "", &days))
+    })
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Role {
+    Viewer,
+    Operator,
+    Admin,
+}
+
+/// Form data of a new client.
+#[derive(Deserialize)]
+pub struct CreateForm {
+    name: String,
+    role: Role,
+    /// Stack names, separated by commas or spaces.
+    #[serde(default)]
+    stacks: String,
+    days: u16,
+    /// Hex-encoded certificate signing request.
+    csr: String,
+}
+
+/// Creates a client. Returns the paths and contents of the files in its context archive as JSON, with an empty key.
+pub async fn create(context: Context, Form(form): Form<CreateForm>) -> Result<String, HttpError> {
+    let role = match form.role {
+        Role::Viewer => ClientRole::Viewer,
+        Role::Operator => ClientRole::Operator,
+        Role::Admin => ClientRole::Admin,
+    };
+    let stacks = form.stacks.split([',', ' ']).filter(|stack| !stack.is_empty());
+    let request = CreateApiClientRequest {
+        name: form.name.clone(),
+        role: role.into(),
+        validity: Some(to_proto(DAY * u32::from(form.days))),
+        csr_der: hex::decode(&form.csr).map_err(|e| HttpError::invalid(format!("csr: {e}")))?,
+        stacks: stacks.map(str::to_owned).collect(),
+        images: Vec::new(),
+    };
+    let nodes = call!(context.client, list_nodes, ListNodesRequest::default())?.nodes;
+    let response = call!(context.client, create_api_client, request)?;
+    let (ca, certificate) = (response.root_ca_pem, response.certificate_pem);
+    let client_context = ClientContext {
+        description: format!("Client {}", form.name),
+        name: form.name,
+        hosts: manager_endpoints(&nodes).0,
+        tls_files: Some(TlsFiles { ca, certificate, key: String::new() }),
+    };
+    let files = client_context.archive_entries().map_err(|e| HttpError::invalid(e.to_string()))?;
+    serde_json::to_string(&files).map_err(|error| HttpError::invalid(error.to_string()))
+}
+
+/// Removes a client.
+pub async fn revoke(context: Context, Query(target): Query<Target>) -> Result<String, HttpError> {
+    call!(context.client, remove_api_client, RemoveApiClientRequest { client: target.name })?;
+    Ok("Revoked the client".to_owned())
+}

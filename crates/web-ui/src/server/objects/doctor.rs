@@ -1,0 +1,95 @@
+//! Doctor page: the diagnostics of `swarmctl doctor`, with the problems first.
+
+use std::time::SystemTime;
+
+use axum::extract::Extension;
+use maud::{Markup, html};
+use swarm_api::time::timestamp;
+use swarm_api::{Finding, InfoRequest, NodeDiagnosis};
+use swarm_client::Client;
+use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts};
+use swarm_client::engine::api_path;
+use tonic::Status;
+
+use super::context::Panel;
+use super::table::{ago, section, table, text};
+use crate::server::fragment_response;
+use crate::session::User;
+use crate::view::format::pluralize;
+
+/// Runs all checks. Does not use the cache, so that it also works in a cluster without a leader.
+pub async fn run(Extension(user): Extension<User>) -> Panel {
+    let client = user.connection.client();
+    match diagnose(&client).await {
+        Ok(diagnosis) => Ok(fragment_response(render(&diagnosis, SystemTime::now()))),
+        Err(status) => Err(client.classify_error(status).await.into()),
+    }
+}
+
+async fn diagnose(client: &Client) -> Result<Diagnosis, Status> {
+    let info = client.node().info(InfoRequest {}).await?.into_inner();
+    client.diagnose(&info, TaskErrors::Include).await
+}
+
+fn render(Diagnosis { report, notes }: &Diagnosis, now: SystemTime) -> Markup {
+    let mut problems: Vec<Markup> = report.findings.iter().map(|f| problem("cluster", f)).collect();
+    for node in &report.nodes {
+        problems.extend(node.findings.iter().map(|finding| problem(&node.hostname, finding)));
+    }
+    let list = |title: &str, items: &[String]| {
+        let content = html! { ul.findings { @for item in items { li { (item) } } } };
+        html! { @if !items.is_empty() { (section(title, &content)) } }
+    };
+    html! {
+        div.actions.verdict {
+            @if problems.is_empty() { b.success { "No problems found" } }
+            @else { b.danger { (pluralize(problems.len(), "problem")) " found" } }
+            span.muted { "Checked " (ago(Some(&timestamp(now)))) }
+            button type="button" data-reload { "Run again" }
+        }
+        @if !problems.is_empty() { ul.findings { @for problem in &problems { (problem) } } }
+        (list("Not checked", &report.skipped_checks))
+        (list("Notes", notes))
+        (section("Nodes", &table(
+            ["Node", "Result", "Checked", "Repaired since startup"],
+            report.nodes.iter().map(node_row),
+        )))
+    }
+}
+
+fn problem(place: &str, finding: &Finding) -> Markup {
+    html! {
+        li.problem {
+            p { b { (finding.subject) } " " span.badge.muted { (place) } }
+            p { (finding.problem) }
+            p { span.muted { "Remedy: " } (finding.remedy) }
+        }
+    }
+}
+
+fn node_row(node: &NodeDiagnosis) -> [Markup; 4] {
+    [
+        html! { a href=(api_path(&["node", &node.node_id], &[])) { (node.hostname) } },
+        match node.findings.len() {
+            0 => html! { span.success { "healthy" } },
+            count => html! { span.danger { (pluralize(count, "problem")) } },
+        },
+        text(&format_counts(&node.checks)),
+        html! { @if !node.repairs.is_empty() { (format_counts(&node.repairs)) } },
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_escaped_findings_with_remedies() {
+        let mut diagnosis = Diagnosis::default();
+        assert!(render(&diagnosis, SystemTime::UNIX_EPOCH).0.contains("No problems found"));
+        let findings = vec![Finding { remedy: "<restart>".into(), ..Finding::default() }];
+        diagnosis.report.nodes.push(NodeDiagnosis { findings, ..NodeDiagnosis::default() });
+        let html = render(&diagnosis, SystemTime::UNIX_EPOCH).0;
+        assert!(html.contains("1 problem found") && html.contains("&lt;restart&gt;"), "{html}");
+    }
+}

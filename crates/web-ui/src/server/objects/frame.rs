@@ -1,0 +1,174 @@
+//! Page frames: the heading and the empty panels. A frame contains nothing but its URL and the user's permissions.
+
+use axum::extract::{Extension, MatchedPath, Query, RawPathParams, State};
+use axum::http::{HeaderMap, Uri};
+use axum::response::Response;
+use maud::{Markup, html};
+use serde::Deserialize;
+use swarm_client::engine::api_path;
+use swarm_docker_types::display::capitalize;
+
+use super::table::short_image_id;
+use crate::page::{self, Layout};
+use crate::server::error::HttpError;
+use crate::server::{Server, auth};
+use crate::session::User;
+
+/// A list or detail page.
+pub struct Page {
+    pub route: &'static str,
+    /// Seconds between reloads of the main panel. Longer for panels that query every node.
+    interval: Option<u32>,
+    hint: &'static str,
+}
+
+const fn page(route: &'static str, interval: Option<u32>, hint: &'static str) -> Page {
+    Page { route, interval, hint }
+}
+
+/// All pages. The main panel of a page is at `/panel` followed by its path.
+pub const PAGES: [Page; 14] = [
+    page("/networks", Some(5), "Services on the same network reach each other by name."),
+    page("/network/{name}", Some(5), ""),
+    page("/volume/{name}", Some(2), ""),
+    page("/backups", Some(5), "Select a volume to list or restore its backups."),
+    page("/secrets", Some(5), "Values are delivered only to tasks, and are never shown."),
+    page("/secret/{name}", Some(5), ""),
+    page("/configs", Some(15), "Files that services mount. All users can read their content."),
+    page("/config/{name}", Some(15), ""),
+    page("/images", Some(30), "Each node stores its own images."),
+    page("/image/{id}", Some(30), ""),
+    page("/containers", Some(10), "Standalone containers of all nodes. Tasks are under Services."),
+    page("/container/{node}/{name}", Some(3), ""),
+    page("/clients", Some(15), "People and programs with remote access to the cluster."),
+    page("/doctor", None, "Checks the nodes, networks, volumes, services and quotas."),
+];
+
+/// Returns whether `path` belongs to a frame.
+pub fn is_page(path: &str) -> bool {
+    let matches = |route: &str| {
+        let mut segments = route.split('/').zip(path.split('/'));
+        route.matches('/').count() == path.matches('/').count()
+            && segments.all(|(pattern, segment)| pattern == segment || pattern.starts_with('{'))
+    };
+    path == "/search" || PAGES.iter().any(|page| matches(page.route))
+}
+
+/// Query of a page.
+#[derive(Deserialize)]
+pub struct PageQuery {
+    #[serde(default)]
+    q: String,
+    #[serde(default)]
+    node: String,
+}
+
+/// Renders the frame of a list or detail page.
+pub async fn show(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    (route, params): (MatchedPath, RawPathParams),
+    Query(query): Query<PageQuery>,
+    (uri, headers): (Uri, HeaderMap),
+) -> Result<Response, HttpError> {
+    let page = PAGES.iter().find(|page| page.route == route.as_str());
+    let page = page.ok_or_else(HttpError::not_found)?;
+    let noun = page.route.split('/').nth(1).unwrap_or_default();
+    let params: Vec<&str> = params.iter().map(|(_, value)| value).collect();
+    let title = match params.last() {
+        Some(id) if noun == "image" => short_image_id(id).to_owned(),
+        Some(name) => (*name).to_owned(),
+        None => capitalize(noun),
+    };
+    let panel = api_path(&[&["panel", noun], &params[..]].concat(), &[("node", &query.node)]);
+    let has_streams = noun == "container" && user.permissions.is_admin();
+    let main = html! {
+        @if !params.is_empty() { p.breadcrumb { a href={ "/" (noun) "s" } { (capitalize(noun)) "s" } } }
+        div.page-header {
+            h1 { (title) }
+            @if params.is_empty() && noun != "doctor" { (page::list_filter()) }
+        }
+        @if !page.hint.is_empty() { p.hint { (page.hint) } }
+        div.object-panel data-load=(panel) data-interval=[page.interval] {}
+        (extra_panels(noun, &params, has_streams))
+    };
+    let (scripts, styles) = assets(noun, has_streams);
+    let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
+    let mut response = server.render_page(layout, &user, &headers, &main);
+    if has_streams {
+        auth::allow_inline_styles(&mut response);
+    }
+    Ok(response)
+}
+
+/// Returns the scripts and styles of a page.
+fn assets(noun: &str, has_streams: bool) -> (&'static [&'static str], &'static [&'static str]) {
+    match noun {
+        _ if has_streams => (
+            &["objects.js", "xterm.js", "xterm-fit.js", "logs.js", "terminal.js"],
+            &["objects.css", "xterm.css"],
+        ),
+        "clients" => (&["objects.js", "credentials.js"], &["objects.css"]),
+        _ => (&["objects.js"], &["objects.css"]),
+    }
+}
+
+/// Renders the panels that are slower than the main panel, or that are streamed.
+fn extra_panels(noun: &str, params: &[&str], has_streams: bool) -> Markup {
+    let path = |prefix: &[&str]| api_path(&[prefix, params].concat(), &[]);
+    match noun {
+        "networks" => html! {
+            div.object-panel data-load="/panel/local-networks" data-interval="30" {}
+        },
+        "volume" => html! {
+            div.object-panel #backups data-once data-load=(path(&["panel", "backups", "volume"])) {}
+        },
+        "container" if has_streams => html! {
+            (page::terminal_panel(&path(&["terminal", "container"])))
+            (page::log_panel(&format!("{}?", path(&["log", "container"]))))
+        },
+        _ => html! {},
+    }
+}
+
+/// Renders the frame of the search page.
+pub async fn show_search(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Query(query): Query<PageQuery>,
+    headers: HeaderMap,
+) -> Response {
+    let text = query.q.trim();
+    let main = html! {
+        div.page-header {
+            h1 { "Search" }
+            form.actions.search action="/search" {
+                input type="search" name="q" value=(text) aria-label="Search text" required;
+                button { "Search" }
+            }
+        }
+        p.hint { "Finds objects by name or ID, and services and containers by image." }
+        @if !text.is_empty() {
+            div.object-panel data-load=(api_path(&["panel", "search"], &[("q", text)])) {}
+            div.object-panel data-load=(api_path(&["panel", "nodes", "search"], &[("q", text)])) {}
+        }
+    };
+    let (scripts, styles) = assets("search", false);
+    let layout = Layout { title: "Search", path: "/search", scripts, styles, ..Layout::default() };
+    server.render_page(layout, &user, &headers, &main)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_frames_are_loaded_without_page_key() {
+        for path in ["/secrets", "/config/app", "/container/n1/db", "/search"] {
+            assert!(is_page(path), "{path}");
+        }
+        for path in ["/panel/config/app", "/log/container/n1/db", "/config/app/x", "/config"] {
+            assert!(!is_page(path), "{path}");
+        }
+    }
+}

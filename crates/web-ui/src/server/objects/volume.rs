@@ -1,0 +1,169 @@
+//! Volume page: the copies of a volume, its recent operations, and moves. The list of volumes is a live view.
+
+use axum::extract::{Form, Path, Query};
+use maud::{Markup, html};
+use swarm_api::object::Stored;
+use swarm_api::{
+    CancelVolumeOperationRequest, ListVolumesRequest, MoveVolumeRequest, RemoveVolumeRequest,
+    Volume, VolumeOperation, VolumePhase, VolumeSummary,
+};
+use swarm_client::call;
+use swarm_client::engine::Engine;
+use swarm_client::volume::phase_name;
+
+use super::backup;
+use super::context::{ACTION_TIMEOUT, Context, Panel, Target};
+use super::control::{ConfirmButton, FormButton, action_url, field, may_access_volume};
+use super::table::{ago, link, missing, node_link, properties, section, table, text, used_by};
+use crate::cluster::ClusterState;
+use crate::server::error::HttpError;
+use crate::server::fragment_response;
+use crate::view::format::{format_size, time_element};
+use crate::view::volumes::status;
+
+/// Renders each volume with this name. Unmanaged volumes of different nodes can have the same name.
+pub async fn details(context: Context, Path(name): Path<String>) -> Panel {
+    let request = ListVolumesRequest { name: name.clone() };
+    let summaries = call!(context.client, list_volumes, request)?.volumes;
+    let targets = backup::targets(&context).await?;
+    let cluster = context.cluster();
+    let may_access = may_access_volume(&context.permissions, &cluster, &name);
+    let is_only_copy = summaries.len() == 1;
+    Ok(fragment_response(html! {
+        @if summaries.is_empty() { (missing("volume", &name)) }
+        @for summary in &summaries {
+            // A move or a backup turns the only copy of a local volume into a managed volume.
+            @let is_manageable =
+                summary.volume.is_some() || (is_only_copy && summary.driver == "local");
+            div.overview {
+                (overview(&cluster, summary))
+                div.actions {
+                    @if may_access && is_manageable && is_idle(summary) {
+                        (backup::create_button(summary, &targets))
+                        (move_button(&cluster, summary))
+                    }
+                    @if may_access && !is_idle(summary) { (cancel_button(&name)) }
+                    @if context.permissions.is_admin() || (may_access && summary.volume.is_some()) {
+                        (remove_button(summary))
+                    }
+                }
+            }
+        }
+        @for volume in summaries.iter().flat_map(|summary| &summary.volume) {
+            (history(&cluster, volume))
+        }
+    }))
+}
+
+fn is_idle(summary: &VolumeSummary) -> bool {
+    summary.volume.as_ref().is_none_or(|volume| volume.operation.is_none())
+}
+
+fn overview(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
+    let volume = summary.volume.as_ref();
+    let backup = volume.and_then(|volume| volume.backup.clone()).unwrap_or_default();
+    let last = backup.last.unwrap_or_default();
+    let services: Vec<Markup> = summary.services.iter().map(|name| link("service", name)).collect();
+    let node = cluster.nodes.get(&summary.node_id);
+    html! {
+        div data-last-backup=(last.id) { (status(cluster, summary, volume)) }
+        (properties([
+            ("Node", node.map_or_else(|| text(&summary.hostname), node_link)),
+            ("Size", text(&format_size(summary.size_bytes))),
+            ("Driver", text(&summary.driver)),
+            ("Services", used_by(&services)),
+            ("Last backup", ago(last.created_at.as_ref())),
+            ("Schedule", text(&backup.schedule)),
+            ("Next backup", time_element(backup.next_backup_at.as_ref())),
+            ("Verified", ago(backup.verified_at.as_ref())),
+        ]))
+    }
+}
+
+fn history(cluster: &ClusterState, volume: &Volume) -> Markup {
+    if volume.history.is_empty() {
+        return html! {};
+    }
+    let row = |operation: &VolumeOperation| {
+        let phase = operation.phase();
+        [
+            text(operation.kind().noun()),
+            html! { span.danger[phase == VolumePhase::Failed] { (phase_name(phase)) } },
+            text(cluster.hostname(&operation.node_id)),
+            ago(operation.phase_changed_at.as_ref()),
+            html! { (operation.reason) @if !operation.error.is_empty() { " " (operation.error) } },
+        ]
+    };
+    let headers = ["Operation", "Result", "Node", "Ended", "Details"];
+    section("Recent operations", &table(headers, volume.history.iter().rev().map(row)))
+}
+
+fn move_button(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
+    let mut nodes = cluster.sorted_nodes();
+    nodes.retain(|node| node.is_available() && node.id != summary.node_id);
+    if nodes.is_empty() || !summary.unavailable_reason.is_empty() {
+        return html! {};
+    }
+    let title = format!("Move volume {}", summary.name);
+    let select = html! {
+        select name="node" { @for node in nodes { option value=(node.id) { (node.hostname()) } } }
+    };
+    let url = "/volumes/move".to_owned();
+    FormButton { verb: "Move", title: &title, url, class: "" }.render(&html! {
+        p { "The data is copied while the tasks run. They stop briefly and start on the new node." }
+        input type="hidden" name="name" value=(summary.name);
+        (field("Destination", "", &select))
+    })
+}
+
+fn cancel_button(name: &str) -> Markup {
+    let button = ConfirmButton {
+        verb: "Stop",
+        object: &format!("the operation on volume {name}"),
+        url: action_url(["volumes", "cancel"], name, ""),
+        consequence: "The operation will be canceled. The volume keeps its node and its data.",
+        is_destructive: false,
+        next: None,
+    };
+    button.render()
+}
+
+fn remove_button(summary: &VolumeSummary) -> Markup {
+    if !summary.services.is_empty() || !is_idle(summary) {
+        return html! {};
+    }
+    let node_id = if summary.volume.is_some() { "" } else { &summary.node_id };
+    let name = summary.volume.as_ref().map_or(summary.name.as_str(), Stored::id);
+    let object = format!("volume {} on {}", summary.name, summary.hostname);
+    let url = action_url(["volumes", "remove"], name, node_id);
+    let consequence = "The data will be deleted permanently. Backups are retained.";
+    let button = ConfirmButton::remove(&object, url, consequence);
+    ConfirmButton { next: Some("/volumes"), ..button }.render()
+}
+
+/// Starts a move to another node.
+pub async fn move_to(context: Context, Form(target): Form<Target>) -> Result<String, HttpError> {
+    let Target { name, node } = target;
+    let request = MoveVolumeRequest { volume: name.clone(), node, bandwidth_limit: 0 };
+    call!(context.client, move_volume, request)?;
+    Ok(format!("Moving {name}"))
+}
+
+/// Cancels the operation in progress.
+pub async fn cancel(context: Context, Query(target): Query<Target>) -> Result<String, HttpError> {
+    let request = CancelVolumeOperationRequest { volume: target.name };
+    call!(context.client, cancel_volume_operation, request)?;
+    Ok("Canceled the operation".to_owned())
+}
+
+/// Removes a managed volume, or an unmanaged volume if a node is specified.
+pub async fn remove(context: Context, Query(target): Query<Target>) -> Result<String, HttpError> {
+    let name = target.name.as_str();
+    if target.node.is_empty() {
+        call!(context.client, remove_volume, RemoveVolumeRequest { volume: name.to_owned() })?;
+    } else {
+        let request = |engine: Engine| async move { engine.remove_volume(name, false).await };
+        context.query_node(&target.node, ACTION_TIMEOUT, request).await?;
+    }
+    Ok("Removed the volume".to_owned())
+}
