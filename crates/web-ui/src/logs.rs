@@ -1,4 +1,4 @@
-//! Streams task and container logs to the browser as server-sent events. Lines that arrive close together are sorted by timestamp.
+//! Streams task and container logs to the browser as server-sent events. Nearly simultaneous lines are sorted by timestamp.
 
 use std::collections::HashMap;
 use std::time::Duration;

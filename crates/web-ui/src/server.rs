@@ -185,7 +185,12 @@ impl Server {
         let cluster = if name.is_empty() { "swarm" } else { &name };
         let theme = auth::cookie(headers, "theme").unwrap_or_default();
         let layout = Layout { cluster, theme: &theme, ..layout };
-        Html(layout.render(user, main)).into_response()
+        let mut response = Html(layout.render(user, main)).into_response();
+        // The terminal emulator generates inline styles.
+        if layout.styles.contains(&"xterm.css") {
+            auth::allow_inline_styles(&mut response);
+        }
+        response
     }
 }
 
@@ -209,11 +214,7 @@ async fn view_page(
         View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
     };
     let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
-    let mut response = server.render_page(layout, &user, &headers, &main);
-    if matches!(view, View::Task(_)) {
-        auth::allow_inline_styles(&mut response);
-    }
-    Ok(response)
+    Ok(server.render_page(layout, &user, &headers, &main))
 }
 
 async fn usage_page(

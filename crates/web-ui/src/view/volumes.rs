@@ -67,7 +67,9 @@ fn row(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
             td.num data-label="Size" { (format_size(summary.size_bytes)) }
             td { @for name in &summary.services { a href={ "/service/" (name) } { (name) } " " } }
             td { (status(cluster, summary, volume)) }
-            td.timestamp data-label="Last backup" { (time_element(backup.and_then(|backup| backup.created_at.as_ref()))) }
+            td.timestamp data-label="Last backup" {
+                (time_element(backup.and_then(|backup| backup.created_at.as_ref())))
+            }
             td { @if let Some(backup) = backup { (backup.consistency().name()) } }
         }
     }

@@ -97,7 +97,7 @@ fn create_button() -> Markup {
     let days = html! { input type="number" name="days" value="365" min="1" max="3650" required; };
     let (title, url) = ("Add a client", "/clients/create".to_owned());
     FormButton { verb: "Add client", title, url, class: "primary" }.render(&html! {
-        p { "Your browser generates the private key and saves it in a context file. Keep it private." }
+        p { "Your browser generates the key and saves it in a context file. Keep it private." }
         (required_field("Name", "name", ""))
         (field("Role", "", &roles))
         (optional_field("Stacks", "stacks", "Optional. Limits an operator, as in: shop, blog"))

@@ -111,8 +111,11 @@ pub async fn details(context: Context, Path((node_id, name)): Path<(String, Stri
     let controls = Controls { node, id: &container.id, name, state: &container.state.status };
     Ok(fragment_response(html! {
         (overview(node, &container))
-        @if context.permissions.is_admin() { div.actions { (controls.render(Some("/containers"))) } }
-        @else { p.hint { "Only admins can control standalone containers and read their logs." } }
+        @if context.permissions.is_admin() {
+            div.actions { (controls.render(Some("/containers"))) }
+        } @else {
+            p.hint { "Only admins can control standalone containers and read their logs." }
+        }
         (networks(&container))
         @if !container.mounts.is_empty() {
             (section("Mounts", &table(

@@ -112,7 +112,9 @@ pub fn node_options(cluster: &ClusterState, selected_id: &str) -> Markup {
 
 /// Renders the selector that limits a list to one node.
 pub fn node_filter(cluster: &ClusterState, selected_id: &str) -> Markup {
-    html! { select aria-label="Show node" data-node-filter { (node_options(cluster, selected_id)) } }
+    html! {
+        select aria-label="Show node" data-node-filter { (node_options(cluster, selected_id)) }
+    }
 }
 
 /// Returns the annotations for the values of [`name_fields`].

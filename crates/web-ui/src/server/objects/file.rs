@@ -181,7 +181,10 @@ fn version_table<K: Kind>(history: &History<'_>) -> Markup {
     let rows = history.versions.iter().map(|(file, uses)| {
         let is_current = file.id == history.current().id;
         [
-            html! { (link(K::NOUN, &file.name)) @if is_current { " " span.badge.info { "current" } } },
+            html! {
+                (link(K::NOUN, &file.name))
+                @if is_current { " " span.badge.info { "current" } }
+            },
             ago(file.meta.created_at.as_ref()),
             size(file),
             service_links(uses.iter().map(|(service, _)| *service)),

@@ -10,8 +10,8 @@ use swarm_docker_types::display::capitalize;
 
 use super::table::short_image_id;
 use crate::page::{self, Layout};
+use crate::server::Server;
 use crate::server::error::HttpError;
-use crate::server::{Server, auth};
 use crate::session::User;
 
 /// A list or detail page.
@@ -80,10 +80,12 @@ pub async fn show(
         Some(name) => (*name).to_owned(),
         None => capitalize(noun),
     };
-    let panel = api_path(&[&["panel", noun], &params[..]].concat(), &[("node", &query.node)]);
+    let panel = api_path(&[&["panel", noun][..], &params[..]].concat(), &[("node", &query.node)]);
     let has_streams = noun == "container" && user.permissions.is_admin();
     let main = html! {
-        @if !params.is_empty() { p.breadcrumb { a href={ "/" (noun) "s" } { (capitalize(noun)) "s" } } }
+        @if !params.is_empty() {
+            p.breadcrumb { a href={ "/" (noun) "s" } { (capitalize(noun)) "s" } }
+        }
         div.page-header {
             h1 { (title) }
             @if params.is_empty() && noun != "doctor" { (page::list_filter()) }
@@ -94,11 +96,7 @@ pub async fn show(
     };
     let (scripts, styles) = assets(noun, has_streams);
     let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
-    let mut response = server.render_page(layout, &user, &headers, &main);
-    if has_streams {
-        auth::allow_inline_styles(&mut response);
-    }
-    Ok(response)
+    Ok(server.render_page(layout, &user, &headers, &main))
 }
 
 /// Returns the scripts and styles of a page.

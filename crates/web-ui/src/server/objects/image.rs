@@ -130,7 +130,7 @@ pub async fn list(context: Context, Query(target): Query<Target>) -> Panel {
             ago_unix(image.summary.created),
             image.node_links(),
             users(&image.replicas),
-            html! { @if let [replica] = &image.replicas[..] { (remove_button(replica, is_admin)) } },
+            html! { @if let [only] = &image.replicas[..] { (remove_button(only, is_admin)) } },
         ]
     };
     let headers = ["Image", "ID", "Size", "Created", "Nodes", "Used by", ACTIONS];
@@ -141,7 +141,7 @@ pub async fn list(context: Context, Query(target): Query<Target>) -> Panel {
         }
         (results.failure_notice())
         @if images.is_empty() {
-            (empty("No images. Nodes pull images when tasks need them, or with:", "swarmctl pull nginx"))
+            (empty("No images. Nodes pull them for their tasks, or with:", "swarmctl pull nginx"))
         } @else { (table(headers, images.iter().map(row))) }
     }))
 }

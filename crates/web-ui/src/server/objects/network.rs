@@ -58,7 +58,7 @@ pub async fn list(context: Context) -> Panel {
         div.actions { @if permissions.may_operate() { (create_button(permissions)) } }
         @if !networks.is_empty() { (table(headers, networks.iter().map(row))) }
         @if networks.iter().all(Network::is_ingress) {
-            (empty("No networks for services yet. To create one:", "swarmctl network create backend"))
+            (empty("No networks yet. To create one:", "swarmctl network create backend"))
         }
     }))
 }
@@ -146,7 +146,9 @@ pub async fn details(context: Context, Path(name): Path<String>) -> Panel {
             ("Created", created(&network)),
             ("ID", text(&network.id)),
         ]))
-        div.actions { (remove_button(&network, &context.permissions, &services, Some("/networks"))) }
+        div.actions {
+            (remove_button(&network, &context.permissions, &services, Some("/networks")))
+        }
         @if !services.is_empty() {
             (section("Services", &service_table(&cluster, &network, &services)))
         } @else if !network.is_ingress() {
@@ -194,7 +196,7 @@ pub async fn list_local(context: Context) -> Panel {
     }
     let content = html! {
         (results.failure_notice())
-        @if rows.is_empty() { p.muted { "No node has a local network besides bridge, host and none." } }
+        @if rows.is_empty() { p.muted { "The nodes have only bridge, host and none." } }
         @else { (table(["Network", "Node", "Driver", "Subnets", ACTIONS], rows)) }
     };
     Ok(fragment_response(section("Local networks", &content)))

@@ -153,7 +153,9 @@ pub fn empty(message: &str, command: &str) -> Markup {
 
 /// Renders the content of a detail page whose object does not exist.
 pub fn missing(noun: &str, name: &str) -> Markup {
-    html! { div.empty { p { "There is no " (noun) " " b { (name) } ". It may have been removed." } } }
+    html! {
+        div.empty { p { "There is no " (noun) " " b { (name) } ". It may have been removed." } }
+    }
 }
 
 /// Converts a not-found error to `None`.
