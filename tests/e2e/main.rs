@@ -42,6 +42,7 @@ mod escapes;
 mod exec;
 mod failover;
 mod firewall;
+mod gitops;
 mod host_access;
 mod host_shutdown;
 mod identity;

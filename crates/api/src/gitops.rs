@@ -1,10 +1,11 @@
 //! Stacks that follow a Git repository: defaults, accessors and the identity of the controller.
 
+pub mod url;
 mod validate;
 
 use std::time::Duration;
 
-pub use validate::{InvalidFollow, Transport};
+pub use validate::InvalidFollow;
 
 use crate::object::Stored;
 use crate::{ApiClient, ClientRole, FollowSpec, FollowStatus, Stack, StackFollow, SyncState, time};

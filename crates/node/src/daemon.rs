@@ -74,7 +74,8 @@ pub async fn run(
     let docker =
         DockerApi::serve(&host, router.clone(), containers.clone(), plugins, support).await?;
     crate::reload::spawn(&host, hangups, docker.api.clone());
-    ui::serve(&host, router.clone()).await?;
+    let webhooks = crate::gitops::start(&membership, router.clone());
+    ui::serve(&host, router.clone(), webhooks).await?;
     // Serve the local socket last, so that a response implies that the Docker API sockets exist. Earlier connections
     // wait in the backlog.
     let (engine, budgets) = (host.engine.clone(), host.budgets.clone());

@@ -80,6 +80,8 @@ pub struct Host {
     pub disk_pressure: watch::Receiver<DiskPressure>,
     /// TLS configuration of the remote client ports, or `None` while the node is not in a cluster.
     pub api_tls: watch::Sender<Option<ApiTls>>,
+    /// Controller for followed stacks, set once the APIs that it uses are served.
+    pub gitops: watch::Sender<Option<swarm_gitops::Controller>>,
     /// Trace exporter.
     pub traces: Traces,
     /// Metrics of the calls served by this node.
@@ -143,6 +145,7 @@ impl Host {
             engine,
             volume_program,
             stack_helper,
+            gitops: watch::Sender::new(None),
             manager_routes: ManagerRoutes::rejecting(NO_CLUSTER),
             audit: NodeAudit::new(session.subscribe()),
             session,

@@ -22,6 +22,7 @@ mod daemon;
 mod disk;
 mod docker;
 mod engine_service;
+mod gitops;
 mod host;
 mod image_gc;
 mod image_registry;

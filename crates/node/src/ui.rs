@@ -13,6 +13,7 @@ use swarm_api::{ApiClient, time};
 use swarm_budget::{Budgets, Tier, address_key};
 use swarm_ca::{ApiTls, Caller, ClientInfo, verify_signature};
 use swarm_client::Client;
+use swarm_gitops::Webhooks;
 use swarm_web_ui::{Authenticator, BusyFlag, Proof, Server, ServerConfig, User};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -37,8 +38,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves the web UI on `--ui-addr`, if specified, until the host is canceled. RPCs are sent to `router`.
-pub async fn serve(host: &Host, router: Router) -> Result<()> {
+/// Serves the web UI and `webhooks` on `--ui-addr`, if specified, until the host is canceled. RPCs are sent to `router`.
+pub async fn serve(host: &Host, router: Router, webhooks: Webhooks) -> Result<()> {
     let Some(port) = &host.args.ui_addr else { return Ok(()) };
     let listener = TcpListener::bind(port.address).await;
     let listener = listener.with_context(|| format!("--ui-addr {}", port.address))?;
@@ -63,7 +64,7 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
         authenticator: Some(Arc::new(authenticator)),
     });
     drop(runtime_guard);
-    let accept_loop = accept_connections(listener, tls_rx, server, host.budgets.clone());
+    let accept_loop = accept_connections(listener, tls_rx, server, webhooks, host.budgets.clone());
     let serving = async { tokio::join!(renewer.run(), accept_loop) };
     let cancel = host.cancel.clone();
     tokio::spawn(async move { cancel.run_until_cancelled(serving).await });
@@ -75,6 +76,7 @@ async fn accept_connections(
     listener: TcpListener,
     tls: watch::Receiver<Option<ApiTls>>,
     server: Server,
+    webhooks: Webhooks,
     budgets: Budgets,
 ) {
     let limit =
@@ -96,11 +98,12 @@ async fn accept_connections(
         let (server, evicted) = (server.clone(), permit.activity.evicted.clone());
         let account =
             budgets.account(swarm_budget::Caller::from_address(Tier::AnonymousHttp, remote.ip()));
+        let hooks = webhooks.routes(address_key(remote.ip()));
         let connection = account.run(async move {
             if let Ok(Ok(stream)) = timeout(HANDSHAKE_TIMEOUT, handshake(&tls, tcp)).await {
                 // A connection is not evicted while a logged-in user has a request on it, including an event stream.
                 let busy = BusyFlag(permit.activity.busy_flag());
-                server.serve_connection(stream, Some(remote), busy).await;
+                server.serve_with_routes(stream, Some(remote), busy, hooks).await;
             }
             drop(permit);
         });

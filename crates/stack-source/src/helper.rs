@@ -19,8 +19,6 @@ use crate::stack::{ConvertedStack, LoadOptions};
 
 /// File name of the program, which is installed in the directory of `swarmd`.
 pub const PROGRAM: &str = "swarmd-stack";
-/// Interval at which 50 unchanged stacks cost less than 1% of a core.
-pub const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum number of concurrent processes that resolve a ref or serve [`StackHelper::call`].
 const MAX_CONCURRENCY: usize = 32;
 /// Checkouts are held in memory. Together they may use this fraction of it, or the size of two checkouts if that is more.

@@ -22,11 +22,10 @@ pub mod protocol;
 mod repository;
 pub mod sops;
 mod stack;
-pub mod url;
 
 pub use checkout::Checkout;
 pub use converter::Converter;
 pub use error::{ErrorKind, SourceError};
-pub use helper::{DEFAULT_POLL_INTERVAL, PROGRAM, StackHelper};
+pub use helper::{PROGRAM, StackHelper};
 pub use repository::{Credentials, Repository, is_commit_id};
 pub use stack::{ConvertRequest, ConvertedStack, LoadOptions};

@@ -1,12 +1,9 @@
 //! A Git repository and the means to access it.
 
 use serde::{Deserialize, Serialize};
+use swarm_api::gitops::url::{GitUrl, is_valid_ref};
 
 use crate::error::{ErrorKind, SourceError};
-use crate::url::GitUrl;
-
-/// Maximum length of a ref, in bytes.
-const MAX_REF_LEN: usize = 255;
 
 /// A ref in a remote repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +47,7 @@ impl Credentials {
 impl Repository {
     /// Checks the URL, the ref and the kind of credentials. Does not contact the server.
     pub fn validate(&self) -> Result<GitUrl, SourceError> {
-        let url = GitUrl::parse(&self.url)?;
+        let url = GitUrl::parse(&self.url).map_err(|error| invalid(error.to_string()))?;
         if !is_valid_ref(&self.git_ref) {
             return Err(invalid(format!(
                 "invalid ref {:?}: expected a branch, a tag or a full commit ID",
@@ -75,21 +72,6 @@ pub fn is_commit_id(text: &str) -> bool {
     matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Applies the rules of `git check-ref-format`, and rejects the prefixes of options and forced refspecs.
-fn is_valid_ref(name: &str) -> bool {
-    let is_forbidden = |c: char| c.is_control() || " ~^:?*[\\".contains(c);
-    let is_component =
-        |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
-    name.is_empty()
-        || (name.len() <= MAX_REF_LEN
-            && !name.starts_with(['-', '+'])
-            && !name.ends_with('.')
-            && !name.contains(is_forbidden)
-            && !name.contains("..")
-            && !name.contains("@{")
-            && name.split('/').all(is_component))
-}
-
 fn invalid(message: impl Into<String>) -> SourceError {
     SourceError::new(ErrorKind::InvalidRepository, message)
 }
@@ -97,17 +79,6 @@ fn invalid(message: impl Into<String>) -> SourceError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn refs_cannot_be_options_patterns_or_refspecs() {
-        for name in ["", "main", "release/1.2", "v1.0+build", "refs/pull/7/head", "größe"] {
-            assert!(is_valid_ref(name), "{name}");
-        }
-        for name in ["--upload-pack=x", "+main", "a:b", "v*", "a..b", "a\nb", "a/", "x@{1}", "a^{}"]
-        {
-            assert!(!is_valid_ref(name), "{name}");
-        }
-    }
 
     #[test]
     fn private_key_is_never_sent_over_http() {

@@ -128,7 +128,21 @@ impl Server {
     ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
+        self.serve_with_routes(stream, remote_addr, busy, Router::new()).await;
+    }
+
+    /// Like [`Self::serve_connection`], but also serves `routes`, which must authenticate and limit their own requests.
+    pub async fn serve_with_routes<S>(
+        &self,
+        stream: S,
+        remote_addr: Option<SocketAddr>,
+        busy: BusyFlag,
+        routes: Router,
+    ) where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
         let router = self.router().layer(Extension(RemoteAddr(remote_addr))).layer(Extension(busy));
+        let router = router.merge(routes);
         let serving = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(IDLE_TIMEOUT)

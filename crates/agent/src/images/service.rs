@@ -7,7 +7,7 @@ use swarm_api::image_access::ImagePolicy;
 use swarm_api::images_server::Images;
 use swarm_api::sanitize;
 use swarm_api::{
-    CheckRegistryAuthRequest, CheckRegistryAuthResponse, CreateManifestListRequest,
+    ApiClient, CheckRegistryAuthRequest, CheckRegistryAuthResponse, CreateManifestListRequest,
     CreateManifestListResponse, ErrorReason, GetManifestRequest, GetManifestResponse,
     ManifestListEntry, ResolveImageRequest, ResolveImageResponse,
 };
@@ -16,7 +16,7 @@ use swarm_engine::Engine;
 use swarm_image::{ImageError, IndexEntrySpec, Restriction};
 use swarm_reference::ImageRef;
 use tokio::sync::watch;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Extensions, Request, Response, Status};
 
 use crate::images::fetch::Fetcher;
 use crate::images::registry_client::to_api_platform;
@@ -50,11 +50,11 @@ impl Images for ImageService {
         &self,
         request: Request<ResolveImageRequest>,
     ) -> Result<Response<ResolveImageResponse>, Status> {
-        let caller = request.extensions().get::<Caller>().cloned();
+        let client = self.calling_client(request.extensions())?;
         let ResolveImageRequest { reference, auth, local_only } = request.into_inner();
         let auth = credentials::for_image(&reference, auth.as_ref());
         let parsed = parse_reference(&reference)?;
-        let restriction = self.restriction_for_caller(caller, &reference).await?;
+        let restriction = self.restriction_for_caller(client, &reference).await?;
         let (images, restriction) = (self.engine.images(), restriction.as_ref());
         let distribution = match local_only {
             true => {
@@ -104,10 +104,10 @@ impl Images for ImageService {
         &self,
         request: Request<GetManifestRequest>,
     ) -> Result<Response<GetManifestResponse>, Status> {
-        let caller = request.extensions().get::<Caller>().cloned();
+        let client = self.calling_client(request.extensions())?;
         let GetManifestRequest { reference, auth } = request.into_inner();
         let auth = credentials::for_image(&reference, auth.as_ref());
-        let restriction = self.restriction_for_caller(caller, &reference).await?;
+        let restriction = self.restriction_for_caller(client, &reference).await?;
         let images = self.engine.images();
         let document = images.manifest_document(&reference, auth, restriction.as_ref()).await;
         Ok(Response::new(GetManifestResponse { document: document.map_err(to_status)? }))
@@ -125,16 +125,24 @@ fn parse_reference(reference: &str) -> Result<ImageRef, Status> {
 }
 
 impl ImageService {
+    /// Returns the API client that sent the request, if any. The controller of a followed stack is not in the session's list, so
+    /// its in-process requests carry its rights.
+    fn calling_client(&self, extensions: &Extensions) -> Result<Option<ApiClient>, Status> {
+        let Some(Caller::Client { client_id }) = extensions.get() else { return Ok(None) };
+        let session = self.session.borrow();
+        let listed = || session.find_api_client(|client| client.id == *client_id);
+        let client = extensions.get::<ApiClient>().or_else(listed).cloned();
+        client.map(Some).ok_or_else(|| Status::permission_denied("unknown client"))
+    }
+
     /// Returns the restriction that tasks with this image would have if the caller selected it.
     async fn restriction_for_caller(
         &self,
-        caller: Option<Caller>,
+        client: Option<ApiClient>,
         reference: &str,
     ) -> Result<Option<Restriction>, Status> {
-        let Some(Caller::Client { client_id }) = caller else { return Ok(None) };
+        let Some(client) = &client else { return Ok(None) };
         let message = self.session.borrow().message.clone().unwrap_or_default();
-        let client = message.api_clients.iter().find(|client| client.id == client_id);
-        let client = client.ok_or_else(|| Status::permission_denied("unknown client"))?;
         let stacks = message.api_clients.iter().flat_map(|client| &client.stacks);
         let rule = ImagePolicy {
             registry_hosts: message.registry.as_ref().map_or(&[], |registry| &registry.hosts),

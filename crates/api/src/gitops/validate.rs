@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use prost::Message;
 
+use super::url::{GitUrl, Scheme, is_valid_ref};
 use crate::{FollowSpec, GrantKind, duration, image_access, name};
 
 /// Shortest time between polls.
@@ -12,28 +13,15 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Maximum encoded size of a spec, including its certificates and variables.
 const MAX_SPEC_BYTES: usize = 64 << 10;
-/// Maximum length of a URL, ref, path or profile.
+/// Maximum length of a path, profile or variable name.
 const MAX_NAME_BYTES: usize = 1024;
 /// Maximum number of paths, profiles, grants or image patterns.
 const MAX_ITEMS: usize = 32;
-const URL_FORMS: &str = "expected https://HOST/PATH, http://HOST/PATH, ssh://[USER@]HOST/PATH or \
-                         USER@HOST:PATH";
 
 /// Error for an invalid follow spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidFollow(String);
-
-/// Protocol of a repository URL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Transport {
-    /// Unencrypted HTTP.
-    Http,
-    /// HTTP over TLS.
-    Https,
-    /// SSH.
-    Ssh,
-}
 
 fn require(is_valid: bool, message: impl FnOnce() -> String) -> Result<(), InvalidFollow> {
     if is_valid { Ok(()) } else { Err(InvalidFollow(message())) }
@@ -41,13 +29,20 @@ fn require(is_valid: bool, message: impl FnOnce() -> String) -> Result<(), Inval
 
 impl FollowSpec {
     /// Checks everything that does not depend on the cluster's state, and returns the protocol of the URL.
-    pub fn validate(&self) -> Result<Transport, InvalidFollow> {
+    pub fn validate(&self) -> Result<Scheme, InvalidFollow> {
         require(self.encoded_len() <= MAX_SPEC_BYTES, || {
             format!("the options, variables and certificates exceed {MAX_SPEC_BYTES} bytes")
         })?;
-        let transport = parse_url(&self.url)?;
+        let url = GitUrl::parse(&self.url).map_err(|error| InvalidFollow(error.to_string()))?;
+        // Hosting services also accept a token as the user name.
+        require(url.is_ssh() || url.user.is_none() || !self.credentials_secret.is_empty(), || {
+            "the repository URL must not contain a token: store it in a secret and specify \
+             --credentials"
+                .into()
+        })?;
+        let transport = url.scheme;
         self.validate_trust(transport)?;
-        require(self.git_ref.is_empty() || is_ref(&self.git_ref), || {
+        require(is_valid_ref(&self.git_ref), || {
             format!("invalid ref {:?}: expected a branch, a tag or a commit ID", self.git_ref)
         })?;
         require((MIN_INTERVAL..=MAX_INTERVAL).contains(&self.poll_interval()), || {
@@ -61,8 +56,8 @@ impl FollowSpec {
         self.validate_lists().map(|()| transport)
     }
 
-    fn validate_trust(&self, transport: Transport) -> Result<(), InvalidFollow> {
-        let is_ssh = transport == Transport::Ssh;
+    fn validate_trust(&self, transport: Scheme) -> Result<(), InvalidFollow> {
+        let is_ssh = transport == Scheme::Ssh;
         require(is_ssh != self.known_hosts.trim().is_empty(), || match is_ssh {
             true => "an SSH URL requires the server's host key: specify --known-hosts".into(),
             false => "--known-hosts applies only to SSH URLs".into(),
@@ -78,7 +73,7 @@ impl FollowSpec {
         if self.ca_pem.is_empty() {
             return Ok(());
         }
-        require(transport == Transport::Https, || "--ca applies only to HTTPS URLs".into())?;
+        require(transport == Scheme::Https, || "--ca applies only to HTTPS URLs".into())?;
         require(self.ca_pem.contains("-----BEGIN CERTIFICATE-----"), || {
             "invalid --ca: expected certificates in PEM format".into()
         })
@@ -117,82 +112,16 @@ fn is_plain(text: &str) -> bool {
     (1..=MAX_NAME_BYTES).contains(&text.len()) && !text.contains(char::is_control)
 }
 
-/// Applies the rules of `git check-ref-format`, and rejects text that Git would parse as an option or a refspec.
-fn is_ref(name: &str) -> bool {
-    let is_part =
-        |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
-    is_plain(name)
-        && !name.starts_with(['-', '+'])
-        && !name.ends_with('.')
-        && !name.contains([' ', '~', '^', ':', '?', '*', '[', '\\'])
-        && !name.contains("..")
-        && !name.contains("@{")
-        && name.split('/').all(is_part)
-}
-
-fn parse_url(url: &str) -> Result<Transport, InvalidFollow> {
-    let invalid = || format!("invalid repository URL: {URL_FORMS}");
-    let (transport, parts) = match url.split_once("://") {
-        Some(("https", rest)) => (Transport::Https, rest.split_once('/').or(Some((rest, "")))),
-        Some(("http", rest)) => (Transport::Http, rest.split_once('/').or(Some((rest, "")))),
-        Some(("ssh", rest)) => (Transport::Ssh, rest.split_once('/')),
-        Some(_) => (Transport::Ssh, None),
-        None => (Transport::Ssh, url.split_once(':').filter(|(head, _)| head.contains('@'))),
-    };
-    let (authority, path) = parts.ok_or_else(|| InvalidFollow(invalid()))?;
-    let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(u, h)| (Some(u), h));
-    // Hosting services also accept a token as the user name or in the query.
-    let has_credentials = url.contains('?')
-        || user.is_some_and(|user| transport != Transport::Ssh || user.contains(':'));
-    require(!has_credentials, || {
-        "the repository URL must not contain credentials or a query: store the credentials in a \
-         secret and specify --credentials"
-            .into()
-    })?;
-    let is_word = |text: &str, extra: &str| {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || extra.contains(c);
-        !text.is_empty() && !text.starts_with('-') && text.chars().all(is_allowed)
-    };
-    // A password that contains a slash would otherwise pass as a port and a path.
-    let port = host.rsplit_once(':').map(|(_, port)| port).filter(|_| !host.ends_with(']'));
-    let is_valid = is_plain(url)
-        && !url.contains([' ', '#', '\\'])
-        && is_word(host, ".-_:[]")
-        && port.is_none_or(|port| port.parse::<u16>().is_ok())
-        && user.is_none_or(|user| is_word(user, ".-_"))
-        && !path.starts_with(['-', ':'])
-        && (transport != Transport::Ssh || !path.is_empty());
-    require(is_valid, invalid).map(|()| transport)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn accepts_only_remote_urls_without_credentials() {
-        for (url, transport) in [
-            ("https://example.com/a/b.git", Transport::Https),
-            ("http://[::1]:8080/b", Transport::Http),
-            ("ssh://git@example.com:2222/~a/b.git", Transport::Ssh),
-            ("git@example.com:a/b.git", Transport::Ssh),
-        ] {
-            assert_eq!(parse_url(url), Ok(transport), "{url}");
-        }
-        let invalid = "/srv/git file:///srv/git ext::sh git://h/a https:///a ssh://-oX=y/a h:a \
-                       -oX@h:a git@h:-a git@h::a https://u:hunter2@h/a https://hunter2@h/a \
-                       ssh://u:hunter2@h/a https://h/a?t=hunter2 https://u:hunter2/x@h/a \
-                       u:hunter2@h:a";
-        for url in invalid.split(' ') {
-            assert!(!parse_url(url).unwrap_err().to_string().contains("hunter2"), "{url}");
-        }
-    }
-
-    #[test]
     fn rejects_invalid_options() {
         let valid = FollowSpec { url: "https://h/a".into(), ..FollowSpec::default() };
-        assert_eq!(valid.validate(), Ok(Transport::Https));
-        let edits: [fn(&mut FollowSpec); 9] = [
+        assert_eq!(valid.validate(), Ok(Scheme::Https));
+        let edits: [fn(&mut FollowSpec); 10] = [
+            |spec| spec.url = "https://token@h/a".into(),
             |spec| spec.git_ref = "--upload-pack=x".into(),
             |spec| spec.git_ref = "a:b".into(),
             |spec| spec.paths = vec!["a/../../b".into()],

@@ -1,6 +1,9 @@
 //! Leader-only controllers that contact other systems through clients provided by the node.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+
+use swarm_raft_store::Store;
 
 use super::Manager;
 use crate::auto_update::{ImageRegistry, ImageUpdater};
@@ -9,11 +12,12 @@ use crate::leader::state::LeaderState;
 use crate::notify::{self, Delivery, WebhookSender};
 
 impl Manager {
-    /// Starts automatic image updates and notifications. They run while this manager is the leader.
-    pub fn start_controllers(
+    /// Starts automatic image updates, notifications and `sync_stacks`. They run while this manager is the leader.
+    pub fn start_controllers<F: Future<Output = Infallible> + Send + 'static>(
         &self,
         registry: Arc<dyn ImageRegistry>,
         sender: Arc<dyn WebhookSender>,
+        sync_stacks: impl Fn(Store) -> F + Send + Sync + 'static,
     ) {
         let (store, clock) = (self.store(), self.0.clock.clone());
         let delivery = Delivery { store: store.clone(), clock: clock.clone(), sender };
@@ -33,6 +37,7 @@ impl Manager {
                         () = term_ended.cancelled() => {}
                         never = job_runner::run(&store, &updater) => match never {},
                         never = job_runner::run(&store, &delivery) => match never {},
+                        never = sync_stacks(store.clone()) => match never {},
                         Err(error) = notify::detect(&store, &clock) => {
                             return Err(error.to_string());
                         }

@@ -324,9 +324,11 @@ impl MemberInner {
         self.host.exit_on_failure(manager.watch_fatal_error());
         self.host.traces.trace_cluster(&manager);
         let sender = HttpSender { cluster_id: self.credentials.identity().cluster_id.clone() };
+        let gitops = self.host.gitops.subscribe();
         manager.start_controllers(
             Arc::new(EngineRegistry(self.host.engine.clone())),
             Arc::new(sender),
+            move |store| crate::gitops::when_ready(gitops.clone(), |c| c.run(store)),
         );
         Ok(())
     }

@@ -40,6 +40,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),
     ("swarm-web-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types"]),
+    ("swarm-gitops", &["swarm-api", "swarm-client", "swarm-raft-store", "swarm-stack-source"]),
     ("swarm-manager", MANAGER_DEPS),
     ("swarm-agent", AGENT_DEPS),
     ("swarm-lab", &[]),
@@ -145,6 +146,7 @@ const FUZZ_DEPS: &[&str] = &[
 
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
+    "swarm-gitops",
     "swarm-log-forwarder",
     "swarm-volume",
     "swarm-api",

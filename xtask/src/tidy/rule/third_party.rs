@@ -27,7 +27,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("ratatui", &["swarm-tui"]),
     ("clap", &["swarm-ctl", "swarm-node"]),
     ("anyhow", &["swarm-ctl", "swarm-node", "swarm-tests", "swarm-fuzz", "xtask"]),
-    ("axum", &["swarm-docker-api", "swarm-fuzz", "swarm-web-ui"]),
+    ("axum", &["swarm-docker-api", "swarm-fuzz", "swarm-gitops", "swarm-web-ui"]),
     ("bollard*", &["swarm-builder"]),
     // The scheduler and the Compose parser are pure and must not use async code.
     ("tokio*", ASYNC_PACKAGES),
@@ -49,6 +49,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-docker-api",
     "swarm-engine",
     "swarm-fuzz",
+    "swarm-gitops",
     "swarm-gitops",
     "swarm-image",
     "swarm-lab",

@@ -3,7 +3,7 @@
 mod authorize;
 
 use swarm_api::feature_gate::GITOPS;
-use swarm_api::gitops::Transport;
+use swarm_api::gitops::url::Scheme;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
@@ -49,7 +49,7 @@ pub async fn follow(
         advance(context, tx, name, Transition::Restart)
     })
     .await?;
-    if transport == Transport::Http {
+    if transport == Scheme::Http {
         let warning = "HTTP is not encrypted: anyone on the network path can read the credentials \
                        and change what is deployed";
         response.warnings.push(warning.into());

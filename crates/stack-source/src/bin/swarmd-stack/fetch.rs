@@ -5,9 +5,9 @@ use std::io;
 use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
+use swarm_api::gitops::url::GitUrl;
 use swarm_stack_source::limits::{MAX_CHECKOUT_BYTES, MAX_CHECKOUT_FILES};
 use swarm_stack_source::protocol::{Channel, GitRequest, GitResponse, OmittedPath};
-use swarm_stack_source::url::GitUrl;
 use swarm_stack_source::{ErrorKind, Repository, SourceError, is_commit_id};
 
 use crate::git::{GIT_DIR, Git, HOME};

@@ -1,11 +1,19 @@
-//! Repository URLs. Only forms that cannot select another transport or pass an option to `git` or `ssh` are accepted.
+//! Repository URLs and refs. Only forms that cannot select another transport or pass an option to `git` or `ssh` are accepted.
 
 use std::net::Ipv6Addr;
 
-use crate::error::{ErrorKind, SourceError};
-
 /// Maximum length of a URL, in bytes.
 const MAX_URL_LEN: usize = 2048;
+/// Maximum length of a ref, in bytes.
+const MAX_REF_LEN: usize = 255;
+
+/// Error for an invalid URL. It does not repeat the URL, which may contain a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid repository URL: {0}; expected https://HOST/PATH, http://HOST/PATH, \
+     ssh://USER@HOST/PATH or USER@HOST:PATH"
+)]
+pub struct InvalidUrl(&'static str);
 
 /// An allowed transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,21 +33,30 @@ pub struct GitUrl {
 }
 
 impl GitUrl {
-    /// Parses a URL. The error does not repeat it, because it may contain a password.
-    pub fn parse(text: &str) -> Result<Self, SourceError> {
-        parse(text).map_err(|reason| {
-            let message = format!(
-                "invalid repository URL: {reason}; expected https://HOST/PATH, http://HOST/PATH, \
-                 ssh://USER@HOST/PATH or USER@HOST:PATH"
-            );
-            SourceError::new(ErrorKind::InvalidRepository, message)
-        })
+    /// Parses a URL.
+    pub fn parse(text: &str) -> Result<Self, InvalidUrl> {
+        parse(text).map_err(InvalidUrl)
     }
 
     /// Returns whether the transport is SSH.
     pub fn is_ssh(&self) -> bool {
         self.scheme == Scheme::Ssh
     }
+}
+
+/// Applies the rules of `git check-ref-format`, and rejects the prefixes of options and forced refspecs.
+pub fn is_valid_ref(name: &str) -> bool {
+    let is_forbidden = |c: char| c.is_control() || " ~^:?*[\\".contains(c);
+    let is_component =
+        |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
+    name.is_empty()
+        || (name.len() <= MAX_REF_LEN
+            && !name.starts_with(['-', '+'])
+            && !name.ends_with('.')
+            && !name.contains(is_forbidden)
+            && !name.contains("..")
+            && !name.contains("@{")
+            && name.split('/').all(is_component))
 }
 
 fn parse(text: &str) -> Result<GitUrl, &'static str> {
@@ -52,7 +69,7 @@ fn parse(text: &str) -> Result<GitUrl, &'static str> {
     let (scheme, authority, path) = split(text)?;
     let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(u, h)| (Some(u), h));
     if user.is_some_and(|user| user.contains(':')) {
-        return Err("it contains a password, which must be stored in a secret");
+        return Err("it contains a password, which belongs in the secret of --credentials");
     }
     if user.is_some_and(|user| !is_name(user)) || !is_host_and_port(host) {
         return Err("its user, host or port is invalid");
@@ -105,6 +122,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn refs_cannot_be_options_patterns_or_refspecs() {
+        for name in ["", "main", "release/1.2", "v1.0+build", "refs/pull/7/head", "größe"] {
+            assert!(is_valid_ref(name), "{name}");
+        }
+        for name in ["--upload-pack=x", "+main", "a:b", "v*", "a..b", "a\nb", "a/", "x@{1}", "a^{}"]
+        {
+            assert!(!is_valid_ref(name), "{name}");
+        }
+    }
+
+    #[test]
     fn accepts_http_ssh_and_scp_syntax() {
         for (text, scheme, address) in [
             ("https://me@example.com/a/b.git", Scheme::Https, "https://example.com/a/b.git"),
@@ -125,7 +153,7 @@ mod tests {
                     https://h:x/a https://h/a?token=hunter2 https:///a ssh://h `x`@h:a";
         for text in urls.split(' ').chain(["", "https://h/a\nb", "https://h/a b"]) {
             let error = GitUrl::parse(text).expect_err(text);
-            assert!(!error.message.contains("hunter2"), "{error}");
+            assert!(!error.to_string().contains("hunter2"), "{error}");
         }
     }
 }

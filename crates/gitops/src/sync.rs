@@ -1,0 +1,219 @@
+//! One sync of a stack: resolves the ref, deploys a new commit, and records the outcome.
+
+use std::time::Duration;
+
+use swarm_api::time::to_nanos;
+use swarm_api::{
+    ApplyStackRequest, GetStackRequest, ReportStackSyncRequest, Service, SyncAttempt, SyncOutcome,
+    UpdateState,
+};
+use swarm_client::build::BuildRestriction;
+use swarm_client::deploy::{DeployError, Pipeline, StackBuilds};
+use swarm_client::stack::{StackChange, list_services};
+use swarm_client::{CallError, Client, call};
+use swarm_stack_source::{Credentials, LoadOptions, Repository, SourceError, StackHelper};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tonic::Code;
+
+use crate::ClientFactory;
+use crate::plan::{self, Step};
+use crate::target::Target;
+
+/// Maximum number of stacks that build images concurrently. The helper limits polls and fetches.
+const MAX_BUILDS: usize = 2;
+/// Timeout for the builds of one commit, so that a repository cannot occupy a build slot indefinitely.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Reason that a sync did not apply its commit.
+enum Failure {
+    /// The commit is at fault, and would fail again.
+    Rejected(String),
+    /// The server or the cluster is at fault.
+    Temporary(String),
+}
+
+impl Failure {
+    fn new(is_transient: bool, error: &impl ToString) -> Self {
+        let message = error.to_string();
+        if is_transient { Self::Temporary(message) } else { Self::Rejected(message) }
+    }
+
+    fn into_message(self) -> String {
+        let (Self::Rejected(message) | Self::Temporary(message)) = self;
+        message
+    }
+}
+
+impl From<SourceError> for Failure {
+    fn from(error: SourceError) -> Self {
+        Self::new(error.is_transient(), &error)
+    }
+}
+
+impl From<DeployError> for Failure {
+    fn from(error: DeployError) -> Self {
+        // A full disk or a failed helper process on the leader is not the commit's fault.
+        let is_leader_fault = matches!(&error, DeployError::Call(CallError::Rejected(status))
+            if matches!(status.code(), Code::ResourceExhausted | Code::Internal));
+        Self::new(error.is_transient() || is_leader_fault, &error)
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        DeployError::from(error).into()
+    }
+}
+
+/// Resources that the syncs of all stacks share.
+pub struct Syncer {
+    helper: StackHelper,
+    clients: ClientFactory,
+    admin: Client,
+    builds: Semaphore,
+}
+
+impl Syncer {
+    pub fn new(helper: StackHelper, clients: ClientFactory, admin: Client) -> Self {
+        Self { helper, clients, admin, builds: Semaphore::new(MAX_BUILDS) }
+    }
+
+    /// Syncs the stack. Returns an error if the sync must be retried, which does not apply to a rejected commit.
+    pub async fn sync(&self, target: &Target) -> Result<(), String> {
+        let (client, follow) = ((self.clients)(target.identity.clone()), &target.follow);
+        let attempt = SyncAttempt {
+            sync_id: follow.sync_id.clone(),
+            requests: follow.requests,
+            ..SyncAttempt::default()
+        };
+        let mut run = Run { syncer: self, target, client, attempt };
+        match run.execute().await {
+            Ok(()) => Ok(()),
+            // If the managers rejected the commit because the sync was superseded, they also reject the report.
+            Err(Failure::Rejected(error)) if !run.attempt.commit.is_empty() => {
+                run.report(SyncOutcome::Rejected, &error).await.map_err(Failure::into_message)?;
+                let commit = &run.attempt.commit;
+                tracing::warn!(stack = target.name, commit, error, "rejected commit");
+                Ok(())
+            }
+            Err(Failure::Rejected(error) | Failure::Temporary(error)) => {
+                if plan::should_report_outage(follow, &run.attempt.commit) {
+                    run.report(SyncOutcome::Interrupted, &error)
+                        .await
+                        .map_err(Failure::into_message)?;
+                }
+                Err(error)
+            }
+        }
+    }
+}
+
+/// A sync in progress.
+struct Run<'a> {
+    syncer: &'a Syncer,
+    target: &'a Target,
+    /// Acts as the stack's controller.
+    client: Client,
+    attempt: SyncAttempt,
+}
+
+impl Run<'_> {
+    async fn execute(&mut self) -> Result<(), Failure> {
+        let (repository, follow) = (self.repository()?, &self.target.follow);
+        self.attempt.commit = self.syncer.helper.resolve(&repository).await?;
+        let step = plan::next_step(follow, &self.attempt.commit);
+        if step == Step::Deploy || self.needs_repair().await? {
+            // The retries of one outage do not change the status.
+            if plan::should_report_outage(follow, &self.attempt.commit) {
+                self.report(SyncOutcome::Started, "").await?;
+            }
+            self.deploy(&repository).await?;
+        } else if step == Step::Confirm {
+            self.report(SyncOutcome::Unchanged, "").await?;
+        }
+        Ok(())
+    }
+
+    fn repository(&self) -> Result<Repository, SourceError> {
+        let secret = self.target.credentials.as_ref().and_then(|secret| secret.spec.as_ref());
+        let spec = &self.target.spec;
+        Ok(Repository {
+            url: spec.url.clone(),
+            git_ref: spec.git_ref.clone(),
+            credentials: secret.map(|secret| Credentials::from_secret(&secret.data)).transpose()?,
+            known_hosts: spec.known_hosts.clone(),
+            ca_pem: spec.ca_pem.clone(),
+        })
+    }
+
+    /// Returns whether the applied commit must be deployed again to undo a change.
+    async fn needs_repair(&self) -> Result<bool, Failure> {
+        let Target { name, spec, status, .. } = self.target;
+        let has_failed = status.failure.as_ref().is_some_and(|f| f.commit == self.attempt.commit);
+        if !spec.repair_drift || has_failed {
+            return Ok(false);
+        }
+        let temporary = |error: CallError| Failure::Temporary(error.to_string());
+        let request = GetStackRequest { stack: name.clone(), revision: 0 };
+        if !call!(self.client, get_stack, request).map_err(temporary)?.drifted {
+            return Ok(false);
+        }
+        // A repair would repeat the update that was rolled back, at every poll.
+        let applied_at = status.applied_at.as_ref().map_or(0, to_nanos);
+        let services = list_services(&self.client, name).await.map_err(temporary)?;
+        Ok(!services.iter().any(|service| is_rolled_back_since(service, applied_at)))
+    }
+
+    async fn deploy(&self, repository: &Repository) -> Result<(), Failure> {
+        let (Target { name, spec, .. }, commit) = (self.target, &self.attempt.commit);
+        let Syncer { helper, admin, builds: build_slots, .. } = self.syncer;
+        let options = LoadOptions {
+            stack: name.clone(),
+            files: spec.paths.clone(),
+            profiles: spec.profiles.clone(),
+            variables: spec.env.clone(),
+        };
+        let (stack, checkout) = helper.load(repository, commit, &options).await?;
+        let mut pipeline = Pipeline::new(&self.client);
+        let mut _build_slot = None;
+        if !stack.builds.is_empty() {
+            _build_slot = Some(build_slots.acquire().await);
+            let restriction = Some(BuildRestriction::for_stack(admin, name, &spec.images).await?);
+            let (services, contexts) = (&stack.builds[..], &checkout);
+            pipeline.builds = Some(StackBuilds { client: admin, services, contexts, restriction });
+        }
+        let request =
+            ApplyStackRequest { spec: Some(stack.spec), prune: spec.prune, ..Default::default() };
+        let mut prepared =
+            timeout(BUILD_TIMEOUT, pipeline.prepare(request)).await.map_err(|_| {
+                let limit = swarm_api::duration::format(BUILD_TIMEOUT);
+                Failure::Rejected(format!("the images were not built within {limit}"))
+            })??;
+        let warnings = [stack.warnings, prepared.all_warnings()].concat();
+        prepared.request.sync = Some(SyncAttempt { warnings, ..self.attempt.clone() });
+        let revision = StackChange::Deploy(prepared.request).commit(&self.client).await?.revision;
+        tracing::info!(stack = name, commit, revision, "applied commit");
+        Ok(())
+    }
+
+    async fn report(&self, outcome: SyncOutcome, error: &str) -> Result<(), Failure> {
+        let request = ReportStackSyncRequest {
+            stack: self.target.name.clone(),
+            attempt: Some(self.attempt.clone()),
+            outcome: outcome.into(),
+            error: error.to_owned(),
+        };
+        let result = call!(self.client, report_stack_sync, request);
+        result.map(drop).map_err(|error| Failure::Temporary(error.to_string()))
+    }
+}
+
+fn is_rolled_back_since(service: &Service, time: i64) -> bool {
+    let is_rollback = matches!(
+        service.update_state(),
+        UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted
+    );
+    let completed_at = service.update_status.as_ref().and_then(|status| status.completed_at);
+    is_rollback && completed_at.is_none_or(|end| to_nanos(&end) > time)
+}

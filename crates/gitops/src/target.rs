@@ -1,0 +1,59 @@
+//! The stored state that one sync works with.
+
+use swarm_api::object::Stored;
+use swarm_api::{ApiClient, FollowSpec, FollowStatus, Secret, Stack, StackFollow, SyncState};
+use swarm_raft_store::View;
+
+/// A followed stack at one version of the store.
+pub struct Target {
+    pub name: String,
+    /// Identity of the stack's controller.
+    pub identity: ApiClient,
+    pub follow: StackFollow,
+    pub spec: FollowSpec,
+    pub status: FollowStatus,
+    pub credentials: Option<Secret>,
+}
+
+impl Target {
+    /// Returns the stack with this ID, unless it is not followed or is suspended.
+    pub fn read(view: &View, stack_id: &str) -> Option<Self> {
+        let stack = view.get::<Stack>(stack_id)?;
+        let follow = active_follow(stack)?.clone();
+        Some(Self {
+            name: stack.name().to_owned(),
+            identity: stack.controller()?,
+            spec: follow.spec.clone()?,
+            status: follow.status.clone().unwrap_or_default(),
+            credentials: credentials(view, &follow).cloned(),
+            follow,
+        })
+    }
+
+    /// Returns whether a user has made a sync of this target obsolete, so that the managers would reject its result.
+    pub fn is_superseded(&self, view: &View) -> bool {
+        let current = view.by_name::<Stack>(&self.name).and_then(active_follow);
+        current.is_none_or(|current| current.redeploy && current.sync_id != self.follow.sync_id)
+    }
+
+    /// Returns whether a sync was requested or the credentials were rotated since this target was read.
+    pub fn has_new_input(&self, view: &View) -> bool {
+        let current = view.by_name::<Stack>(&self.name).and_then(active_follow);
+        self.is_superseded(view)
+            || current.is_none_or(|current| {
+                current.requests != self.follow.requests
+                    || credentials(view, current).map(Secret::id)
+                        != self.credentials.as_ref().map(Secret::id)
+            })
+    }
+}
+
+/// Returns the follow state of a stack that is followed and not suspended.
+pub fn active_follow(stack: &Stack) -> Option<&StackFollow> {
+    stack.follow.as_ref().filter(|follow| follow.state() != SyncState::Suspended)
+}
+
+fn credentials<'v>(view: &'v View, follow: &StackFollow) -> Option<&'v Secret> {
+    let name = &follow.spec.as_ref()?.credentials_secret;
+    view.by_name::<Secret>(name).filter(|_| !name.is_empty())
+}

@@ -1,0 +1,63 @@
+//! Connects the controller and the webhook of followed stacks to this node's APIs.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use parking_lot::Mutex;
+use swarm_api::ApiClient;
+use swarm_ca::Caller;
+use swarm_client::Client;
+use swarm_gitops::{ClientFactory, Controller, Webhooks};
+use tokio::sync::watch;
+use tonic::body::Body;
+use tonic::codegen::http::Request;
+use tower::ServiceExt;
+
+use crate::membership::Membership;
+use crate::server::router::Router;
+
+/// Publishes the controller, which runs while this node is the leader, and returns the webhook endpoint.
+pub fn start(membership: &Arc<Membership>, router: Router) -> Webhooks {
+    let admin = Client::in_process(router.clone().map_request(|mut request: Request<Body>| {
+        request.extensions_mut().insert(Caller::Local);
+        request
+    }));
+    let (host, clients) = (&membership.host, client_factory(router));
+    host.gitops.send_replace(Some(Controller::new(
+        host.stack_helper.clone(),
+        clients.clone(),
+        admin,
+    )));
+    let membership = membership.clone();
+    let view = move || {
+        let member = membership.try_member();
+        async move { Some(member?.manager().await?.store().view()) }.boxed()
+    };
+    Webhooks::new(Box::new(view), clients)
+}
+
+/// Passes the controller to `run` once it is published. A restarted manager can become the leader before that.
+pub async fn when_ready<F: Future<Output = Infallible>>(
+    mut controller: watch::Receiver<Option<Controller>>,
+    run: impl FnOnce(Controller) -> F,
+) -> Infallible {
+    let controller = controller.wait_for(Option::is_some).await.ok().and_then(|c| c.clone());
+    match controller {
+        Some(controller) => run(controller).await,
+        None => std::future::pending().await,
+    }
+}
+
+fn client_factory(router: Router) -> ClientFactory {
+    // gRPC services are not `Sync`. The lock is only held to clone the router.
+    let router = Mutex::new(router);
+    Arc::new(move |identity: ApiClient| {
+        Client::in_process(router.lock().clone().map_request(move |mut request: Request<Body>| {
+            request.extensions_mut().insert(Caller::Client { client_id: identity.id.clone() });
+            // The managers derive the rights from the store. Node services know only the clients that have a certificate.
+            request.extensions_mut().insert(identity.clone());
+            request
+        }))
+    })
+}
