@@ -24,6 +24,7 @@ Summary: Docker Swarm-compatible container orchestrator
 License: Apache-2.0
 Requires(post): coreutils, grep
 Requires(postun): coreutils, grep
+Recommends: ca-certificates, git-core, openssh-clients
 
 %description
 swarmd runs on every cluster host, and swarmctl is its CLI. It supports the

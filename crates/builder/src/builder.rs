@@ -75,6 +75,7 @@ impl Builder {
         credentials: Arc<dyn Credentials>,
         events: &mpsc::Sender<Event>,
     ) -> Result<BuildResult> {
+        request.check_restriction()?;
         let platform = target_platform(&request);
         let mut dockerfile = Dockerfile::parse(&request.dockerfile)?;
         override_stages_with_contexts(&mut dockerfile, &request);

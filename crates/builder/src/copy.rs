@@ -88,6 +88,7 @@ impl Stage {
                     items.push(CopySource::Heredoc { name, text });
                 }
                 Source::Path(path) if is_add && Repository::is_git_url(path) => {
+                    self.session.request.check_remote_source(path)?;
                     let (images, repository) = (self.session.images(), Repository::parse(path)?);
                     let dir = images.create_temp_dir()?;
                     repository.fetch(images, dir.path(), copy.keep_git_dir).await?;
@@ -97,6 +98,7 @@ impl Stage {
                     items.extend(self.collect_items(tree, subdir, false, &mut temp_dirs).await?);
                 }
                 Source::Path(path) if is_add && is_url(path) => {
+                    self.session.request.check_remote_source(path)?;
                     let (images, checksum) = (self.session.images(), copy.checksum.as_deref());
                     let dir = images.create_temp_dir()?;
                     let name = download::fetch(images, path, checksum, dir.path()).await?;

@@ -7,6 +7,7 @@
 //! - `image_state`: the image under construction. Most instructions only change its configuration.
 //! - `run`: runs a command in a standalone container; `mounts`: its `--mount` options.
 //! - `entitlement`: privileges that the client must grant.
+//! - `restriction`: limits on builds that are not controlled by an admin.
 //! - `emulation`: support for running commands of other platforms.
 //! - `copy`: maps `sources` to destinations; `entries`: writes them as a layer, without a container.
 //! - `download` and `git`: fetch remote sources.
@@ -38,6 +39,7 @@ mod git;
 mod image_state;
 mod mounts;
 mod request;
+mod restriction;
 mod result;
 mod run;
 mod session;
@@ -55,5 +57,6 @@ pub use entitlement::{Entitlement, UnsupportedEntitlement};
 pub use error::BuildError;
 pub use events::{Event, EventKind, Position};
 pub use request::{Context, NamedContext, Request, dockerfile_display_name};
+pub use restriction::StackRestriction;
 pub use result::{BuildResult, BuiltImage, PlatformTree};
 pub use usage::{CacheRecord, PrunePolicy};

@@ -184,7 +184,7 @@ impl Stage {
         let id = spec.id.clone().unwrap_or_else(|| target.to_string_lossy().into_owned());
         let namespace = self.session.request.build_args.get(CACHE_NAMESPACE_ARG);
         let id = namespace.map_or_else(|| id.clone(), |namespace| format!("{namespace}/{id}"));
-        let name = CacheKey::new("cache").with(&id).finish();
+        let name = self.session.scope_key(CacheKey::new("cache").with(&id)).finish();
         let lock = builder.cache_lock(&name);
         match spec.sharing {
             Sharing::Shared => {}

@@ -17,6 +17,7 @@ use crate::download;
 use crate::entitlement::Entitlement;
 use crate::error::{BuildError, Result};
 use crate::git::Repository;
+use crate::restriction::StackRestriction;
 use crate::result::BuildResult;
 
 /// File with the patterns to exclude from the context.
@@ -62,6 +63,8 @@ pub struct Request {
     pub hostname: Option<String>,
     /// Privileges that the client grants to the Dockerfile.
     pub entitlements: Vec<Entitlement>,
+    /// Set if the operator of a stack controls the Dockerfile.
+    pub restriction: Option<StackRestriction>,
     pub resources: Resources,
     /// Parent cgroup of `RUN` containers, or an empty string for the default.
     pub cgroup_parent: String,

@@ -20,6 +20,8 @@ use crate::stage::Stage;
 
 /// Default hostname. The container ID would make builds non-reproducible.
 const HOSTNAME: &str = "build";
+/// If the node runs out of memory, the steps of a restricted build are killed before any service.
+const RESTRICTED_OOM_SCORE_ADJ: i32 = 1000;
 /// Path of a heredoc script that starts with a shebang.
 const SCRIPT_PATH: &str = "/dev/shm/script";
 
@@ -159,6 +161,7 @@ impl Stage {
             cgroup_parent: request.cgroup_parent.clone(),
             ulimits: request.ulimits.clone(),
             shm_size: request.shm_size,
+            oom_score_adj: request.restriction.as_ref().map(|_| RESTRICTED_OOM_SCORE_ADJ),
             // No log is needed, because the output is streamed as events.
             log: LogLimits { max_size: 0, ..LogLimits::default() },
             ..ContainerSpec::default()

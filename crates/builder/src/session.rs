@@ -12,6 +12,7 @@ use swarm_standalone::Containers;
 use tokio::sync::{OnceCell, watch};
 
 use crate::cache::{Cache, EmptyStepCache};
+use crate::cache_key::CacheKey;
 use crate::credentials::Credentials;
 use crate::error::{BuildError, Result};
 use crate::image_state::ImageState;
@@ -78,6 +79,14 @@ impl BuildSession {
 
     pub fn is_classic(&self) -> bool {
         self.request.dialect.is_classic()
+    }
+
+    /// Makes a key specific to the stack of a restricted build, which must neither read nor poison the caches of others.
+    pub fn scope_key(&self, key: CacheKey) -> CacheKey {
+        match &self.request.restriction {
+            Some(restriction) => CacheKey::new("stack").with(&restriction.stack).with(key.finish()),
+            None => key,
+        }
     }
 
     /// Turns a state into a result by setting its creation time and platform.

@@ -197,12 +197,21 @@ impl Stage {
             ..MIN_ID_LEN => ImageRef::parse(name)?.tagged_name(),
             _ => name.to_owned(),
         };
-        let local = match session.request.pull {
-            true => None,
-            false => match images.get_for_platform(&reference, platform).await {
-                Err(ImageError::NotFound(_)) => None,
-                local => Some(local?),
-            },
+        let restriction = match &session.request.restriction {
+            Some(restriction) => Some(restriction.for_image(&ImageRef::parse(name)?)),
+            None => None,
+        };
+        let local = match (session.request.pull, &restriction) {
+            (true, _) => Ok(None),
+            (false, None) => images.get_for_platform(&reference, platform).await.map(Some),
+            (false, Some(restriction)) => {
+                let image = images.get_allowed(&reference, Some(restriction)).await;
+                image.map(|image| image.platform.is_compatible_with(platform).then_some(image))
+            }
+        };
+        let local = match local {
+            Err(ImageError::NotFound(_)) => None,
+            local => local?,
         };
         let image = match local {
             Some(image) => image,
@@ -210,10 +219,13 @@ impl Stage {
                 self.progress.emit(EventKind::Pulling(name.to_owned())).await;
                 let auth =
                     session.credentials.registry_auth(&ImageRef::parse(name)?.registry).await;
-                // Do not tag a foreign-platform image, so that the name keeps referring to the native image.
-                let unnamed = !is_same_platform(platform, &Platform::host());
+                // Do not tag a foreign-platform image, so that the name keeps referring to the native image. A restricted pull
+                // creates no tag.
+                let unnamed =
+                    restriction.is_none() && !is_same_platform(platform, &Platform::host());
                 let platform = Some(platform.clone());
-                let options = PullOptions { auth, platform, unnamed, ..PullOptions::default() };
+                let options =
+                    PullOptions { auth, platform, unnamed, restriction, ..PullOptions::default() };
                 images.pull(name, options, |_| {}).await?
             }
         };
@@ -360,6 +372,7 @@ impl Stage {
 
     /// Finalizes the cache key of a step that is recorded in the build cache.
     pub fn finish_key(&self, key: CacheKey) -> String {
+        let key = self.session.scope_key(key);
         let mut key = key.with(format!("{:?}", self.session.source_date_epoch));
         if self.session.is_classic() {
             // The creation time distinguishes the results of a previous step that was run again without the cache.

@@ -1,12 +1,14 @@
 //! Parses the query parameters and headers of a build request.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use serde_json::{Value, json};
-use swarm_builder::{Dialect, Entitlement, Request, StaticCredentials};
+use swarm_builder::{Dialect, Entitlement, Request, StackRestriction, StaticCredentials};
+use swarm_client::build::{BuildRestriction, RESTRICTION_HEADER};
 use swarm_image::ImageError;
 use swarm_reference::ImageRef;
 use swarm_standalone::host_config::Endpoint;
@@ -51,8 +53,18 @@ pub struct Params {
 impl Params {
     /// Parses the query string and the headers.
     pub async fn parse(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Self> {
+        let restriction = parse_restriction(headers)?;
+        let is_plain = !is_version_2(query)
+            && query.get("remote").is_empty()
+            && ["", "default", "none"].contains(&query.get("networkmode"));
+        if restriction.is_some() && !is_plain {
+            return Err(Error::invalid(
+                "a restricted build requires version 1, an uploaded context \
+                 and network default or none",
+            ));
+        }
         Ok(Self {
-            request: parse(api, query).await?,
+            request: Request { restriction, ..parse(api, query).await? },
             credentials: credentials(headers)?,
             remote: query.get("remote").to_owned(),
             dockerfile_path: dockerfile_path(query),
@@ -159,6 +171,18 @@ fn parse_secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u
         Ok((id, Zeroizing::new(URL_SAFE.decode(text).map_err(|_| invalid())?)))
     };
     encoded.into_iter().map(secret).collect()
+}
+
+/// Parses the restriction that the deployment pipeline requests for the Dockerfile of a stack. The header is an extension.
+fn parse_restriction(headers: &HeaderMap) -> Result<Option<StackRestriction>> {
+    let Some(header) = headers.get(RESTRICTION_HEADER) else { return Ok(None) };
+    let json = URL_SAFE.decode(header).unwrap_or_default();
+    let restriction: BuildRestriction = serde_json::from_slice(&json)
+        .map_err(|error| Error::invalid(format!("invalid header {RESTRICTION_HEADER}: {error}")))?;
+    Ok(Some(StackRestriction {
+        stack: restriction.stack.clone(),
+        allows_repository: Arc::new(move |image: &ImageRef| restriction.allows_repository(image)),
+    }))
 }
 
 /// Returns the container configuration for the build containers.
