@@ -112,6 +112,7 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
             section.panel { h2 { "Audit log" } div data-load="/panel/audit" data-interval="2" {} }
         },
         View::Service(name) => html! {
+            div #configuration data-load={ "/panel/service/" (name) } data-after-change {}
             details #settings {
                 summary { "Settings" }
                 div data-load={ "/panel/settings/" (name) } data-after-change {}

@@ -221,7 +221,7 @@ async fn view_page(
     let main = maud::html! { (page::live_page(&view, &title, &state, &content)) (panels) };
     let (scripts, styles): (&[&str], &[&str]) = match view {
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
-        View::Service(_) => (&["logs.js", "charts.js"], &[]),
+        View::Service(_) => (&["logs.js", "charts.js"], &["objects.css"]),
         View::Node(_) => (&["charts.js"], &[]),
         View::Nodes => (&[], &[]),
         View::Volumes => (&["objects.js"], &["objects.css"]),

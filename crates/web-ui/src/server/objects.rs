@@ -15,6 +15,7 @@ mod frame;
 mod image;
 mod network;
 mod search;
+mod service;
 mod table;
 mod volume;
 
@@ -49,6 +50,7 @@ fn panels() -> Router<Server> {
         .route("/panel/image/{id}", get(image::details))
         .route("/panel/containers", get(container::list))
         .route("/panel/container/{node}/{name}", get(container::details))
+        .route("/panel/service/{name}", get(service::summary))
         .route("/panel/clients", get(api_client::list))
         .route("/panel/doctor", get(doctor::run))
         .route("/panel/search", get(search::cluster_objects))
