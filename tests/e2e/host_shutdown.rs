@@ -72,6 +72,7 @@ fn tasks_stop_gracefully_and_return_without_using_restart_attempts() {
             "stop_signal": "SIGQUIT",
             "volumes": [format!("{dir}:/e")],
             "depends_on": depends_on,
+            "pre_stop": [{ "command": ["sh", "-c", format!("echo hook-{name} >> /e/events")] }],
             "deploy": {
                 "placement": { "constraints": [format!("node.hostname=={node}")] },
                 "restart_policy": { "condition": "on-failure", "max_attempts": 1, "delay": "1h" },
@@ -87,7 +88,7 @@ fn tasks_stop_gracefully_and_return_without_using_restart_attempts() {
         cluster.wait_running(other, "app_web", 1);
         cluster.wait_running(other, "app_db", 1);
         Outcome::run(&mut shutdown_command(&cluster, node)).ok();
-        assert_eq!(take_events(&cluster, node, 2), ["-web", "-db"]);
+        assert_eq!(take_events(&cluster, node, 4), ["hook-web", "-web", "hook-db", "-db"]);
         assert_eq!(cluster.leader(other).unwrap(), other);
         cluster.wait_task_state(other, "app_db", "Pending");
         let tasks = cluster.tasks(other, "app_db");

@@ -52,6 +52,7 @@ mod images;
 mod ingress;
 mod jobs;
 mod lab;
+mod lifecycle;
 mod local_networks;
 mod logs;
 mod malicious_input;

@@ -3,6 +3,7 @@
 
 mod error;
 mod images;
+mod mounts;
 mod pin;
 
 use std::collections::BTreeSet;
@@ -66,6 +67,7 @@ impl<'a> Pipeline<'a> {
         }
         let spec = request.spec.get_or_insert_default();
         let existing = list_services(self.client, &spec.name).await?;
+        let built_names = mounts::built_names(spec, builds.map_or(&[][..], |builds| builds.services));
         let built = match builds {
             Some(builds) => builds.run(self.frontend, spec, &existing).await?,
             None => BTreeSet::new(),
@@ -73,9 +75,10 @@ impl<'a> Pipeline<'a> {
         let services = spec.services.iter_mut().enumerate();
         let services = services.filter(|(index, _)| !built.contains(index));
         let specs = services.map(|(_, service)| service.spec.get_or_insert_default()).collect();
-        let unpinned =
+        let mut unpinned =
             pin::pin_images(self.client, self.frontend, specs, &existing, self.resolve_image)
                 .await?;
+        unpinned.extend(self.pin_mounts(spec, &built_names, &existing).await?);
         Ok(Prepared { request, unpinned, warnings })
     }
 

@@ -50,6 +50,13 @@ pub fn image_mut(spec: &mut ServiceSpec) -> &mut String {
     &mut spec.task.get_or_insert_default().container.get_or_insert_default().image
 }
 
+/// Returns the image mounts of `spec`.
+pub fn mounts_mut(spec: &mut ServiceSpec) -> Vec<&mut swarm_api::Mount> {
+    let containers = spec.task.iter_mut().flat_map(|task| &mut task.container);
+    let mounts = containers.flat_map(|container| &mut container.mounts);
+    mounts.filter(|mount| mount.r#type() == swarm_api::mount::Type::Image).collect()
+}
+
 /// Appends `:latest` to an untagged image.
 pub fn add_default_tag(spec: &mut ServiceSpec) {
     let image = image_mut(spec);

@@ -30,6 +30,17 @@ pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
     spawn_blocking(move || CredentialStore::open()?.get(&registry)).await?
 }
 
+/// Returns the credentials for the first image of `spec` that has any. A service stores the credentials of one registry.
+pub async fn auth_for_service(spec: &swarm_api::ServiceSpec) -> Result<Option<RegistryAuth>> {
+    let images: Vec<&str> = spec.container().into_iter().flat_map(|c| c.images()).collect();
+    for image in images {
+        if let Some(auth) = auth_for(image).await? {
+            return Ok(Some(auth));
+        }
+    }
+    Ok(None)
+}
+
 /// Like [`auth_for`], but only warns if the credentials cannot be read, because the image may be public.
 pub async fn try_auth_for(image: &str) -> Option<RegistryAuth> {
     // An invalid reference is reported by the request that uses it.

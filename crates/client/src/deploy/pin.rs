@@ -21,6 +21,17 @@ pub enum ResolveImage {
     Never,
 }
 
+impl ResolveImage {
+    /// Returns whether to query the registry for an image. `is_unchanged` means that the last deployment named the same one.
+    pub(super) fn should_resolve(self, is_unchanged: bool) -> bool {
+        match self {
+            Self::Always => true,
+            Self::Changed => !is_unchanged,
+            Self::Never => false,
+        }
+    }
+}
+
 /// Pins the image of each service. Returns the images that could not be resolved.
 ///
 /// If the Compose file still names the image of the last deployment, the service's current digest is the fallback for an
@@ -35,11 +46,7 @@ pub(super) async fn pin_images(
     let (mut cache, mut unresolved) = (BTreeMap::new(), BTreeSet::new());
     for spec in specs {
         let (current, name) = (unchanged_image(spec, existing), image_mut(spec).clone());
-        let should_resolve = match policy {
-            ResolveImage::Always => true,
-            ResolveImage::Changed => current.is_none(),
-            ResolveImage::Never => false,
-        };
+        let should_resolve = policy.should_resolve(current.is_some());
         if should_resolve && !cache.contains_key(&name) {
             match image::resolve(client, frontend, &name).await {
                 Ok(resolved) => drop(cache.insert(name.clone(), resolved)),

@@ -20,6 +20,7 @@ use crate::reconcile::simulate::volume::{is_awaiting_volumes, report_operations}
 
 mod allocation;
 mod dependencies;
+mod dependents;
 mod global;
 mod handover;
 mod jobs;
@@ -31,6 +32,7 @@ mod replicated;
 mod restarts;
 mod runner;
 mod singletons;
+mod static_addresses;
 mod update_availability;
 mod updates;
 mod volumes;

@@ -197,13 +197,16 @@ impl CreateFlags {
     }
 
     /// Creates the service, prints its ID and waits for it to converge.
-    pub async fn run(self, client: &Client) -> Result<()> {
+    pub async fn run(mut self, client: &Client) -> Result<()> {
+        if !self.shared.no_resolve_image {
+            image::pin_mounts(client, &mut self.mount).await?;
+        }
         let mut spec = self.to_spec()?;
         let image = image::image_mut(&mut spec).clone();
         let pinned = self.shared.no_resolve_image || image::pin(client, &mut spec).await?;
         let name = spec.annotations.clone().unwrap_or_default().name;
         let registry_auth = if self.shared.with_registry_auth {
-            registry_auth::auth_for(&image).await?
+            registry_auth::auth_for_service(&spec).await?
         } else {
             None
         };

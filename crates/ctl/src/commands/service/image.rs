@@ -1,7 +1,8 @@
 //! Pins a service image to a digest on creation or image change, so that all nodes run the same image.
 
 use anyhow::Result;
-use swarm_api::ServiceSpec;
+use swarm_api::mount::Type;
+use swarm_api::{Mount, ServiceSpec};
 pub use swarm_client::image::{PinnedImage, add_default_tag, image_mut, resolve_local};
 use swarm_reference::ImageRef;
 
@@ -58,4 +59,17 @@ pub async fn pin(client: &Client, spec: &mut ServiceSpec) -> Result<bool> {
         None => add_default_tag(spec),
     }
     Ok(pinned.is_some())
+}
+
+/// Pins the images of the image mounts among `mounts`, and warns about those that cannot be resolved.
+pub async fn pin_mounts(client: &Client, mounts: &mut [Mount]) -> Result<()> {
+    for mount in mounts.iter_mut().filter(|mount| mount.r#type() == Type::Image) {
+        let name = ImageRef::parse(&mount.source)?.familiar();
+        let pinned = resolve(client, &name).await?;
+        if pinned.is_none() {
+            warn_unpinned(&name);
+        }
+        mount.source = pinned.map_or(name, |pinned| pinned.reference);
+    }
+    Ok(())
 }

@@ -281,23 +281,18 @@ impl UpdateFlags {
             && !self.force
     }
 
-    /// Returns the credentials for the image's registry if `--with-registry-auth` is set.
+    /// Returns the credentials for the registry of the updated service's images if `--with-registry-auth` is set.
     async fn registry_auth(&self, client: &Client) -> Result<Option<RegistryAuth>> {
         if !self.shared.with_registry_auth {
             return Ok(None);
         }
-        let image = match &self.image {
-            Some(image) => image.clone(),
-            None => {
-                let mut spec = find(client, &self.service).await?.spec.unwrap_or_default();
-                image_mut(&mut spec).clone()
-            }
-        };
-        registry_auth::auth_for(&image).await
+        let mut spec = find(client, &self.service).await?.spec.unwrap_or_default();
+        self.apply(&mut spec)?;
+        registry_auth::auth_for_service(&spec).await
     }
 
     /// Updates the service and waits for it to converge.
-    pub async fn run(self, client: &Client) -> Result<()> {
+    pub async fn run(mut self, client: &Client) -> Result<()> {
         let options = self.shared.wait_options();
         if self.rollback {
             if !self.is_only_rollback() {
@@ -309,6 +304,9 @@ impl UpdateFlags {
             }
             let detached = self.shared.is_detached();
             return rollback::roll_back(client, &self.service, 0, detached, options).await;
+        }
+        if !self.shared.no_resolve_image {
+            image::pin_mounts(client, &mut self.lists.mount_add).await?;
         }
         let networks = NetworkChanges::resolve(client, &self.lists).await?;
         let pinned = match &self.image {

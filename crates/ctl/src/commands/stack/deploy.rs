@@ -15,7 +15,7 @@ use super::change::ChangeFlags;
 use super::project::ProjectFlags;
 use super::{report_warnings, validate_name};
 use crate::client::Client;
-use crate::commands::service::image::{image_mut, warn_unpinned};
+use crate::commands::service::image::warn_unpinned;
 use crate::commands::service::print_warnings;
 use crate::frontend::Terminal;
 use crate::output::json_progress::ProgressOutput;
@@ -121,8 +121,8 @@ impl DeployFlags {
         unpinned.iter().for_each(|image| warn_unpinned(image));
         if self.with_registry_auth {
             for service in &mut request.spec.get_or_insert_default().services {
-                let image = image_mut(service.spec.get_or_insert_default());
-                service.registry_auth = registry_auth::auth_for(image).await?;
+                let spec = service.spec.get_or_insert_default();
+                service.registry_auth = registry_auth::auth_for_service(spec).await?;
             }
         }
         Ok(request)

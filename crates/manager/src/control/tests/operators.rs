@@ -1,6 +1,7 @@
 //! Operator authorization: writable objects and permitted container settings.
 
 mod host_access;
+mod lifecycle;
 mod names;
 mod property;
 mod quotas;
