@@ -1,5 +1,7 @@
 //! Web UI tests, using raw HTTP requests and, if one is installed, a real browser.
 
+mod pages;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
@@ -276,10 +278,21 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
 
 /// Runs a scenario from `ui/browser.py` in a browser, calling `on_action` for each action that the script requests.
 fn run_browser(scenario: &str, address: &str, extra_args: &[&str], on_action: impl Fn(&str)) {
+    run_script("browser.py", scenario, address, extra_args, on_action);
+}
+
+fn run_script(
+    script: &str,
+    scenario: &str,
+    address: &str,
+    extra_args: &[&str],
+    on_action: impl Fn(&str),
+) {
     let python = find_tool("browser/bin/python");
     let browser = find_tool("chromium");
     let mut test = Command::new(python);
-    test.arg(workspace().join("tests/e2e/ui/browser.py")).arg(browser);
+    // `-B` keeps bytecode out of the source tree.
+    test.arg("-B").arg(workspace().join("tests/e2e/ui").join(script)).arg(browser);
     test.args([scenario, address]).args(extra_args).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut test = test.spawn().expect("failed to spawn browser script");
     let stdout = BufReader::new(test.stdout.take().expect("stdout should be piped"));

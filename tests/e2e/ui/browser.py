@@ -30,17 +30,21 @@ def notify_harness(message):
     print(message, flush=True)
 
 
+def check_layout(page, size, scheme):
+    """Asserts that there are no serious accessibility violations or horizontal overflow."""
+    page.set_viewport_size(size)
+    page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
+    violations = Axe().run(page).response["violations"]
+    serious = [item for item in violations if item["impact"] in ("serious", "critical")]
+    summary = [(item["id"], [node["html"][:200] for node in item["nodes"][:3]]) for item in serious]
+    assert not summary, f"{page.url}, {scheme}, {size['width']}: {summary}"
+    overflows = page.evaluate("document.documentElement.scrollWidth > innerWidth")
+    assert not overflows, f"{page.url} is wider than {size['width']}"
+
+
 def check_accessibility(page):
-    """Asserts that there are no serious accessibility violations or horizontal overflow on phone (dark) and desktop (light)."""
-    for size, scheme in ((PHONE, "dark"), (DESKTOP, "light")):
-        page.set_viewport_size(size)
-        page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
-        violations = Axe().run(page).response["violations"]
-        serious = [item for item in violations if item["impact"] in ("serious", "critical")]
-        summary = [(item["id"], [node["html"][:200] for node in item["nodes"][:3]]) for item in serious]
-        assert not summary, f"{page.url}, {scheme}, {size['width']}: {summary}"
-        overflows = page.evaluate("document.documentElement.scrollWidth > innerWidth")
-        assert not overflows, f"{page.url} is wider than {size['width']}"
+    check_layout(page, PHONE, "dark")
+    check_layout(page, DESKTOP, "light")
 
 
 def press(page, *names):
@@ -235,7 +239,7 @@ SCENARIOS = {
 }
 
 
-def main():
+def main(scenarios):
     browser, scenario, address, *args = sys.argv[1:]
     with sync_playwright() as playwright:
         chromium = playwright.chromium.launch(executable_path=browser, args=["--no-sandbox"])
@@ -246,9 +250,10 @@ def main():
         page.on("pageerror", lambda error: errors.append(error))
         # The UI never opens native dialogs, so a dialog indicates script injection.
         page.on("dialog", lambda dialog: errors.append(dialog.message) or dialog.dismiss())
-        SCENARIOS[scenario](page, address, *args)
+        scenarios[scenario](page, address, *args)
         assert not errors, errors
         chromium.close()
 
 
-main()
+if __name__ == "__main__":
+    main(SCENARIOS)

@@ -1,0 +1,218 @@
+"""Visits every page with each role, and performs the actions of the object pages. The cluster is created by objects.sh.
+
+Usage: pages.py CHROMIUM pages ADDRESS DIRECTORY
+
+DIRECTORY contains a context file for each role. Accessibility checks are slow, so each page is checked once, with the admin's
+controls. If SWARM_UI_SCREENSHOTS is a directory, every page is checked and saved there for each role at three widths."""
+
+import os
+import re
+from pathlib import Path
+from urllib.parse import urlencode, urljoin
+
+from playwright.sync_api import expect
+
+from browser import DESKTOP, PHONE, XSS_PAYLOAD, check_layout, main, notify_harness
+
+SCREENSHOT_DIR = os.environ.get("SWARM_UI_SCREENSHOTS")
+LAYOUTS = ((PHONE, "dark"), ({"width": 820, "height": 1000}, "light"), ({"width": 1440, "height": 800}, "light"))
+# Value of the secrets, and of a standalone container's variable.
+CANARY = "hunter2"
+# Buttons that change the cluster.
+CONTROLS = "main :is([data-post], [data-form], [data-action], #terminal button)"
+
+# Path, text that shows that the page has loaded, and the roles that are offered controls.
+ADMIN, OPERATORS = {"admin"}, {"admin", "operator"}
+PAGES = (
+    ("/", "shop_web", ()),
+    ("/stacks", "shop", None),
+    ("/stack/shop", "shop_site", OPERATORS),
+    ("/stack/shop/source", "services:", None),
+    ("/stack/shop/history", "deploy", None),
+    ("/services", "busybox", ()),
+    ("/service/shop_web", "variable DB_PASSWORD", OPERATORS),
+    ("/containers", "cache", ADMIN),
+    ("/networks", "shop_default", OPERATORS),
+    ("/network/shop_default", "shop_web", ()),
+    ("/network/spare", "No service uses this network", ADMIN),
+    ("/volumes", "scratch", ()),
+    ("/volume/shop_data", "shop_db", OPERATORS),
+    ("/volume/scratch", "unmanaged", ADMIN),
+    ("/backups", "shop_data", OPERATORS),
+    ("/secrets", "api_token", OPERATORS),
+    ("/secret/api_token", "No service uses this secret", ADMIN),
+    ("/secret/shop_password", "variable DB_PASSWORD", OPERATORS),
+    ("/configs", "shop_site", OPERATORS),
+    ("/config/shop_site", XSS_PAYLOAD, OPERATORS),
+    ("/images", "busybox", ADMIN),
+    ("/nodes", "w2", ()),
+    ("/clients", "viewer", ADMIN),
+    ("/events", "shop_web", ()),
+    ("/usage", "Nodes", ()),
+    ("/doctor", "Run again", ()),
+    ("/search?q=shop", "shop_password", ()),
+)
+FORM_PAGES = (("/stacks/deploy", "Preview", None), ("/stacks/follow", "Repository", None), ("/stack/shop/edit", "Preview", None))
+# Pages whose path contains an ID: name, page that links to it, link text, and the last two values of PAGES.
+LINKED_PAGES = (
+    ("node", "/nodes", "m1", "Tasks", ADMIN),
+    ("task", "/service/shop_db", "shop_db.1", "Logs", OPERATORS),
+    ("container", "/containers", "cache", "bridge", ADMIN),
+    ("image", "/images", "busybox:latest", "Stored on", ()),
+)
+
+
+def go(page, path):
+    page.goto(urljoin(page.url, path))
+
+
+def log_in(page, address, file):
+    page.context.clear_cookies()
+    page.set_viewport_size(DESKTOP)
+    page.goto(address)
+    page.get_by_label("Client context file").set_input_files(file)
+    page.get_by_role("button", name="Log in").click()
+    expect(page.locator(".node").first).to_contain_text("m1")
+
+
+def linked_page(page, source, text):
+    go(page, source)
+    return page.locator("main").get_by_role("link", name=text, exact=True).first.get_attribute("href")
+
+
+def check_page(page, name, layouts):
+    for size, scheme in layouts:
+        check_layout(page, size, scheme)
+        if SCREENSHOT_DIR:
+            page.screenshot(path=Path(SCREENSHOT_DIR, f"{name}-{size['width']}.png"), full_page=True)
+
+
+def visit_pages(page, role, linked_pages):
+    """Checks the content, the controls and the accessibility of every page."""
+    pages = [(re.sub(r"\W+", "-", entry[0]).strip("-") or "map", *entry) for entry in PAGES + FORM_PAGES * (role != "viewer")]
+    for index, (name, path, text, roles) in enumerate(pages + linked_pages):
+        go(page, path)
+        expect(page.locator("main")).to_contain_text(text)
+        expect(page.locator(".object-panel:empty")).to_have_count(0)
+        if roles is not None or role == "viewer":
+            controls = expect(page.locator(CONTROLS), f"{role}: {path}")
+            (controls.not_to_have_count if role in (roles or ()) else controls.to_have_count)(0)
+        assert CANARY not in page.content() or (role, name) == ("admin", "container"), f"{role}: {path}"
+        sample = [LAYOUTS[index % len(LAYOUTS)]] if role == "admin" else []
+        check_page(page, f"{role}-{name}", LAYOUTS if SCREENSHOT_DIR else sample)
+    page.set_viewport_size(DESKTOP)
+
+
+def check_denied(page, node_id):
+    """Sends the requests of controls that are not offered to a viewer or to the operator of another stack."""
+    cache = urlencode({"name": "cache", "node": node_id})
+    requests = {
+        "/networks/remove?name=spare": {},
+        "/networks/create": {"name": "other"},
+        "/secrets/update": {"name": "api_token", "data": "00"},
+        "/secrets/remove?name=api_token": {},
+        "/configs/create": {"name": "other", "data": "00"},
+        "/backups/create": {"volume": "scratch"},
+        f"/volumes/remove?name=scratch&node={node_id}": {},
+        f"/containers/stop?{cache}": {},
+        "/images/prune": {"node": node_id},
+        "/clients/revoke?name=admin": {},
+    }
+    status_js = """async ([path, body]) => (await fetch(path, {
+        method: body ? "POST" : "GET", body: body && new URLSearchParams(body), headers: {"x-swarm-page": pageKey()}
+    })).status"""
+    for path, fields in (*requests.items(), (f"/log/container/{node_id}/cache", None)):
+        assert (status := page.evaluate(status_js, [path, fields])) == 403, f"{path}: {status}"
+    # The cookie alone must not expose the content of a page.
+    assert page.evaluate("async () => (await fetch('/panel/config/shop_site')).status") == 403
+
+
+def act(page, button, result, fields=()):
+    """Opens the dialog of a button, fills in and submits it, and waits for the result."""
+    page.locator("main").get_by_role("button", name=button).first.click()
+    dialog = page.get_by_role("dialog")
+    for label, value in dict(fields).items():
+        dialog.get_by_role("textbox", name=re.compile(f"^{label}")).fill(value)
+    dialog.get_by_role("button").filter(has_not_text="Cancel").last.click()
+    expect(page.locator("#toast:visible, dialog [role=alert]:visible").last).to_contain_text(result)
+
+
+def use_files_and_networks(page):
+    """Performs the actions that the operator of a stack is offered."""
+    content = page.locator("main")
+    go(page, "/networks")
+    act(page, "Create network", "subnet", {"Name": "shop_extra", "Subnet": "nonsense"})
+    check_page(page, "dialog", LAYOUTS[:1])
+    page.keyboard.press("Escape")
+    act(page, "Create network", "Created network", {"Name": "shop_extra"})
+    page.get_by_label("Filter the list").fill("extra")
+    expect(page.locator("tbody tr:visible")).to_have_count(1)
+    act(page, "Remove network shop_extra", "Removed")
+
+    go(page, "/secrets")
+    act(page, "Create secret", "Created secret", {"Name": "shop_key", "Content": CANARY})
+    act(page, "Remove secret shop_key", "Removed")
+    go(page, "/config/shop_site")
+    act(page, "Update", "and 1 service", {"Content": "größe = 2\n"})
+    expect(page.locator("pre.content")).to_have_text("größe = 2")
+    expect(content).to_contain_text("Versions")
+
+    go(page, "/volume/shop_data")
+    act(page, "Back up now", "Backing up")
+    act(page, "Restore", "Restoring shop_copy", {"New volume": "shop_copy"})
+    check_page(page, "backup", LAYOUTS if SCREENSHOT_DIR else ())
+    go(page, "/volume/shop_copy")
+    expect(content).to_contain_text("succeeded")
+    act(page, "Move", "Moving")
+    expect(page.locator("tbody tr", has_text="move")).to_contain_text("succeeded")
+    act(page, "Remove volume", "Removed")
+
+
+def use_containers_and_clients(page, container_path, directory):
+    """Performs the actions that require an admin."""
+    go(page, container_path)
+    log = page.locator(".log-panel pre div", has_text=XSS_PAYLOAD)
+    expect(log).to_have_count(1)
+    page.get_by_role("button", name="Open shell").click()
+    page.keyboard.type("echo $((6 * 7))\n")
+    expect(page.locator(".screen .xterm-rows")).to_contain_text("42")
+    act(page, "Stop container", "Stopped")
+    page.get_by_role("button", name="Start container").click()
+    expect(log).to_have_count(2)
+    act(page, "Stop container", "Stopped")
+    act(page, "Remove container", "Removed")
+    expect(page.locator("main")).to_contain_text("swarmctl run")
+
+    go(page, "/images")
+    act(page, "Prune", "on 3 nodes")
+    act(page, "Pull image", "lowercase", {"Image": "Invalid"})
+
+    go(page, "/clients")
+    with page.expect_download() as download:
+        act(page, "Add client", "Created client", {"Name": "anna"})
+    download.value.save_as(Path(directory, "anna.dockercontext"))
+    act(page, "Revoke client viewer", "Revoked")
+
+    notify_harness("partition-w2")
+    go(page, "/images")
+    expect(page.locator(".object-panel > .notice")).to_contain_text("w2: ")
+    expect(page.locator("tbody")).to_contain_text("busybox")
+
+
+def test_pages(page, address, directory):
+    if SCREENSHOT_DIR:
+        os.makedirs(SCREENSHOT_DIR, exist_ok=True)
+    log_in(page, address, Path(directory, "admin.dockercontext"))
+    linked_pages = [(name, linked_page(page, source, link), *rest) for name, source, link, *rest in LINKED_PAGES]
+    paths = {name: path for name, path, *_ in linked_pages}
+    visit_pages(page, "admin", linked_pages)
+    for role in ("viewer", "operator"):
+        log_in(page, address, Path(directory, f"{role}.dockercontext"))
+        visit_pages(page, role, linked_pages)
+        check_denied(page, paths["node"].split("/")[-1])
+    use_files_and_networks(page)
+    log_in(page, address, Path(directory, "admin.dockercontext"))
+    use_containers_and_clients(page, paths["container"], directory)
+
+
+main({"pages": test_pages})
