@@ -45,6 +45,13 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "swarmctl stack deploy -c compose.yaml -c production.yaml --prune shop",
         ],
     ),
+    (
+        "stack follow",
+        &[
+            "swarmctl stack follow shop https://git.example.com/team/shop.git",
+            "swarmctl stack follow --ref prod --credentials token shop https://example.com/shop",
+        ],
+    ),
     ("stack ps", &["swarmctl stack ps shop"]),
     ("stack rollback", &["swarmctl stack rollback shop", "swarmctl stack rollback --to 3 shop"]),
     ("stack rm", &["swarmctl stack rm shop"]),
