@@ -16,6 +16,7 @@ mod cluster_registry;
 mod compat;
 mod completion;
 mod compose;
+mod compose_config;
 mod configuration;
 mod container_commands;
 mod containers;

@@ -4,6 +4,8 @@ mod conversion;
 mod coverage;
 mod errors;
 mod isolation;
+mod json_schema;
+mod loading;
 mod merging;
 mod properties;
 mod rendering;

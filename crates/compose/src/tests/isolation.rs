@@ -39,3 +39,80 @@ fn isolated_source_has_no_variables() {
     let mut stack = load_isolated(&[Source::Stdin(text.into())], "shop").unwrap();
     assert_eq!(stack.services.remove(0).spec.container().unwrap().env, ["A", "B="]);
 }
+
+/// Returns a directory with a checkout in `repo`, whose links lead inside it, outside it and into `.git`.
+fn checkout() -> TestDir {
+    let text = "services: {}\n";
+    let names = ["outside", "repo/.git/config", "repo/app/data", "repo/app/Dockerfile"];
+    let dir = TestDir::new(&names.map(|name| (name, text)));
+    for (link, target) in [
+        ("inside", PathBuf::from("app/../app")),
+        ("up", "..".into()),
+        ("absolute", dir.path("outside")),
+        ("git", ".git".into()),
+        ("loop", "loop".into()),
+    ] {
+        std::os::unix::fs::symlink(target, dir.path("repo").join(link)).unwrap();
+    }
+    dir
+}
+
+fn load_checkout(dir: &TestDir, text: &str) -> Result<Stack, ComposeErrors> {
+    fs::write(dir.path("repo/compose.yaml"), text).unwrap();
+    let access = ConfinedDirectory::open(&dir.path("repo")).unwrap();
+    crate::load(&LoadOptions { name: Some("shop".into()), ..LoadOptions::new(access) })
+}
+
+#[test]
+fn checkout_cannot_reference_files_outside_it() {
+    let dir = checkout();
+    let absolute = dir.path("outside").display().to_string();
+    for (path, reason) in [
+        ("../outside", "outside the checkout"),
+        ("app/../../repo/app/data", "outside the checkout"),
+        (absolute.as_str(), "outside the checkout"),
+        ("~/outside", "outside the checkout"),
+        ("up/outside", "outside the checkout"),
+        ("absolute", "outside the checkout"),
+        (".git/config", ".git cannot be read"),
+        ("git/config", ".git cannot be read"),
+        ("loop", "too many levels"),
+    ] {
+        for text in [
+            "include: ['PATH']",
+            "include: [{path: app/data, env_file: 'PATH'}]",
+            "services: {a: {extends: {file: 'PATH', service: a}}}",
+            "services: {a: {image: i, env_file: [{path: 'PATH', required: false}]}}",
+            "services: {a: {image: i, label_file: 'PATH'}}",
+            "services: {a: {image: i, security_opt: ['seccomp=PATH']}}",
+            "services: {a: {image: i, build: 'PATH'}}",
+            "secrets: {s: {file: 'PATH'}}",
+            "configs: {c: {file: 'PATH'}}",
+        ] {
+            let text = text.replace("PATH", path);
+            let error = load_checkout(&dir, &text).unwrap_err().to_string();
+            assert!(error.starts_with("compose.yaml:1:"), "{text}\n{error}");
+            assert!(error.contains(reason), "{text}\n{error}");
+        }
+    }
+    for (text, reason) in [
+        ("services: {a: {image: i, build: {dockerfile: absolute}}}", "outside the checkout"),
+        ("services: {a: {image: i, volumes: ['./app:/a']}}", "use a config for a file"),
+        ("volumes: {v: {driver: local, driver_opts: {o: bind, device: app}}}", "must be absolute"),
+    ] {
+        let error = load_checkout(&dir, text).unwrap_err().to_string();
+        assert!(error.contains(reason), "{text}\n{error}");
+    }
+}
+
+#[test]
+fn checkout_can_use_its_own_files_and_links() {
+    let dir = checkout();
+    fs::write(dir.path("repo/.env"), "TAG=1").unwrap();
+    let text = "services: {a: {image: 'i:${TAG}${PATH}', build: inside}}\n\
+                configs: {c: {file: inside/data}}";
+    let stack = load_checkout(&dir, text).unwrap();
+    assert_eq!(stack.services[0].spec.container().unwrap().image, "i:1");
+    assert_eq!(stack.services[0].build.as_ref().unwrap().context, dir.path("repo/app"));
+    assert_eq!(stack.configs[0].spec.data, b"services: {}\n");
+}
