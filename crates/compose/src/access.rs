@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 pub use directory::ConfinedDirectory;
 pub use host::HostFiles;
-pub use memory::MemoryFiles;
+pub use memory::{MemoryFiles, PartialFiles};
 
 /// The files that are visible to a load.
 pub trait FileAccess: Debug + Send + Sync {
@@ -26,6 +26,13 @@ pub trait FileAccess: Debug + Send + Sync {
     /// Returns whether paths refer to the user's own filesystem. Only then do the working directory, its parents and `~` apply,
     /// and only then can a relative path be the source of a bind mount.
     fn is_host(&self) -> bool {
+        false
+    }
+
+    /// Returns whether this is only a part of a project that may have been deployed with other files and variables. Missing
+    /// secret and config data is then left empty and builds are not located, so that the caller can keep the deployed versions.
+    /// An unset variable is an error.
+    fn is_partial(&self) -> bool {
         false
     }
 }

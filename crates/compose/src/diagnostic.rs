@@ -117,6 +117,22 @@ impl Report {
         if self.errors.is_empty() { Ok((value, self.warnings)) } else { Err(self.into_errors()) }
     }
 
+    /// Returns an error for each reference to an unset variable, instead of the errors that its empty value has caused.
+    pub fn into_unset_variable_errors(self) -> ComposeErrors {
+        let mut errors = Vec::new();
+        for (position, names) in &self.unset_variables {
+            errors.extend(names.iter().map(|name| Diagnostic {
+                position: Some(position.clone()),
+                path: String::new(),
+                message: format!(
+                    "variable {name} is not set: add {name}=VALUE to the variables, or {name}= for \
+                     an empty value"
+                ),
+            }));
+        }
+        Self { errors, ..Self::default() }.into_errors()
+    }
+
     /// Returns the recorded errors, of which there must be at least one.
     pub fn into_errors(mut self) -> ComposeErrors {
         for diagnostic in &mut self.errors {

@@ -40,7 +40,7 @@ pub mod env_file;
 pub mod interpolate;
 pub mod volume;
 
-pub use access::{ConfinedDirectory, FileAccess, HostFiles, MemoryFiles};
+pub use access::{ConfinedDirectory, FileAccess, HostFiles, MemoryFiles, PartialFiles};
 pub use convert::{effective_capabilities, scoped_name};
 pub use diagnostic::{ComposeErrors, Diagnostic, Position};
 pub use interpolate::{InterpolateError, Interpolated, interpolate};
@@ -60,6 +60,9 @@ pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
     let mut report = Report::default();
     let Project { root, context, name, sources, profiles } =
         Project::read(options, true, &mut report)?;
+    if options.access.is_partial() && !report.unset_variables.is_empty() {
+        return Err(report.into_unset_variable_errors());
+    }
     let converted = convert::convert(&root, &name?, &context, &mut report);
     if converted.services.is_empty() && report.errors.is_empty() {
         report.errors.push(Diagnostic::global(match profiles.defined.as_slice() {

@@ -14,7 +14,7 @@ use swarm_budget::{Budgets, Tier, address_key};
 use swarm_ca::{ApiTls, Caller, ClientInfo, verify_signature};
 use swarm_client::Client;
 use swarm_gitops::Webhooks;
-use swarm_web_ui::{Authenticator, BusyFlag, Proof, Server, ServerConfig, User};
+use swarm_web_ui::{Authenticator, BusyFlag, Deployer, Proof, Server, ServerConfig, User};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -60,7 +60,7 @@ pub async fn serve(host: &Host, router: Router, webhooks: Webhooks) -> Result<()
     let server = Server::new(ServerConfig {
         connection: local_client.into(),
         allowed_hosts: Vec::new(),
-        deployer: None,
+        deployer: Deployer::new(host.stack_helper.converter().clone()),
         authenticator: Some(Arc::new(authenticator)),
     });
     drop(runtime_guard);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use swarm_client::build::BuildOptions;
 use swarm_client::deploy::ServiceBuild;
-use swarm_compose::{ConfinedDirectory, FileAccess, MemoryFiles, Source, Stack, StackBuild};
+use swarm_compose::{ConfinedDirectory, FileAccess, PartialFiles, Source, Stack, StackBuild};
 
 use crate::error::SourceError;
 use crate::limits;
@@ -17,7 +17,7 @@ pub fn serve() -> io::Result<()> {
     limits::apply()?;
     let mut channel = Channel::open()?;
     let ConvertRequest { options, contents } = channel.read()?;
-    let files: MemoryFiles = contents.into_iter().collect();
+    let files = PartialFiles(contents.into_iter().collect());
     // The names of stored sources are relative to their project directory.
     channel.respond_stack(&load(files, Some(PathBuf::new()), &options))
 }

@@ -18,23 +18,12 @@ pub struct LoadOptions {
     pub variables: BTreeMap<String, String>,
 }
 
-/// A stack whose files are in memory.
+/// A stack whose files are in memory. Missing files and variables are treated as `swarm_compose::PartialFiles` describes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConvertRequest {
     pub options: LoadOptions,
     /// Contents of the Compose files and of the files that they reference, by relative path.
     pub contents: BTreeMap<String, String>,
-}
-
-impl ConvertRequest {
-    /// Creates a request for a stack that consists of one Compose file.
-    pub fn single_file(stack: &str, text: String) -> Self {
-        let (stack, name) = (stack.to_owned(), "compose.yaml".to_owned());
-        Self {
-            options: LoadOptions { stack, files: vec![name.clone()], ..LoadOptions::default() },
-            contents: [(name, text)].into(),
-        }
-    }
 }
 
 /// The input of `swarm_client::deploy::Pipeline`.
@@ -43,7 +32,7 @@ pub struct ConvertedStack {
     /// Sent in a separate frame, as Protocol Buffers.
     #[serde(skip)]
     pub spec: StackSpec,
-    /// The images to build. In-memory files have none.
+    /// The images to build. Those of in-memory files have no context, so they cannot be built.
     pub builds: Vec<ServiceBuild>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,

@@ -202,6 +202,8 @@ async function loadPanel(panel) {
     if (response.status === 401) return location.reload();
     text = await response.text();
     if (url !== panel.dataset.load) return;
+    // The object was removed, so its controls must disappear.
+    if (response.status === 404) panel.replaceChildren();
     if (response.ok) {
       patchChildren(panel, parseHtml(text));
       updateTimestamps(panel);
@@ -312,7 +314,7 @@ async function postAction(button) {
   const [message, ok] = await postForm(post, {});
   if (ok && next) return navigateWithToast(next, message);
   showToast(message, !ok);
-  findAll("[data-load]").forEach(loadPanel);
+  findAll("[data-load]:not([data-once])").forEach(loadPanel);
 }
 
 function navigateWithToast(url, message) {

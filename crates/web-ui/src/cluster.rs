@@ -1,6 +1,7 @@
 //! Cluster state for the web UI, and queries on that state. This module does not read the clock.
 
 pub mod service_summary;
+pub mod stack_health;
 pub mod task_style;
 
 use std::cmp::Reverse;

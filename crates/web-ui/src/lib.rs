@@ -8,7 +8,7 @@
 //! - [`cache`]: cluster state shared by all pages; [`cluster`]: queries on that state.
 //! - [`view`]: page content; [`live`]: incremental updates.
 //! - [`page`]: page layout; [`panel`]: separately loaded fragments; [`plot`]: charts.
-//! - [`revisions`]: the revision history of a stack.
+//! - [`stack`]: the pages of stacks, including the Compose editor.
 //! - [`action`], [`logs`], [`terminal`]: operations on services, nodes and containers.
 #![forbid(unsafe_code)]
 
@@ -22,13 +22,13 @@ mod page;
 mod panel;
 mod permissions;
 mod plot;
-mod revisions;
 mod server;
 mod session;
+mod stack;
 mod terminal;
 mod view;
 
 pub use server::challenge::{Authenticator, Proof};
-pub use server::deploy::{DeployFuture, Deployer, Deployment};
 pub use server::{BusyFlag, Server, ServerConfig};
 pub use session::User;
+pub use stack::deployer::Deployer;

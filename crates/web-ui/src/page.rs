@@ -15,14 +15,6 @@ use crate::session::User;
 use crate::view::format::fill_times;
 use crate::view::{PageContent, View};
 
-/// Placeholder text for the Compose file editor.
-const COMPOSE_PLACEHOLDER: &str = "Select a file or paste its contents:
-
-services:
-  web:
-    image: nginx
-    ports: [\"80:80\"]";
-
 /// Layout shared by all pages.
 #[derive(Debug, Default)]
 pub struct Layout<'a> {
@@ -47,7 +39,7 @@ impl Layout<'_> {
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     title { (self.title) " · " (self.cluster) }
                     link rel="icon" href=(asset::url("icon.svg"));
-                    @for style in ["page.css"].iter().chain(self.styles) {
+                    @for style in ["page.css", "stack.css"].iter().chain(self.styles) {
                         link rel="stylesheet" href=(asset::url(style));
                     }
                     script src=(asset::url("replay.js")) {}
@@ -76,10 +68,12 @@ pub fn live_page(view: &View, title: &str, state_id: &str, content: &PageContent
     let fragments: String =
         content.fragments.iter().map(|fragment| fragment.html.as_str()).collect();
     html! {
-        div.page-header {
-            h1 { (title) }
-            @if matches!(view, View::Map | View::Services | View::Events) { (filter_input()) }
-            @if *view == View::Volumes { (list_filter()) }
+        @if let View::Stack(name) = view { (crate::stack::header(name, "")) } @else {
+            div.page-header {
+                h1 { (title) }
+                @if matches!(view, View::Map | View::Services | View::Events) { (filter_input()) }
+                @if *view == View::Volumes { (list_filter()) }
+            }
         }
         div #live class=(content.class) data-page=(view.path()) data-state=(state_id) {
             (PreEscaped(fragments))
@@ -89,7 +83,7 @@ pub fn live_page(view: &View, title: &str, state_id: &str, content: &PageContent
 
 fn filter_input() -> Markup {
     html! {
-        input #filter type="search" placeholder="Stack or service"
+        input #filter type="search" placeholder="Filter this page"
             aria-label="Filter by stack or service" autocomplete="off" spellcheck="false";
     }
 }
@@ -110,6 +104,12 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
         View::Events if !permissions.is_admin() => html! {},
         View::Events => html! {
             section.panel { h2 { "Audit log" } div data-load="/panel/audit" data-interval="2" {} }
+        },
+        View::Stack(name) => html! {
+            section.panel {
+                h2 { "Other objects" }
+                div data-load={ "/panel/stack/" (name) } data-after-change {}
+            }
         },
         View::Service(name) => html! {
             div #configuration data-load={ "/panel/service/" (name) } data-after-change {}
@@ -180,46 +180,6 @@ pub fn usage_page() -> Markup {
     html! {
         div.page-header { h1 { "Usage" } div.actions { (range_selector()) } }
         section.panel.charts { div data-load="/panel/usage" data-interval="10" {} }
-    }
-}
-
-/// Renders the deploy page. If `is_enabled` is false, shows the equivalent CLI command instead.
-pub fn deploy_page(is_enabled: bool) -> Markup {
-    html! {
-        div.page-header { h1 { "Deploy a stack" } }
-        @if is_enabled {
-            form #deploy method="post" action="/deploy" {
-                div.file {
-                    label.field {
-                        span { "Name" }
-                        input name="stack" required autocomplete="off" spellcheck="false";
-                    }
-                    label.field {
-                        span { "Compose file" } input type="file" accept=".yml,.yaml";
-                    }
-                    textarea name="file" rows="22" required spellcheck="false"
-                        aria-label="Compose file" placeholder=(COMPOSE_PLACEHOLDER) {}
-                    label {
-                        input type="checkbox" name="prune" value="true";
-                        " Remove services that are not defined in the file"
-                    }
-                    div.actions {
-                        button type="submit" value="plan" { "Preview changes" }
-                        button type="submit" value="deploy" disabled { "Deploy" }
-                    }
-                }
-                div.plan {
-                    p.muted {
-                        "The preview lists the planned changes and task placements. An existing \
-                         stack with the same name is updated to match the file."
-                    }
-                    pre #plan tabindex="0" aria-live="polite" aria-label="Plan" hidden {}
-                }
-            }
-        } @else {
-            p { "Deployment is not available on this server. Run this command on your machine:" }
-            pre { "swarmctl stack deploy -c compose.yaml NAME" }
-        }
     }
 }
 

@@ -3,10 +3,11 @@
 mod auth;
 mod budget;
 pub mod challenge;
-pub mod deploy;
+mod deploy;
 mod error;
 mod login;
 mod objects;
+mod stacks;
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,7 +34,6 @@ use swarm_client::Connection;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::challenge::{Authenticator, Challenges};
-use self::deploy::{Deployer, Deployment};
 use self::error::HttpError;
 use crate::action::{ServiceAction, set_availability};
 use crate::asset::ASSETS;
@@ -41,10 +41,11 @@ use crate::cache::ClusterCache;
 use crate::live::LiveViews;
 use crate::page::{self, Layout};
 use crate::session::{MAX_PERMITS_PER_USER, Permits, Sessions, User};
+use crate::stack::deployer::Deployer;
 use crate::terminal::{self, ContainerRef};
 use crate::view::View;
 use crate::view::format::fill_times;
-use crate::{logs, panel, revisions};
+use crate::{logs, panel};
 
 /// Idle timeout for a connection. Browsers reconnect for their next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -67,8 +68,8 @@ pub struct ServerConfig {
     /// Allowed `Host` header values (`HOST:PORT`), to prevent DNS rebinding. With an `authenticator`, the certificate's
     /// names apply instead.
     pub allowed_hosts: Vec<String>,
-    /// Stack deployer, if deployment is enabled.
-    pub deployer: Option<Arc<dyn Deployer>>,
+    /// Deploys the files of the Compose editor.
+    pub deployer: Deployer,
     /// Authenticator for cluster clients, if the UI is served over TLS.
     pub authenticator: Option<Arc<dyn Authenticator>>,
 }
@@ -87,7 +88,7 @@ struct Inner {
     /// is upgraded to a terminal.
     terminal_permits: Permits,
     allowed_hosts: Vec<String>,
-    deployer: Option<Arc<dyn Deployer>>,
+    deployer: Deployer,
     authenticator: Option<Arc<dyn Authenticator>>,
     /// Name of the session cookie. Randomized, because browsers share cookies among all ports of a host.
     cookie_name: String,
@@ -164,9 +165,9 @@ impl Server {
             .route("/service/{name}", get(view_page))
             .route("/node/{id}", get(view_page))
             .route("/task/{id}", get(view_page))
-            .route("/stack/{name}", get(stack_page))
+            .route("/stack/{name}", get(view_page))
+            .merge(stacks::routes())
             .route("/usage", get(usage_page))
-            .route("/deploy", get(deploy_page).post(deploy_stack))
             .route("/live", get(live_events))
             .route("/log", get(log_events))
             .route("/terminal/{task}", get(open_terminal))
@@ -175,7 +176,6 @@ impl Server {
             .route("/panel/audit", get(panel_audit))
             .route("/panel/usage", get(panel_usage))
             .route("/panel/versions/{name}", get(panel_versions))
-            .route("/panel/revisions/{name}", get(panel_revisions))
             .route("/panel/settings/{name}", get(panel_settings))
             .route("/login", get(login::with_token).post(login::with_signature))
             .route("/login/challenge", get(login::challenge))
@@ -223,7 +223,7 @@ async fn view_page(
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
         View::Service(_) => (&["logs.js", "charts.js"], &["objects.css"]),
         View::Node(_) => (&["charts.js"], &[]),
-        View::Nodes => (&[], &[]),
+        View::Stack(_) | View::Nodes => (&[], &[]),
         View::Volumes => (&["objects.js"], &["objects.css"]),
         View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
     };
@@ -239,36 +239,6 @@ async fn usage_page(
     let layout =
         Layout { title: "Usage", path: "/usage", scripts: &["charts.js"], ..Layout::default() };
     server.render_page(layout, &user, &headers, &page::usage_page())
-}
-
-async fn stack_page(
-    State(server): State<Server>,
-    Extension(user): Extension<User>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, HttpError> {
-    // The name becomes part of the URL that the page loads.
-    swarm_api::name::validate_service(&name).map_err(|_| HttpError::not_found())?;
-    let layout = Layout { title: &name, path: "/services", ..Layout::default() };
-    Ok(server.render_page(layout, &user, &headers, &revisions::page(&name)))
-}
-
-async fn deploy_page(
-    State(server): State<Server>,
-    Extension(user): Extension<User>,
-    headers: HeaderMap,
-) -> Response {
-    let layout =
-        Layout { title: "Deploy", path: "/deploy", scripts: &["deploy.js"], ..Layout::default() };
-    server.render_page(layout, &user, &headers, &page::deploy_page(server.0.deployer.is_some()))
-}
-
-async fn deploy_stack(
-    State(server): State<Server>,
-    Form(deployment): Form<Deployment>,
-) -> Result<String, HttpError> {
-    let deploy = server.0.deployer.as_ref().ok_or_else(HttpError::not_found)?;
-    deploy.deploy(deployment).await.map_err(HttpError::invalid)
 }
 
 #[derive(Deserialize)]
@@ -420,13 +390,6 @@ async fn panel_versions(
 ) -> Result<Html<String>, HttpError> {
     let client = user.connection.client();
     Ok(fragment_response(panel::versions(&client, name, &user.permissions).await?))
-}
-
-async fn panel_revisions(
-    Extension(user): Extension<User>,
-    Path(name): Path<String>,
-) -> Result<Html<String>, HttpError> {
-    Ok(fragment_response(revisions::panel(&user.connection.client(), name).await?))
 }
 
 async fn panel_settings(

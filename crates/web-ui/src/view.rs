@@ -9,6 +9,7 @@ mod node_details;
 mod nodes;
 mod service_details;
 mod services;
+mod stack_details;
 mod task_details;
 pub mod volumes;
 
@@ -23,6 +24,7 @@ pub enum View {
     Services,
     Nodes,
     Volumes,
+    Stack(String),
     /// Identified by name, so that the page keeps working if the service is recreated.
     Service(String),
     /// Identified by ID, because hostnames are not unique.
@@ -41,6 +43,7 @@ impl View {
             ("nodes", None) => Self::Nodes,
             ("volumes", None) => Self::Volumes,
             ("events", None) => Self::Events,
+            ("stack", Some(name)) if is_path_segment(name) => Self::Stack(name.to_owned()),
             ("service", Some(name)) => Self::Service(name.to_owned()),
             ("node", Some(id)) => Self::Node(id.to_owned()),
             ("task", Some(id)) => Self::Task(id.to_owned()),
@@ -57,6 +60,7 @@ impl View {
             Self::Nodes => "/nodes".to_owned(),
             Self::Volumes => "/volumes".to_owned(),
             Self::Events => "/events".to_owned(),
+            Self::Stack(name) => format!("/stack/{name}"),
             Self::Service(name) => format!("/service/{name}"),
             Self::Node(id) => format!("/node/{id}"),
             Self::Task(id) => format!("/task/{id}"),
@@ -65,7 +69,7 @@ impl View {
 
     /// Returns whether the content depends on the user's permissions. Other views are rendered once, as for a viewer.
     pub fn has_controls(&self) -> bool {
-        !matches!(self, Self::Map | Self::Services | Self::Nodes | Self::Events)
+        !matches!(self, Self::Map | Self::Services | Self::Stack(_) | Self::Nodes | Self::Events)
     }
 
     /// Renders the view for `cluster`, with the controls that `permissions` allow.
@@ -75,6 +79,7 @@ impl View {
             Self::Services => services::render(cluster),
             Self::Nodes => nodes::render(cluster),
             Self::Volumes => volumes::render(cluster),
+            Self::Stack(name) => stack_details::render(cluster, name),
             Self::Service(name) => service_details::render(cluster, name, permissions),
             Self::Node(id) => node_details::render(cluster, id, permissions),
             Self::Task(id) => task_details::render(cluster, id),
@@ -90,13 +95,19 @@ impl View {
             Self::Nodes => "Nodes".to_owned(),
             Self::Volumes => "Volumes".to_owned(),
             Self::Events => "Events".to_owned(),
-            Self::Service(name) => name.clone(),
+            Self::Stack(name) | Self::Service(name) => name.clone(),
             Self::Node(id) => cluster.hostname(id).to_owned(),
             Self::Task(id) => {
                 cluster.tasks.get(id).map_or(id.clone(), |task| cluster.task_name(task))
             }
         }
     }
+}
+
+/// Returns whether `name` can be part of the URLs that a page requests. A page would otherwise send its key to another route.
+pub fn is_path_segment(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
 }
 
 #[cfg(test)]

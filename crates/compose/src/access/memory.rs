@@ -52,3 +52,30 @@ impl FileAccess for MemoryFiles {
         Err(io::Error::new(io::ErrorKind::PermissionDenied, UNAVAILABLE))
     }
 }
+
+/// The files in the editor of the web UI. See [`FileAccess::is_partial`].
+#[derive(Debug, Clone)]
+pub struct PartialFiles(pub MemoryFiles);
+
+impl FileAccess for PartialFiles {
+    fn read(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
+        if self.exists(path) {
+            return self.0.read(path, max_bytes);
+        }
+        let message = "only Compose files are stored with a stack: add this file in the editor as \
+                       a referenced file, or deploy with swarmctl";
+        Err(io::Error::new(io::ErrorKind::NotFound, message))
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        self.0.exists(path)
+    }
+
+    fn host_path(&self, path: &Path) -> io::Result<PathBuf> {
+        self.0.host_path(path)
+    }
+
+    fn is_partial(&self) -> bool {
+        true
+    }
+}

@@ -68,6 +68,9 @@ impl<'a> Converter<'a> {
         is_inline: bool,
     ) -> Option<(PathBuf, PathBuf)> {
         let access = &self.context.access;
+        if access.is_partial() {
+            return Some((context.to_owned(), dockerfile.to_owned()));
+        }
         let required_path = if is_inline { context } else { dockerfile };
         let located = access.host_path(context).and_then(|context| match is_inline {
             true => Ok((context.join(DEFAULT_DOCKERFILE), context)),

@@ -40,7 +40,7 @@ impl<'a> Converter<'a> {
             .into_iter()
             .map(|(key, meta, data, template_driver)| {
                 let annotations = Some(meta.annotations());
-                let view = self.top_level_object(SECRET.section, &key).filter(|_| !meta.external);
+                let view = self.top_level_object(SECRET.section, &key).filter(|_| !data.is_empty());
                 let sops = view.and_then(|view| self.sops_source(&view, &data));
                 let spec = SecretSpec { annotations, data, template_driver, sops };
                 StackSecret { key, name: meta.name, external: meta.external, spec }
@@ -102,9 +102,26 @@ impl<'a> Converter<'a> {
             self.report_error(entry, view, message);
             return Vec::new();
         };
+        if let Some(missing) = view.get(source).filter(|view| self.is_omitted(source, view)) {
+            let name = missing.str().unwrap_or_default();
+            let message = format!("{name} was not provided, so the current data is kept");
+            self.report.warn(&missing.node.position, &missing.path, message);
+            return Vec::new();
+        }
         let read = |source_view: &View<'a>| self.read_data(kind, source, source_view);
         let data = view.get(source).map(|view| read(&view));
         data.and_then(|data| self.report.ok_or_record(data)).unwrap_or_default()
+    }
+
+    /// Returns whether the file or variable that `view` names is missing from a partial project.
+    fn is_omitted(&self, source: &str, view: &View<'a>) -> bool {
+        let Ok(name) = view.str() else { return false };
+        self.context.access.is_partial()
+            && match source {
+                "file" => !self.context.access.exists(&self.context.resolve_path(name)),
+                "environment" => self.context.variable(name, &view.node.position).is_none(),
+                _ => false,
+            }
     }
 
     fn read_data(

@@ -26,8 +26,7 @@ impl<'a> Converter<'a> {
         let file = view.get("file").and_then(|file| file.str().ok());
         let is_detected = file.is_some() && sops::is_encrypted(data);
         if !explicit.unwrap_or(is_detected) {
-            // Missing data has already been reported.
-            if let Some(key) = view.get("x-sops-extract").filter(|_| !data.is_empty()) {
+            if let Some(key) = view.get("x-sops-extract") {
                 self.report.errors.push(key.error("requires a file that is encrypted with SOPS"));
             }
             return None;

@@ -116,3 +116,27 @@ fn checkout_can_use_its_own_files_and_links() {
     assert_eq!(stack.services[0].build.as_ref().unwrap().context, dir.path("repo/app"));
     assert_eq!(stack.configs[0].spec.data, b"services: {}\n");
 }
+
+#[test]
+fn partial_project_omits_missing_data_and_rejects_unset_variables() {
+    let load_partial = |text: &str| {
+        let files =
+            PartialFiles([("compose.yaml", text), ("present", "data")].into_iter().collect());
+        crate::load(&LoadOptions { name: Some("shop".into()), ..LoadOptions::new(files) })
+    };
+    let stack = load_partial(
+        "services: {web: {build: .}}\n\
+         secrets: {a: {file: absent, x-sops: true}, b: {environment: B}, c: {file: present}}",
+    );
+    let stack = stack.unwrap();
+    let data: Vec<&[u8]> = stack.secrets.iter().map(|secret| &secret.spec.data[..]).collect();
+    assert_eq!(data, ["", "", "data"].map(str::as_bytes));
+    assert!(stack.services[0].build.is_some() && stack.secrets[0].spec.sops.is_none());
+    for (service, expected) in [
+        ("{image: 'i:${TAG}'}", "compose.yaml:2:16: variable TAG is not set"),
+        ("{image: 'i:${TAG:-1}', env_file: a.env}", "add this file in the editor"),
+    ] {
+        let error = load_partial(&format!("services:\n  web: {service}")).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}

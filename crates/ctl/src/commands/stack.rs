@@ -1,6 +1,6 @@
 //! `swarmctl stack`: manages stacks. A stack is the set of services, networks, secrets and configs with its namespace label.
 
-pub(super) mod change;
+mod change;
 mod config;
 pub(super) mod convert;
 mod deploy;

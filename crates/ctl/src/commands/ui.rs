@@ -2,8 +2,6 @@
 //!
 //! The UI uses the same daemon connection as other commands, so it works wherever they do and has the same permissions.
 
-mod deploy;
-
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::process::Stdio;
@@ -21,10 +19,12 @@ use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use self::deploy::StackDeployer;
 use crate::client::target::DaemonTarget;
 use crate::client::{Client, call};
+use crate::commands::stack::convert::converter;
+use crate::frontend::Terminal;
 use crate::output;
+use crate::output::json_progress::ProgressOutput;
 
 /// Loopback only, so that other machines cannot connect.
 const LISTEN_ADDR: &str = "127.0.0.1";
@@ -56,11 +56,11 @@ impl UiFlags {
         let port = listener.local_addr()?.port();
         let allowed_hosts =
             [LISTEN_ADDR, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
-        let deploy: Arc<dyn Deployer> = Arc::new(StackDeployer { target: target.clone() });
+        let frontend = Arc::new(Terminal::new(ProgressOutput::Quiet));
         let server = Server::new(ServerConfig {
             connection: daemon.clone(),
             allowed_hosts,
-            deployer: Some(deploy),
+            deployer: Deployer { converter: converter()?, frontend },
             authenticator: None,
         });
         let user = match caller {

@@ -9,24 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_client::{Client, Connection};
-use swarm_web_ui::{BusyFlag, Deployer, Deployment, Server, ServerConfig, User};
+use swarm_stack_source::Converter;
+use swarm_web_ui::{BusyFlag, Deployer, Server, ServerConfig, User};
 use tokio::net::TcpListener;
 
 use fake_cluster::FakeCluster;
 
 const PORT: u16 = 8999;
 const STEP_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A deployer that only reports the size of the Compose file.
-struct FakeDeployer;
-
-impl Deployer for FakeDeployer {
-    fn deploy(&self, deployment: Deployment) -> swarm_web_ui::DeployFuture {
-        let lines = deployment.file.lines().count();
-        let message = format!("{lines} lines would be deployed as {}", deployment.stack);
-        Box::pin(async { Ok(message) })
-    }
-}
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -45,7 +35,7 @@ async fn main() {
     let server = Server::new(ServerConfig {
         connection: connection.clone(),
         allowed_hosts,
-        deployer: Some(Arc::new(FakeDeployer)),
+        deployer: Deployer::new(Converter::new("swarmctl".into(), &["stack", "convert"])),
         authenticator: None,
     });
     let listener = TcpListener::bind(("127.0.0.1", PORT)).await.expect("failed to bind port");

@@ -104,8 +104,8 @@ fn key_from_query(query: Option<&str>) -> Option<&str> {
 fn allows_cookie_only(path: &str) -> bool {
     View::from_path(path).is_some()
         || super::objects::is_page(path)
-        || path.starts_with("/stack/")
-        || ["/usage", "/deploy", "/live"].contains(&path)
+        || super::stacks::is_page(path)
+        || ["/usage", "/live"].contains(&path)
 }
 
 /// Returns the value of a cookie.

@@ -1,34 +1,56 @@
-//! Stack deployment. The hosting process provides the implementation, which is shared with `swarmctl stack deploy`.
+//! Handlers of the Compose editor.
 
-use std::pin::Pin;
+use axum::extract::{Extension, Form, State};
+use axum::http::StatusCode;
+use axum::response::Html;
 
-use serde::Deserialize;
+use super::Server;
+use super::error::HttpError;
+use crate::session::User;
+use crate::stack::deployer::DraftError;
+use crate::stack::draft::Draft;
+use crate::stack::with_warnings;
 
-/// A stack deployment request.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Deployment {
-    pub stack: String,
-    /// Contents of the Compose file.
-    pub file: String,
-    /// Whether to remove the stack's services that are not defined in the file.
-    #[serde(default)]
-    pub prune: bool,
-    /// `deploy` to apply the changes; any other value requests a dry run.
-    pub step: String,
+/// `POST /stacks/preview`
+pub(super) async fn preview(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Form(fields): Form<Vec<(String, String)>>,
+) -> Result<Html<String>, HttpError> {
+    let (client, draft) = (user.connection.client(), parse(&user, &fields)?);
+    Ok(Html(server.0.deployer.preview(&client, &draft).await?.into_string()))
 }
 
-impl Deployment {
-    /// Returns whether this is a dry run.
-    pub fn is_dry_run(&self) -> bool {
-        self.step != "deploy"
+/// `POST /stacks/deploy`
+pub(super) async fn apply(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Form(fields): Form<Vec<(String, String)>>,
+) -> Result<String, HttpError> {
+    let (client, draft) = (user.connection.client(), parse(&user, &fields)?);
+    let result = server.0.deployer.apply(&client, &draft).await?;
+    let message = format!("Deployed revision {} of {}", result.revision, draft.stack());
+    Ok(with_warnings(message, &result.warnings))
+}
+
+/// Parses the form. A conversion can be expensive, so users that the managers would deny cannot start one.
+fn parse(user: &User, fields: &[(String, String)]) -> Result<Draft, HttpError> {
+    let draft = Draft::parse(fields).map_err(HttpError::invalid)?;
+    if user.permissions.may_change(draft.stack()) {
+        return Ok(draft);
     }
+    let (stack, role) = (draft.stack(), user.permissions.describe());
+    Err(HttpError(
+        StatusCode::FORBIDDEN,
+        format!("your role ({role}) may not change stack {stack}"),
+    ))
 }
 
-/// Future that resolves to a description of the applied or planned changes, or to an error message.
-pub type DeployFuture = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
-
-/// Deploys stacks.
-pub trait Deployer: Send + Sync {
-    /// Deploys a stack or performs a dry run.
-    fn deploy(&self, deployment: Deployment) -> DeployFuture;
+impl From<DraftError> for HttpError {
+    fn from(error: DraftError) -> Self {
+        match error {
+            DraftError::Call(error) => error.into(),
+            other => Self::invalid(other.to_string()),
+        }
+    }
 }

@@ -7,6 +7,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use super::challenge::Proof;
 use super::*;
 
+fn deployer() -> Deployer {
+    Deployer::new(swarm_stack_source::Converter::new("/nonexistent".into(), &[]))
+}
+
 /// Creates a server with unreachable managers, and a user for it.
 fn test_server() -> (Server, User) {
     let connection = Connection::new(Arc::new(|| Client::new("/nonexistent".into())));
@@ -14,7 +18,7 @@ fn test_server() -> (Server, User) {
     let server = Server::new(ServerConfig {
         connection: connection.clone(),
         allowed_hosts,
-        deployer: None,
+        deployer: deployer(),
         authenticator: None,
     });
     (server, User::new("ann".into(), connection))
@@ -50,13 +54,13 @@ async fn requires_session_and_same_origin() {
         |origin: &str| format!("{base}Origin: http://{origin}\r\nX-Swarm-Page: {key}\r\n");
     let upgrade = format!("{base}Connection: Upgrade\r\nUpgrade: websocket\r\n");
     for (method, path, headers, expected) in [
-        ("GET", "/deploy", base.clone(), "200"),
-        ("GET", "/deploy", "Host: 127.0.0.1:1\r\n".to_owned(), "401"),
-        ("GET", "/deploy", base.replace("127.0.0.1", "evil.example"), "421"),
+        ("GET", "/stacks/deploy", base.clone(), "200"),
+        ("GET", "/stacks/deploy", "Host: 127.0.0.1:1\r\n".to_owned(), "401"),
+        ("GET", "/stacks/deploy", base.replace("127.0.0.1", "evil.example"), "421"),
         ("POST", "/missing", with_origin("127.0.0.1:1"), "404"),
         ("POST", "/missing", with_origin("evil.example"), "403"),
         ("POST", "/missing", base.clone(), "403"),
-        ("POST", "/deploy", with_origin("127.0.0.1:1").replace(key, "1"), "403"),
+        ("POST", "/stacks/deploy", with_origin("127.0.0.1:1").replace(key, "1"), "403"),
         ("GET", "/terminal/x", upgrade, "403"),
     ] {
         let response = send_request(&server, method, path, &headers).await;
@@ -73,9 +77,12 @@ async fn cookie_without_page_key_grants_read_only_access() {
     let base = format!("Host: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\n{cookie}");
     let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n";
     for (method, path, extra, is_denied) in [
-        ("GET", "/deploy", "", false),
+        ("GET", "/stacks/deploy", "", false),
         ("GET", "/stack/shop", "", false),
-        ("GET", "/panel/revisions/shop", "", true),
+        ("GET", "/stack/shop/source", "", false),
+        ("GET", "/panel/stack/shop/source", "", true),
+        ("GET", "/panel/stacks", "", true),
+        ("POST", "/stack/shop/remove", "X-Swarm-Page: 1\r\n", true),
         ("GET", "/panel/audit", "", true),
         ("GET", "/panel/settings/web", "", true),
         ("GET", "/log?service=web", "", true),
@@ -157,7 +164,7 @@ async fn logout_invalidates_session_and_closes_streams() {
         server.0.cookie_name, session.cookie, session.page_key
     );
     assert_eq!(status(&send_request(&server, "POST", "/logout", &headers).await), "200");
-    assert_eq!(status(&send_request(&server, "GET", "/deploy", &headers).await), "401");
+    assert_eq!(status(&send_request(&server, "GET", "/stacks/deploy", &headers).await), "401");
     tokio::time::timeout(Duration::from_secs(5), streaming_user.wait_revoked()).await.unwrap();
 }
 
@@ -181,7 +188,7 @@ async fn rejects_replayed_login_and_foreign_host() {
     let server = Server::new(ServerConfig {
         connection,
         allowed_hosts: Vec::new(),
-        deployer: None,
+        deployer: deployer(),
         authenticator: Some(authenticator),
     });
     let response = send_request(&server, "GET", "/login/challenge", "Host: [::1]:8443\r\n").await;

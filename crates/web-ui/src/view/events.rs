@@ -44,6 +44,11 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     };
     let lines: Vec<Markup> = events.iter().map(line).collect();
     let mut content = PageContent::new("events");
+    if lines.is_empty() {
+        let text = "Changes to tasks, services, nodes and volumes appear here.";
+        let empty = html! { div.empty #no-events { h2 { "No events yet" } span { (text) } } };
+        return content.with("no-events", empty);
+    }
     content.add_list("list", html! { div #list { @for line in &lines { (line) } } }, &lines);
     content
 }

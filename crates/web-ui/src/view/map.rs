@@ -52,6 +52,9 @@ pub fn render(cluster: &ClusterState) -> PageContent {
         let id = format!("node-{}", node.id);
         content.add_list(id, node_column(cluster, node, &blocks), &blocks);
     }
+    if cluster.services.is_empty() && !cluster.nodes.is_empty() {
+        content.add("no-services", super::services::no_services());
+    }
     content
 }
 

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use swarm_api::StackQuotaStatus;
 use swarm_api::quota::Resource;
 use swarm_api::service_spec::Mode;
+use swarm_api::{Service, StackQuotaStatus};
 use swarm_docker_types::display::{mode, ports, without_digest};
 
 use super::PageContent;
 use super::format::{pluralize, render_block, time_element};
-use crate::cluster::ClusterState;
 use crate::cluster::service_summary::ServiceSummary;
 use crate::cluster::task_style::is_on_map;
+use crate::cluster::{ClusterState, TaskGroups};
 
 /// Maximum number of task blocks per service. Larger services show only the task count.
 const MAX_BLOCKS: usize = 24;
@@ -23,18 +23,11 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     let mut content = PageContent::new("services");
     let stacks = cluster.stacks();
     if stacks.is_empty() {
-        let hint = "swarmctl service create --name web --publish 80:80 nginx";
-        let text = "No services yet. Deploy a stack or create a service:";
-        let placeholder = html! { div.empty #no-services { p { (text) } pre { (hint) } } };
-        content.add("no-services", placeholder);
+        content.add("no-services", no_services());
     }
     for (name, services) in stacks {
         let id = format!("stack-{name}");
-        let rows = services.iter().map(|service| {
-            let tasks = tasks_by_service.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
-            service_row(cluster, &ServiceSummary::new(cluster, service, tasks))
-        });
-        let rows: Vec<Markup> = rows.collect();
+        let rows = service_rows(cluster, &services, &tasks_by_service);
         let table = html! {
             section.stack #(id) {
                 h2 {
@@ -45,13 +38,7 @@ pub fn render(cluster: &ClusterState) -> PageContent {
                         " " small { (quota_usage(quota)) }
                     }
                 }
-                table {
-                    thead { tr {
-                        th { "Service" } th.num { "Replicas" } th { "Tasks" }
-                        th { "Image" } th { "Ports" } th { "Updated" }
-                    } }
-                    tbody { @for row in &rows { (row) } }
-                }
+                (service_table(&rows))
             }
         };
         content.add_list(id, table, &rows);
@@ -59,8 +46,48 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     content
 }
 
+/// Renders the text for a cluster without services.
+pub fn no_services() -> Markup {
+    html! {
+        div.empty #no-services {
+            h2 { "No services yet" }
+            p {
+                "A service runs a number of identical containers across the nodes. Operators and \
+                 admins can deploy one as part of a " a href="/stacks" { "stack" } ", or run:"
+            }
+            pre { "swarmctl service create --name web --publish 80:80 nginx" }
+        }
+    }
+}
+
+/// Renders a row for each service.
+pub fn service_rows(
+    cluster: &ClusterState,
+    services: &[&Service],
+    tasks: &TaskGroups<'_>,
+) -> Vec<Markup> {
+    let rows = services.iter().map(|service| {
+        let tasks = tasks.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+        service_row(cluster, &ServiceSummary::new(cluster, service, tasks))
+    });
+    rows.collect()
+}
+
+/// Renders the table around [`service_rows`].
+pub fn service_table(rows: &[Markup]) -> Markup {
+    html! {
+        table {
+            thead { tr {
+                th { "Service" } th.num { "Replicas" } th { "Tasks" }
+                th { "Image" } th { "Ports" } th { "Updated" }
+            } }
+            tbody { @for row in rows { (row) } }
+        }
+    }
+}
+
 /// Formats the usage and limit of each resource.
-fn quota_usage(quota: &StackQuotaStatus) -> String {
+pub fn quota_usage(quota: &StackQuotaStatus) -> String {
     let usage = Resource::ALL
         .map(|r| format!("{} {}/{}", r.name(), r.format(quota.usage(r)), r.format(quota.limit(r))));
     format!("(quota: {})", usage.join(", "))

@@ -39,7 +39,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-plugin", PLUGIN_DEPS),
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),
-    ("swarm-web-ui", &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types"]),
+    (
+        "swarm-web-ui",
+        &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types", "swarm-stack-source"],
+    ),
     ("swarm-gitops", &["swarm-api", "swarm-client", "swarm-raft-store", "swarm-stack-source"]),
     ("swarm-manager", MANAGER_DEPS),
     ("swarm-agent", AGENT_DEPS),

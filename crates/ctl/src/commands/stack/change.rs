@@ -49,7 +49,7 @@ impl ChangeFlags {
 }
 
 /// Commits or simulates the change. Returns its description and its result.
-pub async fn submit(
+async fn submit(
     client: &Client,
     change: StackChange,
     is_dry_run: bool,

@@ -20,7 +20,7 @@ pub struct Declared<T> {
     pub location: String,
     /// Whether the data of a secret or config is only the SHA-256 digest of the actual data.
     pub is_digest: bool,
-    /// Whether a secret or config has no data, and keeps the version of the latest revision.
+    /// Whether a secret or config has no data, and keeps its current version.
     pub is_kept: bool,
 }
 

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use swarm_api::feature_gate::DATA_VERSIONS;
 use swarm_api::object::Stored;
-use swarm_api::{Config, Secret, Service, Stack};
+use swarm_api::{Config, Secret, Service, StackManifest};
 use swarm_raft_store::View;
 
 use super::declaration::Declared;
 use super::file::StackFile;
-use super::revision::latest_manifest;
+use super::query::current_manifest;
 use super::versions::{DeclaredNames, version_name};
 use super::writer::StackWriter;
 use crate::control::operator::check_readable;
@@ -43,6 +43,8 @@ pub fn apply<T: StackFile>(
     let client = writer.context.client.as_ref();
     let declared = DeclaredNames::new(declarations.iter().map(|d| d.object.name()));
     let in_stack: Vec<&T> = members(&view, writer.stack).collect();
+    let keeps_any = declarations.iter().any(|declared| declared.is_kept);
+    let current = keeps_any.then(|| current_manifest(&view, writer.stack));
     let mut selected = VersionNames::new();
     for Declared { object, external, location, is_digest, is_kept } in declarations {
         if *is_digest && phase == Phase::Upload {
@@ -63,7 +65,7 @@ pub fn apply<T: StackFile>(
         // may not use would let the caller guess it.
         let readable = versions.chain(first).filter(|file| check_readable(client, *file).is_ok());
         let matching = readable.filter(|file| match is_kept {
-            true => is_current(&view, writer.stack, *file, object),
+            true => is_current(current.as_ref(), *file, object),
             false => file.has_same_content(object, *is_digest),
         });
         let (id, name) = match matching.max_by_key(|file| file.created_index()) {
@@ -99,16 +101,15 @@ pub fn apply<T: StackFile>(
     Ok(selected)
 }
 
-/// Returns whether the latest revision uses `stored`, and containers would receive it as `declared` specifies.
-fn is_current<T: StackFile>(view: &View, stack: &str, stored: &T, declared: &T) -> bool {
-    let latest = view.by_name::<Stack>(stack).and_then(|stack| latest_manifest(view, stack));
-    latest.is_some_and(|manifest| manifest.file_ids().any(|id| id == stored.id()))
+/// Returns whether the stack uses `stored`, and containers would receive it as `declared` specifies.
+fn is_current<T: StackFile>(current: Option<&StackManifest>, stored: &T, declared: &T) -> bool {
+    current.is_some_and(|manifest| manifest.file_ids().any(|id| id == stored.id()))
         && stored.template_driver() == declared.template_driver()
 }
 
 fn no_current_version<T: Stored>(name: &str) -> ApiError {
     ApiError::Conflict(format!(
-        "the data of {} {name} is required, because the latest revision has no version with the \
+        "the data of {} {name} is required, because the stack has no current version with the \
          same template driver to keep",
         T::NOUN
     ))

@@ -2,6 +2,7 @@
 
 mod authorization;
 mod auto_update;
+mod edits;
 mod follow;
 mod revisions;
 mod uploads;

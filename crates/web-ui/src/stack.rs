@@ -1,0 +1,140 @@
+//! Stack pages. A page load carries no page key, so a page contains only the frame, and loads its data as panels. Panels
+//! are requested as the user, so the managers redact them for the user's role.
+//!
+//! - [`list`], [`summary`]: the state of all stacks and of one stack.
+//! - [`source`], [`source_diff`]: Compose files and their differences.
+//! - [`history`]: revisions and rollbacks; [`plan`]: the effect of a deployment or rollback.
+//! - [`editor`], [`draft`], [`deployer`]: editing and deploying Compose files.
+//! - [`git`], [`follow`]: the status and the settings of a followed repository.
+
+pub mod deployer;
+pub mod draft;
+pub mod editor;
+pub mod follow;
+pub mod git;
+pub mod history;
+pub mod list;
+pub mod plan;
+pub mod source;
+pub mod source_diff;
+pub mod summary;
+
+use maud::{Markup, html};
+use swarm_api::{GetStackRequest, GetStackResponse};
+use swarm_client::{CallError, Client, call};
+
+/// Interval in seconds at which pages reload the state of stacks.
+const REFRESH_SECONDS: u32 = 2;
+
+/// Tabs of a stack, as (path suffix, label).
+const TABS: [(&str, &str); 4] =
+    [("", "Services"), ("/source", "Source"), ("/history", "History"), ("/git", "Git")];
+
+/// A page below `/stack/NAME/`, and the panel that it loads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Section {
+    Source,
+    Edit,
+    History,
+    Changes,
+    Rollback,
+    Git,
+    Follow,
+}
+
+impl Section {
+    const ALL: [Self; 7] = [
+        Self::Source,
+        Self::Edit,
+        Self::History,
+        Self::Changes,
+        Self::Rollback,
+        Self::Git,
+        Self::Follow,
+    ];
+
+    /// Parses a path segment.
+    pub fn parse(segment: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|section| section.segment() == segment)
+    }
+
+    fn segment(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Edit => "edit",
+            Self::History => "history",
+            Self::Changes => "changes",
+            Self::Rollback => "rollback",
+            Self::Git => "git",
+            Self::Follow => "follow",
+        }
+    }
+
+    fn tab(self) -> &'static str {
+        match self {
+            Self::Source | Self::Edit => "/source",
+            Self::History | Self::Changes | Self::Rollback => "/history",
+            Self::Git | Self::Follow => "/git",
+        }
+    }
+
+    /// Returns whether the section only serves to change the stack.
+    pub fn is_change(self) -> bool {
+        matches!(self, Self::Edit | Self::Rollback | Self::Follow)
+    }
+
+    /// Returns the URL of the section. A `revision` of 0 selects the current state.
+    pub fn url(self, stack: &str, revision: u64) -> String {
+        let query = if revision == 0 { String::new() } else { format!("?revision={revision}") };
+        format!("/stack/{stack}/{}{query}", self.segment())
+    }
+
+    /// Renders the page.
+    pub fn page(self, stack: &str, revision: u64) -> Markup {
+        let interval = matches!(self, Self::History | Self::Git).then_some(REFRESH_SECONDS);
+        html! {
+            (header(stack, self.tab()))
+            div.stack-section data-load={ "/panel" (self.url(stack, revision)) }
+                data-interval=[interval] data-once[matches!(self, Self::Edit | Self::Follow)] {}
+        }
+    }
+}
+
+/// Renders the title, the status and the tabs of a stack. `current_tab` is the path suffix of a tab.
+pub fn header(stack: &str, current_tab: &str) -> Markup {
+    html! {
+        div.page-header {
+            h1 { a.parent href="/stacks" { "Stacks" } " " (stack) }
+            div.stack-status data-load={ "/panel/status/" (stack) }
+                data-interval=(REFRESH_SECONDS) {}
+        }
+        nav.tabs aria-label="Stack" {
+            @for (suffix, label) in TABS {
+                a href={ "/stack/" (stack) (suffix) }
+                    aria-current=[(suffix == current_tab).then_some("page")] { (label) }
+            }
+        }
+    }
+}
+
+/// Returns a stack at `revision`, or its current state if that is 0.
+pub async fn get(
+    client: &Client,
+    name: &str,
+    revision: u64,
+) -> Result<GetStackResponse, CallError> {
+    call!(client, get_stack, GetStackRequest { stack: name.to_owned(), revision })
+}
+
+/// Returns the number of the latest revision, or 0 if there is none.
+pub fn latest_revision(stack: &GetStackResponse) -> u64 {
+    stack.revisions.last().map_or(0, |revision| revision.number)
+}
+
+/// Appends the managers' warnings to a status message.
+pub fn with_warnings(message: String, warnings: &[String]) -> String {
+    warnings.iter().fold(message, |text, warning| format!("{text}; {warning}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,134 @@
+//! The editor for the Compose files of a stack. [`super::draft`] parses the submitted form.
+
+use maud::{Markup, html};
+use swarm_api::{ComposeFile, GetStackResponse};
+
+use super::draft::{DEFAULT_NAME, editable_files};
+use super::latest_revision;
+use super::source::missing_reason;
+use crate::permissions::Permissions;
+
+const PLACEHOLDER: &str = "services:\n  web:\n    image: nginx\n    ports: [\"80:80\"]";
+
+/// Renders the editor for an existing stack.
+pub fn for_stack(name: &str, stack: &GetStackResponse, permissions: &Permissions) -> Markup {
+    html! {
+        @if stack.follow.is_some() {
+            p.notice.warning {
+                "This stack follows a Git repository. The next sync replaces changes made here."
+            }
+        }
+        @if stack.sources.is_empty() {
+            p.notice { (missing_reason(stack, 0)) " Paste or upload the files to deploy." }
+        }
+        (form(name, stack, permissions))
+    }
+}
+
+/// Renders the form with the files of the latest revision of `current`. If `stack` is empty, the form asks for a name.
+pub fn form(stack: &str, current: &GetStackResponse, permissions: &Permissions) -> Markup {
+    let mut files = editable_files(&current.sources);
+    if files.is_empty() {
+        files.push(ComposeFile { name: DEFAULT_NAME.into(), ..ComposeFile::default() });
+    }
+    let template = ComposeFile { referenced: true, ..ComposeFile::default() };
+    html! {
+        form #editor method="post" action="/stacks/preview" {
+            input type="hidden" name="revision" value=(latest_revision(current));
+            div #edit-step {
+                @if stack.is_empty() { div.fields.name-field { (name_field("", permissions)) } }
+                @else { (name_field(stack, permissions)) }
+                div {
+                    div #files { @for file in &files { (file_editor(file)) } }
+                    div.actions {
+                        button #add-button type="button" { "Add a file" }
+                        button #upload-button type="button" { "Upload files" }
+                        input #upload type="file" multiple hidden;
+                    }
+                }
+                div.fields { (options(&current.profiles)) }
+                div.decision {
+                    div.notice.danger role="alert" tabindex="0" hidden {}
+                    div.actions { button.primary type="submit" { "Preview changes" } }
+                }
+            }
+            div #preview-step hidden {
+                h2 tabindex="-1" { "Review the changes" }
+                div #preview {}
+                div.actions.decision {
+                    button.primary #deploy-button type="button" { "Deploy" }
+                    button #back-button type="button" { "Back to the editor" }
+                }
+            }
+            template #file-template { (file_editor(&template)) }
+        }
+    }
+}
+
+fn file_editor(file: &ComposeFile) -> Markup {
+    html! {
+        div.file {
+            div.file-header {
+                input name="name" value=(file.name) required aria-label="File name"
+                    placeholder="File name" autocomplete="off" spellcheck="false";
+                select name="kind" aria-label="Use of the file" {
+                    option value="compose" { "Compose file" }
+                    option value="referenced" selected[file.referenced] { "Referenced file" }
+                }
+                button.remove-file type="button" { "Remove file" }
+            }
+            div.code {
+                div.gutter aria-hidden="true" {}
+                // HTML parsers drop the first newline of a text area.
+                textarea name="text" wrap="off" spellcheck="false" autocapitalize="off"
+                    aria-label={ "Contents of " (file.name) }
+                    placeholder=[(!file.referenced).then_some(PLACEHOLDER)] { "\n" (file.text) }
+            }
+        }
+    }
+}
+
+fn options(profiles: &[String]) -> Markup {
+    html! {
+        label {
+            "Variables"
+            textarea name="variables" rows="4" spellcheck="false" placeholder="NAME=VALUE" {}
+            small { "One per line. Values are not saved, because they can be secret." }
+        }
+        label {
+            "Profiles"
+            input name="profiles" value=(profiles.join(", ")) autocomplete="off" spellcheck="false";
+            small { "Separated by commas." }
+        }
+        label.option {
+            input type="checkbox" name="prune" checked; "Remove services that are not defined"
+        }
+        label.option {
+            input type="checkbox" name="update_images"; "Update images whose tags have moved"
+        }
+        p.hint {
+            "Compose files are merged in order. Referenced files are those that a Compose file \
+             names, for example in " code { "include" } " or " code { "env_file" } "."
+        }
+        p.hint {
+            "A secret or config whose file is not in the editor keeps its current data, and a \
+             service with " code { "build" } " keeps its current image."
+        }
+    }
+}
+
+/// Renders the field for the stack name, which is fixed unless `stack` is empty. Offers only the stacks of the user.
+pub fn name_field(stack: &str, permissions: &Permissions) -> Markup {
+    html! {
+        @if !stack.is_empty() {
+            input type="hidden" name="stack" value=(stack);
+        } @else if permissions.may_change("") {
+            label { "Stack name" input name="stack" required autocomplete="off" spellcheck="false"; }
+        } @else {
+            label {
+                "Stack name"
+                select name="stack" { @for name in permissions.stacks() { option { (name) } } }
+            }
+        }
+    }
+}

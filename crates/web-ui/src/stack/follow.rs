@@ -1,0 +1,122 @@
+//! The form with which a stack starts to follow a repository, or changes its settings.
+
+use maud::{Markup, html};
+use swarm_api::gitops::DEFAULT_INTERVAL;
+use swarm_api::{FollowSpec, FollowStackRequest, GrantKind, duration, time};
+
+use super::draft::parse_variables;
+use super::editor::name_field;
+use crate::permissions::Permissions;
+
+/// Renders the form with the values of `spec`. If `stack` is empty, the form asks for a name.
+pub fn form(stack: &str, spec: &FollowSpec, permissions: &Permissions) -> Markup {
+    let interval = duration::format(spec.poll_interval());
+    let is_new = spec.url.is_empty();
+    html! {
+        form.fields #follow method="post" action="/stacks/follow" {
+            (name_field(stack, permissions))
+            label {
+                "Repository URL"
+                input name="url" value=(spec.url) required spellcheck="false"
+                    placeholder="https://example.com/team/shop.git";
+            }
+            (input("ref", "Branch, tag or commit", &spec.git_ref, "If empty, the default branch."))
+            (lines("paths", "Compose files", &spec.paths.join("\n"), PATHS_HINT))
+            (input("credentials", "Credentials secret", &spec.credentials_secret, CREDENTIALS_HINT))
+            (input("interval", "Poll interval", &interval, "For example 30s or 5m."))
+            (checkbox("prune", "on", "Remove services that a commit does not define", spec.prune))
+            (checkbox("repair", "on", "Repair drift by deploying the commit again", spec.repair_drift))
+            details open[!is_new] {
+                summary { "More options" }
+                div.fields { (more_options(spec, permissions)) }
+            }
+            p.notice.danger role="alert" hidden {}
+            div.actions {
+                button.primary type="submit" { @if is_new { "Follow" } @else { "Save and sync" } }
+            }
+            p.hint { "The latest commit is deployed immediately, and replaces the stack's services." }
+        }
+    }
+}
+
+const PATHS_HINT: &str = "One path per line. If empty, compose.yaml or another default name.";
+const CREDENTIALS_HINT: &str =
+    "For a private repository: the name of a secret with a token, USER:PASSWORD or an SSH key.";
+
+fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Markup {
+    let variables: Vec<String> =
+        spec.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let webhook_hint = "The name of the secret that signs push events. If empty, only polls.";
+    let images_hint = "Restricted repositories that the stack may use, one pattern per line.";
+    html! {
+        (lines("variables", "Variables", &variables.join("\n"), "One NAME=VALUE per line."))
+        (lines("profiles", "Profiles", &spec.profiles.join("\n"), "One per line."))
+        (input("webhook", "Webhook secret", &spec.webhook_secret, webhook_hint))
+        (lines("known_hosts", "SSH host keys", &spec.known_hosts, "The output of ssh-keyscan."))
+        (lines("ca", "CA certificates", &spec.ca_pem, "For HTTPS with a private CA, in PEM format."))
+        (lines("images", "Additional images", &spec.images.join("\n"), images_hint))
+        @if permissions.is_admin() {
+            fieldset {
+                legend { "Grants: settings that the repository may use, unlike an operator" }
+                @for kind in GrantKind::ALL {
+                    (checkbox("grant", kind.as_str(), kind.as_str(), spec.grants().any(|k| k == kind)))
+                }
+            }
+        } @else if !spec.grants.is_empty() {
+            p.notice.warning { "Saving removes the grants that an admin has given to the repository." }
+        }
+    }
+}
+
+fn input(name: &str, label: &str, value: &str, hint: &str) -> Markup {
+    html! { label { (label) input name=(name) value=(value) spellcheck="false"; small { (hint) } } }
+}
+
+fn lines(name: &str, label: &str, value: &str, hint: &str) -> Markup {
+    html! {
+        label {
+            (label) textarea name=(name) rows="2" spellcheck="false" { (value) } small { (hint) }
+        }
+    }
+}
+
+fn checkbox(name: &str, value: &str, label: &str, is_checked: bool) -> Markup {
+    html! {
+        label.option { input type="checkbox" name=(name) value=(value) checked[is_checked]; (label) }
+    }
+}
+
+/// Converts the submitted fields. The managers validate the result.
+pub fn parse(fields: &[(String, String)]) -> Result<FollowStackRequest, String> {
+    let text = |name: &str| {
+        fields.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.trim()).to_owned()
+    };
+    let list = |name: &str| -> Vec<String> {
+        text(name).lines().map(str::trim).filter(|line| !line.is_empty()).map(Into::into).collect()
+    };
+    let interval = match text("interval").as_str() {
+        "" => DEFAULT_INTERVAL,
+        value => duration::parse(value).map_err(|error| format!("poll interval: {error}"))?,
+    };
+    let grants = fields.iter().filter(|(key, _)| key == "grant").map(|(_, name)| {
+        let kind = GrantKind::ALL.into_iter().find(|kind| kind.as_str() == name);
+        kind.map(i32::from).ok_or_else(|| format!("unknown grant {name:?}"))
+    });
+    let spec = FollowSpec {
+        url: text("url"),
+        git_ref: text("ref"),
+        paths: list("paths"),
+        interval: Some(time::to_proto(interval)),
+        profiles: list("profiles"),
+        env: parse_variables(&text("variables"))?,
+        credentials_secret: text("credentials"),
+        known_hosts: text("known_hosts").replace('\r', ""),
+        ca_pem: text("ca").replace('\r', ""),
+        webhook_secret: text("webhook"),
+        repair_drift: !text("repair").is_empty(),
+        prune: !text("prune").is_empty(),
+        grants: grants.collect::<Result<_, _>>()?,
+        images: list("images"),
+    };
+    Ok(FollowStackRequest { stack: text("stack"), spec: Some(spec) })
+}

@@ -1,0 +1,100 @@
+//! The effect of a deployment or rollback on objects and tasks.
+
+use maud::{Markup, html};
+use swarm_api::natural_sort::natural_cmp;
+use swarm_api::{ChangeAction, ObjectChange, SimulateChangeResponse, SimulatedSlot};
+
+use crate::view::format::pluralize;
+
+/// Maximum number of tasks to list.
+const MAX_SLOTS: usize = 200;
+
+/// Renders the result of a dry run, followed by the differences of the Compose files.
+pub fn render(response: &SimulateChangeResponse, source_diff: &Markup) -> Markup {
+    let (changes, warnings) = match &response.stack {
+        Some(result) => (result.changes.as_slice(), result.warnings.as_slice()),
+        None => (&[][..], &[][..]),
+    };
+    html! {
+        @for warning in warnings { p.notice.warning { (warning) } }
+        (comparison(changes, source_diff))
+        section.panel { h2 { "Tasks" } (tasks(response)) }
+    }
+}
+
+/// Renders the differences of the Compose files and of the objects.
+pub fn comparison(changes: &[ObjectChange], source_diff: &Markup) -> Markup {
+    html! {
+        div.comparison {
+            section.panel { h2 { "Compose files" } (source_diff) }
+            section.panel { h2 { "Objects" } (object_changes(changes)) }
+        }
+    }
+}
+
+/// Renders the changed objects with their changed fields.
+pub fn object_changes(changes: &[ObjectChange]) -> Markup {
+    html! {
+        @if changes.is_empty() { p.muted { "No object differs." } }
+        @for change in changes { (object_change(change)) }
+    }
+}
+
+fn object_change(change: &ObjectChange) -> Markup {
+    let (class, action) = match change.action() {
+        ChangeAction::Created => ("success", "create"),
+        ChangeAction::Updated => ("info", "update"),
+        ChangeAction::Removed => ("danger", "remove"),
+    };
+    html! {
+        div.object-change {
+            p { span.badge.(class) { (action) } " " (change.noun()) " " b { (change.name) } }
+            @if !change.fields.is_empty() { dl { @for field in &change.fields {
+                dt { (field.path) }
+                dd {
+                    @if let Some(value) = &field.before { del { "- " (value) } }
+                    @if let Some(value) = &field.after { ins { "+ " (value) } }
+                }
+            } } }
+        }
+    }
+}
+
+/// Lists the affected tasks, starting with those that have a problem.
+fn tasks(response: &SimulateChangeResponse) -> Markup {
+    let mut slots: Vec<&SimulatedSlot> = response.slots.iter().collect();
+    slots.sort_by(|a, b| {
+        a.reason.is_empty().cmp(&b.reason.is_empty()).then_with(|| natural_cmp(&a.name, &b.name))
+    });
+    let unchanged = usize::try_from(response.unchanged).unwrap_or(usize::MAX);
+    html! {
+        @if !slots.is_empty() {
+            table {
+                thead { tr {
+                    th { "Task" } th { "Current node" } th { "New node" } th { "Notes" }
+                } }
+                tbody { @for slot in slots.iter().take(MAX_SLOTS) { (slot_row(slot)) } }
+            }
+        }
+        p.muted {
+            @if slots.len() > MAX_SLOTS { (slots.len() - MAX_SLOTS) " more are not listed. " }
+            (pluralize(unchanged, "task")) " will be unchanged."
+            @if response.incomplete {
+                " The simulation stopped before the cluster converged; more changes may follow."
+            }
+        }
+    }
+}
+
+fn slot_row(slot: &SimulatedSlot) -> Markup {
+    let node =
+        |name: &str| html! { @if name.is_empty() { span.muted { "none" } } @else { (name) } };
+    html! {
+        tr {
+            th scope="row" { (slot.name) }
+            td data-label="From" { (node(&slot.node_before)) }
+            td data-label="To" { (node(&slot.node_after)) }
+            td.status { span.reason { (slot.reason) } " " (slot.volume_note) }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The status line and the objects of one stack.
+
+use maud::{Markup, html};
+use swarm_api::{GetStackResponse, Service};
+
+use super::{Section, git, latest_revision};
+use crate::cluster::stack_health::{Health, StackHealth};
+use crate::cluster::{ClusterState, stack_name};
+use crate::permissions::Permissions;
+
+/// Renders the health of a stack.
+pub fn health_badge(health: Health) -> Markup {
+    let (class, label) = match health {
+        Health::Empty => ("muted", "no services"),
+        Health::Idle => ("muted", "idle"),
+        Health::Healthy => ("success", "healthy"),
+        Health::Converging => ("info", "converging"),
+        Health::Degraded => ("danger", "degraded"),
+    };
+    html! { span.badge.(class) { (label) } }
+}
+
+/// Renders the status and the actions that appear next to the title on every tab.
+pub fn status(
+    cluster: &ClusterState,
+    name: &str,
+    stack: &GetStackResponse,
+    permissions: &Permissions,
+) -> Markup {
+    let services = cluster.services.values().filter(|service| stack_name(service) == name);
+    let health = StackHealth::new(cluster, &services.collect::<Vec<&Service>>());
+    let revision = latest_revision(stack);
+    let removal = format!(
+        "Its services, networks, secrets, configs and revisions will be deleted{}. Volumes are \
+         preserved.",
+        if stack.follow.is_some() { ", and it will stop following its repository" } else { "" }
+    );
+    html! {
+        p {
+            (health_badge(health.health))
+            @if let Some(follow) = &stack.follow { " " (git::badges(follow, stack.drifted)) }
+            @if stack.modified && !stack.drifted { " " span.badge.warning { "modified" } }
+            @if revision > 0 { " " span.muted { "revision " (revision) } }
+        }
+        @if permissions.may_change(name) {
+            div.actions {
+                a.button href=(Section::Edit.url(name, 0)) { "Edit" }
+                button.danger type="button" data-post={ "/stack/" (name) "/remove" }
+                    data-title={ "Remove stack " (name) } data-confirm=(removal)
+                    data-next="/stacks" { "Remove…" }
+            }
+        }
+    }
+}
+
+/// Renders the networks, secrets and configs of a stack.
+pub fn objects(stack: &GetStackResponse) -> Markup {
+    let kinds = [
+        ("Networks", "/networks", &stack.networks),
+        ("Secrets", "/secrets", &stack.secrets),
+        ("Configs", "/configs", &stack.configs),
+    ];
+    html! {
+        dl.properties { @for (label, path, names) in kinds {
+            div {
+                dt { a href=(path) { (label) } }
+                @if names.is_empty() { dd.muted { "none" } }
+                @for name in names { dd { (name) } }
+            }
+        } }
+    }
+}

@@ -1,0 +1,134 @@
+use swarm_api::stack::IMAGE_LABEL;
+use swarm_api::*;
+use swarm_client::deploy::ServiceBuild;
+use swarm_client::image::image_mut;
+use swarm_stack_source::ConvertedStack;
+
+use super::draft::Draft;
+use super::*;
+use crate::cluster::ClusterState;
+use crate::permissions::Permissions;
+
+const XSS_PAYLOAD: &str = "</textarea>\"><script>";
+
+fn file(name: &str, text: &str) -> ComposeFile {
+    ComposeFile { name: name.into(), text: text.into(), referenced: false }
+}
+
+fn fields(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+    pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+}
+
+fn followed_stack(state: SyncState) -> GetStackResponse {
+    let failure = Some(SyncError { message: XSS_PAYLOAD.into(), ..Default::default() });
+    let status = Some(FollowStatus { state: state.into(), failure, ..Default::default() });
+    let (url, grants) = (XSS_PAYLOAD.to_owned(), vec![GrantKind::Build.into()]);
+    let spec =
+        Some(FollowSpec { url: url.clone(), known_hosts: url, grants, ..Default::default() });
+    let revision =
+        |number| StackRevision { number, author: XSS_PAYLOAD.into(), ..Default::default() };
+    GetStackResponse {
+        revisions: vec![revision(1), revision(2)],
+        sources: vec![file(XSS_PAYLOAD, XSS_PAYLOAD)],
+        follow: Some(StackFollow { spec, status, ..Default::default() }),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn offers_only_controls_that_the_role_may_use() {
+    let operator = |stack: &str| Permissions::new(ClientRole::Operator, vec![stack.to_owned()]);
+    let stack = followed_stack(SyncState::Suspended);
+    for (permissions, expected) in [
+        (Permissions::admin(), [true, true, true, true, true]),
+        // Only an admin may resume a repository that has grants.
+        (operator("shop"), [true, true, true, true, false]),
+        (operator("blog"), [false; 5]),
+        (Permissions::viewer(), [false; 5]),
+    ] {
+        let html = [
+            summary::status(&ClusterState::default(), "shop", &stack, &permissions),
+            history::table("shop", &stack, permissions.may_change("shop")),
+            git::render("shop", &stack, &permissions),
+        ];
+        let html = html.map(Markup::into_string).concat();
+        let controls = ["/edit", "/remove", "/rollback?revision=1", "/unfollow", "/resume"];
+        assert_eq!(controls.map(|path| html.contains(path)), expected, "{permissions:?}");
+    }
+}
+
+#[test]
+fn escapes_files_and_repository_data() {
+    let (stack, admin) = (followed_stack(SyncState::Failed), Permissions::admin());
+    let spec = stack.follow.clone().unwrap().spec.unwrap();
+    for markup in [
+        source::render(&stack, 0),
+        source_diff::render(&[], &stack.sources),
+        editor::for_stack("shop", &stack, &admin),
+        history::table("shop", &stack, true),
+        git::render("shop", &stack, &admin),
+        follow::form("shop", &spec, &admin),
+    ] {
+        let html = markup.into_string();
+        assert!(!html.contains("<script") && html.contains("&lt;script"), "{html}");
+    }
+}
+
+#[test]
+fn diff_shows_changed_lines_with_context_and_whole_files() {
+    let text: String = (1..=20).map(|number| format!("line {number}\n")).collect();
+    let before = [file("a.yaml", &text), file("same.yaml", "s"), file("old.yaml", "gone")];
+    let after = [file("a.yaml", &text.replace("line 10", "ten")), file("same.yaml", "s")];
+    let html = source_diff::render(&before, &after).into_string();
+    for expected in ["data-old=\"10\"><del>- line 10<", "<ins>+ ten<", "line 7<", "<del>- gone<"] {
+        assert!(html.contains(expected), "{expected}: {html}");
+    }
+    assert!(!html.contains("line 6<") && !html.contains("same.yaml"), "{html}");
+    let renamed = source_diff::render(&[file("<stdin>", "a")], &[file("b.yaml", "a")]);
+    assert!(renamed.into_string().contains("unchanged"));
+}
+
+#[test]
+fn parses_draft_and_rejects_ambiguous_input() {
+    let valid = [("stack", "shop"), ("name", "b.yaml"), ("kind", "compose"), ("text", "b")];
+    let parse = |extra: &[(&str, &str)]| Draft::parse(&fields(&[&valid[..], extra].concat()));
+    let env_file = [("name", "a.env"), ("kind", "referenced"), ("text", "A=1")];
+    let files = parse(&env_file).unwrap().files;
+    assert_eq!((files.options.files, files.contents.len()), (vec!["b.yaml".to_owned()], 2));
+    let options =
+        parse(&[("variables", "# a\nA=b=c\n\nB="), ("profiles", "a, b")]).unwrap().files.options;
+    assert_eq!(options.variables, [("A".into(), "b=c".into()), ("B".into(), String::new())].into());
+    assert_eq!(options.profiles, ["a", "b"]);
+    let error = parse(&[("variables", "A=1\nhunter2")]).err().unwrap();
+    assert_eq!(error, "variables, line 2: expected NAME=VALUE");
+    assert!(parse(&valid[1..]).is_err(), "file names should be unique");
+    assert!(Draft::parse(&fields(&[&valid[..1], &env_file[..]].concat())).is_err());
+}
+
+#[test]
+fn parses_follow_form() {
+    let form = [("stack", "shop"), ("paths", "a.yaml\r\n\r\n b.yaml"), ("grant", "build")];
+    let spec = follow::parse(&fields(&form)).unwrap().spec.unwrap();
+    assert_eq!(spec.paths, ["a.yaml", "b.yaml"]);
+    assert!(spec.grants().eq([GrantKind::Build]) && !spec.prune);
+    for invalid in [("grant", "all"), ("interval", "soon"), ("variables", "A")] {
+        assert!(follow::parse(&fields(&[invalid])).is_err(), "{invalid:?}");
+    }
+}
+
+#[test]
+fn built_service_keeps_its_image() {
+    let spec = |image: &str| {
+        let labels = [(IMAGE_LABEL.to_owned(), image.to_owned())].into();
+        let annotations = Some(Annotations { name: "shop_web".into(), labels });
+        let mut spec = ServiceSpec { annotations, ..Default::default() };
+        image.clone_into(image_mut(&mut spec));
+        Some(spec)
+    };
+    let mut stack = ConvertedStack { builds: vec![ServiceBuild::default()], ..Default::default() };
+    stack.spec.services.push(ServiceDeclaration { spec: spec("shop-web"), ..Default::default() });
+    assert!(deployer::keep_built_images(&mut stack, &[]).is_err());
+    let existing = Service { spec: spec("shop-web@sha256:1"), ..Default::default() };
+    deployer::keep_built_images(&mut stack, std::slice::from_ref(&existing)).unwrap();
+    assert_eq!(stack.spec.services[0].spec, existing.spec);
+}
