@@ -173,7 +173,7 @@ pub(super) fn keep_built_images(
         let image = spec.and_then(|spec| keep_image(spec, existing));
         let image = image.ok_or_else(|| DraftError::Build(build.location.clone()))?;
         stack.warnings.push(format!(
-            "{}: not built: the service keeps its image {image}; to use another image, remove build",
+            "{}: the service keeps its image {image}; to use another image, remove build",
             build.location
         ));
     }

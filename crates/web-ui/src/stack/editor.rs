@@ -123,7 +123,9 @@ pub fn name_field(stack: &str, permissions: &Permissions) -> Markup {
         @if !stack.is_empty() {
             input type="hidden" name="stack" value=(stack);
         } @else if permissions.may_change("") {
-            label { "Stack name" input name="stack" required autocomplete="off" spellcheck="false"; }
+            label {
+                "Stack name" input name="stack" required autocomplete="off" spellcheck="false";
+            }
         } @else {
             label {
                 "Stack name"

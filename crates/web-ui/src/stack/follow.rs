@@ -25,7 +25,7 @@ pub fn form(stack: &str, spec: &FollowSpec, permissions: &Permissions) -> Markup
             (input("credentials", "Credentials secret", &spec.credentials_secret, CREDENTIALS_HINT))
             (input("interval", "Poll interval", &interval, "For example 30s or 5m."))
             (checkbox("prune", "on", "Remove services that a commit does not define", spec.prune))
-            (checkbox("repair", "on", "Repair drift by deploying the commit again", spec.repair_drift))
+            (checkbox("repair", "on", "Repair drift automatically", spec.repair_drift))
             details open[!is_new] {
                 summary { "More options" }
                 div.fields { (more_options(spec, permissions)) }
@@ -34,7 +34,7 @@ pub fn form(stack: &str, spec: &FollowSpec, permissions: &Permissions) -> Markup
             div.actions {
                 button.primary type="submit" { @if is_new { "Follow" } @else { "Save and sync" } }
             }
-            p.hint { "The latest commit is deployed immediately, and replaces the stack's services." }
+            p.hint { "The latest commit is deployed immediately." }
         }
     }
 }
@@ -53,17 +53,18 @@ fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Markup {
         (lines("profiles", "Profiles", &spec.profiles.join("\n"), "One per line."))
         (input("webhook", "Webhook secret", &spec.webhook_secret, webhook_hint))
         (lines("known_hosts", "SSH host keys", &spec.known_hosts, "The output of ssh-keyscan."))
-        (lines("ca", "CA certificates", &spec.ca_pem, "For HTTPS with a private CA, in PEM format."))
+        (lines("ca", "CA certificates", &spec.ca_pem, "For a private CA, in PEM format."))
         (lines("images", "Additional images", &spec.images.join("\n"), images_hint))
         @if permissions.is_admin() {
             fieldset {
                 legend { "Grants: settings that the repository may use, unlike an operator" }
                 @for kind in GrantKind::ALL {
-                    (checkbox("grant", kind.as_str(), kind.as_str(), spec.grants().any(|k| k == kind)))
+                    @let is_granted = spec.grants().any(|granted| granted == kind);
+                    (checkbox("grant", kind.as_str(), kind.as_str(), is_granted))
                 }
             }
         } @else if !spec.grants.is_empty() {
-            p.notice.warning { "Saving removes the grants that an admin has given to the repository." }
+            p.notice.warning { "Saving removes the grants that an admin has given." }
         }
     }
 }
@@ -82,7 +83,9 @@ fn lines(name: &str, label: &str, value: &str, hint: &str) -> Markup {
 
 fn checkbox(name: &str, value: &str, label: &str, is_checked: bool) -> Markup {
     html! {
-        label.option { input type="checkbox" name=(name) value=(value) checked[is_checked]; (label) }
+        label.option {
+            input type="checkbox" name=(name) value=(value) checked[is_checked]; (label)
+        }
     }
 }
 

@@ -135,7 +135,7 @@ fn actions(name: &str, state: SyncState, spec: &FollowSpec, permissions: &Permis
         div.actions #git-actions {
             @if state != SyncState::Suspended {
                 (button("sync", "Sync now…", deploys))
-                (button("suspend", "Suspend…", "New commits will not be deployed until you resume."))
+                (button("suspend", "Suspend…", "No commit will be deployed until you resume."))
             } @else if permissions.is_admin() || spec.grants.is_empty() {
                 (button("resume", "Resume…", deploys))
             }

@@ -56,16 +56,16 @@ pub fn status(
 /// Renders the networks, secrets and configs of a stack.
 pub fn objects(stack: &GetStackResponse) -> Markup {
     let kinds = [
-        ("Networks", "/networks", &stack.networks),
-        ("Secrets", "/secrets", &stack.secrets),
-        ("Configs", "/configs", &stack.configs),
+        ("Networks", "/network/", &stack.networks),
+        ("Secrets", "/secret/", &stack.secrets),
+        ("Configs", "/config/", &stack.configs),
     ];
     html! {
         dl.properties { @for (label, path, names) in kinds {
             div {
-                dt { a href=(path) { (label) } }
+                dt { (label) }
                 @if names.is_empty() { dd.muted { "none" } }
-                @for name in names { dd { (name) } }
+                @for name in names { dd { a href={ (path) (name) } { (name) } } }
             }
         } }
     }
