@@ -67,7 +67,8 @@ impl<'a> Pipeline<'a> {
         }
         let spec = request.spec.get_or_insert_default();
         let existing = list_services(self.client, &spec.name).await?;
-        let built_names = mounts::built_names(spec, builds.map_or(&[][..], |builds| builds.services));
+        let built_names =
+            mounts::built_names(spec, builds.map_or(&[][..], |builds| builds.services));
         let built = match builds {
             Some(builds) => builds.run(self.frontend, spec, &existing).await?,
             None => BTreeSet::new(),
