@@ -198,6 +198,7 @@ pub async fn update(
     };
     if !rollback {
         let mut spec: spec::ServiceSpec = body.decode()?;
+        resolve_network_names(&api, &mut spec, stored.spec.as_ref()).await?;
         spec.inherit_extensions(Mirror::from_api(&stored.spec.unwrap_or_default()));
         let spec = spec.into_api()?;
         request.registry_auth = registry_auth::for_image(&headers, image(&spec))?;
@@ -205,6 +206,26 @@ pub async fn update(
     }
     let response = call!(api, update_service, request)?;
     Ok(Json(ServiceResponse::new(String::new(), response.warnings)))
+}
+
+/// Replaces network names with IDs if the stored attachments have extension fields, which are inherited by ID.
+async fn resolve_network_names(
+    api: &Api,
+    spec: &mut spec::ServiceSpec,
+    stored: Option<&ServiceSpec>,
+) -> Result<()> {
+    let attachments = stored.map_or(&[][..], ServiceSpec::networks);
+    if !attachments.iter().any(|config| config.has_static_address() || config.interface.is_some()) {
+        return Ok(());
+    }
+    let networks = call!(api, list_networks, ListNetworksRequest::default())?.networks;
+    for config in spec.attachments_mut() {
+        if let Some(network) = networks.iter().find(|network| network.spec_name() == config.target)
+        {
+            config.target.clone_from(&network.id);
+        }
+    }
+    Ok(())
 }
 
 /// `DELETE /services/{id}`

@@ -45,6 +45,10 @@ fn extension_fields() -> Vec<(&'static str, Value, Value)> {
         ("/TaskTemplate/ContainerSpec/PullPolicy", json!("never"), json!("missing")),
         ("/TaskTemplate/ContainerSpec/IpcMode", json!("none"), json!("private")),
         ("/TaskTemplate/Networks/0/Interface", json!({"Name": "lan0"}), json!({})),
+        ("/TaskTemplate/Networks/0/IPv4Address", json!("10.0.0.5"), json!("")),
+        ("/TaskTemplate/Networks/0/IPv6Address", json!("fd00::5"), json!("")),
+        ("/TaskTemplate/ContainerSpec/PostStart", json!([{"Command": ["a"]}]), json!([])),
+        ("/TaskTemplate/ContainerSpec/PreStop", json!([{"Command": ["b"]}]), json!([])),
         ("/TaskTemplate/ContainerSpec/Privileges/AppArmor/Profile", json!("web"), json!("")),
     ]
 }
