@@ -1,6 +1,7 @@
 //! Web UI tests, using raw HTTP requests and, if one is installed, a real browser.
 
 mod pages;
+mod stacks;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -149,25 +150,37 @@ fn login_link_is_single_use_and_csrf_is_rejected() {
     assert_eq!(ui.post_action("/service/web/remove", ""), Ok("Removed web".into()));
 }
 
+/// Returns the form of the Compose editor for one file.
+fn draft(file: &str, preview: &str) -> String {
+    format!("stack=shop&preview={preview}&name=a.yaml&kind=compose&text={file}").replace(' ', "+")
+}
+
 #[test]
 fn deploy_requires_page_key_and_blocks_local_data() {
     let cluster = Cluster::with_busybox(1, 0);
     let ui = WebUi::spawn_and_login(
         cluster.ctl_command("m1", &["ui", "--no-open"]).env("LEAK", "hunter2"),
     );
-    let form = |file: &str| format!("stack=shop&step=deploy&file={}", file.replace(' ', "+"));
-    let service = "services: {web: {image: busybox, environment: [LEAK, 'B=${LEAK}${HOME}']}}";
-    assert_eq!(ui.post("/deploy", "1", &form(service)), Err("403".into()));
+    let form = |file: &str| draft(file, "");
+    let service = "services: {web: {image: busybox, environment: [LEAK, 'B=${LEAK:-}${HOME:-}']}}";
+    assert_eq!(ui.post("/stacks/preview", "1", &form(service)), Err("403".into()));
     for source in ["file: /etc/passwd", "environment: PATH"] {
         let file = format!("{{{service}, configs: {{c: {{{source}}}}}}}");
-        assert_eq!(ui.post_action("/deploy", &form(&file)), Err("422".into()), "{source}");
+        assert_eq!(ui.post_action("/stacks/preview", &form(&file)), Err("422".into()), "{source}");
     }
-    ui.post_action("/deploy", &form(service)).expect("deploy should succeed");
+    let preview =
+        ui.post_action("/stacks/preview", &form(service)).expect("preview should succeed");
+    let token = preview.split("name=\"preview\" value=\"").nth(1).and_then(|s| s.split('"').next());
+    let token = token.expect("preview should contain a token");
+    for unconfirmed in [form(service), draft(&service.replace("B=", "C="), token)] {
+        assert_eq!(ui.post_action("/stacks/deploy", &unconfirmed), Err("422".into()));
+    }
+    ui.post_action("/stacks/deploy", &draft(service, token)).expect("deploy should succeed");
     let format = "{{.Spec.TaskTemplate.ContainerSpec.Env}}";
     let env = cluster.ctl("m1", &["service", "inspect", "-f", format, "shop_web"]).ok();
     assert_eq!(env, "[B= LEAK]");
     let key = format!("X-Swarm-Page: {}", ui.page_key);
-    let (_, revisions) = ui.request("GET", "/panel/revisions/shop", &[&key], "").unwrap();
+    let (_, revisions) = ui.request("GET", "/panel/stack/shop/history", &[&key], "").unwrap();
     assert!(revisions.contains("<td>root@m1</td><td>deploy</td>"), "{revisions}");
     assert!(
         !ui.get("/service/shop_web").contains("LEAK"),
@@ -185,17 +198,17 @@ fn compose_expansion_bomb_hits_memory_limit() {
     let mounts: Vec<String> = (0..1500).map(|index| format!("'data:/{index}'")).collect();
     let service = format!("services: {{web: {{image: i, volumes: [{}]}}}}", mounts.join(","));
     let volume = format!("volumes: {{data: {{labels: {{a: {}}}}}}}", "x".repeat(1 << 20));
-    let body = format!("stack=shop&step=plan&file={service}%0A{volume}").replace(' ', "+");
+    let body = draft(&format!("{service}%0A{volume}"), "");
     let headers = [
         &format!("Origin: http://{}", ui.host),
         &format!("X-Swarm-Page: {}", ui.page_key),
         "Content-Type: application/x-www-form-urlencoded",
     ];
     let mut response = String::new();
-    ui.send("POST", "/deploy", &headers, &body)
+    ui.send("POST", "/stacks/preview", &headers, &body)
         .read_to_string(&mut response)
         .expect("failed to read response");
-    assert!(response.contains("its limits are 1024 MiB of memory"), "{response}");
+    assert!(response.contains("limits are 1024 MiB of memory"), "{response}");
 }
 
 #[test]

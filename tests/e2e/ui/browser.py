@@ -72,7 +72,7 @@ def test_live_views(page, address):
     expect(worker.locator("strong.danger").first).to_contain_text("down")
     expect(blocks).to_have_count(3)
 
-    page.get_by_role("link", name="Services").click()
+    page.get_by_role("link", name="Services", exact=True).click()
     check_accessibility(page)
     page.get_by_role("link", name="logger").first.click()
     expect(page.locator(".log-panel pre")).to_contain_text(XSS_PAYLOAD)
@@ -101,44 +101,44 @@ def test_live_views(page, address):
         page.get_by_role("link", name=name).click()
         expect(page.get_by_role("heading", name=name, exact=True)).to_be_visible()
         check_accessibility(page)
+    with page.expect_response("**/panel/usage?range=10m"):
+        page.get_by_label("Time range").select_option("10m")
+    expect(page.locator(".x-axis").first).to_contain_text("10 min")
+    page.get_by_role("slider", name="Memory over time").first.press("Home")
+    expect(page.get_by_role("tooltip")).to_have_text(re.compile(r"B at \d+:\d+"))
 
 
 def preview_changes(page, file):
-    page.get_by_role("textbox", name="Compose file").fill(file)
-    page.get_by_role("textbox", name="Compose file").focus()
+    page.get_by_label("Contents of compose.yaml").fill(file)
     press(page, "Preview changes")
-
-
-def submit_deploy(page):
-    # Tab skips disabled buttons, so wait until the button is enabled.
-    expect(page.get_by_role("button", name="Deploy", exact=True)).to_be_enabled()
-    press(page, "Deploy")
 
 
 def test_deploy(page, address):
     """Deploys and updates a stack and drains a node, using keyboard navigation except to fill in the form."""
     page.goto(address)
     expect(page.locator(".node").first).to_be_visible()
-    press(page, "Deploy")
-    output = page.locator("#plan")
-    page.get_by_label("Name").fill("shop")
+    press(page, "Stacks", "Deploy a stack")
+    output = page.locator("#preview")
+    page.get_by_label("Stack name").fill("shop")
     file = "services:\n  web:\n    image: busybox\n    command: sleep 1000\n    stop_grace_period: 1s\n    replicas: 2\n"
     preview_changes(page, file)
-    expect(output).to_contain_text("line 6: services.web.replicas")
+    expect(page.get_by_role("alert")).to_contain_text("line 6: services.web.replicas")
     selection_js = "document.activeElement.value.slice(document.activeElement.selectionStart, document.activeElement.selectionEnd)"
     assert page.evaluate(selection_js) == "    replicas: 2"
     check_accessibility(page)
     file = file.replace("replicas: 2", "deploy: {replicas: 2}")
     preview_changes(page, file)
     expect(output).to_contain_text("shop_web.2")
-    submit_deploy(page)
-    expect(output).to_contain_text("Creating service shop_web")
+    press(page, "Deploy")
+    expect(page.locator("#toast")).to_contain_text("Deployed revision 1")
+    expect(page.get_by_role("link", name="Edit")).to_be_visible()
+    press(page, "Edit")
     preview_changes(page, file.replace("replicas: 2", "replicas: 3"))
     expect(output).to_contain_text("shop_web.3")
-    submit_deploy(page)
-    expect(output).to_contain_text("Updating service shop_web")
+    press(page, "Deploy")
+    expect(page.locator("#toast")).to_contain_text("Deployed revision 2")
 
-    press(page, "Services", "web")
+    press(page, "web")
     overview = page.locator("#overview")
     expect(overview).to_contain_text("3/3")
     press(page, "Roll back…", "Roll back")
