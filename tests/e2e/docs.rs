@@ -133,7 +133,12 @@ fn networks_guide_commands_succeed() {
 
 #[test]
 fn stacks_guide_commands_succeed() {
-    run_page("docs/guide/stacks.md", &Cluster::with_busybox(1, 1));
+    let cluster = Cluster::with_busybox(1, 1);
+    run_page("docs/guide/stacks.md", &cluster);
+    let output = run_page("docs/guide/compose-projects.md", &cluster);
+    let (_, pruned) = output.split_once("--prune").unwrap();
+    let (pruned, removed) = pruned.split_once("stack rm").unwrap();
+    assert!(pruned.contains("blog_shell") && !removed.contains("blog_shell"), "{output}");
 }
 
 #[test]

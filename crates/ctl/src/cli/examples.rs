@@ -43,6 +43,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "swarmctl stack deploy -c compose.yaml shop",
             "swarmctl stack deploy -c compose.yaml -c production.yaml --prune shop",
+            "swarmctl stack deploy --profile debug --env-file staging.env",
         ],
     ),
     (
