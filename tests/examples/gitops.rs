@@ -1,6 +1,6 @@
 //! Measures stacks that follow a repository over HTTP: the time from a webhook to a running new task, and the leader's CPU usage
-//! with 50 unchanged stacks. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench gitops`. Requires
-//! root and the binaries in `SWARM_BIN_DIR`, and takes about twelve minutes.
+//! with 50 unchanged stacks. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench gitops`.
+//! Requires root and the binaries in `SWARM_BIN_DIR`, and takes about twelve minutes.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::thread::sleep;
@@ -11,8 +11,6 @@ use swarm_api::gitops::DEFAULT_INTERVAL;
 
 const STACK_COUNT: usize = 50;
 const PUSH_COUNT: usize = 10;
-/// Time between pushes, in which the previous update completes.
-const PUSH_PAUSE: Duration = Duration::from_secs(2);
 /// Interval at which the benchmark looks for the new task. Each check starts a process, which competes with the daemon.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,7 +56,7 @@ fn follow(cluster: &Cluster, git: &GitServer, stack: &str, compose: &str) {
 
 /// Pushes a commit, and returns the seconds from the start of the webhook request until the new container runs.
 fn push_to_task(cluster: &Cluster, git: &GitServer, version: usize) -> String {
-    sleep(PUSH_PAUSE);
+    cluster.wait_running("m1", "app_web", 1);
     git.push("app", &compose(1, version));
     let (command, start) = (format!("sleep {}", 100_000 + version), Instant::now());
     let webhook = "curl -fsk --noproxy '*' -H 'X-Gitlab-Token: key' -d '{}' \
@@ -75,9 +73,11 @@ fn push_to_task(cluster: &Cluster, git: &GitServer, version: usize) -> String {
 /// Returns the CPU usage of the daemon and its child processes, in percent of a core.
 fn cpu_percent(cluster: &Cluster, duration: Duration) -> f64 {
     let pid = cluster.find_pid("m1", "swarmd").expect("swarmd should be running");
-    let before = cpu_ticks(pid);
-    sleep(duration);
-    (cpu_ticks(pid) - before) / TICKS_PER_SECOND / duration.as_secs_f64() * 100.0
+    let (start, before) = (Instant::now(), cpu_ticks(pid));
+    while let Some(remaining) = duration.checked_sub(start.elapsed()) {
+        sleep(remaining);
+    }
+    (cpu_ticks(pid) - before) / TICKS_PER_SECOND / start.elapsed().as_secs_f64() * 100.0
 }
 
 /// Returns the CPU time of a process and its exited descendants in clock ticks.

@@ -31,8 +31,20 @@ impl Controller {
         Self(Arc::new(Syncer::new(helper, clients, admin)))
     }
 
-    /// Syncs the stacks in `store`. Dropping the future cancels all syncs.
-    pub async fn run(self, store: Store) -> Infallible {
+    /// Syncs the stacks in `store`, once the node has published its controller. A restarted manager can become the leader before
+    /// that. Dropping the future cancels all syncs.
+    pub async fn run_when_ready(
+        mut published: watch::Receiver<Option<Self>>,
+        store: Store,
+    ) -> Infallible {
+        let controller = published.wait_for(Option::is_some).await.ok().and_then(|c| c.clone());
+        match controller {
+            Some(controller) => controller.run(store).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    async fn run(self, store: Store) -> Infallible {
         let selector = |kind| Selector { kind: Some(kind), ..Selector::default() };
         let selectors = vec![selector(Kind::Stack), selector(Kind::Secret)];
         let mut commits = store.subscribe().with_selectors(selectors);

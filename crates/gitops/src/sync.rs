@@ -188,7 +188,7 @@ impl Run<'_> {
         let mut prepared =
             timeout(BUILD_TIMEOUT, pipeline.prepare(request)).await.map_err(|_| {
                 let limit = swarm_api::duration::format(BUILD_TIMEOUT);
-                Failure::Rejected(format!("the images were not built within {limit}"))
+                Failure::Rejected(format!("the builds did not finish within {limit}"))
             })??;
         let warnings = [stack.warnings, prepared.all_warnings()].concat();
         prepared.request.sync = Some(SyncAttempt { warnings, ..self.attempt.clone() });

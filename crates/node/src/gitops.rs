@@ -1,6 +1,5 @@
 //! Connects the controller and the webhook of followed stacks to this node's APIs.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -9,7 +8,6 @@ use swarm_api::ApiClient;
 use swarm_ca::Caller;
 use swarm_client::Client;
 use swarm_gitops::{ClientFactory, Controller, Webhooks};
-use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tower::ServiceExt;
@@ -35,18 +33,6 @@ pub fn start(membership: &Arc<Membership>, router: Router) -> Webhooks {
         async move { Some(member?.manager().await?.store().view()) }.boxed()
     };
     Webhooks::new(Box::new(view), clients)
-}
-
-/// Passes the controller to `run` once it is published. A restarted manager can become the leader before that.
-pub async fn when_ready<F: Future<Output = Infallible>>(
-    mut controller: watch::Receiver<Option<Controller>>,
-    run: impl FnOnce(Controller) -> F,
-) -> Infallible {
-    let controller = controller.wait_for(Option::is_some).await.ok().and_then(|c| c.clone());
-    match controller {
-        Some(controller) => run(controller).await,
-        None => std::future::pending().await,
-    }
 }
 
 fn client_factory(router: Router) -> ClientFactory {

@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn rejects_other_transports_options_and_passwords() {
-        let urls = "/srv/a ./a:b file:///srv/a git://h/a ext::sh ext::ssh://h/a fd::3 -oProxyCommand=x:a \
+        let urls = "/srv/a ./a:b file:///srv/a git://h/a ext::sh ext::ssh://h/a fd::3 \
+                    -oProxyCommand=x:a \
                     ssh://-oProxyCommand=x/a ssh://-u@h/a h:-a ssh://%2dx/a https://u:hunter2@h/a \
                     https://h:x/a https://h/a?token=hunter2 https:///a ssh://h `x`@h:a";
         for text in urls.split(' ').chain(["", "https://h/a\nb", "https://h/a b"]) {

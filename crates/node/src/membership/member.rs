@@ -328,7 +328,7 @@ impl MemberInner {
         manager.start_controllers(
             Arc::new(EngineRegistry(self.host.engine.clone())),
             Arc::new(sender),
-            move |store| crate::gitops::when_ready(gitops.clone(), |c| c.run(store)),
+            move |store| swarm_gitops::Controller::run_when_ready(gitops.clone(), store),
         );
         Ok(())
     }
