@@ -24,10 +24,10 @@ use crate::mounts::{STAGING_ROOT, set_mount_flags, staged};
 
 /// `MS_NOSYMFOLLOW`, which nix does not define.
 const NO_SYMLINKS: MsFlags = MsFlags::from_bits_retain(256);
-/// Files needed to resolve host names and verify certificates on common distributions.
-const NETWORK_FILES: [&str; 5] = [
-    "/etc/resolv.conf",
-    "/etc/hosts",
+/// Files needed to resolve host names.
+const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
+/// Locations of the trusted certificates on common distributions.
+const CA_BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
@@ -127,9 +127,15 @@ fn switch_user(id: u32) -> nix::Result<()> {
     setresuid(uid, uid, uid)
 }
 
-fn read_network_files() -> Vec<(PathBuf, Vec<u8>)> {
+/// Returns the possible locations of the system's trusted certificates, in order of precedence. Those that exist are also
+/// available to a confined process that may use the network.
+pub fn ca_bundles() -> impl Iterator<Item = PathBuf> {
     let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let paths = NETWORK_FILES.into_iter().map(PathBuf::from).chain(configured);
+    configured.into_iter().chain(CA_BUNDLES.map(PathBuf::from))
+}
+
+fn read_network_files() -> Vec<(PathBuf, Vec<u8>)> {
+    let paths = RESOLVER_FILES.map(PathBuf::from).into_iter().chain(ca_bundles());
     paths.filter_map(|path| fs::read(&path).ok().map(|contents| (path, contents))).collect()
 }
 

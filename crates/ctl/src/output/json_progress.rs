@@ -1,11 +1,11 @@
 //! Displays the JSON progress stream of image operations. On a terminal, each layer's line is updated in place.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::Result;
 use hyper::Response;
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use swarm_api::sanitize::{escape_control, escape_single_line};
 use swarm_client::frontend::Frontend;
 use swarm_client::image::transfer::follow_progress;
@@ -67,7 +67,7 @@ impl ProgressDisplay {
 
 impl Frontend for ProgressDisplay {
     fn progress(&self, message: &ProgressMessage) -> io::Result<()> {
-        let mut renderer = self.renderer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut renderer = self.renderer.lock();
         self.output.write(&renderer.render_message(message))
     }
 }

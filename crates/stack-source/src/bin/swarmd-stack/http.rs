@@ -20,17 +20,9 @@ pub fn configure(repository: &Repository, url: &GitUrl) -> Result<Git, SourceErr
     let mut config = format!(
         "[protocol \"https\"]\nallow = always\n[protocol \"http\"]\nallow = {http}\n\
          [credential]\nhelper = \"!: > {HOME}/{UNAUTHORIZED_MARKER}; echo quit=1; :\"\n\
-         [http]\nlowSpeedLimit = 1000\nlowSpeedTime = 60\nsslCAPath = {HOME}/certs\n"
+         [http]\nlowSpeedLimit = 1000\nlowSpeedTime = 60\n"
     );
-    // An empty directory replaces the default one, which would add the certificates of the system to those of the repository.
-    let created = std::fs::create_dir_all(Path::new(HOME).join("certs"));
-    created.map_err(|error| SourceError::internal("create a directory", error))?;
-    let system_ca = || std::fs::read_to_string(std::env::var_os("SSL_CERT_FILE")?).ok();
-    if let Some(ca) = Some(repository.ca_pem.clone()).filter(|ca| !ca.is_empty()).or_else(system_ca)
-    {
-        write_private("ca.pem", &ca)?;
-        config += &format!("sslCAInfo = {HOME}/ca.pem\n");
-    }
+    config += &trust_settings(repository)?;
     let Some(credentials) = &repository.credentials else { return Git::new(&config, Vec::new()) };
     let text = credentials.0.trim();
     let (user, password) =
@@ -40,6 +32,21 @@ pub fn configure(repository: &Repository, url: &GitUrl) -> Result<Git, SourceErr
     config += &format!("followRedirects = false\nextraHeader = Authorization: Basic {encoded}\n");
     let secret = if password.is_empty() { text } else { password };
     Git::new(&config, vec![encoded, secret.to_owned()])
+}
+
+/// Returns the settings that select the trusted certificates. The defaults of curl may refer to files outside the sandbox.
+fn trust_settings(repository: &Repository) -> Result<String, SourceError> {
+    let bundle = if repository.ca_pem.is_empty() {
+        swarm_confine::ca_bundles().find(|path| path.is_file())
+    } else {
+        write_private("ca.pem", &repository.ca_pem)?;
+        Some(Path::new(HOME).join("ca.pem"))
+    };
+    // An empty directory replaces the default one, which would add the system's certificates to those of the repository.
+    std::fs::create_dir_all(Path::new(HOME).join("certs"))
+        .map_err(|error| SourceError::internal("create a directory", error))?;
+    let bundle = bundle.map(|path| format!("sslCAInfo = \"{}\"\n", path.display()));
+    Ok(format!("sslCAPath = {HOME}/certs\n{}", bundle.unwrap_or_default()))
 }
 
 /// Adds the cause to the error of a command that contacted the server.
@@ -53,10 +60,11 @@ pub fn explain(repository: &Repository, error: SourceError) -> SourceError {
             ErrorKind::Unauthorized,
             "the server requires credentials, or the repository does not exist",
         ),
-        (false, true) => {
+        // Git reports the status only as text. It selects a hint, and does not affect the kind.
+        (false, true) if error.message.contains("error: 30") => {
             let hint = "redirects are not followed with credentials";
             SourceError::new(error.kind, format!("{error} ({hint})"))
         }
-        (false, false) => error,
+        (false, _) => error,
     }
 }

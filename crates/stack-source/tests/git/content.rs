@@ -1,0 +1,129 @@
+//! Hostile and unusual contents of a repository.
+
+use std::os::unix::fs::symlink;
+
+use futures::TryStreamExt;
+use swarm_client::build::{BuildOptions, ContextSource};
+use swarm_stack_source::{Checkout, ConvertRequest, ErrorKind};
+
+use crate::origin::{COMPOSE, Origin, helper};
+
+const BUILD: &str = "services:\n  web:\n    build: app\n";
+const LFS_POINTER: &str = "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 9\n";
+
+async fn archived_names(checkout: &Checkout, options: &BuildOptions) -> Vec<String> {
+    let chunks = checkout.open(options).await.unwrap().chunks;
+    let bytes = chunks.try_collect::<Vec<_>>().await.unwrap().concat();
+    let mut archive = tar::Archive::new(&bytes[..]);
+    let entries = archive.entries().unwrap();
+    entries.map(|entry| entry.unwrap().path().unwrap().display().to_string()).collect()
+}
+
+async fn rejection(origin: &Origin) -> String {
+    let error = origin.load().await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::InvalidStack, "{error}");
+    error.message
+}
+
+#[tokio::test]
+async fn paths_and_links_cannot_leave_checkout() {
+    let origin = Origin::new();
+    for (target, name) in [("/etc/passwd", "absolute"), ("../home", "parent"), ("data", "inside")] {
+        symlink(target, origin.path().join(name)).unwrap();
+    }
+    let config = |path: &str| format!("{COMPOSE}configs:\n  c:\n    file: {path}\n");
+    origin.commit(&[("data", "text"), ("compose.yaml", &config("inside"))]);
+    origin.load().await.unwrap();
+    let paths = ["absolute", "parent/.gitconfig", "../git/config", "/proc/self/environ"];
+    let builds = ["..", "/usr", "parent"].map(|path| BUILD.replace("app", path));
+    for compose in paths.map(config).into_iter().chain(builds) {
+        origin.commit(&[("compose.yaml", &compose)]);
+        let message = rejection(&origin).await;
+        assert!(message.starts_with("compose.yaml:") && message.contains("outside"), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn context_honors_ignore_file_and_has_stable_digest() {
+    let origin = Origin::new();
+    origin.commit(&[
+        ("compose.yaml", BUILD),
+        ("app/Dockerfile", "FROM scratch"),
+        ("app/.dockerignore", "*.log"),
+        ("app/a.log", ""),
+    ]);
+    let (stack, checkout) = origin.load().await.unwrap();
+    let build = &stack.builds[0];
+    for _ in 0..2 {
+        assert_eq!(
+            archived_names(&checkout, &build.options).await,
+            [".dockerignore", "Dockerfile"]
+        );
+    }
+    let host_files = BuildOptions { context: "/etc".into(), ..build.options.clone() };
+    assert!(checkout.open(&host_files).await.is_err());
+    for (name, is_same) in [("README", true), ("app/a.log", true), ("app/main.c", false)] {
+        origin.commit(&[(name, "changed")]);
+        let digest = origin.load().await.unwrap().0.builds[0].input_digest.clone();
+        assert_eq!(digest == build.input_digest, is_same, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn submodules_and_lfs_files_are_reported_when_used() {
+    let origin = Origin::new();
+    let commit = origin.commit(&[
+        ("compose.yaml", COMPOSE),
+        ("app/Dockerfile", "FROM scratch"),
+        ("app/model.bin", LFS_POINTER),
+        (".gitattributes", "*.bin filter=lfs"),
+    ]);
+    std::fs::create_dir(origin.path().join("vendor")).unwrap();
+    origin.git(&format!("update-index --add --cacheinfo 160000,{commit},vendor"));
+    origin.commit(&[]);
+    assert_eq!(origin.load().await.unwrap().0.warnings, Vec::<String>::new());
+    for (compose, expected) in [
+        (BUILD.to_owned(), "app/model.bin is a Git LFS file"),
+        (format!("{COMPOSE}configs: {{c: {{file: app/model.bin}}}}"), "is a Git LFS file"),
+        ("include: [vendor/compose.yaml]".to_owned(), "vendor is a submodule"),
+    ] {
+        origin.commit(&[("compose.yaml", &compose)]);
+        let message = rejection(&origin).await;
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn oversized_and_malformed_trees_fail_the_commit() {
+    let origin = Origin::new();
+    let publish = |entries: &str| {
+        let tree = origin.git_with_input("mktree", entries);
+        let commit = origin.git(&format!("commit-tree -m change {tree}"));
+        origin.git(&format!("update-ref refs/heads/trunk {commit}"));
+    };
+    let blob = origin.git_with_input("hash-object -w --stdin", &"x".repeat(8 << 20));
+    publish(
+        &(0..70).map(|index| format!("100644 blob {blob}\t{index}\n")).collect::<Vec<_>>().concat(),
+    );
+    let message = rejection(&origin).await;
+    assert!(message.contains("the commit is too large"), "{message}");
+    let tree = origin.git_with_input("mktree", &format!("100644 blob {blob}\t.gitconfig\n"));
+    for name in ["..", ".git"] {
+        publish(&format!("040000 tree {tree}\t{name}\n"));
+        let message = rejection(&origin).await;
+        assert!(message.contains("invalid path"), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn converts_files_in_memory_without_host_access() {
+    let helper = helper();
+    let mut request = ConvertRequest::single_file("shop", "include: [web.yaml]".into());
+    request.contents.insert("web.yaml".into(), COMPOSE.into());
+    assert_eq!(helper.converter().convert(&request).await.unwrap().spec.services.len(), 1);
+    for text in ["include: [/etc/passwd]", "services: {web: {image: '${PATH:?}'}}", BUILD] {
+        let request = ConvertRequest::single_file("shop", text.into());
+        let error = helper.converter().convert(&request).await.unwrap_err();
+        assert!(!error.is_transient() && error.message.starts_with("compose.yaml:"), "{error}");
+    }
+}

@@ -1,0 +1,7 @@
+//! Tests of the real `swarmd-stack` with real Git servers. They run as root.
+#![cfg(test)]
+
+mod access;
+mod content;
+mod origin;
+mod server;
