@@ -90,7 +90,7 @@ fn stack_moves_its_database(cluster: &Cluster) {
         let app = cluster.wait_container("shop_app", "w1");
         for host in ["172.28.0.2", "[fd00:28::2]", "db"] {
             eventually(&format!("{host} responds"), || {
-                let page = app.run(&format!("wget -qT 2 -O - 'http://{host}/'")).stdout;
+                let page = app.run(&format!("timeout 2 wget -qO- 'http://{host}/'")).stdout;
                 if page.trim() == format!("7 /tmp {node}") { Ok(()) } else { Err(page) }
             });
         }

@@ -151,7 +151,7 @@ pub enum HookFailure {
     NotRun(String),
     #[error("exit code {0}")]
     Exited(i32),
-    #[error("timed out after {0:.0?}")]
+    #[error("timed out after {0:?}")]
     TimedOut(Duration),
 }
 

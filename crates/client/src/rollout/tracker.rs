@@ -174,7 +174,9 @@ impl Tracker {
     ) -> Status {
         let Observation { service, rollout, elapsed, .. } = *observation;
         if rollout.done < rollout.total || service.is_job() {
-            if self.stable_since.take().is_some() {
+            // A restart for a dependency replaces stable tasks without any failure.
+            let is_restart = service.dependency_restart_version == Some(service.spec_version);
+            if self.stable_since.take().is_some() && !is_restart {
                 messages.push("Detected task failure".into());
             }
             return Status::InProgress;

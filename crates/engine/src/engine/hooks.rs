@@ -97,7 +97,9 @@ impl Engine {
             return grace_period;
         }
         let start = Instant::now();
-        let remaining = || grace_period.saturating_sub(start.elapsed());
+        // Tenths of a second are precise enough, and keep the timeout in an error readable.
+        let elapsed = || Duration::from_millis(start.elapsed().as_millis() as u64 / 100 * 100);
+        let remaining = || grace_period.saturating_sub(elapsed());
         for (number, hook) in (1..).zip(&record.spec.pre_stop) {
             let hook = LifecycleHook { timeout: hook.timeout.min(remaining()), ..hook.clone() };
             if let Err(error) = self.run_hook(entry, HookId { kind: PRE_STOP, number }, hook).await
