@@ -41,13 +41,13 @@ fn follows_range_and_rolls_back_broken_version() {
     push("2.0.0", "sleep 1000");
     push("1.1.0", "sleep 1000");
     wait_for(["app:1.1.0@", "update completed"]);
-    assert_eq!(shell("swarmctl exec shop_web.1 printenv V").trim(), "1.1.0");
+    assert_eq!(shell("swarmctl exec shop_web.1 sh -c 'echo $V'").trim(), "1.1.0");
     shell(&deploy);
     assert!(inspect().contains("app:1.1.0@"), "a deployment keeps the new version");
 
     push("1.2.0", "exit 3");
     wait_for(["app:1.2.0@", "rollback completed"]);
     receiver.wait_for(&[r#""event":"rollback""#, r#""name":"shop_web","stack":"shop""#]);
-    assert_eq!(shell("swarmctl exec shop_web.1 printenv V").trim(), "1.1.0");
+    assert_eq!(shell("swarmctl exec shop_web.1 sh -c 'echo $V'").trim(), "1.1.0");
     assert!(shell("swarmctl audit").contains("system:auto-update"));
 }
