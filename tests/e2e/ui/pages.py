@@ -47,6 +47,7 @@ PAGES = (
     ("/images", "busybox", ADMIN),
     ("/nodes", "w2", ()),
     ("/clients", "viewer", ADMIN),
+    ("/notifications", "notification targets", ADMIN),
     ("/events", "shop_web", ()),
     ("/usage", "Nodes", ()),
     ("/doctor", "Run again", ()),
@@ -117,6 +118,7 @@ def check_denied(page, node_id):
         f"/containers/stop?{cache}": {},
         "/images/prune": {"node": node_id},
         "/clients/revoke?name=admin": {},
+        "/notifications/create": {"name": "other", "url": "http://localhost", "format": "0"},
     }
     status_js = """async ([path, body]) => (await fetch(path, {
         method: body ? "POST" : "GET", body: body && new URLSearchParams(body), headers: {"x-swarm-page": pageKey()}

@@ -45,6 +45,10 @@ const GROUPS: [(&str, &[Link]); 4] = [
         &[
             link("Events", "/events", &[]),
             link("Usage", "/usage", &[]),
+            Link {
+                is_offered: Permissions::is_admin,
+                ..link("Notifications", "/notifications", &[])
+            },
             link("Doctor", "/doctor", &[]),
         ],
     ),

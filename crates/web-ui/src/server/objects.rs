@@ -14,6 +14,7 @@ mod file;
 mod frame;
 mod image;
 mod network;
+mod notification;
 mod search;
 mod service;
 mod table;
@@ -52,6 +53,7 @@ fn panels() -> Router<Server> {
         .route("/panel/container/{node}/{name}", get(container::details))
         .route("/panel/service/{name}", get(service::summary))
         .route("/panel/clients", get(api_client::list))
+        .route("/panel/notifications", get(notification::list))
         .route("/panel/doctor", get(doctor::run))
         .route("/panel/search", get(search::cluster_objects))
         .route("/panel/nodes/search", get(search::node_objects))
@@ -79,6 +81,9 @@ fn actions() -> Router<Server> {
         .route("/images/prune", post(image::action::prune))
         .route("/images/remove", post(image::action::remove))
         .route("/containers/{action}", post(container::run_action))
+        .route("/notifications/create", post(notification::create))
+        .route("/notifications/test", post(notification::test))
+        .route("/notifications/remove", post(notification::remove))
         .route("/clients/create", post(api_client::create))
         .route("/clients/revoke", post(api_client::revoke))
 }

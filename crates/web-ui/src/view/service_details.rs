@@ -69,6 +69,7 @@ fn render_properties(service: &Service) -> Markup {
                 }
             }
             (lifecycle_properties(service))
+            (auto_update_property(service))
             div { dt { "Created" } dd { (time_element(created.as_ref())) " ago" } }
         }
     }
@@ -86,6 +87,22 @@ fn lifecycle_properties(service: &Service) -> Markup {
             }
             @for (kind, hooks) in container.hooks_by_kind() {
                 @if !hooks.is_empty() { div { dt { (kind) " hooks" } dd { (hooks.len()) } } }
+            }
+        }
+    }
+}
+
+fn auto_update_property(service: &Service) -> Markup {
+    let Some(policy) = service.auto_update() else { return html! {} };
+    html! {
+        div {
+            dt { "Auto-update" }
+            dd {
+                (policy.describe())
+                @if let Some(image) = service.rolled_back_image() {
+                    "; skips the rolled-back " (without_digest(image))
+                }
+                @if let Some(error) = service.auto_update_error() { br; span.danger { (error) } }
             }
         }
     }

@@ -27,7 +27,7 @@ const fn page(route: &'static str, interval: Option<u32>, hint: &'static str) ->
 }
 
 /// All pages. The main panel of a page is at `/panel` followed by its path.
-pub const PAGES: [Page; 14] = [
+pub const PAGES: [Page; 15] = [
     page("/networks", Some(5), "Services on the same network reach each other by name."),
     page("/network/{name}", Some(5), ""),
     page("/volume/{name}", Some(2), ""),
@@ -41,6 +41,7 @@ pub const PAGES: [Page; 14] = [
     page("/containers", Some(10), "Standalone containers of all nodes. Tasks are under Services."),
     page("/container/{node}/{name}", Some(3), ""),
     page("/clients", Some(15), "People and programs with remote access to the cluster."),
+    page("/notifications", Some(5), "Webhooks for failures, rollbacks and nodes that go down."),
     page("/doctor", None, "Checks the nodes, networks, volumes, services and quotas."),
 ];
 

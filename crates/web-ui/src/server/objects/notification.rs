@@ -1,0 +1,112 @@
+//! Notification targets and their delivery status. The managers allow these requests only for admins.
+
+use axum::extract::{Form, Query};
+use maud::{Markup, html};
+use serde::Deserialize;
+use swarm_api::object::Stored;
+use swarm_api::{
+    CreateNotificationTargetRequest, EventType, ListNotificationTargetsRequest, NotificationFormat,
+    NotificationTarget, RemoveNotificationTargetRequest, TestNotificationTargetRequest,
+    WebhookEndpoint,
+};
+use swarm_client::call;
+
+use super::context::{Context, Panel, Target};
+use super::control::{
+    ConfirmButton, FormButton, action_url, field, optional_field, required_field,
+};
+use super::table::{ACTIONS, ago, empty, table, text};
+use crate::server::error::HttpError;
+use crate::server::fragment_response;
+
+/// Renders the targets.
+pub async fn list(context: Context) -> Panel {
+    if !context.permissions.is_admin() {
+        let notice = html! { div.empty { p { "Only admins can view notification targets." } } };
+        return Ok(fragment_response(notice));
+    }
+    let request = ListNotificationTargetsRequest {};
+    let targets = call!(context.client, list_notification_targets, request)?.targets;
+    let headers = ["Target", "Receiver", "Events", "Status", "Last delivery", ACTIONS];
+    let command = "swarmctl notification create ops https://example.com/hook";
+    Ok(fragment_response(html! {
+        div.actions { (create_button()) }
+        @if targets.is_empty() { (empty("No notification targets yet. To create one:", command)) }
+        @else { (table(headers, targets.iter().map(row))) }
+    }))
+}
+
+fn row(target: &NotificationTarget) -> [Markup; 6] {
+    let events: Vec<&str> = target.events().map(EventType::name).collect();
+    let object = format!("target {}", target.name());
+    let url = |action| action_url(["notifications", action], &target.id, "");
+    let test = ConfirmButton {
+        verb: "Test",
+        is_destructive: false,
+        ..ConfirmButton::remove(&object, url("test"), "Sends a test notification.")
+    };
+    let remove =
+        ConfirmButton::remove(&object, url("remove"), "Undelivered notifications are lost.");
+    [
+        text(target.name()),
+        text(&target.origin),
+        html! { @if events.is_empty() { "all" } @else { (events.join(", ")) } },
+        html! {
+            (target.delivered) " delivered, " (target.pending.len()) " pending"
+            @if target.dropped > 0 { ", " (target.dropped) " dropped" }
+            @if !target.error.is_empty() { br; span.danger { (target.error) } }
+        },
+        ago(target.last_delivered_at.as_ref()),
+        html! { (test.render()) (remove.render()) },
+    ]
+}
+
+fn create_button() -> Markup {
+    let formats = html! {
+        select name="format" {
+            @for format in NotificationFormat::ALL {
+                option value=(i32::from(format)) { (format.name()) }
+            }
+        }
+    };
+    let (title, url) = ("Add a notification target", "/notifications/create".to_owned());
+    FormButton { verb: "Add target", title, url, class: "primary" }.render(&html! {
+        (required_field("Name", "name", ""))
+        (required_field("Webhook URL", "url", "Receives all events. Only its host is shown later."))
+        (field("Payload", "", &formats))
+        (optional_field("Signing secret", "secret", "Optional. Key of the HMAC-SHA256 signature."))
+    })
+}
+
+/// Form data of a new target.
+#[derive(Deserialize)]
+pub struct CreateForm {
+    name: String,
+    url: String,
+    format: i32,
+    #[serde(default)]
+    secret: String,
+}
+
+/// Creates a target.
+pub async fn create(context: Context, Form(form): Form<CreateForm>) -> Result<String, HttpError> {
+    let CreateForm { name, url, format, secret: signing_secret } = form;
+    let endpoint = Some(WebhookEndpoint { url, signing_secret, ca_pem: String::new() });
+    let request = CreateNotificationTargetRequest { name, endpoint, format, events: Vec::new() };
+    call!(context.client, create_notification_target, request)?;
+    Ok("Added the target".to_owned())
+}
+
+/// Sends a test notification.
+pub async fn test(context: Context, Query(target): Query<Target>) -> Result<String, HttpError> {
+    let request = TestNotificationTargetRequest { target: target.name };
+    call!(context.client, test_notification_target, request)?;
+    Ok("The receiver accepted the test notification".to_owned())
+}
+
+/// Removes a target.
+pub async fn remove(context: Context, Query(target): Query<Target>) -> Result<String, HttpError> {
+    let request = RemoveNotificationTargetRequest { target: target.name };
+    call!(context.client, remove_notification_target, request)?;
+    Ok("Removed the target".to_owned())
+}
