@@ -8,6 +8,8 @@ use crate::value::Value;
 
 /// Section of the INI keys that precede the first header.
 const DEFAULT_SECTION: &str = "DEFAULT";
+/// Delimiter of an INI value that can have several lines.
+const TRIPLE_QUOTE: &str = "\"\"\"";
 
 struct Line<'a> {
     number: usize,
@@ -62,12 +64,12 @@ pub fn parse_dotenv(text: &str) -> Result<Document, Error> {
 pub fn parse_ini(text: &str) -> Result<Document, Error> {
     let mut document = Document::default();
     let (mut section, mut content_end) = (DEFAULT_SECTION, 0);
-    for line in lines(text).filter(|line| !line.text.trim().is_empty()) {
+    for line in ini_lines(text).filter(|line| !line.text.trim().is_empty()) {
         let content = line.text.trim();
         if let Some(name) = content.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             section = name;
         } else if !content.starts_with([';', '#']) {
-            let invalid = || syntax(line.number, "expected KEY = VALUE on one line");
+            let invalid = || syntax(line.number, "expected KEY = VALUE");
             let (key, raw) = split_ini_entry(line.text.trim_start()).ok_or_else(invalid)?;
             let value = match section {
                 METADATA_KEY => unquote_ini(raw).replace("\\n", "\n"),
@@ -83,6 +85,23 @@ pub fn parse_ini(text: &str) -> Result<Document, Error> {
     Ok(document)
 }
 
+/// Like [`lines`], but joins the lines of a value in triple quotes.
+fn ini_lines(text: &str) -> impl Iterator<Item = Line<'_>> {
+    let mut lines = lines(text);
+    std::iter::from_fn(move || {
+        let mut line = lines.next()?;
+        let entry = split_ini_entry(line.text).filter(|_| !line.text.starts_with([';', '#']));
+        let quoted = entry.and_then(|(_, raw)| raw.strip_prefix(TRIPLE_QUOTE));
+        if quoted.is_some_and(|rest| !rest.contains(TRIPLE_QUOTE))
+            && let Some(last) = lines.find(|next| next.text.contains(TRIPLE_QUOTE))
+        {
+            line.text = &text[line.range.start..last.range.start + last.text.len()];
+            line.range.end = last.range.end;
+        }
+        Some(line)
+    })
+}
+
 /// Returns the unquoted key and the raw value.
 fn split_ini_entry(line: &str) -> Option<(&str, &str)> {
     let (key, rest) = match line.strip_prefix('`') {
@@ -95,13 +114,13 @@ fn split_ini_entry(line: &str) -> Option<(&str, &str)> {
 fn unquote_ini(raw: &str) -> &str {
     let raw = raw.trim_end();
     let unquote = |quote: &str| raw.strip_prefix(quote)?.strip_suffix(quote);
-    ["\"\"\"", "`", "\""].into_iter().find_map(unquote).unwrap_or(raw)
+    [TRIPLE_QUOTE, "`", "\""].into_iter().find_map(unquote).unwrap_or(raw)
 }
 
 /// Quotes an INI value as SOPS does.
 pub fn quote_ini(text: &str) -> String {
     if text.contains(['\n', '`']) {
-        format!("\"\"\"{text}\"\"\"")
+        format!("{TRIPLE_QUOTE}{text}{TRIPLE_QUOTE}")
     } else if text.contains(['#', ';']) {
         format!("`{text}`")
     } else if text.trim() != text {

@@ -126,7 +126,7 @@ impl SecretValues {
     fn add_data(&mut self, data: &[u8]) {
         let text = std::str::from_utf8(data).unwrap_or_default();
         self.add(text);
-        // Each value of a dotenv file can be a variable of its own.
+        // Each value of a dotenv file can be a separate variable.
         text.lines().filter_map(|line| line.split_once('=')).for_each(|(_, value)| self.add(value));
     }
 

@@ -62,7 +62,7 @@ const CLIENT_DEPS: &[&str] =
     &["swarm-api", "swarm-ca", "swarm-docker-types", "swarm-dockerfile", "swarm-reference"];
 
 const STACK_SOURCE_DEPS: &[&str] =
-    &["swarm-api", "swarm-client", "swarm-compose", "swarm-confine", "swarm-sops", "swarm-sops"];
+    &["swarm-api", "swarm-client", "swarm-compose", "swarm-confine", "swarm-sops"];
 
 const BUILDER_DEPS: &[&str] = &[
     "swarm-disk",
@@ -130,6 +130,7 @@ const AGENT_DEPS: &[&str] = &[
 
 /// Crates that parse untrusted input.
 const FUZZ_DEPS: &[&str] = &[
+    "swarm-sops",
     "swarm-plugin",
     "swarm-api",
     "swarm-disk",
@@ -178,6 +179,7 @@ const NODE_DEPS: &[&str] = &[
 ];
 
 const E2E_DEPS: &[&str] = &[
+    "swarm-sops",
     "swarm-api",
     "swarm-reference",
     "swarm-budget",

@@ -2,9 +2,11 @@
 
 mod authorization;
 mod auto_update;
+mod data_updates;
 mod edits;
 mod follow;
 mod revisions;
+mod sops_files;
 mod uploads;
 
 use super::services::{create_service, spec, spec_with_port, update_request};
