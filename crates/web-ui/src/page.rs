@@ -170,7 +170,7 @@ pub fn log_panel(url: &str) -> Markup {
                     spellcheck="false";
                 label { input type="checkbox" checked; " Follow" }
             }
-            pre tabindex="0" aria-label="Log output" {}
+            pre tabindex="0" role="group" aria-label="Log output" {}
         }
     }
 }

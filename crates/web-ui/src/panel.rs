@@ -108,7 +108,7 @@ pub async fn settings(client: &Client, name: String) -> Result<Markup, CallError
     let service = call!(client, get_service, request)?.service.unwrap_or_default();
     let spec = service.spec.as_ref().map(swarm_docker_types::spec::ServiceSpec::from_api);
     let spec = serde_json::to_string_pretty(&spec).unwrap_or_default();
-    Ok(html! { pre tabindex="0" aria-label="Settings" { (spec) } })
+    Ok(html! { pre tabindex="0" role="group" aria-label="Settings" { (spec) } })
 }
 
 fn image_name(spec: &ServiceSpec) -> String {

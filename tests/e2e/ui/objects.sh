@@ -8,9 +8,7 @@ x-idle: &idle {image: busybox, command: sleep 1000, stop_signal: SIGKILL}
 services:
   web:
     <<: *idle
-    deploy: {replicas: 3}
-    mem_limit: 64m
-    cpus: 0.5
+    deploy: {replicas: 3, resources: {limits: {memory: 64m, cpus: "0.5"}}}
     ports: ["8080:80"]
     configs: [site]
     secrets: [{source: password, x-env: DB_PASSWORD}]
@@ -25,6 +23,7 @@ configs: {site: {file: site.conf}}
 secrets: {password: {file: password}}
 YAML
 swarmctl stack deploy -d -c shop.yaml shop
+mkdir backups
 swarmctl backup-target create nas "$PWD/backups"
 swarmctl network create spare
 swarmctl volume create scratch

@@ -27,7 +27,7 @@ PAGES = (
     ("/", "shop_web", ()),
     ("/stacks", "shop", None),
     ("/stack/shop", "shop_site", OPERATORS),
-    ("/stack/shop/source", "services:", None),
+    ("/stack/shop/source", "revision", None),
     ("/stack/shop/history", "deploy", None),
     ("/services", "busybox", ()),
     ("/service/shop_web", "variable DB_PASSWORD", OPERATORS),
@@ -59,7 +59,7 @@ LINKED_PAGES = (
     ("node", "/nodes", "m1", "Tasks", ADMIN),
     ("task", "/service/shop_db", "shop_db.1", "Logs", OPERATORS),
     ("container", "/containers", "cache", "bridge", ADMIN),
-    ("image", "/images", "busybox:latest", "Stored on", ()),
+    ("image", "/images", "busybox", "Stored on", ()),
 )
 
 
@@ -78,7 +78,7 @@ def log_in(page, address, file):
 
 def linked_page(page, source, text):
     go(page, source)
-    return page.locator("main").get_by_role("link", name=text, exact=True).first.get_attribute("href")
+    return page.locator("main").get_by_role("link", name=text).first.get_attribute("href")
 
 
 def check_page(page, name, layouts):

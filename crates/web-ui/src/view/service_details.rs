@@ -68,26 +68,8 @@ fn render_properties(service: &Service) -> Markup {
                     }
                 }
             }
-            (lifecycle_properties(service))
             (auto_update_property(service))
             div { dt { "Created" } dd { (time_element(created.as_ref())) " ago" } }
-        }
-    }
-}
-
-/// Renders the static addresses, mounted images and hooks, if there are any.
-fn lifecycle_properties(service: &Service) -> Markup {
-    let addresses = service.networks().iter().flat_map(|network| network.static_addresses());
-    let container = service.spec.as_ref().and_then(|spec| spec.container());
-    html! {
-        @for address in addresses { div { dt { "Static address" } dd { (address.to_string()) } } }
-        @if let Some(container) = container {
-            @for image in container.mounted_images() {
-                div { dt { "Mounted image" } dd { (without_digest(image)) } }
-            }
-            @for (kind, hooks) in container.hooks_by_kind() {
-                @if !hooks.is_empty() { div { dt { (kind) " hooks" } dd { (hooks.len()) } } }
-            }
         }
     }
 }

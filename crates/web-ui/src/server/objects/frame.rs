@@ -84,11 +84,13 @@ pub async fn show(
     let panel = api_path(&[&["panel", noun][..], &params[..]].concat(), &[("node", &query.node)]);
     let has_streams = noun == "container" && user.permissions.is_admin();
     let main = html! {
-        @if !params.is_empty() {
-            p.breadcrumb { a href={ "/" (noun) "s" } { (capitalize(noun)) "s" } }
-        }
         div.page-header {
-            h1 { (title) }
+            h1 {
+                @if !params.is_empty() {
+                    a.parent href={ "/" (noun) "s" } { (capitalize(noun)) "s" } " "
+                }
+                (title)
+            }
             @if params.is_empty() && noun != "doctor" { (page::list_filter()) }
         }
         @if !page.hint.is_empty() { p.hint { (page.hint) } }
