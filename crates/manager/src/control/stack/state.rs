@@ -1,7 +1,10 @@
 //! Identifies the state of a stack, so that a client can apply a change only if the stack is unchanged since its dry run.
 
-use swarm_api::id::stable_hash;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use prost::Message;
 use swarm_api::object::Stored;
+use swarm_api::volume_credentials::redact_service;
 use swarm_api::{Config, Network, Secret, Service, Stack};
 use swarm_raft_store::View;
 
@@ -19,18 +22,28 @@ pub fn check(view: &View, stack: &str, expected: &str) -> Result<String, ApiErro
     )))
 }
 
-/// Hashes IDs and versions. A hash of the specs would let a client test guesses of the values that are redacted for it.
+/// Hashes what an operator of the stack can read, because the hash would let a client test guesses of other values. A change to
+/// such a value creates a new object or a new spec version. Object versions are unsuitable, because status updates change them.
 fn identify(view: &View, stack: &str) -> String {
     let revision = view.by_name::<Stack>(stack).map_or(0, Stack::latest_revision);
-    let services = members::<Service>(view, stack);
-    let mut parts: Vec<String> = services.map(|s| format!("{}.{}", s.id, s.spec_version)).collect();
-    parts.extend(ids::<Network>(view, stack));
-    parts.extend(ids::<Secret>(view, stack));
-    parts.extend(ids::<Config>(view, stack));
-    parts.sort();
-    format!("{revision}-{:016x}", stable_hash(&parts.join(" ")))
+    let mut parts = Vec::new();
+    for service in members::<Service>(view, stack) {
+        let mut visible = Service { spec: service.spec.clone(), ..Service::default() };
+        redact_service(&mut visible);
+        parts.push(hash((&service.id, service.spec_version, visible.encode_to_vec())));
+    }
+    for network in members::<Network>(view, stack) {
+        parts.push(hash((&network.id, network.spec.as_ref().map(Message::encode_to_vec))));
+    }
+    parts.extend(members::<Secret>(view, stack).map(|secret| hash((secret.id(), secret.labels()))));
+    parts.extend(members::<Config>(view, stack).map(|config| hash((config.id(), config.labels()))));
+    parts.sort_unstable();
+    format!("{revision}-{:016x}", hash(parts))
 }
 
-fn ids<T: Stored>(view: &View, stack: &str) -> Vec<String> {
-    members::<T>(view, stack).map(|object| object.id().to_owned()).collect()
+/// The result may differ between releases, which only requires a new preview.
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }

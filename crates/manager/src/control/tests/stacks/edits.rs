@@ -25,6 +25,14 @@ async fn change_is_rejected_if_stack_differs_from_expected_state() {
     assert_eq!(apply(&context, request(&current)).await.unwrap().revision, 2);
     let stale = RollbackStackRequest { stack: "shop".into(), revision: 1, expected_state: current };
     assert!(handlers::roll_back(&context, stale).await.is_err());
+
+    // A label does not affect tasks, so it does not change the spec version.
+    let current = deploy(&context, shop("a", "b")).await.unwrap().base_state;
+    edit_web(&context, |spec| {
+        spec.annotations.as_mut().unwrap().labels.insert("a".into(), "b".into());
+    })
+    .await;
+    assert!(apply(&context, request(&current)).await.is_err());
 }
 
 #[tokio::test]
