@@ -4,8 +4,6 @@ use maud::{Markup, html};
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::{ChangeAction, ObjectChange, SimulateChangeResponse, SimulatedSlot};
 
-use crate::view::format::pluralize;
-
 /// Maximum number of tasks to list.
 const MAX_SLOTS: usize = 200;
 
@@ -66,7 +64,6 @@ fn tasks(response: &SimulateChangeResponse) -> Markup {
     slots.sort_by(|a, b| {
         a.reason.is_empty().cmp(&b.reason.is_empty()).then_with(|| natural_cmp(&a.name, &b.name))
     });
-    let unchanged = usize::try_from(response.unchanged).unwrap_or(usize::MAX);
     html! {
         @if !slots.is_empty() {
             table {
@@ -78,7 +75,8 @@ fn tasks(response: &SimulateChangeResponse) -> Markup {
         }
         p.muted {
             @if slots.len() > MAX_SLOTS { (slots.len() - MAX_SLOTS) " more are not listed. " }
-            (pluralize(unchanged, "task")) " will be unchanged."
+            @if slots.is_empty() { "No task will change." }
+            @else if slots.len() <= MAX_SLOTS { "Other tasks are unchanged." }
             @if response.incomplete {
                 " The simulation stopped before the cluster converged; more changes may follow."
             }
