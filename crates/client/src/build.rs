@@ -7,7 +7,7 @@ mod request;
 mod restriction;
 mod source;
 
-pub use options::{BuildOptions, STDIN_PATH};
+pub use options::{BuildOptions, BuildSecrets, STDIN_PATH};
 pub use request::ImageBuild;
 pub use restriction::{BuildRestriction, RESTRICTION_HEADER};
 pub use source::{ContextArchive, ContextSource, LocalContexts};

@@ -43,6 +43,16 @@ impl PinnedImage {
             task.placement.get_or_insert_default().platforms.clone_from(&self.platforms);
         }
     }
+
+    /// Like [`Self::apply`], for a spec from a Compose file, whose `platform` takes precedence over those of the image.
+    pub fn apply_to_declared(&self, spec: &mut ServiceSpec) {
+        match Self::from_spec(spec) {
+            Some(declared) if !declared.platforms.is_empty() => {
+                image_mut(spec).clone_from(&self.reference);
+            }
+            _ => self.apply(spec),
+        }
+    }
 }
 
 /// Returns a mutable reference to the image of `spec`.

@@ -62,7 +62,7 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, pass: Pass, report: &mu
             Status::Supported => check_node(&entry.node, &key_pattern, &path, pass, report),
             Status::SilentlyIgnored => {}
             _ if pass == Pass::Names => {}
-            _ if is_default(&key_pattern, &entry.node) => {}
+            _ if is_default(&entry.node) => {}
             Status::Ignored => {
                 report.warn(&entry.position, &path, format!("ignored: {}", key.note))
             }
@@ -84,17 +84,11 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, pass: Pass, report: &mu
     }
 }
 
-/// Keys for which `0` is not the default: it selects CPU 0 or disables swapping.
-const ZERO_IS_SIGNIFICANT: [&str; 2] = ["services.*.cpuset", "services.*.mem_swappiness"];
-
 /// Returns whether the value equals the default, as in `privileged: false`.
-fn is_default(pattern: &str, node: &Node) -> bool {
+fn is_default(node: &Node) -> bool {
     match &node.value {
         Value::Null => true,
-        Value::Scalar(scalar) => match scalar.text.as_str() {
-            "0" => !ZERO_IS_SIGNIFICANT.contains(&pattern),
-            text => ["", "false", "no", "off"].contains(&text),
-        },
+        Value::Scalar(scalar) => ["", "0", "false", "no", "off"].contains(&scalar.text.as_str()),
         Value::List(items) => items.is_empty(),
         Value::Map(entries) => entries.is_empty(),
     }

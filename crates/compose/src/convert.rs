@@ -3,16 +3,20 @@
 mod attachment;
 mod auto_update;
 mod build;
+mod cgroup;
 mod container;
 mod dependency;
 mod deploy;
+mod device;
 mod environment;
 mod extension;
 mod file;
 mod file_mode;
 mod health;
 mod hook;
+mod link;
 mod mount;
+mod namespace;
 mod network;
 mod port;
 mod resources;
@@ -45,6 +49,8 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
         context,
         report,
         used_networks: BTreeSet::new(),
+        service_keys: BTreeMap::new(),
+        loaded_secrets: Vec::new(),
         must_complete_services: BTreeSet::new(),
         published_ports: BTreeMap::new(),
         warned_docker_socket: false,
@@ -52,9 +58,10 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
         env_file_secrets: Vec::new(),
     };
     converter.parse_volume_policies();
-    let mut secrets = converter.secrets();
+    converter.loaded_secrets = converter.secrets();
     let configs = converter.configs();
     let services = converter.services();
+    let mut secrets = std::mem::take(&mut converter.loaded_secrets);
     let networks = converter.networks();
     converter.check_volumes();
     converter.warn_unused_backups();
@@ -66,6 +73,7 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
     secrets.sort_by(|a, b| a.key.cmp(&b.key));
     let mut check_names =
         |section, names| check_duplicate_names(section, names, &positions, converter.report);
+    check_names("services", services.iter().map(|s| (&*s.key, s.spec.name())).collect());
     check_names(
         "networks",
         networks.iter().filter(|n| !n.external).map(|n| (&*n.key, &*n.name)).collect(),
@@ -120,11 +128,21 @@ pub fn scoped_name(stack: &str, key: &str, explicit_name: Option<&str>) -> Strin
     explicit_name.map_or_else(|| format!("{stack}_{key}"), str::to_owned)
 }
 
+/// Returns the cluster name of a stack's service. A key such as `laravel.test` is not a DNS label, so its dots are replaced;
+/// the key remains a network alias.
+fn service_name(stack: &str, key: &str) -> String {
+    scoped_name(stack, &key.replace('.', "-"), None)
+}
+
 struct Converter<'a> {
     root: View<'a>,
     stack: &'a str,
     context: &'a LoadContext,
     report: &'a mut Report,
+    /// The top-level secrets, while the services are converted.
+    loaded_secrets: Vec<crate::stack::StackSecret>,
+    /// Keys of the services, each with its `container_name`.
+    service_keys: BTreeMap<&'a str, Option<&'a str>>,
     /// Keys of the networks that services are attached to.
     used_networks: BTreeSet<String>,
     /// Keys of the services that are listed in `depends_on` with `service_completed_successfully`.

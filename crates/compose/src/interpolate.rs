@@ -88,6 +88,10 @@ impl Interpolator<'_> {
                 let braced = &placeholder[..end + 3];
                 text.push_str(&self.evaluate(&inside[..end], braced, depth)?);
                 rest = &inside[end + 1..];
+            } else if name_length(after_dollar) == 0 {
+                // As in Compose, a dollar sign that starts no placeholder is literal.
+                text.push('$');
+                rest = after_dollar;
             } else {
                 let end = self.scan_unbraced(after_dollar);
                 text.push_str(&self.evaluate(&after_dollar[..end], placeholder, depth)?);
@@ -282,9 +286,16 @@ mod tests {
     }
 
     #[test]
+    fn dollar_sign_without_a_name_is_literal() {
+        for template in ["$", "a$ b", "$5", "$(date)", "^a$|b"] {
+            assert_eq!(interpolate(template, &env()).unwrap().text, template);
+        }
+    }
+
+    #[test]
     fn rejects_invalid_placeholders() {
         for template in [
-            "${}", "${ TAG}", "$", "a$ b", "$5", "${TAG", "${TAG!x}", "${TAG:}", "${1A}", "${TAGé}",
+            "${}", "${ TAG}", "${TAG", "${TAG!x}", "${TAG:}", "${1A}", "${TAGé}",
         ] {
             let error = interpolate(template, &env()).unwrap_err();
             assert!(matches!(error, InterpolateError::InvalidTemplate(_)), "{template}: {error}");
@@ -313,9 +324,9 @@ mod tests {
 
     #[test]
     fn truncates_invalid_placeholder_in_error() {
-        let template = format!("$(a\n{}", "b\n".repeat(1000));
+        let template = format!("${{(a\n{}", "b\n".repeat(1000));
         let message = interpolate(&template, &env()).unwrap_err().to_string();
-        assert!(message.starts_with("invalid interpolation format: \"$(a…\"; you"), "{message}");
+        assert!(message.starts_with("invalid interpolation format: \"${(a…\"; you"), "{message}");
     }
 
     #[test]

@@ -34,9 +34,13 @@ const EACH_ITEM: &str = "[]";
 const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
     (&["environment"], pairs_to_map),
     (&["labels"], pairs_to_map),
+    (&["annotations"], pairs_to_map),
     (&["build"], build_to_map),
     (&["build", "args"], pairs_to_map),
     (&["build", "labels"], pairs_to_map),
+    (&["build", "additional_contexts"], pairs_to_map),
+    (&["build", "no_cache_filter"], scalar_to_list),
+    (&["build", "secrets"], references_to_maps),
     (&["build", "extra_hosts"], hosts_to_list),
     (&["deploy", "labels"], pairs_to_map),
     (&["sysctls"], pairs_to_map),

@@ -55,8 +55,6 @@ const fn unsupported(path: &'static str, note: &'static str) -> Key {
     Key { path, status: Status::Unsupported, note }
 }
 
-const NOT_IMPLEMENTED: &str = "not implemented yet; remove the key";
-
 /// Top-level keys and the keys of networks, volumes, secrets and configs.
 const TOP_LEVEL_KEYS: &[Key] = &[
     silently_ignored("version", "all files are parsed according to the current specification"),
@@ -65,7 +63,7 @@ const TOP_LEVEL_KEYS: &[Key] = &[
     supported("include.[].path"),
     supported("include.[].project_directory"),
     supported("include.[].env_file"),
-    unsupported("models", NOT_IMPLEMENTED),
+    unsupported("models", "Docker Model Runner is not available; run the model server as a service"),
     supported("services"),
     supported("services.*"),
     supported("networks"),

@@ -144,11 +144,11 @@ pub struct StackService {
 }
 
 /// Build configuration for a service image.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct StackBuild {
-    /// Absolute path of the build context.
+    /// Absolute path of the build context, or the URL of a Git repository or archive.
     pub context: PathBuf,
-    /// Absolute path of the Dockerfile.
+    /// Absolute path of the Dockerfile, or its path in a remote context.
     pub dockerfile: PathBuf,
     /// Dockerfile contents, if specified inline.
     pub dockerfile_inline: Option<String>,
@@ -170,4 +170,13 @@ pub struct StackBuild {
     pub no_cache: bool,
     /// Whether to check for newer base images.
     pub pull: bool,
+    /// Stages that do not use the cache.
+    pub no_cache_filter: Vec<String>,
+    /// Named contexts, such as `base` and `docker-image://alpine`.
+    pub additional_contexts: BTreeMap<String, String>,
+    /// Size of `/dev/shm` in bytes, or 0 for the default.
+    pub shm_size: i64,
+    pub ulimits: Vec<swarm_api::Ulimit>,
+    /// Secrets for `RUN --mount=type=secret`, by ID. `Debug` redacts their data.
+    pub secrets: BTreeMap<String, SecretSpec>,
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use swarm_client::build::BuildOptions;
+use swarm_client::build::{BuildOptions, BuildSecrets};
 use swarm_client::deploy::ServiceBuild;
 use swarm_compose::{ConfinedDirectory, FileAccess, PartialFiles, Source, Stack, StackBuild};
 
@@ -53,11 +53,16 @@ pub fn from_stack(stack: &Stack) -> ConvertedStack {
             key: service.key.clone(),
             location: format!("{}.build", declaration.location),
             options: build_options(service.build.clone()?),
+            secrets: build_secrets(service.build.as_ref()?),
             input_digest: None,
         })
     });
     let builds = builds.collect();
     ConvertedStack { spec, builds, warnings: stack.warnings.clone() }
+}
+
+fn build_secrets(build: &StackBuild) -> BuildSecrets {
+    BuildSecrets(build.secrets.iter().map(|(id, spec)| (id.clone(), spec.data.clone())).collect())
 }
 
 fn build_options(build: StackBuild) -> BuildOptions {
@@ -76,5 +81,9 @@ fn build_options(build: StackBuild) -> BuildOptions {
         cache_from: build.cache_from,
         no_cache: build.no_cache,
         pull: build.pull,
+        no_cache_filter: build.no_cache_filter,
+        additional_contexts: build.additional_contexts,
+        shm_size: build.shm_size,
+        ulimits: build.ulimits.into_iter().map(|u| (u.name, (u.soft, u.hard))).collect(),
     }
 }

@@ -40,6 +40,24 @@ pub struct BuildOptions {
     pub no_cache: bool,
     /// Whether to check for newer base images.
     pub pull: bool,
+    /// Stages that do not use the cache.
+    pub no_cache_filter: Vec<String>,
+    /// Named contexts, such as `base` and `docker-image://alpine`.
+    pub additional_contexts: BTreeMap<String, String>,
+    /// Size of `/dev/shm` in bytes, or 0 for the default.
+    pub shm_size: i64,
+    /// Soft and hard limits by name.
+    pub ulimits: BTreeMap<String, (i64, i64)>,
+}
+
+/// Secrets for `RUN --mount=type=secret`, by ID. They are not options, so that they do not affect the digest of a build's input.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildSecrets(pub BTreeMap<String, Vec<u8>>);
+
+impl std::fmt::Debug for BuildSecrets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
 }
 
 impl BuildOptions {

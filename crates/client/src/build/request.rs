@@ -10,6 +10,7 @@ use hyper::Request;
 use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Builder;
 use swarm_docker_types::auth::AuthConfig;
+use swarm_docker_types::container::Ulimit;
 use swarm_dockerfile::Dockerfile;
 use swarm_reference::ImageRef;
 
@@ -21,6 +22,9 @@ use crate::engine::{Body, Engine, EngineError, api_path, empty_body, stream_body
 use crate::frontend::Frontend;
 use crate::image::ImageError;
 use crate::image::transfer::{follow_progress, with_json_header};
+
+/// Maximum total size of secrets in bytes, limited because they are sent in a request header.
+const MAX_SECRET_BYTES: usize = 32 << 10;
 
 /// A build and its environment.
 pub struct ImageBuild<'a> {
@@ -88,16 +92,20 @@ impl ImageBuild<'_> {
         dockerfile: &str,
         platform: &str,
         tags: &[String],
-    ) -> Result<Builder, EngineError> {
-        let path = request_path(self.options, dockerfile, platform, tags)?;
+    ) -> Result<Builder, ImageError> {
+        let path = request_path(self.options, dockerfile, platform, tags).map_err(EngineError::from)?;
         let mut request = Request::post(path).header(CONTENT_TYPE, "application/x-tar");
         if !self.secrets.is_empty() {
+            if self.secrets.values().map(Vec::len).sum::<usize>() > MAX_SECRET_BYTES {
+                let message = format!("total size of secrets exceeds {MAX_SECRET_BYTES} bytes");
+                return Err(ImageError::Failed(message));
+            }
             let encoded: BTreeMap<_, _> =
                 self.secrets.iter().map(|(id, value)| (id, URL_SAFE.encode(value))).collect();
             request = with_json_header(request, "X-Build-Secrets", &encoded)?;
         }
         match self.restriction {
-            Some(restriction) => with_json_header(request, RESTRICTION_HEADER, restriction),
+            Some(restriction) => Ok(with_json_header(request, RESTRICTION_HEADER, restriction)?),
             None => Ok(request),
         }
     }
@@ -137,6 +145,10 @@ fn request_path(
     let build_args = serde_json::to_string(&options.args)?;
     let labels = serde_json::to_string(&options.labels)?;
     let cache_from = serde_json::to_string(&options.cache_from)?;
+    let to_ulimit = |(name, &(soft, hard)): (&String, &(i64, i64))| Ulimit { name: name.clone(), soft, hard };
+    let ulimits = serde_json::to_string(&options.ulimits.iter().map(to_ulimit).collect::<Vec<_>>())?;
+    let contexts = serde_json::to_string(&options.additional_contexts)?;
+    let shm_size = options.shm_size.to_string();
     let bool_param = |is_set: bool| if is_set { "1" } else { "" };
     let mut query = vec![
         ("dockerfile", dockerfile),
@@ -149,11 +161,15 @@ fn request_path(
         ("pull", bool_param(options.pull)),
         ("platform", platform),
         ("networkmode", &options.network),
+        ("shmsize", &shm_size),
+        ("ulimits", &ulimits),
+        ("contexts", &contexts),
     ];
     if !options.cache_from.is_empty() {
         query.push(("cachefrom", &cache_from));
     }
     query.extend(tags.iter().map(|tag| ("t", tag.as_str())));
+    query.extend(options.no_cache_filter.iter().map(|name| ("nocachefilter", name.as_str())));
     query.extend(options.entitlements.iter().map(|name| ("allow", name.as_str())));
     query.extend(options.extra_hosts.iter().map(|line| ("extrahosts", line.as_str())));
     Ok(api_path(&["build"], &query))

@@ -1,7 +1,7 @@
 //! Builds the images of a stack on the connected node. Images are pushed to the cluster registry if one exists;
 //! otherwise other nodes fetch them from this node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use swarm_api::object::Stored;
@@ -11,7 +11,7 @@ use swarm_docker_types::progress::ProgressMessage;
 use swarm_reference::ImageRef;
 
 use super::error::DeployError;
-use crate::build::{BuildOptions, BuildRestriction, ContextSource, ImageBuild, build_image};
+use crate::build::{BuildOptions, BuildRestriction, BuildSecrets, ContextSource, ImageBuild, build_image};
 use crate::engine::Engine;
 use crate::frontend::Frontend;
 use crate::image::{self, ImageError, PinnedImage, image_mut, registry, transfer};
@@ -33,6 +33,7 @@ pub struct ServiceBuild {
     pub location: String,
     /// The options. The tags are those in addition to the image of the service.
     pub options: BuildOptions,
+    pub secrets: BuildSecrets,
     /// Digest of the context and the options. If it is the same as in the last deployment, the image is not built again.
     pub input_digest: Option<String>,
 }
@@ -94,7 +95,7 @@ impl StackBuilds<'_> {
                 Some(pinned) => pinned,
                 None => self.build(frontend, build, image_mut(spec), registry.as_ref()).await?,
             };
-            pinned.apply(spec);
+            pinned.apply_to_declared(spec);
             let labels = &mut spec.annotations.get_or_insert_default().labels;
             labels.extend(build.label(&pinned).map(|value| (BUILD_LABEL.to_owned(), value)));
             // The next deployment compares this label with its own build result.
@@ -116,7 +117,8 @@ impl StackBuilds<'_> {
         let stored = existing.iter().find(|service| service.spec_name() == *name)?;
         let current = PinnedImage::from_spec(stored.spec.as_ref()?)?;
         let is_unchanged = *stored.labels()?.get(BUILD_LABEL)? == build.label(&current)?;
-        if !is_unchanged || build.options.no_cache || build.options.pull {
+        let skips_cache = build.options.no_cache || !build.options.no_cache_filter.is_empty();
+        if !is_unchanged || skips_cache || build.options.pull {
             return None;
         }
         image::resolve(self.client, frontend, &current.reference).await.ok()?.map(|_| current)
@@ -145,7 +147,7 @@ impl StackBuilds<'_> {
             frontend,
             contexts: self.contexts,
             options: &options,
-            secrets: BTreeMap::new(),
+            secrets: build.secrets.0.clone(),
             restriction: self.restriction.as_ref(),
         };
         build_image(&request, None).await.map_err(failed)?;
@@ -189,6 +191,12 @@ fn check_restricted(name: &str, options: &BuildOptions) -> Result<(), ImageError
             format!("network {} is not allowed: use default or none", options.network)
         }
         Ok(_) if !options.entitlements.is_empty() => "entitlements are not allowed".to_owned(),
+        Ok(_) if !options.ulimits.is_empty() || options.shm_size != 0 => {
+            "ulimits and shm_size are not allowed".to_owned()
+        }
+        Ok(_) if !options.additional_contexts.is_empty() => {
+            "additional_contexts are not allowed".to_owned()
+        }
         Ok(_) if options.remote_url().is_some() => "a remote context is not allowed".to_owned(),
         // Another platform may be built on a worker, which would receive the context.
         Ok(_) if options.platforms.len() > 1 => "only one platform is allowed".to_owned(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
 use swarm_api::stack::IMAGE_LABEL;
-use swarm_api::{Service, ServiceSpec};
+use swarm_api::{PullPolicy, Service, ServiceSpec};
 
 use crate::frontend::Frontend;
 use crate::image::{self, PinnedImage, image_mut};
@@ -47,6 +47,13 @@ pub(super) async fn pin_images(
     for spec in specs {
         let (current, name) = (unchanged_image(spec, existing), image_mut(spec).clone());
         let should_resolve = policy.should_resolve(current.is_some());
+        if should_resolve && spec.container().is_some_and(|c| c.pull_policy() == PullPolicy::Never) {
+            match image::resolve_local(client, &name).await.or(current) {
+                Some(pinned) => pinned.apply_to_declared(spec),
+                None => image::add_default_tag(spec),
+            }
+            continue;
+        }
         if should_resolve && !cache.contains_key(&name) {
             match image::resolve(client, frontend, &name).await {
                 Ok(resolved) => drop(cache.insert(name.clone(), resolved)),
@@ -55,7 +62,7 @@ pub(super) async fn pin_images(
             }
         }
         match cache.get(&name).filter(|_| should_resolve).cloned().flatten().or(current) {
-            Some(pinned) => pinned.apply(spec),
+            Some(pinned) => pinned.apply_to_declared(spec),
             None => {
                 unresolved.extend(should_resolve.then_some(name));
                 image::add_default_tag(spec);

@@ -1,12 +1,14 @@
 //! Conversion of service network attachments.
 
+use std::cmp::Reverse;
 use std::fmt::Display;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use swarm_api::{NetworkAttachmentConfig, name};
+use swarm_api::{InterfaceConfig, NetworkAttachmentConfig, name};
 
 use super::Converter;
+use super::namespace::{is_service_reference, joins_network};
 use super::network::DEFAULT_NETWORK;
 use crate::diagnostic::Diagnostic;
 use crate::node::Entry;
@@ -14,26 +16,51 @@ use crate::view::View;
 
 impl<'a> Converter<'a> {
     /// Returns the service's network attachments, or the default network if none is listed. The order determines DNS
-    /// lookup priority: stack networks precede external networks, and file order applies otherwise.
+    /// lookup priority: after `priority`, stack networks precede external networks, and file order applies otherwise.
     pub fn attachments(
         &mut self,
         entry: &Entry,
         service: &View<'a>,
     ) -> Vec<NetworkAttachmentConfig> {
-        let networks = self.report.map_entries(service, "networks");
+        let mut networks = self.report.map_entries(service, "networks");
+        let container_name = self.report.parse_field(service, "container_name", View::string);
         let mut attachments = Vec::new();
-        if let Some(predefined) = self.predefined_network(service, networks.is_empty()) {
-            return vec![NetworkAttachmentConfig { target: predefined, ..Default::default() }];
+        if joins_network(service) {
+            return attachments;
         }
-        if networks.is_empty() {
+        if let Some(predefined) = self.predefined_network(service, networks.is_empty()) {
+            attachments.push(NetworkAttachmentConfig { target: predefined, ..Default::default() });
+        } else if networks.is_empty() {
             attachments.extend(self.attachment(entry, DEFAULT_NETWORK, service, None));
         }
-        let (external, stack_networks): (Vec<_>, Vec<_>) =
-            networks.into_iter().partition(|(network, _)| self.is_external_network(&network.key));
-        for (network, view) in stack_networks.into_iter().chain(external) {
+        networks.sort_by_cached_key(|(network, view)| {
+            // An invalid value is reported by `attachment`.
+            let priority = view.get("priority").and_then(|view| view.integer::<i32>().ok());
+            (Reverse(priority.unwrap_or(0)), self.is_external_network(&network.key))
+        });
+        for (network, view) in networks {
             attachments.extend(self.attachment(entry, &network.key, &view, Some(&view)));
         }
+        // In Compose, the container name resolves like an alias.
+        if let Some(name) = container_name.filter(|name| !name.is_empty()) {
+            for network in attachments.iter_mut().filter(|n| !name::is_predefined_network(&n.target)) {
+                network.aliases.extend((!network.aliases.contains(&name)).then(|| name.clone()));
+            }
+        }
+        self.apply_mac_address(service, attachments.first_mut());
         attachments
+    }
+
+    /// Applies the service-level `mac_address`, unless the first network has its own.
+    fn apply_mac_address(&mut self, service: &View<'a>, first: Option<&mut NetworkAttachmentConfig>) {
+        let (Some(view), Some(first)) = (service.get("mac_address"), first) else { return };
+        let mac = self.report.ok_or_record(parse_mac(&view)).unwrap_or_default();
+        if name::is_predefined_network(&first.target) {
+            let message = format!("ignored: network {} has no interface settings", first.target);
+            self.report.warn(&view.node.position, &view.path, message);
+        } else if !mac.is_empty() && first.interface.as_ref().is_none_or(|i| i.mac_address.is_empty()) {
+            first.interface.get_or_insert_default().mac_address = mac;
+        }
     }
 
     /// Returns the `host` or `none` network selected by `network_mode`, which replaces all other attachments.
@@ -41,9 +68,11 @@ impl<'a> Converter<'a> {
         let mode = self.report.parse_field(service, "network_mode", View::string)?;
         let reason = match mode.as_str() {
             "host" | "none" if has_no_networks => return Some(mode),
-            "host" | "none" => "networks takes precedence",
-            "bridge" => return None,
-            _ => "only host and none are supported in a cluster",
+            "" | "bridge" | "default" => return None,
+            other if matches!(other, "host" | "none") || is_service_reference(other) => {
+                "networks takes precedence"
+            }
+            _ => "declare the network as external and list it in networks",
         };
         let (path, message) =
             (format!("{}.network_mode", service.path), format!("{mode} is ignored: {reason}"));
@@ -79,6 +108,14 @@ impl<'a> Converter<'a> {
             attachment.ipv4_address = ipv4.unwrap_or_default();
             let ipv6 = report.parse_field(view, "ipv6_address", parse_address::<Ipv6Addr>);
             attachment.ipv6_address = ipv6.unwrap_or_default();
+            report.parse_field(view, "priority", View::integer::<i32>);
+            let interface = InterfaceConfig {
+                name: report.parse_field(view, "interface_name", View::string).unwrap_or_default(),
+                mac_address: report.parse_field(view, "mac_address", parse_mac).unwrap_or_default(),
+                gateway_priority: report.parse_field(view, "gw_priority", View::integer).unwrap_or(0),
+            };
+            report.ok_or_record(interface.check().map_err(|error| view.error(error)));
+            attachment.interface = Some(interface).filter(|i| *i != InterfaceConfig::default());
         }
         Some(attachment)
     }
@@ -95,4 +132,12 @@ where
     }
     let address = text.parse::<A>().map_err(|error| view.error(format!("\"{text}\": {error}")))?;
     Ok(address.to_string())
+}
+
+/// Parses a MAC address, which can be empty.
+fn parse_mac(view: &View<'_>) -> Result<String, Diagnostic> {
+    if !view.str()?.is_empty() {
+        view.parse_with(swarm_api::interface::parse_mac)?;
+    }
+    view.string()
 }

@@ -1,10 +1,15 @@
 //! Conversion of the `build` section. Docker Swarm ignores this section and uses the image name; the same applies here
 //! if the Dockerfile is not available at deploy time.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use swarm_api::SecretSpec;
+
 use super::Converter;
+use crate::diagnostic::Diagnostic;
+use crate::resolve_paths::is_remote;
 use crate::stack::StackBuild;
 use crate::view::View;
 
@@ -15,48 +20,94 @@ impl<'a> Converter<'a> {
     pub fn build_config(&mut self, service: &View<'a>) -> Option<StackBuild> {
         let build = service.get("build")?;
         self.report.ok_or_record(build.entries())?;
-        let (load_context, report) = (self.context, &mut *self.report);
+        let report = &mut *self.report;
         let mut text = |key| report.parse_field(&build, key, View::string);
-        let context = load_context.resolve_path(text("context").as_deref().unwrap_or("."));
-        let dockerfile = context.join(text("dockerfile").as_deref().unwrap_or(DEFAULT_DOCKERFILE));
-        let dockerfile_inline = text("dockerfile_inline");
-        let (target, network) =
-            (text("target").unwrap_or_default(), text("network").unwrap_or_default());
-        let mut flag = |key| report.parse_field(&build, key, View::boolean).unwrap_or(false);
-        let (no_cache, pull) = (flag("no_cache"), flag("pull"));
-        let mut strings = |key| report.parse_field(&build, key, View::strings).unwrap_or_default();
-        let (platforms, extra_hosts) = (strings("platforms"), strings("extra_hosts"));
-        let (cache_from, tags) = (strings("cache_from"), strings("tags"));
-        let entitlements = strings("entitlements");
-        let labels = report.parse_field(&build, "labels", View::string_map).unwrap_or_default();
-        let mut args = report.parse_field(&build, "args", View::string_map).unwrap_or_default();
-        for (entry, _) in report.map_entries(&build, "args") {
-            // An argument without a value is read from the environment.
-            if entry.node.is_null() {
-                args.remove(&entry.key);
-                args.extend(
-                    load_context.env.get_key_value(&entry.key).map(|(k, v)| (k.clone(), v.clone())),
-                );
-            }
+        let context = text("context").unwrap_or_else(|| ".".to_owned());
+        let dockerfile = text("dockerfile").unwrap_or_else(|| DEFAULT_DOCKERFILE.to_owned());
+        let mut options = self.build_options(&build);
+        if options.platforms.is_empty() {
+            // An invalid value is reported with the placement.
+            options.platforms.extend(service.get("platform").and_then(|view| view.string().ok()));
         }
-        let (context, dockerfile) =
-            self.locate_build(&build, &context, &dockerfile, dockerfile_inline.is_some())?;
-        Some(StackBuild {
-            context,
-            dockerfile,
+        // The node fetches a remote context, which files with confined access must not make it do.
+        let (context, dockerfile) = if is_remote(&context) && self.context.access.is_host() {
+            (context.into(), dockerfile.into())
+        } else {
+            let context = self.context.resolve_path(&context);
+            let is_inline = options.dockerfile_inline.is_some();
+            self.locate_build(&build, &context, &context.join(dockerfile), is_inline)?
+        };
+        Some(StackBuild { context, dockerfile, secrets: self.build_secrets(&build), ..options })
+    }
+
+    /// Parses the keys other than the paths and secrets.
+    fn build_options(&mut self, build: &View<'a>) -> StackBuild {
+        let (args, ulimits) = (self.build_args(build), self.ulimits(build));
+        let report = &mut *self.report;
+        let mut text = |key| report.parse_field(build, key, View::string);
+        let (dockerfile_inline, target, network) =
+            (text("dockerfile_inline"), text("target"), text("network"));
+        let mut flag = |key| report.parse_field(build, key, View::boolean).unwrap_or(false);
+        let (no_cache, pull) = (flag("no_cache"), flag("pull"));
+        let mut map = |key| report.parse_field(build, key, View::string_map).unwrap_or_default();
+        let (labels, additional_contexts) = (map("labels"), map("additional_contexts"));
+        let shm_size = report.parse_field(build, "shm_size", View::size).unwrap_or(0);
+        let mut strings = |key| report.parse_field(build, key, View::strings).unwrap_or_default();
+        StackBuild {
             dockerfile_inline,
-            target,
+            target: target.unwrap_or_default(),
             args,
             labels,
-            platforms,
-            network,
-            entitlements,
-            extra_hosts,
-            cache_from,
-            tags,
+            platforms: strings("platforms"),
+            network: network.unwrap_or_default(),
+            entitlements: strings("entitlements"),
+            extra_hosts: strings("extra_hosts"),
+            cache_from: strings("cache_from"),
+            tags: strings("tags"),
             no_cache,
             pull,
-        })
+            no_cache_filter: strings("no_cache_filter"),
+            additional_contexts,
+            shm_size,
+            ulimits,
+            ..StackBuild::default()
+        }
+    }
+
+    fn build_args(&mut self, build: &View<'a>) -> BTreeMap<String, String> {
+        let mut args = BTreeMap::new();
+        for (entry, view) in self.report.map_entries(build, "args") {
+            // An argument without a value is read from the environment.
+            let value = match entry.node.is_null() {
+                true => self.context.env.get(&entry.key).cloned(),
+                false => self.report.ok_or_record(view.string()),
+            };
+            args.extend(value.map(|value| (entry.key.clone(), value)));
+        }
+        args
+    }
+
+    fn build_secrets(&mut self, build: &View<'a>) -> BTreeMap<String, SecretSpec> {
+        let items = self.report.list_items(build, "secrets");
+        let secrets: Vec<_> = items.iter().map(|item| self.build_secret(item)).collect();
+        secrets.into_iter().filter_map(|secret| self.report.ok_or_record(secret)).collect()
+    }
+
+    /// Returns the ID and the data of a build secret.
+    fn build_secret(&self, item: &View<'a>) -> Result<(String, SecretSpec), Diagnostic> {
+        item.entries()?;
+        let source = item.get("source").ok_or_else(|| item.error("source is required"))?.str()?;
+        let id = item.get("target").map_or(Ok(source), |view| view.str())?;
+        match self.loaded_secrets.iter().find(|secret| secret.key == source) {
+            Some(secret) if secret.external || secret.spec.sops.is_some() => Err(item.error(format!(
+                "secret \"{source}\" is only readable in the cluster: a build secret requires \
+                 environment or an unencrypted file"
+            ))),
+            Some(secret) => Ok((id.to_owned(), secret.spec.clone())),
+            None => Err(item.error(format!(
+                "undefined secret \"{source}\": declare it in the top-level secrets section"
+            ))),
+        }
     }
 
     /// Returns the host paths of the build context and the Dockerfile, or `None` with a diagnostic if they are not available.

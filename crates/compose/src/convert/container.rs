@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use swarm_api::app_armor_options::Mode as AppArmorMode;
 use swarm_api::seccomp_options::Mode as SeccompMode;
 use swarm_api::{
-    ContainerSpec, DnsConfig, HostAccess, Privileges, Ulimit, Userns, host_access, hosts, limits,
+    ContainerSpec, DnsConfig, HostAccess, Privileges, PullPolicy, Ulimit, Userns, duration, hosts, limits,
     template, userns,
 };
 use swarm_reference::ImageRef;
@@ -37,11 +37,11 @@ impl<'a> Converter<'a> {
             dns: self.dns(service),
             privileges: self.privileges(service),
             userns: self.userns(service).into(),
-            host_access: self.host_access(service),
             cap_add,
             cap_drop,
             ..ContainerSpec::default()
         };
+        self.apply_host_access(service, &mut container);
         let insecure = insecure_settings(&container);
         if !insecure.is_empty() {
             let message = format!("service runs with reduced isolation: {}", insecure.join(", "));
@@ -59,6 +59,7 @@ impl<'a> Converter<'a> {
         let mut text = |key| report.parse_field(service, key, View::string).unwrap_or_default();
         container.user = text("user");
         container.stop_signal = text("stop_signal");
+        container.domainname = text("domainname");
         let mut flag = |key| report.parse_field(service, key, View::boolean);
         container.init = flag("init");
         container.read_only = flag("read_only").unwrap_or(false);
@@ -83,6 +84,10 @@ impl<'a> Converter<'a> {
         }
         container.groups =
             report.parse_field(service, "group_add", View::strings).unwrap_or_default();
+        container.annotations =
+            report.parse_field(service, "annotations", View::string_map).unwrap_or_default();
+        let pull_policy = report.parse_field(service, "pull_policy", parse_pull_policy);
+        container.set_pull_policy(pull_policy.unwrap_or_default());
         container.sysctls =
             report.parse_field(service, "sysctls", View::string_map).unwrap_or_default();
         container.stop_grace_period =
@@ -107,28 +112,13 @@ impl<'a> Converter<'a> {
     }
 
     /// Parses host access settings. Docker services do not support these keys, but Compose files commonly use them.
-    fn host_access(&mut self, service: &View<'a>) -> Option<HostAccess> {
+    fn apply_host_access(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
         let privileged =
             self.report.parse_field(service, "privileged", View::boolean).unwrap_or(false);
-        let devices = self.report.list_items(service, "devices");
-        let device = |item: &View<'_>| item.parse_with(host_access::parse_device);
-        let devices =
-            devices.iter().filter_map(|item| self.report.ok_or_record(device(item))).collect();
-        let (pid, ipc) =
-            (self.uses_host_namespace(service, "pid"), self.uses_host_namespace(service, "ipc"));
-        let access = HostAccess { privileged, devices, pid, ipc, ..HostAccess::default() };
-        (access != HostAccess::default()).then_some(access)
-    }
-
-    /// Returns whether the container shares the host namespace selected by `key`. Sharing with another container is
-    /// unsupported because it may run on a different node.
-    fn uses_host_namespace(&mut self, service: &View<'a>, key: &str) -> bool {
-        let Some(mode) = self.report.parse_field(service, key, View::string) else { return false };
-        if !matches!(mode.as_str(), "host" | "private" | "shareable") {
-            let message = format!("{mode} is ignored: only host is supported in a cluster");
-            self.report.warn(&service.node.position, &format!("{}.{key}", service.path), message);
-        }
-        mode == "host"
+        let mut access = HostAccess { privileged, ..HostAccess::default() };
+        self.apply_devices(service, &container.env, &mut access);
+        container.edit_host_access(|stored| *stored = access);
+        self.apply_namespaces(service, container);
     }
 
     fn privileges(&mut self, service: &View<'a>) -> Option<Privileges> {
@@ -161,7 +151,8 @@ impl<'a> Converter<'a> {
         (dns != DnsConfig::default()).then_some(dns)
     }
 
-    fn ulimits(&mut self, service: &View<'a>) -> Vec<Ulimit> {
+    /// Parses the `ulimits` of a service or build.
+    pub fn ulimits(&mut self, service: &View<'a>) -> Vec<Ulimit> {
         let entries = self.report.map_entries(service, "ulimits");
         let limits = entries.iter().map(|(entry, view)| parse_ulimit(&entry.key, view));
         let mut limits: Vec<Ulimit> =
@@ -210,6 +201,26 @@ fn normalize_capability(name: &str) -> String {
 fn parse_image(view: &View<'_>) -> Result<String, Diagnostic> {
     view.parse_with(ImageRef::parse)?;
     view.string()
+}
+
+/// Parses `pull_policy`. Every deployment builds images and resolves tags, which satisfies the policies that ask for either.
+fn parse_pull_policy(view: &View<'_>) -> Result<PullPolicy, Diagnostic> {
+    let is_interval = |text: &str| {
+        // The interval can also have the units for days and weeks.
+        text.strip_prefix("every_").is_some_and(|t| duration::parse(&t.replace(['d', 'w'], "h")).is_ok())
+    };
+    match view.str()? {
+        "always" => Ok(PullPolicy::Always),
+        "never" => Ok(PullPolicy::Never),
+        "missing" | "if_not_present" | "build" | "refresh" | "daily" | "weekly" => {
+            Ok(PullPolicy::Missing)
+        }
+        text if is_interval(text) => Ok(PullPolicy::Missing),
+        text => Err(view.error(format!(
+            "must be one of always, never, missing, build, daily, weekly, every_DURATION, not \
+             \"{text}\""
+        ))),
+    }
 }
 
 fn parse_working_dir(view: &View<'_>) -> Result<String, Diagnostic> {

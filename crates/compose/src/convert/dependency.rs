@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use swarm_api::{Dependency, DependencyCondition};
 
 use super::start_order::StartOrder;
-use super::{Converter, scoped_name};
+use super::{Converter, service_name};
 use crate::diagnostic::Diagnostic;
 use crate::stack::StackService;
 use crate::view::View;
@@ -34,7 +34,7 @@ impl<'a> Converter<'a> {
         let mut dependencies = Vec::new();
         for entry in entries {
             if self.top_level_object("services", &entry.key).is_some() {
-                let service = scoped_name(self.stack, &entry.key, None);
+                let service = service_name(self.stack, &entry.key);
                 dependencies.push(Dependency {
                     service,
                     condition: entry.condition.unwrap_or_default().into(),

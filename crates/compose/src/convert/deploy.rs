@@ -124,6 +124,10 @@ impl<'a> Converter<'a> {
             ("any", RestartCondition::Any),
             ("on-failure", RestartCondition::OnFailure),
             ("none", RestartCondition::None),
+            // Compose also accepts the values of `restart`.
+            ("always", RestartCondition::Any),
+            ("unless-stopped", RestartCondition::Any),
+            ("no", RestartCondition::None),
         ];
         let report = &mut *self.report;
         let condition = report.parse_field(&view, "condition", |v| v.choice(&conditions));
@@ -219,7 +223,8 @@ fn parse_preference(view: &View<'_>) -> Result<PlacementPreference, Diagnostic> 
 fn parse_platform(view: &View<'_>) -> Result<Platform, Diagnostic> {
     let text = view.str()?;
     match text.split('/').collect::<Vec<_>>().as_slice() {
-        [os, architecture] if !os.is_empty() && !architecture.is_empty() => {
+        // Nodes do not report a variant, such as `v8`.
+        [os, architecture] | [os, architecture, _] if !os.is_empty() && !architecture.is_empty() => {
             Ok(Platform { os: (*os).to_owned(), architecture: (*architecture).to_owned() })
         }
         _ => Err(view

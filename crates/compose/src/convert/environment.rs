@@ -7,6 +7,7 @@ use swarm_api::{SecretReference, template};
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;
+use crate::dotenv::{self, Dotenv};
 use crate::env_file::{self, EnvFile};
 use crate::view::View;
 
@@ -117,7 +118,13 @@ impl<'a> Converter<'a> {
             Err(error) => return Err(view.error(format!("failed to read {display_path}: {error}"))),
         };
         let lookup = |name: &str| self.context.env.get(name).cloned();
+        // Docker Swarm rejects `export A=b` and `A = b`, so such a file is written in the syntax of Compose.
+        let parse_dotenv = |error| match dotenv::parse(&text, &self.context.env) {
+            Ok(file) if warning_hint.is_some() => Ok(from_dotenv(file, lookup)),
+            _ => Err(error),
+        };
         let EnvFile { variables, warnings } = env_file::parse(&text, lookup)
+            .or_else(parse_dotenv)
             .map_err(|error| view.error(format!("{display_path}: {error}")))?;
         for (warning, hint) in
             warnings.iter().flat_map(|warning| warning_hint.map(|hint| (warning, hint)))
@@ -143,5 +150,18 @@ impl<'a> Converter<'a> {
             self.report.parse_field(service, "labels", View::string_map).unwrap_or_default(),
         );
         labels
+    }
+}
+
+/// Converts a parsed `.env` file. A name without a value is resolved with `lookup`.
+fn from_dotenv(file: Dotenv, lookup: impl Fn(&str) -> Option<String>) -> EnvFile {
+    let resolve = |(name, value): (String, Option<String>)| {
+        let value = value.or_else(|| lookup(&name))?;
+        Some((name, value))
+    };
+    let warnings = file.warnings.into_iter().map(|(line, text)| format!("line {line}: {text}"));
+    EnvFile {
+        variables: file.entries.into_iter().filter_map(resolve).collect(),
+        warnings: warnings.collect(),
     }
 }

@@ -33,6 +33,13 @@ impl<'a> Converter<'a> {
         for item in self.report.list_items(service, "tmpfs") {
             mounts.extend(self.report.ok_or_record(parse_tmpfs(&item)));
         }
+        if self.report.parse_field(service, "use_api_socket", View::boolean) == Some(true)
+            && !mounts.iter().any(docker_socket::is_socket_mount)
+        {
+            self.warn_docker_socket(service, service);
+            let [source, target] = [docker_socket::PATHS[0]; 2].map(str::to_owned);
+            mounts.push(Mount { r#type: Type::Bind.into(), source, target, ..Mount::default() });
+        }
         let has_shm_mount = mounts.iter().any(|mount| mount.target == SHM_PATH);
         if let Some(view) = service.get("shm_size").filter(|_| has_shm_mount) {
             // Docker Swarm only supports the explicit mount, so many files specify both.
@@ -87,6 +94,8 @@ impl<'a> Converter<'a> {
             Type::Bind => {
                 mount.source = self.resolve_bind_source(item, &source)?;
                 template::check_value(&mount.source).map_err(|error| item.error(error))?;
+                let create = item.get("bind").and_then(|bind| bind.get("create_host_path"));
+                mount.bind_create_source = create.map_or(Ok(false), |view| view.boolean())?;
             }
             Type::Image => {
                 ImageRef::parse(&source).map_err(|error| item.error(error))?;

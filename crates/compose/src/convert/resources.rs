@@ -1,14 +1,57 @@
-//! Conversion of `deploy.resources`.
+//! Conversion of `deploy.resources` and the equivalent service-level keys, such as `mem_limit`.
 
+use swarm_api::cgroup::quota_to_nano_cpus;
 use swarm_api::{GenericResource, ResourceRequirements, Resources, resource};
 
 use super::Converter;
+use super::cgroup::parse_micros;
 use crate::diagnostic::Diagnostic;
 use crate::view::View;
 
+/// The highest process limit that the kernel accepts, which represents a limit of -1.
+const UNLIMITED_PIDS: i64 = 1 << 22;
+
+/// Accessor for one limit or reservation.
+type Field = fn(&mut ResourceRequirements) -> &mut i64;
+
 impl<'a> Converter<'a> {
-    /// Parses the resource limits and reservations. Returns `None` if `deploy.resources` is not set.
-    pub fn resources(&mut self, deploy: &View<'a>) -> Option<ResourceRequirements> {
+    /// Parses the resource limits and reservations. Returns `None` if none of their keys is set.
+    pub fn resources(
+        &mut self,
+        service: &View<'a>,
+        deploy: &View<'a>,
+    ) -> Option<ResourceRequirements> {
+        let mut resources = self.deploy_resources(deploy);
+        let report = &mut *self.report;
+        let period = service.get("cpu_period").and_then(|view| parse_micros(&view).ok());
+        let quota = report.parse_field(service, "cpu_quota", parse_micros);
+        let quota = quota.map(|quota| quota_to_nano_cpus(quota, period.unwrap_or(0)));
+        let cpus = report.parse_field(service, "cpus", parse_cpus);
+        let memory = report.parse_field(service, "mem_limit", View::size);
+        let reserved = report.parse_field(service, "mem_reservation", View::size);
+        let pids = report.parse_field(service, "pids_limit", parse_pids);
+        let values: [(&str, Option<i64>, &str, Field); 5] = [
+            ("cpus", cpus, "deploy.resources.limits.cpus", |r| &mut limits(r).nano_cpus),
+            ("cpu_quota", quota, "the CPU limit", |r| &mut limits(r).nano_cpus),
+            ("mem_limit", memory, "deploy.resources.limits.memory", |r| &mut limits(r).memory_bytes),
+            ("pids_limit", pids, "deploy.resources.limits.pids", |r| &mut limits(r).pids),
+            ("mem_reservation", reserved, "deploy.resources.reservations.memory", |r| {
+                &mut r.reservations.get_or_insert_default().memory_bytes
+            }),
+        ];
+        for (key, value, other, field) in values {
+            let Some((value, view)) = value.filter(|value| *value != 0).zip(service.get(key)) else {
+                continue;
+            };
+            let previous = std::mem::replace(field(resources.get_or_insert_default()), value);
+            if previous != 0 && previous != value {
+                report.errors.push(view.error(format!("conflicts with {other}: remove one of them")));
+            }
+        }
+        resources
+    }
+
+    fn deploy_resources(&mut self, deploy: &View<'a>) -> Option<ResourceRequirements> {
         let view = deploy.get("resources")?;
         self.report.ok_or_record(view.entries())?;
         let limits = self.resource_values(&view, "limits");
@@ -25,10 +68,10 @@ impl<'a> Converter<'a> {
         let report = &mut *self.report;
         Some(Resources {
             nano_cpus: report
-                .parse_field(&view, "cpus", |v| v.parse_with(resource::parse_cpus))
+                .parse_field(&view, "cpus", parse_cpus)
                 .unwrap_or_default(),
             memory_bytes: report.parse_field(&view, "memory", View::size).unwrap_or_default(),
-            pids: report.parse_field(&view, "pids", View::integer).unwrap_or_default(),
+            pids: report.parse_field(&view, "pids", parse_pids).unwrap_or_default(),
             generic: Vec::new(),
         })
     }
@@ -40,6 +83,19 @@ impl<'a> Converter<'a> {
             .filter_map(|item| self.report.ok_or_record(parse_discrete_resource(item)))
             .collect()
     }
+}
+
+fn limits(resources: &mut ResourceRequirements) -> &mut Resources {
+    resources.limits.get_or_insert_default()
+}
+
+fn parse_cpus(view: &View<'_>) -> Result<i64, Diagnostic> {
+    view.parse_with(resource::parse_cpus)
+}
+
+fn parse_pids(view: &View<'_>) -> Result<i64, Diagnostic> {
+    let limit = view.integer_in(-1..=i64::MAX)?;
+    Ok(if limit == -1 { UNLIMITED_PIDS } else { limit.min(UNLIMITED_PIDS) })
 }
 
 fn parse_discrete_resource(item: &View<'_>) -> Result<GenericResource, Diagnostic> {

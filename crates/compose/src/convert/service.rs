@@ -22,17 +22,24 @@ impl<'a> Converter<'a> {
     pub fn services(&mut self) -> Vec<StackService> {
         let mut services: Vec<StackService> = Vec::new();
         self.must_complete_services = self.find_must_complete_services();
-        for (entry, view) in self.report.map_entries(&self.root.clone(), "services") {
+        let entries = self.report.map_entries(&self.root.clone(), "services");
+        for (entry, view) in &entries {
+            let container_name = view.get("container_name").and_then(|name| name.str().ok());
+            self.service_keys.insert(&entry.key, container_name);
+        }
+        for (entry, view) in entries {
             if self.report.ok_or_record(view.entries()).is_some() {
                 services.push(self.convert_service(entry, &view));
             }
         }
         services.sort_by(|a, b| a.key.cmp(&b.key));
-        self.sort_by_dependencies(services)
+        let mut services = self.sort_by_dependencies(services);
+        self.link_services(&mut services);
+        services
     }
 
     fn convert_service(&mut self, entry: &'a Entry, view: &View<'a>) -> StackService {
-        let full_name = super::scoped_name(self.stack, &entry.key, None);
+        let full_name = super::service_name(self.stack, &entry.key);
         if let Err(error) = name::validate_service(&full_name) {
             self.report_error(entry, view, error);
         }
@@ -71,6 +78,7 @@ impl<'a> Converter<'a> {
             depends_on: self.dependencies(view),
             ..ServiceSpec::default()
         };
+        self.add_implied_dependencies(view, &mut spec);
         self.apply_extensions(&deploy, &mut spec);
         if let Err(error) = swarm_api::static_address::validate(&spec) {
             self.report_error(entry, view, error);
@@ -80,16 +88,18 @@ impl<'a> Converter<'a> {
     }
 
     fn task(&mut self, entry: &'a Entry, view: &View<'a>, deploy: &View<'a>) -> TaskSpec {
-        TaskSpec {
+        let mut task = TaskSpec {
             container: Some(self.container(view)),
-            resources: self.resources(deploy),
+            resources: self.resources(view, deploy),
             restart: self.restart_policy(view, deploy),
             placement: self.placement(view, deploy),
             log_driver: self.logging(view),
             networks: self.attachments(entry, view),
             force_update: 0,
             singleton: false,
-        }
+        };
+        self.apply_cgroup_options(view, &mut task);
+        task
     }
 
     fn endpoint(&mut self, view: &View<'a>, deploy: &View<'a>) -> EndpointSpec {

@@ -1,5 +1,7 @@
 //! Converts the host access of a task, and resolves its GPUs and CDI devices on this node.
 
+use std::path::Path;
+
 use swarm_api::{ContainerSpec, Device, HostAccess, IpcMode, host_access};
 use swarm_engine::{Engine, cdi, spec as engine};
 
@@ -39,6 +41,20 @@ fn to_engine_rule(text: &str) -> Result<engine::DeviceRule, SpecError> {
     let host_access::DeviceRule { kind, major, minor, access } =
         host_access::parse_device_rule(text).map_err(invalid)?;
     Ok(engine::DeviceRule { kind, major, minor, access })
+}
+
+/// Replaces the tmpfs that represents `shm_size` with the size of a shared `/dev/shm`, which the tmpfs would hide.
+pub(super) fn use_shared_shm(spec: &mut engine::ContainerSpec) {
+    if matches!(spec.shm, engine::SharedMemory::Private | engine::SharedMemory::None) {
+        return;
+    }
+    spec.mounts.retain(|mount| match &mount.kind {
+        engine::MountKind::Tmpfs { size, .. } if mount.target == Path::new("/dev/shm") => {
+            spec.shm_size = *size;
+            false
+        }
+        _ => true,
+    });
 }
 
 /// Returns the names of this node's CDI devices.

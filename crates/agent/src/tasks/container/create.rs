@@ -126,6 +126,7 @@ impl ContainerController {
         (spec.network, spec.users) = self.prepare_network(userns).await?;
         spec.address = self.hostname_address(&spec.network);
         self.join_services(&mut spec).await?;
+        access::use_shared_shm(&mut spec);
         let missing_volumes = self.missing_volumes(&spec).await;
         // Spawn a task so that cancellation cannot interrupt the creation.
         let creating = self.create_lock.clone().lock_owned().await;

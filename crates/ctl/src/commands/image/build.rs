@@ -145,6 +145,7 @@ impl BuildFlags {
             cache_from: self.cache_from.clone(),
             no_cache: self.no_cache,
             pull: self.pull,
+            ..BuildOptions::default()
         }
     }
 }

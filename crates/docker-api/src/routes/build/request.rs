@@ -7,7 +7,7 @@ use axum::http::HeaderMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use serde_json::{Value, json};
-use swarm_builder::{Dialect, Entitlement, Request, StackRestriction, StaticCredentials};
+use swarm_builder::{Dialect, Entitlement, NamedContext, Request, StackRestriction, StaticCredentials};
 use swarm_client::build::{BuildRestriction, RESTRICTION_HEADER};
 use swarm_image::ImageError;
 use swarm_reference::ImageRef;
@@ -105,6 +105,8 @@ async fn parse(api: &Api, query: &Query) -> Result<Request> {
         unset_build_args,
         labels: map_param(query, "labels")?.0,
         no_cache: query.flag("nocache"),
+        no_cache_stages: query.get_all("nocachefilter").into_iter().map(str::to_owned).collect(),
+        contexts: image_contexts(query)?,
         pull: query.flag("pull"),
         cache_from: parse_cache_from(query.get("cachefrom"))?,
         platform: platform_param(query)?,
@@ -183,6 +185,21 @@ fn parse_restriction(headers: &HeaderMap) -> Result<Option<StackRestriction>> {
         stack: restriction.stack.clone(),
         allows_repository: Arc::new(move |image: &ImageRef| restriction.allows_repository(image)),
     }))
+}
+
+/// Parses `contexts`, an extension that replaces images and stages with other images.
+fn image_contexts(query: &Query) -> Result<BTreeMap<String, NamedContext>> {
+    let parse = |(name, source): (String, String)| match source.strip_prefix("docker-image://") {
+        Some(image) => {
+            let name = name.strip_suffix(":latest").unwrap_or(&name).to_owned();
+            Ok((name, NamedContext::Image(image.to_owned())))
+        }
+        None => Err(Error::invalid(format!(
+            "additional context {name} must have the form docker-image://NAME: for other sources, \
+             run 'docker compose build' and deploy with --no-build"
+        ))),
+    };
+    map_param(query, "contexts")?.0.into_iter().map(parse).collect()
 }
 
 /// Returns the container configuration for the build containers.

@@ -4,13 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
 
-/// Maximum total size of secrets in bytes, limited because they are sent in a request header.
-const MAX_TOTAL_SIZE: usize = 32 << 10;
-
 /// Reads secrets specified as `id=NAME,src=FILE` or `id=NAME,env=VARIABLE`. A bare `id=NAME` refers to the variable or
 /// file of that name.
 pub fn read_secrets(args: &[String]) -> Result<BTreeMap<String, Vec<u8>>> {
-    let (mut secrets, mut total_size) = (BTreeMap::new(), 0);
+    let mut secrets = BTreeMap::new();
     for text in args {
         let (mut id, mut file, mut variable) = ("", None, None);
         for field in text.split(',') {
@@ -40,10 +37,6 @@ pub fn read_secrets(args: &[String]) -> Result<BTreeMap<String, Vec<u8>>> {
         let value = value.with_context(|| {
             format!("invalid --secret '{text}': environment variable is not set")
         })?;
-        total_size += value.len();
-        if total_size > MAX_TOTAL_SIZE {
-            bail!("total size of secrets exceeds {MAX_TOTAL_SIZE} bytes");
-        }
         secrets.insert(id.to_owned(), value);
     }
     Ok(secrets)

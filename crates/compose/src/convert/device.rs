@@ -1,0 +1,109 @@
+//! Conversion of devices and GPUs: `devices`, `device_cgroup_rules`, `gpus`, `runtime` and device reservations.
+
+use swarm_api::{Device, GpuRequest, HostAccess, gpu, host_access};
+
+use super::Converter;
+use crate::diagnostic::Diagnostic;
+use crate::view::View;
+
+/// Names of Docker's default runtime, which the built-in runtime replaces.
+const DEFAULT_RUNTIMES: [&str; 3] = ["", "runc", "io.containerd.runc.v2"];
+/// The runtime that adds the GPUs listed in [`VISIBLE_DEVICES`].
+const NVIDIA: &str = "nvidia";
+const VISIBLE_DEVICES: &str = "NVIDIA_VISIBLE_DEVICES=";
+
+impl<'a> Converter<'a> {
+    /// Adds the service's devices and GPUs to `access`. `env` is the service's environment.
+    pub fn apply_devices(&mut self, service: &View<'a>, env: &[String], access: &mut HostAccess) {
+        let report = &mut *self.report;
+        for item in report.list_items(service, "devices") {
+            access.devices.extend(report.ok_or_record(parse_device(&item)));
+        }
+        for item in report.list_items(service, "device_cgroup_rules") {
+            let rule = item.parse_with(host_access::parse_device_rule).and_then(|_| item.string());
+            access.device_cgroup_rules.extend(report.ok_or_record(rule));
+        }
+        let mut requests = Vec::new();
+        match service.get("gpus") {
+            Some(view) if view.node.scalar().is_some() => {
+                let count = report.ok_or_record(view.parse_with(gpu::parse_count));
+                access.gpus.extend(count.map(|count| GpuRequest { count, ..Default::default() }));
+            }
+            _ => requests = report.list_items(service, "gpus"),
+        }
+        let resources = service.get("deploy").and_then(|deploy| deploy.get("resources"));
+        if let Some(reservations) = resources.and_then(|view| view.get("reservations")) {
+            requests.extend(report.list_items(&reservations, "devices"));
+        }
+        for item in requests {
+            report.ok_or_record(apply_request(&item, access));
+        }
+        report.parse_field(service, "runtime", |view| apply_runtime(view, env, access));
+    }
+}
+
+/// Parses a device in the short or long syntax.
+fn parse_device(item: &View<'_>) -> Result<Device, Diagnostic> {
+    if item.node.scalar().is_some() {
+        return item.parse_with(host_access::parse_device);
+    }
+    item.entries()?;
+    let source = item.get("source").ok_or_else(|| item.error("source is required"))?.str()?;
+    let text = |key: &str, default| item.get(key).map_or(Ok(default), |view| view.str());
+    let (target, permissions) = (text("target", source)?, text("permissions", "rwm")?);
+    // The long syntax of a CDI device repeats its name as the target.
+    let device = if host_access::is_cdi_name(source) {
+        source.to_owned()
+    } else {
+        format!("{source}:{target}:{permissions}")
+    };
+    host_access::parse_device(&device).map_err(|error| item.error(error))
+}
+
+/// Adds an item of `gpus` or of the device reservations.
+fn apply_request(item: &View<'_>, access: &mut HostAccess) -> Result<(), Diagnostic> {
+    item.entries()?;
+    let strings = |key: &str| item.get(key).map_or(Ok(Vec::new()), |view| view.strings());
+    let (capabilities, device_ids) = (strings("capabilities")?, strings("device_ids")?);
+    let driver = item.get("driver").map(|view| view.string()).transpose()?.unwrap_or_default();
+    let count = item.get("count").filter(|view| view.str() != Ok("0"));
+    let count = count.map(|view| view.parse_with(gpu::parse_count)).transpose()?;
+    if count.is_some() && !device_ids.is_empty() {
+        return Err(item.error(gpu::GpuError::CountAndIds));
+    }
+    if driver == "cdi" {
+        if device_ids.is_empty() || !device_ids.iter().all(|id| host_access::is_cdi_name(id)) {
+            let message = "the cdi driver requires device_ids such as vendor.com/class=name";
+            return Err(item.error(message));
+        }
+        let devices = device_ids.into_iter().map(|source| Device { source, ..Device::default() });
+        access.devices.extend(devices);
+        return Ok(());
+    }
+    let request = GpuRequest { driver, count: count.unwrap_or(0), device_ids };
+    let checked = capabilities.iter().try_for_each(|name| gpu::check_capability(name));
+    checked.and_then(|()| request.check()).map_err(|error| item.error(error))?;
+    access.gpus.push(request);
+    Ok(())
+}
+
+/// Converts the `nvidia` runtime to the GPU request that has the same effect, unless the service has another request.
+fn apply_runtime(view: &View<'_>, env: &[String], access: &mut HostAccess) -> Result<(), Diagnostic> {
+    let name = view.str()?;
+    if name != NVIDIA && !DEFAULT_RUNTIMES.contains(&name) {
+        return Err(view.error(format!(
+            "runtime \"{name}\" is not available: nodes have one built-in runtime, which accepts \
+             the names runc and nvidia; for stronger isolation, set userns_mode: private"
+        )));
+    }
+    // GPU images set the variable to `all`.
+    let visible = env.iter().find_map(|entry| entry.strip_prefix(VISIBLE_DEVICES)).unwrap_or("all");
+    if name != NVIDIA || access.has_cdi_devices() || matches!(visible, "" | "none" | "void") {
+        return Ok(());
+    }
+    let ids = visible.split(',').map(str::trim).filter(|id| *id != "all").map(str::to_owned);
+    let request = GpuRequest { driver: NVIDIA.into(), count: 0, device_ids: ids.collect() };
+    request.check().map_err(|error| view.error(error))?;
+    access.gpus.push(request);
+    Ok(())
+}
