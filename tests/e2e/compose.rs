@@ -110,11 +110,14 @@ fn manager_errors_include_compose_file_position() {
     let error =
         run_in_dir(&cluster, dir.path(), "swarmctl stack deploy -c compose.yaml s").failure();
     assert!(error.starts_with("error: compose.yaml:3:3: services.two: service s_two:"), "{error}");
-    let text = "services: {one: {image: busybox, links: [two]}}\n";
+    let text = "services: {one: {image: busybox, external_links: [two]}}\n";
     std::fs::write(dir.path().join("compose.yaml"), text).expect("failed to write compose.yaml");
     for subcommand in ["config -c compose.yaml", "deploy -c compose.yaml s"] {
         let line = format!("swarmctl stack {subcommand} --strict");
         let error = run_in_dir(&cluster, dir.path(), &line).failure();
-        assert!(error.contains("compose.yaml:1:34: services.one.links: ignored"), "{error}");
+        assert!(
+            error.contains("compose.yaml:1:34: services.one.external_links: ignored"),
+            "{error}"
+        );
     }
 }

@@ -230,7 +230,7 @@ fn invalid_file_is_rejected_atomically_with_location() {
     let files = StackDir::new();
     let cases = [
         ("    colour: blue\n", "compose.yaml:5:5: services.web.colour"),
-        ("    mem_limit: 1g\n", "compose.yaml:5:5: services.web.mem_limit"),
+        ("    storage_opt: {size: 1g}\n", "compose.yaml:5:5: services.web.storage_opt"),
         ("    ports: [\"80:x\"]\n", "compose.yaml:5:"),
         ("    networks: [nowhere]\n", "nowhere"),
         ("    secrets: [nothing]\n", "nothing"),

@@ -164,12 +164,8 @@ mod tests {
                 "f.yaml:1:27: services.web.ports.targt: unknown key, did you mean \"target\"?",
             ),
             (
-                "services: {web: {cpuset: 0}}",
-                "f.yaml:1:18: services.web.cpuset: not supported: use deploy.resources.limits.cpus",
-            ),
-            (
-                "services: {web: {mem_limit: 1g}}",
-                "f.yaml:1:18: services.web.mem_limit: not supported: use deploy.resources",
+                "services: {web: {net: host}}",
+                "f.yaml:1:18: services.web.net: not supported: use networks",
             ),
         ] {
             let report = check_text(text);
@@ -219,13 +215,13 @@ mod tests {
     #[test]
     fn warns_about_ignored_keys() {
         let report = check_text(
-            "version: '3'\nservices: {web: {expose: [80], privileged: false, links: [], \
-             mem_limit: 0}}\n",
+            "version: '3'\nservices: {web: {develop: [80], privileged: false, external_links: [], \
+             cpu_count: 0}}\n",
         );
         assert!(report.errors.is_empty());
         assert_eq!(
             report.warnings,
-            ["f.yaml:2:18: services.web.expose: ignored: all ports are reachable within a network"]
+            ["f.yaml:2:18: services.web.develop: ignored: only used by `compose watch`"]
         );
     }
 }

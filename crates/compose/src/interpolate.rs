@@ -294,9 +294,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_placeholders() {
-        for template in [
-            "${}", "${ TAG}", "${TAG", "${TAG!x}", "${TAG:}", "${1A}", "${TAGé}",
-        ] {
+        for template in ["${}", "${ TAG}", "${TAG", "${TAG!x}", "${TAG:}", "${1A}", "${TAGé}"] {
             let error = interpolate(template, &env()).unwrap_err();
             assert!(matches!(error, InterpolateError::InvalidTemplate(_)), "{template}: {error}");
         }

@@ -63,7 +63,10 @@ const TOP_LEVEL_KEYS: &[Key] = &[
     supported("include.[].path"),
     supported("include.[].project_directory"),
     supported("include.[].env_file"),
-    unsupported("models", "Docker Model Runner is not available; run the model server as a service"),
+    unsupported(
+        "models",
+        "Docker Model Runner is not available; run the model server as a service",
+    ),
     supported("services"),
     supported("services.*"),
     supported("networks"),

@@ -9,6 +9,7 @@ mod loading;
 mod merging;
 mod properties;
 mod rendering;
+mod single_host;
 mod volume_policy;
 
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
 //! Command input: files, stdin (`-`) and confirmation prompts.
 
 pub mod archive;
+pub mod block_io;
 pub mod filter;
 pub mod labels;
 pub mod terminal;

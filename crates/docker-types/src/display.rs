@@ -1,5 +1,9 @@
 //! Display strings for tasks and services in CLI tables and the web UI, matching Docker CLI output.
 
+mod runtime;
+
+pub use self::runtime::runtime_settings;
+
 use std::time::{Duration, SystemTime};
 
 use prost_types::Timestamp;

@@ -93,7 +93,8 @@ impl ImageBuild<'_> {
         platform: &str,
         tags: &[String],
     ) -> Result<Builder, ImageError> {
-        let path = request_path(self.options, dockerfile, platform, tags).map_err(EngineError::from)?;
+        let path =
+            request_path(self.options, dockerfile, platform, tags).map_err(EngineError::from)?;
         let mut request = Request::post(path).header(CONTENT_TYPE, "application/x-tar");
         if !self.secrets.is_empty() {
             if self.secrets.values().map(Vec::len).sum::<usize>() > MAX_SECRET_BYTES {
@@ -145,8 +146,10 @@ fn request_path(
     let build_args = serde_json::to_string(&options.args)?;
     let labels = serde_json::to_string(&options.labels)?;
     let cache_from = serde_json::to_string(&options.cache_from)?;
-    let to_ulimit = |(name, &(soft, hard)): (&String, &(i64, i64))| Ulimit { name: name.clone(), soft, hard };
-    let ulimits = serde_json::to_string(&options.ulimits.iter().map(to_ulimit).collect::<Vec<_>>())?;
+    let to_ulimit =
+        |(name, &(soft, hard)): (&String, &(i64, i64))| Ulimit { name: name.clone(), soft, hard };
+    let ulimits =
+        serde_json::to_string(&options.ulimits.iter().map(to_ulimit).collect::<Vec<_>>())?;
     let contexts = serde_json::to_string(&options.additional_contexts)?;
     let shm_size = options.shm_size.to_string();
     let bool_param = |is_set: bool| if is_set { "1" } else { "" };

@@ -11,7 +11,9 @@ use swarm_docker_types::progress::ProgressMessage;
 use swarm_reference::ImageRef;
 
 use super::error::DeployError;
-use crate::build::{BuildOptions, BuildRestriction, BuildSecrets, ContextSource, ImageBuild, build_image};
+use crate::build::{
+    BuildOptions, BuildRestriction, BuildSecrets, ContextSource, ImageBuild, build_image,
+};
 use crate::engine::Engine;
 use crate::frontend::Frontend;
 use crate::image::{self, ImageError, PinnedImage, image_mut, registry, transfer};

@@ -47,7 +47,8 @@ pub(super) async fn pin_images(
     for spec in specs {
         let (current, name) = (unchanged_image(spec, existing), image_mut(spec).clone());
         let should_resolve = policy.should_resolve(current.is_some());
-        if should_resolve && spec.container().is_some_and(|c| c.pull_policy() == PullPolicy::Never) {
+        if should_resolve && spec.container().is_some_and(|c| c.pull_policy() == PullPolicy::Never)
+        {
             match image::resolve_local(client, &name).await.or(current) {
                 Some(pinned) => pinned.apply_to_declared(spec),
                 None => image::add_default_tag(spec),

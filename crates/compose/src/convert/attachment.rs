@@ -43,7 +43,9 @@ impl<'a> Converter<'a> {
         }
         // In Compose, the container name resolves like an alias.
         if let Some(name) = container_name.filter(|name| !name.is_empty()) {
-            for network in attachments.iter_mut().filter(|n| !name::is_predefined_network(&n.target)) {
+            for network in
+                attachments.iter_mut().filter(|n| !name::is_predefined_network(&n.target))
+            {
                 network.aliases.extend((!network.aliases.contains(&name)).then(|| name.clone()));
             }
         }
@@ -52,13 +54,19 @@ impl<'a> Converter<'a> {
     }
 
     /// Applies the service-level `mac_address`, unless the first network has its own.
-    fn apply_mac_address(&mut self, service: &View<'a>, first: Option<&mut NetworkAttachmentConfig>) {
+    fn apply_mac_address(
+        &mut self,
+        service: &View<'a>,
+        first: Option<&mut NetworkAttachmentConfig>,
+    ) {
         let (Some(view), Some(first)) = (service.get("mac_address"), first) else { return };
         let mac = self.report.ok_or_record(parse_mac(&view)).unwrap_or_default();
         if name::is_predefined_network(&first.target) {
             let message = format!("ignored: network {} has no interface settings", first.target);
             self.report.warn(&view.node.position, &view.path, message);
-        } else if !mac.is_empty() && first.interface.as_ref().is_none_or(|i| i.mac_address.is_empty()) {
+        } else if !mac.is_empty()
+            && first.interface.as_ref().is_none_or(|i| i.mac_address.is_empty())
+        {
             first.interface.get_or_insert_default().mac_address = mac;
         }
     }
@@ -112,7 +120,9 @@ impl<'a> Converter<'a> {
             let interface = InterfaceConfig {
                 name: report.parse_field(view, "interface_name", View::string).unwrap_or_default(),
                 mac_address: report.parse_field(view, "mac_address", parse_mac).unwrap_or_default(),
-                gateway_priority: report.parse_field(view, "gw_priority", View::integer).unwrap_or(0),
+                gateway_priority: report
+                    .parse_field(view, "gw_priority", View::integer)
+                    .unwrap_or(0),
             };
             report.ok_or_record(interface.check().map_err(|error| view.error(error)));
             attachment.interface = Some(interface).filter(|i| *i != InterfaceConfig::default());

@@ -99,10 +99,12 @@ impl<'a> Converter<'a> {
         let source = item.get("source").ok_or_else(|| item.error("source is required"))?.str()?;
         let id = item.get("target").map_or(Ok(source), |view| view.str())?;
         match self.loaded_secrets.iter().find(|secret| secret.key == source) {
-            Some(secret) if secret.external || secret.spec.sops.is_some() => Err(item.error(format!(
-                "secret \"{source}\" is only readable in the cluster: a build secret requires \
+            Some(secret) if secret.external || secret.spec.sops.is_some() => {
+                Err(item.error(format!(
+                    "secret \"{source}\" is only readable in the cluster: a build secret requires \
                  environment or an unencrypted file"
-            ))),
+                )))
+            }
             Some(secret) => Ok((id.to_owned(), secret.spec.clone())),
             None => Err(item.error(format!(
                 "undefined secret \"{source}\": declare it in the top-level secrets section"

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use swarm_api::app_armor_options::Mode as AppArmorMode;
 use swarm_api::seccomp_options::Mode as SeccompMode;
 use swarm_api::{
-    ContainerSpec, DnsConfig, HostAccess, Privileges, PullPolicy, Ulimit, Userns, duration, hosts, limits,
-    template, userns,
+    ContainerSpec, DnsConfig, HostAccess, Privileges, PullPolicy, Ulimit, Userns, duration, hosts,
+    limits, template, userns,
 };
 use swarm_reference::ImageRef;
 
@@ -207,7 +207,8 @@ fn parse_image(view: &View<'_>) -> Result<String, Diagnostic> {
 fn parse_pull_policy(view: &View<'_>) -> Result<PullPolicy, Diagnostic> {
     let is_interval = |text: &str| {
         // The interval can also have the units for days and weeks.
-        text.strip_prefix("every_").is_some_and(|t| duration::parse(&t.replace(['d', 'w'], "h")).is_ok())
+        text.strip_prefix("every_")
+            .is_some_and(|t| duration::parse(&t.replace(['d', 'w'], "h")).is_ok())
     };
     match view.str()? {
         "always" => Ok(PullPolicy::Always),

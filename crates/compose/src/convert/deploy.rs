@@ -224,7 +224,9 @@ fn parse_platform(view: &View<'_>) -> Result<Platform, Diagnostic> {
     let text = view.str()?;
     match text.split('/').collect::<Vec<_>>().as_slice() {
         // Nodes do not report a variant, such as `v8`.
-        [os, architecture] | [os, architecture, _] if !os.is_empty() && !architecture.is_empty() => {
+        [os, architecture] | [os, architecture, _]
+            if !os.is_empty() && !architecture.is_empty() =>
+        {
             Ok(Platform { os: (*os).to_owned(), architecture: (*architecture).to_owned() })
         }
         _ => Err(view

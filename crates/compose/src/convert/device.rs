@@ -88,7 +88,11 @@ fn apply_request(item: &View<'_>, access: &mut HostAccess) -> Result<(), Diagnos
 }
 
 /// Converts the `nvidia` runtime to the GPU request that has the same effect, unless the service has another request.
-fn apply_runtime(view: &View<'_>, env: &[String], access: &mut HostAccess) -> Result<(), Diagnostic> {
+fn apply_runtime(
+    view: &View<'_>,
+    env: &[String],
+    access: &mut HostAccess,
+) -> Result<(), Diagnostic> {
     let name = view.str()?;
     if name != NVIDIA && !DEFAULT_RUNTIMES.contains(&name) {
         return Err(view.error(format!(

@@ -28,7 +28,11 @@ impl<'a> Converter<'a> {
         names.extend(access.iter().flat_map(|access| access.joined_services()).map(str::to_owned));
         for service in names {
             if service != spec.name() && spec.depends_on.iter().all(|d| d.service != service) {
-                spec.depends_on.push(Dependency { service, ordering_only: true, ..Default::default() });
+                spec.depends_on.push(Dependency {
+                    service,
+                    ordering_only: true,
+                    ..Default::default()
+                });
             }
         }
     }
@@ -38,11 +42,14 @@ impl<'a> Converter<'a> {
         let indices: Indices = services.iter().map(|s| s.spec.name().to_owned()).zip(0..).collect();
         let mut names = dns_names(services);
         for index in 0..services.len() {
-            let Some(view) = self.top_level_object("services", &services[index].key) else { continue };
+            let Some(view) = self.top_level_object("services", &services[index].key) else {
+                continue;
+            };
             share_ipc(services, index, &indices);
             for item in self.report.list_items(&view, "links") {
                 self.report.ok_or_record(item.str());
-                let result = self.apply_link(&item, (&mut *services, index), (&indices, &mut names));
+                let result =
+                    self.apply_link(&item, (&mut *services, index), (&indices, &mut names));
                 // Docker Swarm ignores links, so its files can contain invalid ones.
                 if let Err(error) = result {
                     let message = format!("ignored: {}", error.message);
@@ -86,9 +93,11 @@ impl<'a> Converter<'a> {
             return Err(item.error(format!("the name {alias} already refers to service {owner}")));
         }
         let own = services[index].spec.networks().to_vec();
-        let mut networks = services[linked].spec.task.iter_mut().flat_map(|task| &mut task.networks);
+        let mut networks =
+            services[linked].spec.task.iter_mut().flat_map(|task| &mut task.networks);
         // The predefined networks have no aliases.
-        let shared = networks.find(|n| !n.aliases.is_empty() && own.iter().any(|o| o.target == n.target));
+        let shared =
+            networks.find(|n| !n.aliases.is_empty() && own.iter().any(|o| o.target == n.target));
         let shared = shared.ok_or_else(|| item.error("the services have no network in common"))?;
         if shared.aliases.iter().all(|name| name != alias) {
             shared.aliases.push(alias.to_owned());
@@ -105,7 +114,9 @@ impl<'a> Converter<'a> {
     ) -> Result<(), Diagnostic> {
         let (key, read_only) = self.parse_volumes_from(item)?;
         let source = indices.get(&service_name(self.stack, key));
-        let Some(source) = source.and_then(|i| services[*i].spec.container()) else { return Ok(()) };
+        let Some(source) = source.and_then(|i| services[*i].spec.container()) else {
+            return Ok(());
+        };
         let (mut mounts, docker_socket) = (source.mounts.clone(), source.docker_socket);
         mounts.retain(|mount| matches!(mount.r#type(), Type::Volume | Type::Bind));
         if mounts.is_empty() || mounts.iter().any(|mount| mount.source.is_empty()) {

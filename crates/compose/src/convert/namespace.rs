@@ -68,7 +68,8 @@ impl<'a> Converter<'a> {
                 Ok(Mode::Service(service_name(self.stack, key)))
             }
             _ => {
-                let mode = extra.iter().find(|(name, _)| *name == text).map(|(_, mode)| mode.clone());
+                let mode =
+                    extra.iter().find(|(name, _)| *name == text).map(|(_, mode)| mode.clone());
                 let names: String = extra.iter().flat_map(|(name, _)| [*name, ", "]).collect();
                 mode.ok_or_else(|| {
                     view.error(format!(
@@ -98,8 +99,9 @@ impl<'a> Converter<'a> {
         let Some(container) = text.strip_prefix("container:") else {
             let key = text.strip_prefix("service:").unwrap_or(text);
             let entry = self.service_keys.get_key_value(key).map(|(key, _)| *key);
-            return entry
-                .ok_or_else(|| view.error(format!("service \"{key}\" is not defined in this stack")));
+            return entry.ok_or_else(|| {
+                view.error(format!("service \"{key}\" is not defined in this stack"))
+            });
         };
         let entry = self.service_keys.iter().find(|(_, name)| **name == Some(container));
         entry.map(|(key, _)| *key).ok_or_else(|| {
@@ -123,5 +125,9 @@ pub(super) fn is_service_reference(mode: &str) -> bool {
 }
 
 fn parse_is_host(view: &View<'_>) -> Result<bool, Diagnostic> {
-    if view.str()?.is_empty() { Ok(false) } else { view.choice(&[("host", true), ("private", false)]) }
+    if view.str()?.is_empty() {
+        Ok(false)
+    } else {
+        view.choice(&[("host", true), ("private", false)])
+    }
 }

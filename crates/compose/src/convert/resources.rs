@@ -33,19 +33,24 @@ impl<'a> Converter<'a> {
         let values: [(&str, Option<i64>, &str, Field); 5] = [
             ("cpus", cpus, "deploy.resources.limits.cpus", |r| &mut limits(r).nano_cpus),
             ("cpu_quota", quota, "the CPU limit", |r| &mut limits(r).nano_cpus),
-            ("mem_limit", memory, "deploy.resources.limits.memory", |r| &mut limits(r).memory_bytes),
+            ("mem_limit", memory, "deploy.resources.limits.memory", |r| {
+                &mut limits(r).memory_bytes
+            }),
             ("pids_limit", pids, "deploy.resources.limits.pids", |r| &mut limits(r).pids),
             ("mem_reservation", reserved, "deploy.resources.reservations.memory", |r| {
                 &mut r.reservations.get_or_insert_default().memory_bytes
             }),
         ];
         for (key, value, other, field) in values {
-            let Some((value, view)) = value.filter(|value| *value != 0).zip(service.get(key)) else {
+            let Some((value, view)) = value.filter(|value| *value != 0).zip(service.get(key))
+            else {
                 continue;
             };
             let previous = std::mem::replace(field(resources.get_or_insert_default()), value);
             if previous != 0 && previous != value {
-                report.errors.push(view.error(format!("conflicts with {other}: remove one of them")));
+                report
+                    .errors
+                    .push(view.error(format!("conflicts with {other}: remove one of them")));
             }
         }
         resources
@@ -67,9 +72,7 @@ impl<'a> Converter<'a> {
         self.report.ok_or_record(view.entries())?;
         let report = &mut *self.report;
         Some(Resources {
-            nano_cpus: report
-                .parse_field(&view, "cpus", parse_cpus)
-                .unwrap_or_default(),
+            nano_cpus: report.parse_field(&view, "cpus", parse_cpus).unwrap_or_default(),
             memory_bytes: report.parse_field(&view, "memory", View::size).unwrap_or_default(),
             pids: report.parse_field(&view, "pids", parse_pids).unwrap_or_default(),
             generic: Vec::new(),

@@ -1,15 +1,15 @@
 //! Schema of the service-level keys.
 
-use super::{
-    Key, ignored, silently_ignored, supported, supported_with_note, unsupported,
-};
-
+use super::{Key, ignored, silently_ignored, supported, supported_with_note, unsupported};
 
 /// All service keys outside `deploy`.
 pub const SERVICE_KEYS: &[Key] = &[
     supported_with_note("services.*.annotations", "OCI annotations of the container"),
     ignored("services.*.attach", "only used by `compose up`; see `swarmctl service logs`"),
-    supported_with_note("services.*.blkio_config", "every node that runs a task must have the devices"),
+    supported_with_note(
+        "services.*.blkio_config",
+        "every node that runs a task must have the devices",
+    ),
     supported("services.*.blkio_config.weight"),
     supported("services.*.blkio_config.weight_device"),
     supported("services.*.blkio_config.weight_device.[].path"),
@@ -38,7 +38,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.build.args"),
     supported("services.*.build.cache_from"),
     ignored("services.*.build.cache_to", "the build cache is stored locally on each node"),
-    supported_with_note("services.*.build.context", "a directory, or the URL of a Git repository or archive"),
+    supported_with_note(
+        "services.*.build.context",
+        "a directory, or the URL of a Git repository or archive",
+    ),
     supported("services.*.build.dockerfile"),
     supported("services.*.build.dockerfile_inline"),
     supported_with_note(
@@ -51,19 +54,28 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.build.network"),
     supported("services.*.build.no_cache"),
     supported("services.*.build.no_cache_filter"),
-    supported_with_note("services.*.build.platforms", "os/arch; defaults to the service's platform, or that of the building node"),
+    supported_with_note(
+        "services.*.build.platforms",
+        "os/arch; defaults to the service's platform, or that of the building node",
+    ),
     ignored("services.*.build.privileged", "build steps never run privileged"),
     ignored("services.*.build.provenance", "builds do not create attestations"),
     supported("services.*.build.pull"),
     ignored("services.*.build.sbom", "builds do not create attestations"),
     supported_with_note("services.*.build.secrets", "secrets with file or environment"),
     supported("services.*.build.secrets.[].source"),
-    supported_with_note("services.*.build.secrets.[].target", "the ID in `RUN --mount=type=secret`"),
+    supported_with_note(
+        "services.*.build.secrets.[].target",
+        "the ID in `RUN --mount=type=secret`",
+    ),
     ignored("services.*.build.secrets.[].uid", "set it in `RUN --mount=type=secret`"),
     ignored("services.*.build.secrets.[].gid", "set it in `RUN --mount=type=secret`"),
     ignored("services.*.build.secrets.[].mode", "set it in `RUN --mount=type=secret`"),
     supported("services.*.build.shm_size"),
-    ignored("services.*.build.ssh", "to forward an SSH agent, run `docker compose build` and deploy with `--no-build`"),
+    ignored(
+        "services.*.build.ssh",
+        "to forward an SSH agent, run `docker compose build` and deploy with `--no-build`",
+    ),
     supported("services.*.build.tags"),
     supported("services.*.build.target"),
     supported("services.*.build.ulimits"),
@@ -82,13 +94,19 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.configs.[].uid"),
     supported("services.*.configs.[].gid"),
     supported("services.*.configs.[].mode"),
-    supported_with_note("services.*.container_name", "adds a network alias; containers are named after their tasks"),
+    supported_with_note(
+        "services.*.container_name",
+        "adds a network alias; containers are named after their tasks",
+    ),
     ignored("services.*.cpu_count", "for Windows containers only; use cpus"),
     ignored("services.*.cpu_percent", "for Windows containers only; use cpus"),
     supported("services.*.cpu_period"),
     supported_with_note("services.*.cpu_quota", "converted to a CPU limit"),
     supported("services.*.cpu_rt_period"),
-    supported_with_note("services.*.cpu_rt_runtime", "requires a kernel with real-time group scheduling"),
+    supported_with_note(
+        "services.*.cpu_rt_runtime",
+        "requires a kernel with real-time group scheduling",
+    ),
     supported("services.*.cpu_shares"),
     supported_with_note("services.*.cpus", "equivalent to deploy.resources.limits.cpus"),
     supported_with_note("services.*.cpuset", "every node that runs a task must have these CPUs"),
@@ -111,7 +129,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     ),
     ignored("services.*.develop", "only used by `compose watch`"),
     supported("services.*.device_cgroup_rules"),
-    supported_with_note("services.*.devices", "paths under /dev, or CDI names, which select the nodes that have the device"),
+    supported_with_note(
+        "services.*.devices",
+        "paths under /dev, or CDI names, which select the nodes that have the device",
+    ),
     supported("services.*.devices.[].source"),
     supported("services.*.devices.[].target"),
     supported("services.*.devices.[].permissions"),
@@ -134,7 +155,10 @@ pub const SERVICE_KEYS: &[Key] = &[
         "services.*.extra_hosts",
         "`host-gateway` resolves to the node running the task",
     ),
-    supported_with_note("services.*.gpus", "`all` or a list; selects the nodes that have the GPUs, which tasks share"),
+    supported_with_note(
+        "services.*.gpus",
+        "`all` or a list; selects the nodes that have the GPUs, which tasks share",
+    ),
     supported_with_note(
         "services.*.gpus.[].capabilities",
         "GPU capabilities such as gpu or compute; the vendor's CDI specification provides all \
@@ -163,19 +187,31 @@ pub const SERVICE_KEYS: &[Key] = &[
         "services.*.labels",
         "container labels; use deploy.labels for service labels",
     ),
-    supported_with_note("services.*.links", "orders the start, and adds the alias to the linked service for the whole network"),
+    supported_with_note(
+        "services.*.links",
+        "orders the start, and adds the alias to the linked service for the whole network",
+    ),
     supported("services.*.logging"),
     supported_with_note(
         "services.*.logging.driver",
         "json-file, local, none, syslog, journald, fluentd, gelf or loki",
     ),
     supported("services.*.logging.options"),
-    supported_with_note("services.*.mac_address", "applies to the first network; requires a single replica"),
+    supported_with_note(
+        "services.*.mac_address",
+        "applies to the first network; requires a single replica",
+    ),
     supported_with_note("services.*.mem_limit", "equivalent to deploy.resources.limits.memory"),
-    supported_with_note("services.*.mem_reservation", "equivalent to deploy.resources.reservations.memory"),
+    supported_with_note(
+        "services.*.mem_reservation",
+        "equivalent to deploy.resources.reservations.memory",
+    ),
     supported_with_note("services.*.mem_swappiness", "cgroup v1 only"),
     supported("services.*.memswap_limit"),
-    unsupported("services.*.models", "Docker Model Runner is not available; run the model server as a service"),
+    unsupported(
+        "services.*.models",
+        "Docker Model Runner is not available; run the model server as a service",
+    ),
     unsupported("services.*.net", "use networks"),
     supported_with_note(
         "services.*.network_mode",
@@ -201,7 +237,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.oom_score_adj"),
     supported_with_note("services.*.pid", "host, private or `service:NAME`"),
     supported_with_note("services.*.pids_limit", "equivalent to deploy.resources.limits.pids"),
-    supported_with_note("services.*.platform", "os/arch[/variant]; selects the nodes with that architecture"),
+    supported_with_note(
+        "services.*.platform",
+        "os/arch[/variant]; selects the nodes with that architecture",
+    ),
     supported("services.*.ports"),
     supported("services.*.ports.[].name"),
     supported("services.*.ports.[].target"),
@@ -264,7 +303,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     silently_ignored("services.*.pull_refresh_after", "each deployment resolves the tag"),
     supported("services.*.read_only"),
     supported_with_note("services.*.restart", "applies if deploy.restart_policy is not set"),
-    supported_with_note("services.*.runtime", "runc, or nvidia, which requests the GPUs in NVIDIA_VISIBLE_DEVICES"),
+    supported_with_note(
+        "services.*.runtime",
+        "runc, or nvidia, which requests the GPUs in NVIDIA_VISIBLE_DEVICES",
+    ),
     supported_with_note("services.*.scale", "equivalent to deploy.replicas"),
     supported("services.*.secrets"),
     supported("services.*.secrets.[].source"),
@@ -281,7 +323,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.stdin_open"),
     supported("services.*.stop_grace_period"),
     supported("services.*.stop_signal"),
-    unsupported("services.*.storage_opt", "writable layers have no size limit; use read_only with a tmpfs or volume"),
+    unsupported(
+        "services.*.storage_opt",
+        "writable layers have no size limit; use read_only with a tmpfs or volume",
+    ),
     supported("services.*.sysctls"),
     supported_with_note(
         "services.*.tmpfs",
@@ -292,7 +337,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.ulimits.*"),
     supported("services.*.ulimits.*.soft"),
     supported("services.*.ulimits.*.hard"),
-    supported_with_note("services.*.use_api_socket", "mounts /var/run/docker.sock, but no registry credentials"),
+    supported_with_note(
+        "services.*.use_api_socket",
+        "mounts /var/run/docker.sock, but no registry credentials",
+    ),
     supported("services.*.user"),
     supported_with_note("services.*.userns_mode", "host, private, auto or default"),
     supported_with_note("services.*.uts", "host"),
@@ -305,7 +353,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     silently_ignored("services.*.volumes.[].consistency", "mounts are always consistent"),
     supported("services.*.volumes.[].bind"),
     supported("services.*.volumes.[].bind.propagation"),
-    supported_with_note("services.*.volumes.[].bind.create_host_path", "false by default, also in the short syntax"),
+    supported_with_note(
+        "services.*.volumes.[].bind.create_host_path",
+        "false by default, also in the short syntax",
+    ),
     supported("services.*.volumes.[].bind.recursive"),
     ignored("services.*.volumes.[].bind.selinux", "SELinux labeling is not supported"),
     supported("services.*.volumes.[].volume"),
@@ -318,7 +369,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.volumes.[].image"),
     supported("services.*.volumes.[].image.subpath"),
     unsupported("services.*.volumes.[].cluster", "cluster volumes are not implemented yet"),
-    supported_with_note("services.*.volumes_from", "copies the named volumes and bind mounts of another service of the stack"),
+    supported_with_note(
+        "services.*.volumes_from",
+        "copies the named volumes and bind mounts of another service of the stack",
+    ),
     supported_with_note(
         "services.*.x-on-node-loss",
         "the default for the service's named volumes, except those with `x-backup`",
@@ -375,10 +429,19 @@ pub const DEPLOY_KEYS: &[Key] = &[
         "GPU capabilities such as gpu or compute; the vendor's CDI specification provides all \
          of them",
     ),
-    supported_with_note("services.*.deploy.resources.reservations.devices.[].count", "a number or all (the default)"),
+    supported_with_note(
+        "services.*.deploy.resources.reservations.devices.[].count",
+        "a number or all (the default)",
+    ),
     supported("services.*.deploy.resources.reservations.devices.[].device_ids"),
-    supported_with_note("services.*.deploy.resources.reservations.devices.[].driver", "nvidia, amd or cdi"),
-    ignored("services.*.deploy.resources.reservations.devices.[].options", "CDI devices have no options"),
+    supported_with_note(
+        "services.*.deploy.resources.reservations.devices.[].driver",
+        "nvidia, amd or cdi",
+    ),
+    ignored(
+        "services.*.deploy.resources.reservations.devices.[].options",
+        "CDI devices have no options",
+    ),
     supported("services.*.deploy.restart_policy"),
     supported_with_note("services.*.deploy.restart_policy.condition", "any, on-failure or none"),
     supported("services.*.deploy.restart_policy.delay"),

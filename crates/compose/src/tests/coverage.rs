@@ -9,11 +9,13 @@ use crate::node::Entry;
 const SAMPLE: &str = include_str!("sample.yaml");
 
 /// Keys that only accept the default behavior. Invalid values must still be rejected.
-const DEFAULT_ONLY_KEYS: [&str; 3] =
-    ["networks.*.driver", "networks.*.ipam.driver", "networks.*.enable_ipv4"];
-
-/// Prefixes of the keys that the loader applies before conversion. They have their own tests.
-const LOADER_KEYS: [&str; 4] = ["name", "include", "services.*.extends", "services.*.profiles"];
+const DEFAULT_ONLY_KEYS: [&str; 5] = [
+    "networks.*.driver",
+    "networks.*.ipam.driver",
+    "networks.*.enable_ipv4",
+    "services.*.gpus.[].capabilities",
+    "services.*.deploy.resources.reservations.devices.[].capabilities",
+];
 
 /// Location of an entry, as a sequence of map and list indices.
 type IndexPath = Vec<usize>;

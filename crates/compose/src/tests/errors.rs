@@ -366,7 +366,7 @@ fn duplicate_name_reports_both_objects() {
 
 #[test]
 fn reports_all_errors_in_one_run() {
-    let message = service_errors("init: maybe\nfoo: bar\nmem_limit: 1g\nnetworks: [nope]");
+    let message = service_errors("init: maybe\nfoo: bar\nnet: host\nnetworks: [nope]");
     assert_eq!(message.lines().count(), 4, "{message}");
 }
 

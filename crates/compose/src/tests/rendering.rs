@@ -176,7 +176,7 @@ fn rendered_output_deploys_identically_from_any_directory() {
 
 #[test]
 fn rendering_emits_deploy_warnings() {
-    let source = Source::Stdin("services: {web: {image: 'i:$NOPE', links: [a]}}".into());
+    let source = Source::Stdin("services: {web: {image: 'i:$NOPE', external_links: [a]}}".into());
     let rendered = render(&[source], &BTreeMap::new(), true).unwrap();
     assert_eq!(rendered.warnings.len(), 2, "{:?}", rendered.warnings);
 }

@@ -16,6 +16,11 @@ services:
       pull: true
       tags: [t]
       target: t
+      additional_contexts: [base=docker-image://b]
+      no_cache_filter: s
+      secrets: [{source: variable, target: id}]
+      shm_size: 1m
+      ulimits: {nofile: {soft: 1, hard: 2}}
     cap_add: [NET_ADMIN]
     cap_drop: [CHOWN]
     command: [a]
@@ -124,6 +129,51 @@ services:
       - {command: a b, user: u, privileged: true, working_dir: /w, environment: [A=1], x-timeout: 1m}
     pre_stop:
       - {command: [a], user: u, privileged: true, working_dir: /w, environment: {A: "1"}, x-timeout: 1s}
+  limited:
+    image: i
+    annotations: [a=b]
+    blkio_config:
+      weight: 100
+      weight_device: [{path: /dev/sda, weight: 200}]
+      device_read_bps: [{path: /dev/sda, rate: 1m}]
+      device_read_iops: [{path: /dev/sda, rate: 2}]
+      device_write_bps: [{path: /dev/sda, rate: 3m}]
+      device_write_iops: [{path: /dev/sda, rate: 4}]
+    cgroup: host
+    cgroup_parent: parent
+    container_name: limited-1
+    cpu_period: 50000
+    cpu_quota: 25000
+    cpu_rt_period: 1s
+    cpu_rt_runtime: 400ms
+    cpu_shares: 512
+    cpuset: 0
+    device_cgroup_rules: ["c 189:* rwm"]
+    devices: [{source: /dev/a, target: /dev/b, permissions: r}]
+    domainname: example.com
+    links: ["cache:redis"]
+    mac_address: 02:42:ac:11:00:02
+    mem_limit: 64m
+    mem_reservation: 32m
+    mem_swappiness: 0
+    memswap_limit: 96m
+    networks:
+      default: {interface_name: lan0, gw_priority: 1, mac_address: 02:42:ac:11:00:03}
+      front: {priority: 1}
+    oom_kill_disable: true
+    pids_limit: 10
+    pull_policy: always
+    use_api_socket: true
+    volumes: [{type: bind, source: /b, target: /b, bind: {create_host_path: true}}]
+    volumes_from: [cache]
+  legacy-gpu: {image: i, runtime: nvidia, cpus: 0.5, uts: host}
+  gpu:
+    image: i
+    gpus: [{driver: nvidia, count: 2, capabilities: [gpu]}, {device_ids: ["3"]}]
+    deploy:
+      resources:
+        reservations:
+          devices: [{driver: amd, count: 1, capabilities: [gpu]}, {device_ids: ["4"]}]
   sniffer: {image: i, network_mode: host}
   busy: {image: i, deploy: {x-autoscale: {min: 2, max: 9, cpu: 70%, cooldown: 30s}}}
 networks:

@@ -1,7 +1,6 @@
 //! Flags for standalone containers and their conversion to create request fields. Values use Docker's syntax; the engine
 //! parses most of them and rejects unsupported values.
 
-mod block_io;
 pub mod limits;
 pub mod network;
 pub mod process;

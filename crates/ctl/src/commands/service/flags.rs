@@ -3,6 +3,7 @@
 
 mod auto_update;
 mod autoscale;
+mod cgroup;
 mod container;
 mod health;
 mod job;
@@ -10,6 +11,7 @@ mod lifecycle;
 pub mod lists;
 mod policy;
 mod resources;
+mod runtime;
 mod unsupported;
 
 use std::time::Duration;
@@ -43,6 +45,10 @@ pub struct SharedFlags {
     lifecycle: lifecycle::LifecycleFlags,
     #[command(flatten)]
     resources: resources::ResourceFlags,
+    #[command(flatten)]
+    cgroup: cgroup::CgroupFlags,
+    #[command(flatten)]
+    runtime: runtime::RuntimeFlags,
     #[command(flatten)]
     restart: policy::RestartFlags,
     #[command(flatten)]
@@ -139,6 +145,7 @@ impl SharedFlags {
         spec.priority = self.priority.unwrap_or(spec.priority);
         let task = task_mut(spec);
         self.resources.apply(task);
+        self.cgroup.apply(task);
         self.restart.apply(task);
         task.singleton = self.singleton.unwrap_or(task.singleton);
         if let Some(driver) = &self.log_driver {
@@ -149,6 +156,7 @@ impl SharedFlags {
         }
         let container = container_mut(task);
         self.container.apply(container)?;
+        self.runtime.apply(container)?;
         self.health.apply(container)?;
         self.update.apply(&mut spec.update);
         self.rollback.apply(&mut spec.rollback);

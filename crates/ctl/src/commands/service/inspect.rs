@@ -104,6 +104,9 @@ fn format_service(service: &Service) -> String {
     out.0.push("Resources:".into());
     write_resources(&mut out, "Reservations", resources.reservations.as_ref());
     write_resources(&mut out, "Limits", resources.limits.as_ref());
+    for (label, value) in swarm_docker_types::display::runtime_settings(&task) {
+        out.line(&format!(" {label}"), value);
+    }
     for address in task.networks.iter().flat_map(|network| network.static_addresses()) {
         out.line("Static Address", address);
     }

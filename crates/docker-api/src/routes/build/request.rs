@@ -7,7 +7,9 @@ use axum::http::HeaderMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use serde_json::{Value, json};
-use swarm_builder::{Dialect, Entitlement, NamedContext, Request, StackRestriction, StaticCredentials};
+use swarm_builder::{
+    Dialect, Entitlement, NamedContext, Request, StackRestriction, StaticCredentials,
+};
 use swarm_client::build::{BuildRestriction, RESTRICTION_HEADER};
 use swarm_image::ImageError;
 use swarm_reference::ImageRef;

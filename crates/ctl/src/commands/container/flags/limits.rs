@@ -6,7 +6,7 @@ use swarm_api::resource::parse_cpus;
 use swarm_api::size::{SizeError, parse_ram};
 use swarm_docker_types::container::{HostConfig, Resources, Ulimit};
 
-use super::block_io::BlockIoFlags;
+use crate::input::block_io::BlockIoFlags;
 
 /// Resource limits that can be updated. CPUs are in nano-CPUs and memory is in bytes.
 #[derive(Args, Debug, Default, PartialEq)]

@@ -75,12 +75,6 @@ pub struct ContainerFlags {
     /// Allow access to a host device (format: /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name; "none" removes all devices)
     #[arg(long, value_name = "DEVICE")]
     device: Vec<String>,
-    /// PID namespace mode
-    #[arg(long, value_name = "MODE", value_parser = ["host", "private"])]
-    pid: Option<String>,
-    /// IPC namespace mode
-    #[arg(long, value_name = "MODE", value_parser = ["host", "private"])]
-    ipc: Option<String>,
     /// OOM killer score adjustment (-1000 to 1000)
     #[arg(long, value_name = "N", allow_negative_numbers = true,
           value_parser = clap::value_parser!(i64).range(-1000..=1000))]
@@ -141,8 +135,6 @@ impl ContainerFlags {
             added.map(|text| host_access::parse_device(text)).collect::<Result<_, _>>()?;
         container.edit_host_access(|access| {
             access.privileged = self.privileged.unwrap_or(access.privileged);
-            access.pid = self.pid.as_ref().map_or(access.pid, |mode| mode == "host");
-            access.ipc = self.ipc.as_ref().map_or(access.ipc, |mode| mode == "host");
             if self.device.iter().any(|text| text == NO_DEVICE) {
                 access.devices.clear();
             }

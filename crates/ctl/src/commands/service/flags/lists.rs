@@ -175,9 +175,17 @@ pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
                 "driver-opt" => bail!("--network driver-opt= is not supported yet"),
                 "ip" => network.ipv4_address = value.to_owned(),
                 "ip6" => network.ipv6_address = value.to_owned(),
-                "mac-address" | "link-local-ip" => {
-                    bail!("--network {key}= is not supported: expected name, alias, ip or ip6")
+                "mac-address" => {
+                    network.interface.get_or_insert_default().mac_address = value.into()
                 }
+                "interface-name" => network.interface.get_or_insert_default().name = value.into(),
+                "gw-priority" => match value.parse() {
+                    Ok(priority) => {
+                        network.interface.get_or_insert_default().gateway_priority = priority
+                    }
+                    Err(_) => bail!("invalid gw-priority in --network {flag}: expected an integer"),
+                },
+                "link-local-ip" => bail!("--network {key}= is not supported: use ip"),
                 _ => bail!("invalid field \"{key}\" in --network {flag}"),
             }
         }

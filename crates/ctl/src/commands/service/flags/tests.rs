@@ -311,3 +311,22 @@ fn rollback_excludes_spec_flags() {
     assert!(!flags("update --rollback --replicas 2 web").is_only_rollback());
     assert!(!flags("update --rollback --env-add A=1 web").is_only_rollback());
 }
+
+#[test]
+fn cgroup_and_runtime_flags_are_set_and_cleared() {
+    let flags = "--name w --limit-memory 64m --memory-swap 0 --cpu-period 20000 --cpu-quota 10000 \
+                 --device-read-bps /dev/sda:1k --gpus 2 --pid service:db --annotation a=b i";
+    assert_fields(
+        &create(flags),
+        &[
+            ("/T/Resources/Limits/NanoCPUs", json!(500_000_000)),
+            ("/C/Cgroup/SwapBytes", json!(0)),
+            ("/C/Cgroup/BlkioDevices", json!([{"Path": "/dev/sda", "ReadBps": 1024}])),
+            ("/C/HostAccess", json!({"GPUs": [{"Count": 2}], "PIDService": "db"})),
+        ],
+    );
+    let clear = "--memory-swap default --cpu-period 0 --device-read-bps /dev/sda:0 --gpus none \
+                 --pid private --annotation none w";
+    let cleared = ["/C/Cgroup", "/C/HostAccess", "/C/Annotations"].map(|key| (key, Value::Null));
+    assert_fields(&update(flags, clear), &cleared);
+}

@@ -12,18 +12,12 @@ pub struct UnsupportedFlags {
     isolation: Option<String>,
     #[arg(long, hide = true)]
     credential_spec: Option<String>,
-    #[arg(long, hide = true)]
-    memory_swap: Option<String>,
-    #[arg(long, hide = true)]
-    memory_swappiness: Option<String>,
 }
 
 impl UnsupportedFlags {
     /// Fails if any unsupported option is specified.
     pub fn check(&self) -> Result<()> {
         reject_unsupported("--isolation", self.isolation.is_some())?;
-        reject_unsupported("--credential-spec", self.credential_spec.is_some())?;
-        reject_unsupported("--memory-swap", self.memory_swap.is_some())?;
-        reject_unsupported("--memory-swappiness", self.memory_swappiness.is_some())
+        reject_unsupported("--credential-spec", self.credential_spec.is_some())
     }
 }
