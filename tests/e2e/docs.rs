@@ -135,6 +135,7 @@ fn networks_guide_commands_succeed() {
 fn stacks_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     run_page("docs/guide/stacks.md", &cluster);
+    run_page("docs/guide/single-host-files.md", &cluster);
     let output = run_page("docs/guide/compose-projects.md", &cluster);
     let (_, pruned) = output.split_once("--prune").unwrap();
     let (pruned, removed) = pruned.split_once("stack rm").unwrap();

@@ -114,7 +114,7 @@ fn task_reports_exit_and_start_failures() {
 }
 
 /// Reads a control file from a process's cgroup. `v1_file` and `v2_file` are the file names in cgroup v1 and v2.
-fn cgroup_value(pid: u32, controller: &str, v1_file: &str, v2_file: &str) -> String {
+pub fn cgroup_value(pid: u32, controller: &str, v1_file: &str, v2_file: &str) -> String {
     let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"))
         .expect("failed to read cgroup membership");
     let root = Path::new("/sys/fs/cgroup");

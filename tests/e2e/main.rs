@@ -83,6 +83,7 @@ mod secret_updates;
 mod secrets;
 mod service;
 mod service_discovery;
+mod single_host_keys;
 mod singleton;
 mod sops_files;
 mod ssh;
