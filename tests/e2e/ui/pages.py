@@ -3,7 +3,13 @@
 Usage: pages.py CHROMIUM pages ADDRESS DIRECTORY
 
 DIRECTORY contains a context file for each role. Accessibility checks are slow, so each page is checked once, with the admin's
-controls. If SWARM_UI_SCREENSHOTS is a directory, every page is checked and saved there for each role at three widths."""
+controls. To check every page for each role at three widths and save the screenshots, which takes several minutes:
+
+    SWARM_UI_SCREENSHOTS=/tmp/screenshots cargo test --test e2e ui::pages
+
+To regenerate the screenshots in the documentation:
+
+    SWARM_UI_DOC_IMAGES=$PWD/docs/images cargo xtask test ui::pages"""
 
 import os
 import re
@@ -15,6 +21,14 @@ from playwright.sync_api import expect
 from browser import DESKTOP, PHONE, XSS_PAYLOAD, check_layout, main, notify_harness
 
 SCREENSHOT_DIR = os.environ.get("SWARM_UI_SCREENSHOTS")
+DOC_IMAGE_DIR = os.environ.get("SWARM_UI_DOC_IMAGES")
+# File name, path and color scheme of the screenshots in the documentation.
+DOC_IMAGES = (
+    ("map-light", "/", "light"),
+    ("map-dark", "/", "dark"),
+    ("secrets", "/secrets", "light"),
+    ("service", "/service/shop_web", "light"),
+)
 LAYOUTS = ((PHONE, "dark"), ({"width": 820, "height": 1000}, "light"), ({"width": 1440, "height": 800}, "light"))
 # Value of the secrets, and of a standalone container's variable.
 CANARY = "hunter2"
@@ -29,6 +43,7 @@ PAGES = (
     ("/stack/shop", "shop_site", OPERATORS),
     ("/stack/shop/source", "revision", None),
     ("/stack/shop/history", "deploy", None),
+    ("/stack/shop/git", "repository", None),
     ("/services", "busybox", ()),
     ("/service/shop_web", "variable DB_PASSWORD", OPERATORS),
     ("/containers", "cache", ADMIN),
@@ -102,6 +117,15 @@ def visit_pages(page, role, linked_pages):
         sample = [LAYOUTS[index % len(LAYOUTS)]] if role == "admin" else []
         check_page(page, f"{role}-{name}", LAYOUTS if SCREENSHOT_DIR else sample)
     page.set_viewport_size(DESKTOP)
+
+
+def save_doc_images(page):
+    page.set_viewport_size({"width": 1200, "height": 780})
+    for name, path, scheme in DOC_IMAGES:
+        page.emulate_media(color_scheme=scheme)
+        go(page, path)
+        expect(page.locator(":is(.object-panel, #configuration):empty")).to_have_count(0)
+        page.screenshot(path=Path(DOC_IMAGE_DIR, f"{name}.png"))
 
 
 def check_denied(page, node_id):
@@ -208,6 +232,8 @@ def test_pages(page, address, directory):
     linked_pages = [(name, linked_page(page, source, link), *rest) for name, source, link, *rest in LINKED_PAGES]
     paths = {name: path for name, path, *_ in linked_pages}
     visit_pages(page, "admin", linked_pages)
+    if DOC_IMAGE_DIR:
+        save_doc_images(page)
     for role in ("viewer", "operator"):
         log_in(page, address, Path(directory, f"{role}.dockercontext"))
         visit_pages(page, role, linked_pages)
