@@ -146,6 +146,11 @@ fn login_link_is_single_use_and_csrf_is_rejected() {
         let html = ui.get("/service/web");
         if html.contains("3/3") { Ok(()) } else { Err(html) }
     });
+    let key = format!("X-Swarm-Page: {}", ui.page_key);
+    for (path, text) in [("/panel/images", "/service/web"), ("/panel/doctor", "w1")] {
+        let (_, html) = ui.request("GET", path, &[&key], "").expect("panel should load");
+        assert!(html.contains(text), "{html}");
+    }
     assert_eq!(ui.post_action(scale, "value=many"), Err("422".into()));
     assert_eq!(ui.post_action("/service/web/remove", ""), Ok("Removed web".into()));
 }
