@@ -22,7 +22,7 @@ fn fields(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
 fn followed_stack(state: SyncState) -> GetStackResponse {
     let failure = Some(SyncError { message: XSS_PAYLOAD.into(), ..Default::default() });
     let status = Some(FollowStatus { state: state.into(), failure, ..Default::default() });
-    let (url, grants) = (XSS_PAYLOAD.to_owned(), vec![GrantKind::Build.into()]);
+    let (url, grants) = (XSS_PAYLOAD.to_owned(), vec![GrantKind::Ports.into()]);
     let spec =
         Some(FollowSpec { url: url.clone(), known_hosts: url, grants, ..Default::default() });
     let revision =
@@ -107,10 +107,10 @@ fn parses_draft_and_rejects_ambiguous_input() {
 
 #[test]
 fn parses_follow_form() {
-    let form = [("stack", "shop"), ("paths", "a.yaml\r\n\r\n b.yaml"), ("grant", "build")];
+    let form = [("stack", "shop"), ("paths", "a.yaml\r\n\r\n b.yaml"), ("grant", "ports")];
     let spec = follow::parse(&fields(&form)).unwrap().spec.unwrap();
     assert_eq!(spec.paths, ["a.yaml", "b.yaml"]);
-    assert!(spec.grants().eq([GrantKind::Build]) && !spec.prune);
+    assert!(spec.grants().eq([GrantKind::Ports]) && !spec.prune);
     for invalid in [("grant", "all"), ("interval", "soon"), ("variables", "A")] {
         assert!(follow::parse(&fields(&[invalid])).is_err(), "{invalid:?}");
     }
