@@ -115,14 +115,23 @@ async fn oversized_and_malformed_trees_fail_the_commit() {
     }
 }
 
+fn single_file(text: &str) -> ConvertRequest {
+    let mut request = ConvertRequest::default();
+    request.options.stack = "shop".into();
+    request.options.files.push("compose.yaml".into());
+    request.contents.insert("compose.yaml".into(), text.into());
+    request
+}
+
 #[tokio::test]
 async fn converts_files_in_memory_without_host_access() {
     let helper = helper();
-    let mut request = ConvertRequest::single_file("shop", "include: [web.yaml]".into());
+    let mut request = single_file("include: [web.yaml]");
     request.contents.insert("web.yaml".into(), COMPOSE.into());
     assert_eq!(helper.converter().convert(&request).await.unwrap().spec.services.len(), 1);
-    for text in ["include: [/etc/passwd]", "services: {web: {image: '${PATH:?}'}}", BUILD] {
-        let request = ConvertRequest::single_file("shop", text.into());
+    assert_eq!(helper.converter().convert(&single_file(BUILD)).await.unwrap().builds.len(), 1);
+    for text in ["include: [/etc/passwd]", "services: {web: {image: '${PATH:?}'}}"] {
+        let request = single_file(text);
         let error = helper.converter().convert(&request).await.unwrap_err();
         assert!(!error.is_transient() && error.message.starts_with("compose.yaml:"), "{error}");
     }
