@@ -1,4 +1,4 @@
-//! Compares `stack config` with `docker compose config`. The tools print different defaults, so both outputs are converted to specs.
+//! Compares `stack config` with `docker compose config`. Their defaults differ, so both outputs are converted to specs.
 
 mod generated;
 mod written;
@@ -91,6 +91,11 @@ fn meaning(text: &str) -> Result<Stack, String> {
         task.networks.sort_by(|a, b| a.target.cmp(&b.target));
         let container = task.container.as_mut().unwrap();
         container.hosts.sort();
+        // It also prints the default target of a secret as an absolute path.
+        for file in container.secrets.iter_mut().filter_map(|secret| secret.file.as_mut()) {
+            file.name = file.name.trim_start_matches("/run/secrets/").to_owned();
+        }
+        container.secrets.sort_by_key(|secret| secret.file.as_ref().map(|file| file.name.clone()));
         used.extend(container.secrets.iter().map(|secret| secret.secret_name.clone()));
         used.extend(container.configs.iter().map(|config| config.config_name.clone()));
     }

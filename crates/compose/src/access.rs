@@ -1,4 +1,4 @@
-//! Access to the files that a load may read. All I/O of the crate goes through [`FileAccess`]. Errors never include file contents.
+//! Access to the files that a load may read. All I/O goes through [`FileAccess`]. Errors never include file contents.
 
 mod directory;
 mod host;

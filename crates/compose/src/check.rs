@@ -6,7 +6,7 @@ use crate::node::{Entry, Node, Value};
 use crate::schema::{Status, find, has_children};
 use crate::view::join_path;
 
-/// What a pass over a tree reports.
+/// The kinds of keys that a pass over a tree reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
     Names,
@@ -18,7 +18,7 @@ pub fn check(root: &Node, report: &mut Report) {
     check_node(root, "", "", Pass::All, report);
 }
 
-/// Rejects the unknown keys of one document. Its unsupported keys matter only if they remain after merging and selecting profiles.
+/// Rejects the unknown keys of one document. Unsupported keys matter only after merging and selecting profiles.
 pub fn check_names(root: &Node, report: &mut Report) {
     check_node(root, "", "", Pass::Names, report);
 }

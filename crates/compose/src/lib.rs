@@ -96,8 +96,9 @@ pub fn to_yaml(value: &serde_json::Value) -> String {
 
 /// Reads and merges the Compose files that `options` select, and renders them as one canonical document, for `stack config`.
 ///
-/// If `interpolate` is false, variables and any short syntax containing them are left unchanged. Secrets, configs and the env files
-/// of services are not read. The output can be deployed from any directory: paths are absolute and remaining dollar signs are escaped.
+/// If `interpolate` is false, variables and any short syntax containing them are left unchanged. Secrets, configs and the env
+/// files of services are not read. The output can be deployed from any directory: paths are absolute and remaining dollar signs
+/// are escaped.
 pub fn render(options: &LoadOptions, interpolate: bool) -> Result<Rendered, ComposeErrors> {
     let mut report = Report::default();
     let Project { mut root, context, name, profiles, .. } =

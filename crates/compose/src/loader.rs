@@ -1,7 +1,8 @@
 //! Reads Compose files and merges them into one tree.
 //!
-//! Each YAML document is interpolated and normalized, and its relative paths are rebased onto the project directory. It then receives
-//! the objects of its `include` entries, its services are merged with those they extend, and it is merged into the preceding documents.
+//! Each YAML document is interpolated and normalized, and its relative paths are rebased onto the project directory. It then
+//! receives the objects of its `include` entries, its services are merged with those they extend, and it is merged into the
+//! preceding documents.
 
 mod extends;
 mod include;
@@ -59,7 +60,7 @@ pub struct Settings<'a> {
     pub interpolate: bool,
 }
 
-/// What the values of a document refer to.
+/// The directory and variables that the values of a document refer to.
 #[derive(Clone, Copy)]
 struct Scope<'a> {
     /// Base of relative paths, relative to the project directory.

@@ -1,8 +1,8 @@
 //! Merges an overriding value into a base value, for override files, `include` and `extends`. Both must be in long syntax.
 //!
 //! By default, scalars are overridden, maps are merged and lists are appended. Some keys are replaced entirely, and some
-//! lists are merged by a unique key. The result keeps the `!reset` and `!override` tags of the overriding value, because a service
-//! that was merged with its base may still be merged into an earlier file.
+//! lists are merged by a unique key. The result keeps the `!reset` and `!override` tags of the overriding value, because a
+//! service that was merged with its base may still be merged into an earlier file.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -132,8 +132,8 @@ fn merge_subnets(base: Vec<Node>, incoming: Vec<Node>) -> Vec<Node> {
     incoming.into_iter().map(inherit).collect()
 }
 
-/// Removes exact repetitions from the lists below `node` that are merged by a unique key. Conflicting items in one file remain, and
-/// are rejected during conversion.
+/// Removes exact repetitions from the lists below `node` that are merged by a unique key. Conflicting items in one file remain,
+/// and are rejected during conversion.
 pub fn remove_repeated_items(node: &mut Node, pattern: &str) {
     match &mut node.value {
         Value::Map(entries) if schema::has_children(pattern) => {
