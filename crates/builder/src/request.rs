@@ -76,6 +76,31 @@ pub struct Request {
 }
 
 impl Request {
+    /// Rejects the options that a restricted build must not use.
+    pub(crate) fn check_restriction(&self) -> Result<()> {
+        let network = &self.network_settings.network;
+        let is_isolated = matches!(network, NetworkMode::Private | NetworkMode::None);
+        let option = match () {
+            () if self.restriction.is_none() => return Ok(()),
+            () if !is_isolated => "the network of the host or of a container",
+            () if !self.entitlements.is_empty() => "entitlements",
+            () if !self.cache_from.is_empty() => "images as cache sources",
+            () => return Ok(()),
+        };
+        Err(BuildError::Rejected(format!("the build of a stack cannot use {option}")))
+    }
+
+    /// Rejects a URL or Git repository as the source of `ADD` in a restricted build.
+    pub(crate) fn check_remote_source(&self, url: &str) -> Result<()> {
+        match self.restriction {
+            Some(_) => Err(BuildError::Rejected(format!(
+                "the build of a stack cannot ADD {url}, which would be requested from the host's \
+                 network: download it in a RUN instruction"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Returns whether `RUN --network=host` is allowed. `--network host` implies the entitlement.
     pub(crate) fn allows_host_network(&self) -> bool {
         self.network_settings.network == NetworkMode::Host

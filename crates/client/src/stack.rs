@@ -35,6 +35,7 @@ pub async fn list_services(client: &Client, stack: &str) -> Result<Vec<Service>,
 
 /// A change to all objects of a stack.
 #[derive(Debug, Clone)]
+#[allow(clippy::large_enum_variant, reason = "a change is created once and never stored")]
 pub enum StackChange {
     /// Deploys a spec.
     Deploy(ApplyStackRequest),

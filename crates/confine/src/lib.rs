@@ -58,7 +58,7 @@ pub fn close_inherited_descriptors() -> io::Result<()> {
     Ok(())
 }
 
-/// What a confined process can access. The default is nothing.
+/// The resources that a confined process can access. The default is none.
 #[derive(Debug, Default)]
 pub struct Confinement {
     pub directories: Vec<Directory>,

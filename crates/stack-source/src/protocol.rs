@@ -1,4 +1,5 @@
-//! Messages between the daemon and `swarmd-stack`, on the standard input and output of the process. Each frame has a 32-bit length.
+//! Messages between the daemon and `swarmd-stack`, on the standard input and output of the process. Each frame has a
+//! 32-bit length.
 //! A request is one JSON frame, and a response is a JSON frame with a `Result<T, SourceError>`.
 //!
 //! | Subcommand | Request | Response |

@@ -1,4 +1,5 @@
 //! The `checkout` subcommand, which converts the Compose files of a commit and archives its build contexts.
+#![forbid(unsafe_code)]
 
 use std::io;
 use std::path::Path;
@@ -41,10 +42,10 @@ fn load(LoadRequest { options, omitted }: &LoadRequest) -> Result<ConvertedStack
     Ok(stack)
 }
 
-/// Explains the omitted paths that `message` may refer to.
-fn notes(message: &str, omitted: &[OmittedPath]) -> Vec<String> {
+/// Explains the omitted paths that `diagnostics` may refer to.
+fn notes(diagnostics: &str, omitted: &[OmittedPath]) -> Vec<String> {
     let is_mentioned = |omitted: &&OmittedPath| {
-        omitted.path.file_name().is_some_and(|name| message.contains(&*name.to_string_lossy()))
+        omitted.path.file_name().is_some_and(|name| diagnostics.contains(&*name.to_string_lossy()))
     };
     omitted.iter().filter(is_mentioned).map(OmittedPath::to_string).collect()
 }

@@ -1,4 +1,5 @@
 //! Build contexts in the checkout. The process can read no other files, so neither a path nor a link can escape.
+#![forbid(unsafe_code)]
 
 use std::io::{self, Write};
 use std::path::Path;

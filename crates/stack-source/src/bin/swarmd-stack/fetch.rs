@@ -1,4 +1,5 @@
 //! The child process that resolves a ref or checks out a commit.
+#![forbid(unsafe_code)]
 
 use std::fs;
 use std::io;

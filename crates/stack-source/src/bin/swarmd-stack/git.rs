@@ -1,4 +1,5 @@
 //! Runs `git` with a fixed configuration, and converts its failures to errors.
+#![forbid(unsafe_code)]
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -10,9 +11,9 @@ use swarm_api::sanitize::escape_single_line;
 use swarm_stack_source::{ErrorKind, SourceError};
 
 /// Directory for settings, credentials and logs.
-pub const HOME: &str = "/work/home";
+pub const HOME: &str = "/scratch/home";
 /// The repository, which is outside the files of the commit.
-pub const GIT_DIR: &str = "/work/git";
+pub const GIT_DIR: &str = "/scratch/git";
 /// Directories in which programs are looked up.
 pub const SEARCH_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 /// Number of bytes at the end of the error output that are examined. The server controls its length.
@@ -113,8 +114,8 @@ fn read_tail(path: &Path) -> io::Result<String> {
     Ok(if start == 0 { &*text } else { text.split_once('\n').unwrap_or_default().1 }.to_owned())
 }
 
-/// Returns the first lines of the error output, which name the cause. Omits the body of HTTP errors, because the server may be one
-/// that only this host can reach.
+/// Returns the first lines of the error output, which name the cause. Omits the body of HTTP errors, because the server may be
+/// one that only this host can reach.
 fn summarize(output: &str, secrets: &[String]) -> String {
     let output = secrets.iter().fold(output.to_owned(), |text, secret| text.replace(secret, "***"));
     let lines = output.lines().map(str::trim);

@@ -1,4 +1,5 @@
 //! The HTTP and HTTPS transports.
+#![forbid(unsafe_code)]
 
 use std::path::Path;
 
@@ -60,11 +61,10 @@ pub fn explain(repository: &Repository, error: SourceError) -> SourceError {
             ErrorKind::Unauthorized,
             "the server requires credentials, or the repository does not exist",
         ),
-        // Git reports the status only as text. It selects a hint, and does not affect the kind.
-        (false, true) if error.message.contains("error: 30") => {
-            let hint = "redirects are not followed with credentials";
+        (false, true) => {
+            let hint = "note: redirects are not followed with credentials";
             SourceError::new(error.kind, format!("{error} ({hint})"))
         }
-        (false, _) => error,
+        (false, false) => error,
     }
 }

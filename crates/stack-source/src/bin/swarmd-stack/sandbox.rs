@@ -2,6 +2,7 @@
 //!
 //! A checkout is a size-limited tmpfs in the mount namespace of one process, so it is invisible to others and disappears when the
 //! process exits. A child process fills it. Only that child receives the credentials and has network access.
+#![forbid(unsafe_code)]
 
 use std::fs;
 use std::io;
@@ -22,7 +23,7 @@ use swarm_stack_source::limits::{self, MAX_CHECKOUT_BYTES, MAX_CHECKOUT_FILES};
 /// Subcommand of the child process.
 pub const GIT_SUBCOMMAND: &str = "git";
 /// Location of the tmpfs in the child process.
-pub const WORK_DIR: &str = "/work";
+pub const WORK_DIR: &str = "/scratch";
 /// Directory of the commit's files in the tmpfs.
 pub const TREE_DIR: &str = "tree";
 /// Location of the commit's files during the conversion.
@@ -31,7 +32,7 @@ pub const CHECKOUT_DIR: &str = "/checkout";
 const TMPFS_MOUNT_POINT: &str = "/sys";
 /// User and group ID. No distribution assigns it, unlike `nobody`, whose other processes could trace this one.
 const USER_ID: u32 = 65529;
-/// Time after the daemon's timeout at which the process exits by itself, in case the daemon was killed.
+/// Time after the daemon's timeout at which the process exits automatically, in case the daemon was killed.
 const GRACE_SECONDS: u32 = 10;
 
 /// Applies the settings that all subcommands share.
@@ -79,7 +80,8 @@ pub fn run_git_process(timeout: Duration) -> io::Result<bool> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
     let options = format!(
-        "size={MAX_CHECKOUT_BYTES},nr_inodes={MAX_CHECKOUT_FILES},uid={USER_ID},gid={USER_ID},mode=0700"
+        "size={MAX_CHECKOUT_BYTES},nr_inodes={MAX_CHECKOUT_FILES},\
+         uid={USER_ID},gid={USER_ID},mode=0700"
     );
     mount(Some("tmpfs"), TMPFS_MOUNT_POINT, Some("tmpfs"), MsFlags::empty(), Some(&*options))?;
     alarm::set(timeout.as_secs() as u32 + GRACE_SECONDS);

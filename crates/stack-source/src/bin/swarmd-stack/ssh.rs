@@ -1,4 +1,5 @@
 //! The SSH transport.
+#![forbid(unsafe_code)]
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -50,7 +51,8 @@ pub fn explain(repository: &Repository, error: SourceError) -> SourceError {
         let state = if known.is_empty() { "is not known" } else { "differs from the known key" };
         let message = format!(
             "the host key of {host} {state}: its fingerprint is {fingerprint}; if the server's \
-             operator confirms it, add this line to the known hosts (--known-hosts): {host} {kind} {key}"
+             operator confirms it, add this line to the known hosts (--known-hosts): \
+             {host} {kind} {key}"
         );
         return SourceError::new(ErrorKind::UnknownHostKey, message);
     }

@@ -53,7 +53,8 @@ impl StackHelper {
         &self.converter
     }
 
-    /// Returns the ID of the commit that the ref points to. Downloads no objects, and does not contact the server for a commit ID.
+    /// Returns the ID of the commit that the ref points to. Downloads no objects, and does not contact the server for a
+    /// commit ID.
     ///
     /// Including all child processes, a call takes about 25 ms of CPU time over HTTP, 30 ms over SSH, and 50 ms over HTTPS, where
     /// `git` parses the system's certificates. At an interval of five minutes, 50 stacks therefore cost less than 1% of a core.
@@ -69,7 +70,8 @@ impl StackHelper {
         Ok(response.commit)
     }
 
-    /// Fetches `commit`, a result of [`Self::resolve`], and converts its Compose files. Keep the checkout until the images are built.
+    /// Fetches `commit`, a result of [`Self::resolve`], and converts its Compose files. Keep the checkout until the
+    /// images are built.
     pub async fn load(
         &self,
         repository: &Repository,
