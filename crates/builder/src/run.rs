@@ -92,6 +92,7 @@ impl Stage {
     fn network_settings_for(&self, run: &Run) -> Result<ContainerSettings> {
         let request = &self.session.request;
         let mut settings = request.network_settings.clone();
+        settings.is_confined = request.restriction.is_some();
         match run.network.as_deref() {
             None | Some("default") => {}
             Some("none") => settings.network = NetworkMode::None,

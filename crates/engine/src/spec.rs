@@ -213,6 +213,8 @@ pub struct DeviceRule {
 #[derive(Debug, Clone, Default)]
 pub struct StartOptions {
     pub network: NetworkMode,
+    /// See [`ContainerSpec::users`]. It must not change between the runs of a container.
+    pub users: Option<IdMap>,
     /// Overrides the container's hostname.
     pub hostname: Option<String>,
     /// Address of the container's hostname in `/etc/hosts`.

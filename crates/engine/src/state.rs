@@ -233,6 +233,7 @@ impl Record {
     pub fn apply_start_options(&mut self, options: StartOptions) {
         let StartOptions {
             network,
+            users,
             hostname,
             address,
             hosts,
@@ -253,6 +254,10 @@ impl Record {
                 *entry = format!("HOSTNAME={hostname}");
             }
             plan.hostname = hostname;
+        }
+        if users.is_some() {
+            plan.id_map.clone_from(&users);
+            spec.users = users;
         }
         plan.network.clone_from(&network);
         plan.pid.clone_from(&pid);

@@ -28,6 +28,7 @@ impl Containers {
             self.validate_static_ipv6(id, network, endpoint)?;
             let (request, avoid) = match endpoint.address.or(endpoint.static_ipv4) {
                 Some(address) => (AddressRequest::Static(address), Vec::new()),
+                None if settings.is_confined => (AddressRequest::Isolated, Vec::new()),
                 None => (AddressRequest::Dynamic, self.static_addresses(network)),
             };
             let allocation = self.sandboxes().allocate_address_avoiding(

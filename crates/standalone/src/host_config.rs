@@ -45,6 +45,8 @@ pub struct ContainerSettings {
     pub pid: Option<String>,
     /// Whether the container runs a build step. Build steps are not resumed after a daemon restart.
     pub is_build_step: bool,
+    /// Whether the container has a private user namespace and an isolated address, like the task of an operator.
+    pub is_confined: bool,
     /// Original Docker API create request, returned unchanged on inspect.
     pub request: Value,
     /// Host ports bound while the container is running.

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use swarm_engine::{
-    ContainerState, NetworkMode as EngineNetwork, Phase, SecretEnv, SecretFile, Sharing,
+    ContainerState, IdMap, NetworkMode as EngineNetwork, Phase, SecretEnv, SecretFile, Sharing,
     StartOptions,
 };
+use swarm_overlay_net::{HostIds, IdMappings, UsernsConfig};
 use swarm_sandbox::SandboxConfig;
 use tokio::sync::oneshot;
 
@@ -106,6 +107,7 @@ impl Containers {
             }
         }
         let network = self.reserve_network(container, settings).await?;
+        let users = self.create_user_namespace(id, settings.is_confined).await?;
         self.sandboxes().host_resolv_conf().refresh().await;
         let pid = match &settings.pid {
             None => container.spec().pid.clone(),
@@ -123,6 +125,7 @@ impl Containers {
             env: links.iter().flat_map(|link| link.environment(&container.name)).collect(),
             resolv_conf: self.resolv_conf(settings),
             network,
+            users,
             pid,
             ipc: container.spec().ipc.clone(),
             files: std::mem::take(&mut self.entry(id).state.lock().secret_files),
@@ -178,6 +181,19 @@ impl Containers {
         let netns_path =
             self.sandboxes().net().await?.sandbox_path(&Self::sandbox_id(&container.id));
         Ok(EngineNetwork::Namespace(netns_path))
+    }
+
+    /// Creates the empty sandbox of a confined container ahead of its setup, which needs the ID mappings.
+    async fn create_user_namespace(&self, id: &str, is_confined: bool) -> Result<Option<IdMap>> {
+        if !is_confined {
+            return Ok(None);
+        }
+        let userns = Some(UsernsConfig { host_ids: HostIds::None, group: None });
+        let config = SandboxConfig { userns, ..SandboxConfig::default() };
+        let sandbox = self.sandboxes().ensure(&Self::sandbox_id(id), config).await?;
+        let missing = || ContainersError::InvalidState("the sandbox has no user namespace".into());
+        let IdMappings { uids, gids } = sandbox.id_mappings.ok_or_else(missing)?;
+        Ok(Some(IdMap { uids, gids }))
     }
 
     /// Creates the sandbox of a container with a private network namespace. Runs concurrently with the container setup.
