@@ -68,7 +68,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unresponsive_node_does_not_hide_other_results() {
         let node = |index: usize| {
-            let state = if index == 1 { NodeState::Down } else { NodeState::Ready };
+            let state = if index == 1 { NodeState::NodeDown } else { NodeState::NodeReady };
             let status = Some(NodeStatus { state: state.into(), ..NodeStatus::default() });
             Node { id: index.to_string(), status, ..Node::default() }
         };
