@@ -6,7 +6,8 @@ use tempfile::TempDir;
 use crate::engine::cgroup_value;
 
 const GPU_SPEC: &str = r#"{"cdiVersion": "1.0.0", "kind": "nvidia.com/gpu", "devices":
-    [{"name": "0", "containerEdits": {"deviceNodes": [{"path": "/dev/gpu0", "hostPath": "/dev/null"}]}}]}"#;
+    [{"name": "0", "containerEdits":
+        {"deviceNodes": [{"path": "/dev/gpu0", "hostPath": "/dev/null"}]}}]}"#;
 
 /// Only `w1` has a GPU, so `gateway` must run there, and `app` must follow it.
 const STACK: &str = r#"

@@ -150,7 +150,7 @@ const TOP_LEVEL_KEYS: &[Key] = &[
     supported("secrets.*.labels"),
     supported_with_note(
         "secrets.*.x-sops",
-        "whether the managers decrypt the data; detected for files, see [secrets](guide/secrets.md)",
+        "whether the managers decrypt the data; detected for files ([secrets](guide/secrets.md))",
     ),
     supported_with_note(
         "secrets.*.x-sops-extract",

@@ -12,7 +12,6 @@ use anyhow::{Error, Result};
 use clap::error::{ContextKind, ContextValue};
 use hyper::StatusCode;
 use swarm_client::engine::EngineError;
-use swarm_client::image::ImageError;
 use tonic::Code;
 
 /// Exit code after SIGINT, following shell convention.
@@ -82,16 +81,6 @@ pub fn is_not_found(error: &Error) -> bool {
 /// Returns whether an engine rejected a request with this status.
 pub fn has_status(error: &Error, status: StatusCode) -> bool {
     error.downcast_ref::<EngineError>().is_some_and(|error| error.status() == Some(status))
-}
-
-/// Unwraps the errors whose type determines the message or exit code.
-pub fn from_image_error(error: ImageError) -> Error {
-    match error {
-        ImageError::Call(error) => error.into(),
-        ImageError::Engine(error) => error.into(),
-        ImageError::Output(error) => error.into(),
-        other => other.into(),
-    }
 }
 
 /// Fails if an unsupported Docker flag is set.

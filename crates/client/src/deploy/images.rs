@@ -36,7 +36,7 @@ pub struct ServiceBuild {
     /// The options. The tags are those in addition to the image of the service.
     pub options: BuildOptions,
     pub secrets: BuildSecrets,
-    /// Digest of the context and the options. If it is the same as in the last deployment, the image is not built again.
+    /// Digest of the context and the options. If it is the same as in the last deployment, the build is skipped.
     pub input_digest: Option<String>,
 }
 

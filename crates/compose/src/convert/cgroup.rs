@@ -67,7 +67,7 @@ fn parse_swap(view: &View<'_>, limits: &Resources) -> Result<Option<i64>, Diagno
         0 => Ok(None),
         _ if limits.memory_bytes == 0 => Err(view.error("requires mem_limit to be set")),
         total if total < limits.memory_bytes => Err(view.error(
-            "includes the memory, so it must be at least the memory limit, or -1 for unlimited swap",
+            "includes the memory, so it must be at least the memory limit, or -1 for no limit",
         )),
         total => Ok(Some(total - limits.memory_bytes)),
     }

@@ -8,10 +8,9 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use swarm_api::sanitize::{escape_control, escape_single_line};
 use swarm_client::frontend::Frontend;
+use swarm_client::image::ImageError;
 use swarm_client::image::transfer::follow_progress;
 use swarm_docker_types::progress::{Aux, ProgressMessage, strip_stderr_color};
-
-use crate::error::from_image_error;
 
 /// Destination of progress output.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -40,6 +39,16 @@ impl ProgressOutput {
         };
         let (width, height) = terminal_size::terminal_size().filter(|_| is_terminal)?;
         Some((width.0.into(), height.0.into()))
+    }
+}
+
+/// Unwraps the errors whose type determines the message or exit code.
+pub fn from_image_error(error: ImageError) -> anyhow::Error {
+    match error {
+        ImageError::Call(error) => error.into(),
+        ImageError::Engine(error) => error.into(),
+        ImageError::Output(error) => error.into(),
+        other => other.into(),
     }
 }
 

@@ -12,9 +12,9 @@ use swarm_client::build::{BuildOptions, ImageBuild, LocalContexts, STDIN_PATH, b
 use super::NodeFlag;
 use super::transfer::push;
 use crate::client::Client;
-use crate::error::from_image_error;
 use crate::frontend::Terminal;
 use crate::output::json_progress::ProgressOutput;
+use crate::output::json_progress::from_image_error;
 use crate::registry_auth::RegistryRef;
 use crate::{input, output};
 

@@ -13,8 +13,8 @@ use swarm_reference::ImageRef;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
-use crate::error::from_image_error;
 use crate::frontend::Terminal;
+use crate::output::json_progress::from_image_error;
 use crate::output::json_progress::{ProgressOutput, display_progress};
 use crate::registry_auth;
 
