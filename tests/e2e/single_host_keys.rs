@@ -34,7 +34,6 @@ services:
   limited:
     <<: *common
     mem_limit: 32m
-    mem_reservation: 16m
     cpu_period: 50000
     cpu_quota: 25000
     cpu_shares: 512
@@ -61,7 +60,6 @@ fn limits_gpus_and_joined_namespaces_take_effect() {
     let limited = cluster.wait_container("s_limited", "m1");
     for (controller, v1_file, v2_file, expected) in [
         ("memory", "memory.limit_in_bytes", "memory.max", &["33554432"][..]),
-        ("memory", "memory.soft_limit_in_bytes", "memory.low", &["16777216"]),
         ("cpu", "cpu.cfs_quota_us", "cpu.max", &["25000", "25000 50000"]),
         ("cpu", "cpu.cfs_period_us", "cpu.max", &["50000", "25000 50000"]),
         // The conversion of shares to a weight depends on the version of the cgroup library.

@@ -105,6 +105,10 @@ impl Interpolator<'_> {
 
     /// Expands a default value, in which only braced placeholders are substituted.
     fn expand_default(&mut self, text: &str, depth: usize) -> Result<String, InterpolateError> {
+        // A default that is only the name of a defined variable is a reference, as in Compose, and not a password.
+        if let Some(value) = text.strip_prefix('$').and_then(|name| self.env.get(name)) {
+            return Ok(value.clone());
+        }
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(dollar) = rest.find('$') {
@@ -290,6 +294,13 @@ mod tests {
         for template in ["$", "a$ b", "$5", "$(date)", "^a$|b"] {
             assert_eq!(interpolate(template, &env()).unwrap().text, template);
         }
+    }
+
+    #[test]
+    fn default_that_is_only_a_defined_variable_is_expanded() {
+        let expand = |template| interpolate(template, &env()).unwrap().text;
+        assert_eq!(expand("${NOPE:-$TAG}"), expand("$TAG"));
+        assert_eq!(expand("${NOPE:-$GONE}"), "$GONE");
     }
 
     #[test]
