@@ -174,7 +174,13 @@ impl Run<'_> {
             profiles: spec.profiles.clone(),
             variables: spec.env.clone(),
         };
-        let (stack, checkout) = helper.load(repository, commit, &options).await?;
+        let (mut stack, checkout) = helper.load(repository, commit, &options).await?;
+        if !spec.grants.is_empty() {
+            // An operator can forge the label that skips a build, and would get the grants for an image of its choice.
+            for build in &mut stack.builds {
+                build.input_digest = None;
+            }
+        }
         let mut pipeline = Pipeline::new(&self.client);
         let mut _build_slot = None;
         if !stack.builds.is_empty() {
