@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::object::Stored;
 use swarm_api::stack::IMAGE_LABEL;
 use swarm_api::{PullPolicy, Service, ServiceSpec};
+use swarm_reference::ImageRef;
 
 use crate::frontend::Frontend;
 use crate::image::{self, PinnedImage, image_mut};
@@ -46,6 +47,10 @@ pub(super) async fn pin_images(
     let (mut cache, mut unresolved) = (BTreeMap::new(), BTreeSet::new());
     for spec in specs {
         let (current, name) = (unchanged_image(spec, existing), image_mut(spec).clone());
+        // An operator can set the label on a service with any image, which must not inherit the rights of this client.
+        let current = current.filter(|current| {
+            policy != ResolveImage::Always || is_same_repository(&current.reference, &name)
+        });
         let should_resolve = policy.should_resolve(current.is_some());
         if should_resolve && spec.container().is_some_and(|c| c.pull_policy() == PullPolicy::Never)
         {
@@ -71,6 +76,11 @@ pub(super) async fn pin_images(
         }
     }
     Ok(unresolved)
+}
+
+fn is_same_repository(first: &str, second: &str) -> bool {
+    let repository = |image: &str| ImageRef::parse(image).ok().map(|image| image.familiar_name());
+    repository(first) == repository(second)
 }
 
 /// Returns the service's stored image if the Compose file names the same image as in the last deployment.
