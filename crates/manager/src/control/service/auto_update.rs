@@ -4,6 +4,7 @@ use swarm_api::auto_update::{self, set_image};
 use swarm_api::time::from_nanos;
 use swarm_api::{AutoUpdateStatus, Platform, Service};
 use swarm_raft_store::{Transaction, View};
+use swarm_reference::ImageRef;
 
 use super::{apply_spec, image_access};
 use crate::control::operator::ownership::members;
@@ -47,7 +48,9 @@ pub fn record_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Resu
         let Some(mut service) = service.cloned() else { continue };
         let (Some(replaced), Some(restored)) = (&old.spec, &service.spec) else { continue };
         let (image, restored_image) = (auto_update::image(replaced), auto_update::image(restored));
-        if image != restored_image {
+        // Later deployments keep the recorded image, so an operator must not be able to record one of another repository.
+        let repository = |name: &str| ImageRef::parse(name).ok().map(|name| name.familiar_name());
+        if image != restored_image && repository(image) == repository(restored_image) {
             service.auto_update_status = Some(AutoUpdateStatus {
                 declared_image: restored_image.to_owned(),
                 declared_platforms: auto_update::platforms(restored),
