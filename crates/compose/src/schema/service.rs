@@ -269,10 +269,6 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.post_start.[].working_dir"),
     supported("services.*.post_start.[].environment"),
     supported_with_note("services.*.post_start.[].x-timeout", "5m by default"),
-    unsupported(
-        "services.*.pre_start",
-        "run the command as another service, and depend on it with service_completed_successfully",
-    ),
     supported_with_note(
         "services.*.pre_stop",
         "runs before the stop signal, within stop_grace_period",

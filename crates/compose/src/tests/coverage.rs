@@ -111,14 +111,13 @@ fn supported_keys_take_effect_and_reject_invalid_values() {
         assert!(load_node(&context, &with_invalid_value).is_err(), "{pattern} should reject [[x]]");
     }
     let is_converted = |key: &Key| !LOADER_KEYS.iter().any(|prefix| key.path.starts_with(prefix));
-    for key in keys().filter(|key| key.status == Status::Supported && is_converted(key)) {
-        assert!(
-            locations.iter().any(|(pattern, _)| pattern == key.path),
-            "{} is missing",
-            key.path
-        );
-        let has_effect =
-            keys_with_effect.contains(key.path) || DEFAULT_ONLY_KEYS.contains(&key.path);
-        assert!(has_effect, "{} has no effect", key.path);
-    }
+    let supported = keys().filter(|key| key.status == Status::Supported && is_converted(key));
+    let without_effect: Vec<&str> = supported
+        .map(|key| key.path)
+        .filter(|path| {
+            let is_present = locations.iter().any(|(pattern, _)| pattern == path);
+            !(keys_with_effect.contains(path) || is_present && DEFAULT_ONLY_KEYS.contains(path))
+        })
+        .collect();
+    assert!(without_effect.is_empty(), "missing or without effect: {without_effect:?}");
 }

@@ -177,7 +177,7 @@ fn reports_invalid_mounts() {
         ),
         (
             "volumes: [{type: image, source: i, target: /d, image: {subpath: /x}}]",
-            "subpath must be a relative path",
+            "subpath must be a relative path within the volume",
         ),
         ("volumes: [{type: image, target: /d}]", "source is required for an image mount"),
         ("volumes: [{source: data, target: /d}]", "type is required: volume, bind, tmpfs or image"),
@@ -431,7 +431,7 @@ fn rejects_conflicting_object_options() {
 
 #[test]
 fn error_messages_are_single_line() {
-    for key in ["command: \"a\\n$(b)\\nc\"", "labels: [\"=\\n\"]"] {
+    for key in ["command: \"a\\n${b\\nc\"", "labels: [\"=\\n\"]"] {
         let message = service_errors(key);
         assert_eq!(message.lines().count(), 1, "{message}");
     }

@@ -20,7 +20,7 @@ async fn resolves_and_fetches_branches_tags_and_commits() {
     let origin = Origin::new();
     assert_eq!(origin.load().await.unwrap_err().kind, ErrorKind::RefNotFound);
     let first = origin.commit(&[("compose.yaml", COMPOSE)]);
-    for command in ["tag -a -m release v1", "tag trunk", "branch team/next"] {
+    for command in ["tag -a -m release v1", "branch team/next", "tag trunk"] {
         origin.git(command);
     }
     let second = origin.commit(&[]);

@@ -131,7 +131,8 @@ async fn rejects_terminals_over_user_limit() {
     let (mut browser, stream) = duplex(64 << 10);
     tokio::spawn(async move { server.serve_connection(stream, None, BusyFlag::default()).await });
     let request = format!(
-        "GET /terminal/x?key={key} HTTP/1.1\r\nHost: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\n\
+        "GET /terminal/container/n/c?key={key} HTTP/1.1\r\nHost: 127.0.0.1:1\r\n\
+         Origin: http://127.0.0.1:1\r\n\
          Cookie: {cookie}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
     );
