@@ -174,7 +174,7 @@ services:
       resources:
         reservations:
           devices: [{driver: amd, count: 1, capabilities: [gpu]}, {device_ids: ["4"]}]
-  built: {build: {context: /etc, dockerfile: passwd}}
+  built: {build: {context: /etc, dockerfile: passwd, platforms: [linux/arm64]}}
   sniffer: {image: i, network_mode: host}
   busy: {image: i, deploy: {x-autoscale: {min: 2, max: 9, cpu: 70%, cooldown: 30s}}}
 networks:
