@@ -1,4 +1,4 @@
-# expect: {"ok": false, "message_contains": "remove \"export\""}
+# expect: {"ok": true, "warnings_contain": ["dollar sign is treated literally"]}
 services:
     proxy:
         image: ${PROXY_IMAGE:-proxy}

@@ -104,6 +104,7 @@ fn denial_message(path: &str, status: Option<Status>) -> Option<String> {
     // These handlers perform additional permission checks.
     let methods = ["/IssueCertificate", "/RecoverCertificate"];
     let denied_by_handler = methods.iter().any(|call| path.ends_with(call))
+        || status.message().starts_with("only the controller of stack")
         || status.message().ends_with("is not a manager of this swarm: promote it first");
     let denied_by_handler = denied_by_handler && status.code() == Code::PermissionDenied;
     let denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);

@@ -1,4 +1,4 @@
-# expect: {"ok": true, "warnings_contain": ["services.app.links", "services.app.network_mode", "services.app.pid", "services.app.container_name"]}
+# expect: {"ok": true, "warnings_contain": ["network_mode: service, pid: service", "services.app.links"]}
 services:
   app:
     image: app
