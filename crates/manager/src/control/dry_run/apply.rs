@@ -74,7 +74,10 @@ async fn apply_batch(
     for change in changes {
         match change {
             Change::CreateService(request) => batch.creations.push(request),
-            Change::UpdateService(request) => batch.updates.push(request),
+            // The copy of the store has no history, so it would take a status update for a concurrent change of the spec.
+            Change::UpdateService(request) => {
+                batch.updates.push(UpdateServiceRequest { version: None, ..request });
+            }
             _ => {
                 return Err(ApiError::Invalid(
                     "a batch can only create and update services".into(),

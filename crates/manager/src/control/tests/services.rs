@@ -365,3 +365,15 @@ async fn omit_history_preserves_other_fields() {
     full.services[0].history.clear();
     assert_eq!(full, brief);
 }
+
+#[tokio::test]
+async fn dry_run_succeeds_after_status_update() {
+    let context = test_context().await;
+    let web = create_service(&context, spec("web")).await.unwrap();
+    let updating = Service { update_status: Some(UpdateStatus::default()), ..web.clone() };
+    context.store.transact(0, |tx| tx.update(updating.clone())).await.unwrap();
+    let update = update_request(&web, ServiceSpec { priority: 1, ..spec("web") });
+    let change = Some(simulate_change_request::Change::UpdateService(update));
+    let request = SimulateChangeRequest { change, validate_only: false };
+    dry_run::simulate(&context, request).await.unwrap();
+}
