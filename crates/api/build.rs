@@ -8,6 +8,7 @@ use prost_types::{DescriptorProto, FileDescriptorSet};
 
 const PROTO_FILES: &[&str] = &[
     "types.proto",
+    "http.proto",
     "specs.proto",
     "objects.proto",
     "stack.proto",
