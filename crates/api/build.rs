@@ -70,6 +70,9 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "LogExport",
                 "WebhookEndpoint",
                 "VolumeChunk",
+                "HttpBasicAuth",
+                "CertificateAssignment",
+                "ChallengeAssignment",
             ]
             .map(|m| format!(".swarm.v1.{m}")),
         )

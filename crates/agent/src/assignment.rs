@@ -100,6 +100,10 @@ impl Assignments {
                 self.registry_auths.insert(a.service_id, auth.into());
             }
             Item::Volume(v) => drop(self.volumes.insert(v.volume_id().to_owned(), v.into())),
+            Item::HttpSettings(_)
+            | Item::HttpService(_)
+            | Item::Certificate(_)
+            | Item::Challenge(_) => {}
             Item::Tunnel(t) => {
                 let secrets = t.secrets.into_iter();
                 self.tunnel_secrets =
@@ -131,6 +135,10 @@ impl Assignments {
             Item::Peer(p) => drop(self.peers.remove(&p.id)),
             Item::RegistryAuth(a) => drop(self.registry_auths.remove(&a.service_id)),
             Item::Volume(v) => drop(self.volumes.remove(v.volume_id())),
+            Item::HttpSettings(_)
+            | Item::HttpService(_)
+            | Item::Certificate(_)
+            | Item::Challenge(_) => {}
             Item::Tunnel(_) => self.tunnel_secrets.clear(),
         }
     }

@@ -233,6 +233,7 @@ async fn send_heartbeats(
             disk: Some(disk.borrow_and_update().clone()),
             usage: sample.as_ref().map(|sample| sample.node),
             tasks: sample.map(|sample| sample.tasks.clone()).unwrap_or_default(),
+            http_traffic: Vec::new(),
         };
         // Measure the lease from the send time. The managers measure from the receive time, so the lease always expires
         // here first.

@@ -6,7 +6,7 @@
 use crate::generated::{ContainerSpec, DockerSocket, Node, Privileges, TaskSpec, Userns};
 
 /// Feature level of this release. Increment it in each release that adds a field that is unsafe to drop.
-pub const CURRENT_LEVEL: u32 = 5;
+pub const CURRENT_LEVEL: u32 = 6;
 
 /// A feature that older nodes do not support.
 #[derive(Debug, PartialEq, Eq)]
@@ -84,6 +84,8 @@ pub const LAN_NETWORKS: Feature = Feature {
     min_level: 4,
 };
 
+/// Routes and settings of the HTTP ingress.
+pub const HTTP_ROUTES: Feature = Feature { name: "HTTP routes", min_level: 6 };
 /// Automatic image updates.
 pub const AUTO_UPDATE: Feature = Feature { name: "auto-update", min_level: 5 };
 /// Notification targets. An older manager cannot store them.

@@ -94,6 +94,7 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
         legacy_networks: _,
         // Selects only images from the repository that the spec names.
         auto_update: _,
+        routes: _,
     } = spec;
     allow_annotations(annotations.as_ref());
     // Task counts are bounded by the stack's quota.

@@ -37,6 +37,7 @@ pub mod image_access;
 pub mod impersonation;
 pub mod interface;
 pub mod kernel;
+pub mod latency;
 pub mod limits;
 pub mod log_driver;
 pub mod log_export;

@@ -9,6 +9,7 @@ use crate::generated::{
     LogExport, RegistryAuth, RootCa, RootRotation, RotateRootCaRequest, SecretAssignment,
     SecretSpec, TunnelSecret, UnlockRequest, VolumeChunk, WebhookEndpoint,
 };
+use crate::generated::{CertificateAssignment, ChallengeAssignment, HttpBasicAuth};
 
 /// Replaces a value that may contain credentials in a response.
 pub const REDACTED: &str = "<redacted>";
@@ -123,6 +124,8 @@ impl_opaque_debug!(
 );
 
 impl_opaque_debug!(AgeKey, UpdateSecretDataRequest, UpdateConfigDataRequest);
+
+impl_opaque_debug!(HttpBasicAuth, CertificateAssignment, ChallengeAssignment);
 
 impl Debug for RotateRootCaRequest {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {

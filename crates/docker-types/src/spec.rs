@@ -194,6 +194,7 @@ impl Mirror for ServiceSpec {
             auto_update: self.auto_update.into_api()?,
             depends_on: self.depends_on.into_api()?,
             priority: self.priority.into_api()?,
+            routes: Vec::new(),
             legacy_networks,
         })
     }

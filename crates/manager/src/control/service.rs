@@ -298,7 +298,9 @@ fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
     let ordering =
         dependencies.any(|d| d.ordering_only).then_some(&feature_gate::ORDERING_DEPENDENCY);
     let auto_update = service.auto_update().map(|_| &feature_gate::AUTO_UPDATE);
-    let task_features = task_features.chain(auto_update);
+    let has_routes = service.spec.iter().any(|spec| !spec.routes.is_empty());
+    let routes = has_routes.then_some(&feature_gate::HTTP_ROUTES);
+    let task_features = task_features.chain(auto_update).chain(routes);
     crate::feature_gate::require_support(
         view,
         task_features.chain(auth).chain(ordering).chain(restart),
