@@ -18,6 +18,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-overlay-net", &["swarm-supervisor", "swarm-wireguard", "swarm-disk"]),
     ("swarm-proxy", &[]),
     ("swarm-confine", &[]),
+    ("swarm-http-proxy", &["swarm-api", "swarm-confine", "swarm-supervisor"]),
     ("swarm-volume", &["swarm-confine"]),
     ("swarm-stack-source", STACK_SOURCE_DEPS),
     ("swarm-gitops", &["swarm-api", "swarm-client", "swarm-raft-store", "swarm-stack-source"]),
@@ -115,6 +116,7 @@ const MANAGER_DEPS: &[&str] = &[
 ];
 
 const AGENT_DEPS: &[&str] = &[
+    "swarm-http-proxy",
     "swarm-volume",
     "swarm-api",
     "swarm-image",
@@ -130,6 +132,7 @@ const AGENT_DEPS: &[&str] = &[
 
 /// Crates that parse untrusted input.
 const FUZZ_DEPS: &[&str] = &[
+    "swarm-http-proxy",
     "swarm-sops",
     "swarm-plugin",
     "swarm-api",
@@ -150,6 +153,7 @@ const FUZZ_DEPS: &[&str] = &[
 
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
+    "swarm-http-proxy",
     "swarm-gitops",
     "swarm-log-forwarder",
     "swarm-volume",
