@@ -78,7 +78,8 @@ pub struct Permit<K: Hash + Eq> {
 }
 
 impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
-    pub(crate) fn new(max: usize, max_per_key: usize) -> Self {
+    /// Creates a limit of `max` connections in total and `max_per_key` for each key.
+    pub fn new(max: usize, max_per_key: usize) -> Self {
         let active = ActivePermits { count: 0, next_id: 0, by_key: HashMap::new() };
         Self {
             active_permits: Arc::new(Mutex::new(active)),

@@ -18,7 +18,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-overlay-net", &["swarm-supervisor", "swarm-wireguard", "swarm-disk"]),
     ("swarm-proxy", &[]),
     ("swarm-confine", &[]),
-    ("swarm-http-proxy", &["swarm-api", "swarm-confine", "swarm-supervisor"]),
+    ("swarm-http-proxy", &["swarm-api", "swarm-budget", "swarm-confine", "swarm-supervisor"]),
     ("swarm-volume", &["swarm-confine"]),
     ("swarm-stack-source", STACK_SOURCE_DEPS),
     ("swarm-gitops", &["swarm-api", "swarm-client", "swarm-raft-store", "swarm-stack-source"]),
