@@ -1,6 +1,6 @@
 """Visits every page with each role, and performs the actions of the object pages. The cluster is created by objects.sh.
 
-Usage: pages.py CHROMIUM pages ADDRESS DIRECTORY
+Usage: pages.py CHROMIUM SCENARIO ADDRESS DIRECTORY
 
 DIRECTORY contains a context file for each role. Accessibility checks are slow, so each page is checked once, with the admin's
 controls. To check every page for each role at three widths and save the screenshots, which takes several minutes:
@@ -225,22 +225,30 @@ def use_containers_and_clients(page, container_path, directory):
     expect(page.locator("tbody")).to_contain_text("busybox")
 
 
-def test_pages(page, address, directory):
+def find_linked_pages(page, address, directory):
+    """Logs in as admin. Returns the entries of LINKED_PAGES in the format of `visit_pages`, and their paths by name."""
     if SCREENSHOT_DIR:
         os.makedirs(SCREENSHOT_DIR, exist_ok=True)
     log_in(page, address, Path(directory, "admin.dockercontext"))
     linked_pages = [(name, linked_page(page, source, link), *rest) for name, source, link, *rest in LINKED_PAGES]
-    paths = {name: path for name, path, *_ in linked_pages}
+    return linked_pages, {name: path for name, path, *_ in linked_pages}
+
+
+def test_admin(page, address, directory):
+    linked_pages, paths = find_linked_pages(page, address, directory)
     visit_pages(page, "admin", linked_pages)
     if DOC_IMAGE_DIR:
         save_doc_images(page)
+    use_containers_and_clients(page, paths["container"], directory)
+
+
+def test_restricted_roles(page, address, directory):
+    linked_pages, paths = find_linked_pages(page, address, directory)
     for role in ("viewer", "operator"):
         log_in(page, address, Path(directory, f"{role}.dockercontext"))
         visit_pages(page, role, linked_pages)
         check_denied(page, paths["node"].split("/")[-1])
     use_files_and_networks(page)
-    log_in(page, address, Path(directory, "admin.dockercontext"))
-    use_containers_and_clients(page, paths["container"], directory)
 
 
-main({"pages": test_pages})
+main({"admin": test_admin, "restricted-roles": test_restricted_roles})

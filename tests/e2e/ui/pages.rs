@@ -7,8 +7,8 @@ use tempfile::TempDir;
 
 use super::run_script;
 
-#[test]
-fn every_page_works_for_each_role() {
+/// Runs a scenario of `pages.py` on a new cluster. Returns the cluster and the directory with the context files.
+fn run_scenario(scenario: &str) -> (Cluster, TempDir) {
     isolate_network();
     let cluster = Cluster::with_flags(1, 2, "--ui-addr 0.0.0.0:8443 --docker-api-tcp 0.0.0.0:2376");
     cluster.load_busybox("m1");
@@ -19,10 +19,21 @@ fn every_page_works_for_each_role() {
     cluster.wait_running("m1", "shop_db", 1);
     let address = format!("https://{}:8443/", cluster.address("m1"));
     let dir = home.path().display().to_string();
-    run_script("pages.py", "pages", &address, &[&dir], |action| {
+    run_script("pages.py", scenario, &address, &[&dir], |action| {
         assert_eq!(action, "partition-w2");
         cluster.lab().disconnect("w2").expect("failed to partition node");
     });
+    (cluster, home)
+}
+
+#[test]
+fn every_page_works_for_viewers_and_operators() {
+    run_scenario("restricted-roles");
+}
+
+#[test]
+fn every_page_works_for_admins() {
+    let (_cluster, home) = run_scenario("admin");
 
     // The browser has generated this client's key and context file.
     let ctl = |args: &[&str]| {
