@@ -52,6 +52,7 @@ pub mod quota;
 pub mod replica_read;
 pub mod request_id;
 pub mod resource;
+pub mod route;
 pub mod rpc;
 pub mod runnable;
 pub mod sanitize;

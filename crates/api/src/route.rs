@@ -1,0 +1,4 @@
+//! HTTP routes.
+
+pub mod htpasswd;
+pub mod middleware;

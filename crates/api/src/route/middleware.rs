@@ -1,0 +1,287 @@
+//! Validation of the middleware of a route. The managers and the proxy use the same parsers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use regex::bytes::{Regex, RegexBuilder};
+
+use super::htpasswd;
+use crate::generated::{
+    HttpBasicAuth, HttpForwardAuth, HttpMiddleware, HttpRateLimit, HttpRedirect,
+};
+
+#[cfg(test)]
+mod tests;
+
+/// Period of a rate limit that does not specify one.
+pub const DEFAULT_RATE_PERIOD: Duration = Duration::from_secs(1);
+/// Maximum size of a maintenance page.
+pub const MAX_PAGE_BYTES: usize = 64 << 10;
+const MAX_NETWORKS: usize = 256;
+const MAX_REDIRECTS: usize = 16;
+const MAX_PREFIXES: usize = 16;
+const MAX_HEADERS: usize = 64;
+const MAX_NAME_BYTES: usize = 128;
+const MAX_VALUE_BYTES: usize = 8 << 10;
+/// Applies to patterns, URLs, paths and realms.
+const MAX_TEXT_BYTES: usize = 1024;
+/// Applies to a compiled pattern and to its cache. It also bounds the matching time per byte of the URL.
+const MAX_REGEX_BYTES: usize = 64 << 10;
+const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Headers that control the connection or the framing of a message. Changing them would allow request smuggling.
+const PROTECTED_HEADERS: [&str; 10] = [
+    "connection",
+    "content-encoding",
+    "content-length",
+    "expect",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// Error returned for invalid middleware.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {reason}")]
+pub struct InvalidMiddleware {
+    /// Name of the field of [`HttpMiddleware`].
+    pub field: &'static str,
+    /// What is wrong, and what is allowed.
+    pub reason: String,
+}
+
+/// The parts of [`HttpForwardAuth::address`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AuthAddress<'a> {
+    /// Whether the scheme is `https`.
+    pub is_https: bool,
+    /// Host and optional port.
+    pub authority: &'a str,
+    /// Service name or host of a route.
+    pub host: &'a str,
+    /// Port, if the URL has one.
+    pub port: Option<u16>,
+    /// Path and query. Empty, or starts with `/` or `?`.
+    pub target: &'a str,
+}
+
+/// Checks the middleware of a route in a service spec.
+pub fn validate(middleware: &HttpMiddleware) -> Result<(), InvalidMiddleware> {
+    let m = middleware;
+    let page_bytes = m.maintenance.as_ref().map_or(0, |maintenance| maintenance.page.len());
+    let results = [
+        ("allow", check_each(&m.allow, MAX_NETWORKS, |text| parse_network(text).map(drop))),
+        ("rate_limit", m.rate_limit.as_ref().map_or(Ok(()), check_rate_limit)),
+        ("maintenance", check_size("the page", page_bytes, MAX_PAGE_BYTES)),
+        ("redirects", check_each(&m.redirects, MAX_REDIRECTS, check_redirect)),
+        ("basic_auth", m.basic_auth.as_ref().map_or(Ok(()), check_basic_auth)),
+        ("forward_auth", m.forward_auth.as_ref().map_or(Ok(()), check_forward_auth)),
+        ("strip_prefixes", check_each(&m.strip_prefixes, MAX_PREFIXES, |text| check_prefix(text))),
+        ("add_prefix", check_unless_empty(&m.add_prefix, check_prefix)),
+        ("request_headers", check_headers(&m.request_headers)),
+        ("response_headers", check_headers(&m.response_headers)),
+        ("response_timeout", check_duration("the timeout", m.response_timeout)),
+        ("idle_timeout", check_duration("the timeout", m.idle_timeout)),
+        ("sticky_cookie", check_unless_empty(&m.sticky_cookie, check_token)),
+        ("disabled_reason", check_size("the reason", m.disabled_reason.len(), MAX_VALUE_BYTES)),
+    ];
+    results.into_iter().try_for_each(|(field, result)| {
+        result.map_err(|reason| InvalidMiddleware { field, reason })
+    })
+}
+
+/// Parses a network in CIDR notation or a single address.
+pub fn parse_network(text: &str) -> Result<IpNet, String> {
+    let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+    network.map(|network| network.trunc()).map_err(|_| {
+        format!("invalid network {text:?}: expected an IP address or a range such as 10.0.0.0/8")
+    })
+}
+
+/// Compiles the pattern of a redirect. Character classes are ASCII, as in Go.
+pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
+    check_size("the pattern", pattern.len(), MAX_TEXT_BYTES)?;
+    let mut builder = RegexBuilder::new(pattern);
+    builder.unicode(false).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES);
+    builder.build().map_err(|error| {
+        // A syntax error has several lines, of which the last is the cause.
+        let text = error.to_string();
+        let cause = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        format!("invalid pattern {pattern:?}: {cause}")
+    })
+}
+
+/// Parses the address of forward authentication.
+pub fn parse_auth_address(address: &str) -> Result<AuthAddress<'_>, String> {
+    split_address(address).ok_or_else(|| {
+        "invalid address: expected a URL without credentials, such as http://auth:9091/verify"
+            .to_owned()
+    })
+}
+
+fn split_address(address: &str) -> Option<AuthAddress<'_>> {
+    let (scheme, rest) = address.split_once("://")?;
+    let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    let (host, port) = match authority.split_once(':') {
+        Some((host, port)) => (host, Some(port.parse().ok().filter(|port: &u16| *port != 0)?)),
+        None => (authority, None),
+    };
+    let is_valid = matches!(scheme, "http" | "https")
+        && address.len() <= MAX_TEXT_BYTES
+        && !host.is_empty()
+        && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+        && target.bytes().all(|byte| is_path_byte(byte) || b"?%".contains(&byte));
+    is_valid.then_some(AuthAddress { is_https: scheme == "https", authority, host, port, target })
+}
+
+/// Checks that middleware may set or remove the header `name`.
+pub fn check_header_name(name: &str) -> Result<(), String> {
+    check_token(name)?;
+    if PROTECTED_HEADERS.iter().any(|protected| protected.eq_ignore_ascii_case(name)) {
+        return Err(format!("header {name} controls the transfer and cannot be changed"));
+    }
+    Ok(())
+}
+
+fn check_each<T>(
+    items: &[T],
+    limit: usize,
+    check: impl Fn(&T) -> Result<(), String>,
+) -> Result<(), String> {
+    if items.len() > limit {
+        return Err(format!("at most {limit} entries are allowed"));
+    }
+    items.iter().try_for_each(check)
+}
+
+fn check_unless_empty(text: &str, check: fn(&str) -> Result<(), String>) -> Result<(), String> {
+    if text.is_empty() { Ok(()) } else { check(text) }
+}
+
+fn check_size(subject: &str, bytes: usize, limit: usize) -> Result<(), String> {
+    if bytes > limit {
+        return Err(format!("{subject} has {bytes} bytes, but at most {limit} are allowed"));
+    }
+    Ok(())
+}
+
+fn check_duration(subject: &str, duration: Option<prost_types::Duration>) -> Result<(), String> {
+    match duration.map(Duration::try_from) {
+        None => Ok(()),
+        Some(Ok(duration)) if !duration.is_zero() && duration <= MAX_DURATION => Ok(()),
+        Some(_) => Err(format!("{subject} must be greater than 0 and at most 24h")),
+    }
+}
+
+fn check_rate_limit(limit: &HttpRateLimit) -> Result<(), String> {
+    if limit.requests == 0 {
+        return Err("the number of requests must be at least 1".into());
+    }
+    check_duration("the period", limit.period)
+}
+
+fn check_redirect(redirect: &HttpRedirect) -> Result<(), String> {
+    let location = &redirect.location;
+    check_size("the location", location.len(), MAX_TEXT_BYTES)?;
+    let has_pattern = !redirect.pattern.is_empty();
+    let has_host = |rest: &str| !rest.is_empty() && !rest.starts_with(['/', '?', '#']);
+    let is_url = location.split_once("://").is_some_and(|(_, rest)| has_host(rest));
+    let is_complete = is_url || location.starts_with('/') || has_pattern && location.contains('$');
+    if !is_complete || !location.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(format!(
+            "invalid location {location:?}: expected a URL or an absolute path, with \
+             percent-encoding for spaces and non-ASCII characters"
+        ));
+    }
+    if has_pattern {
+        compile_pattern(&redirect.pattern)?;
+    }
+    Ok(())
+}
+
+fn check_basic_auth(auth: &HttpBasicAuth) -> Result<(), String> {
+    if auth.secret.is_empty() == auth.users.is_empty() {
+        return Err("specify either a secret or users".into());
+    }
+    if !auth.users.is_empty() {
+        htpasswd::parse(auth.users.iter().map(String::as_str)).map_err(|e| e.to_string())?;
+    }
+    check_size("the realm", auth.realm.len(), MAX_TEXT_BYTES)?;
+    if auth.realm.contains(|c: char| c.is_control() || c == '"' || c == '\\') {
+        return Err("the realm must not contain quotes, backslashes or control characters".into());
+    }
+    check_unless_empty(&auth.user_header, check_identity_header)
+}
+
+fn check_forward_auth(auth: &HttpForwardAuth) -> Result<(), String> {
+    parse_auth_address(&auth.address)?;
+    if !auth.service_id.is_empty() || auth.port != 0 {
+        return Err("the managers set the service ID and port; specify only the address".into());
+    }
+    check_each(&auth.response_headers, MAX_HEADERS, |name| check_identity_header(name))
+}
+
+/// Checks the name of a header that authentication removes from every request.
+fn check_identity_header(name: &str) -> Result<(), String> {
+    if name.eq_ignore_ascii_case("host") {
+        return Err("authentication cannot set the Host header".into());
+    }
+    check_header_name(name)
+}
+
+/// Accepts only normalized paths, because requests are compared and forwarded in that form.
+fn check_prefix(prefix: &str) -> Result<(), String> {
+    check_size("the prefix", prefix.len(), MAX_TEXT_BYTES)?;
+    let is_valid = prefix.starts_with('/')
+        && prefix.bytes().all(is_path_byte)
+        && !prefix.contains("//")
+        && !prefix.split('/').any(|segment| matches!(segment, "." | ".."));
+    if !is_valid {
+        return Err(format!(
+            "invalid prefix {prefix:?}: expected a path such as /api, without percent-encoding \
+             and without empty, . or .. segments"
+        ));
+    }
+    Ok(())
+}
+
+fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), String> {
+    if headers.len() > MAX_HEADERS {
+        return Err(format!("at most {MAX_HEADERS} headers are allowed"));
+    }
+    let mut names = BTreeSet::new();
+    for (name, value) in headers {
+        check_header_name(name)?;
+        check_size(&format!("the value of {name}"), value.len(), MAX_VALUE_BYTES)?;
+        if value.contains(|c: char| c.is_control() && c != '\t') {
+            return Err(format!("the value of {name} must not contain control characters"));
+        }
+        if name.eq_ignore_ascii_case("host") && value.is_empty() {
+            return Err("the Host header cannot be removed".into());
+        }
+        if !names.insert(name.to_ascii_lowercase()) {
+            return Err(format!("header {name} is specified more than once"));
+        }
+    }
+    Ok(())
+}
+
+/// Checks a header or cookie name (RFC 9110, section 5.6.2).
+fn check_token(name: &str) -> Result<(), String> {
+    check_size("the name", name.len(), MAX_NAME_BYTES)?;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    if name.is_empty() || !name.bytes().all(is_allowed) {
+        return Err(format!("invalid name {name:?}: expected letters, digits and hyphens"));
+    }
+    Ok(())
+}
+
+/// Returns whether a path may contain `byte` without percent-encoding (RFC 3986, section 3.3).
+fn is_path_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@".contains(&byte)
+}
