@@ -130,6 +130,7 @@ impl NodeInfo {
             cdi_devices: Vec::new(),
             firewall_blocks: Vec::new(),
             shutting_down: false,
+            http_proxy_error: String::new(),
             feature_level: feature_gate::CURRENT_LEVEL,
             client_addrs: self.client_addrs.clone(),
             client_ports: self.client_ports.clone(),

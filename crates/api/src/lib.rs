@@ -48,6 +48,7 @@ pub mod notification;
 pub mod object;
 pub mod port;
 pub mod privileges;
+pub mod proxy_node;
 pub mod quota;
 pub mod replica_read;
 pub mod request_id;

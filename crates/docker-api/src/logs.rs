@@ -97,6 +97,7 @@ impl LogQuery {
             streams: streams.map(|(_, stream)| stream.into()).collect(),
             include_replaced: true,
             details: self.details,
+            access_log: false,
         }
     }
 }

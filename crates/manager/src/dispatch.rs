@@ -11,6 +11,7 @@ mod assignments;
 mod drain;
 mod endpoint;
 mod feed;
+mod http;
 mod liveness;
 mod progress;
 mod register;
@@ -100,6 +101,8 @@ struct Shared {
     /// Serializes assignment computation across nodes. If thousands of agents connect to a new leader simultaneously,
     /// computing their assignments in parallel would starve Raft heartbeats, and this manager would lose leadership.
     cache: tokio::sync::Mutex<AssignmentCache>,
+    /// Separate from `cache`, because the feed must not queue behind the sessions. Views are read while it is locked.
+    http: Mutex<http::HttpCache>,
 }
 
 /// Assignment data shared by all nodes.
@@ -126,9 +129,17 @@ impl Dispatcher {
         let receivers = Receivers { events: store.subscribe(), reports };
         let (sessions, streams) = (Sessions::default(), TaskTracker::new());
         let usage = UsageRecords::default();
-        let cache = tokio::sync::Mutex::default();
-        let shared =
-            Shared { store, managers, usage, clock, leadership_lost, sessions, streams, cache };
+        let shared = Shared {
+            store,
+            managers,
+            usage,
+            clock,
+            leadership_lost,
+            sessions,
+            streams,
+            cache: tokio::sync::Mutex::default(),
+            http: Mutex::default(),
+        };
         let shared = Arc::new(shared);
         let receivers = Arc::new(Mutex::new(Some(receivers)));
         Dispatcher { shared, reports: sender, receivers }
@@ -299,7 +310,10 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         request: Request<NetworksAppliedRequest>,
     ) -> Result<Response<NetworksAppliedResponse>, Status> {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
-        session.record_applied(request.into_inner().version);
+        let request = request.into_inner();
+        // Recorded first, so that a drain that waits for the version observes the tasks.
+        session.record_draining(request.draining_task_ids);
+        session.record_applied(request.version);
         Ok(Response::new(NetworksAppliedResponse {}))
     }
 
@@ -308,14 +322,15 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         request: Request<AwaitDrainedRequest>,
     ) -> Result<Response<AwaitDrainedResponse>, Status> {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
-        tokio::select! {
-            () = drain::wait_drained(&self.shared, &session.node_id, request.get_ref()) => {}
+        let drained = drain::wait_drained(&self.shared, &session.node_id, request.get_ref());
+        let has_requests = tokio::select! {
+            has_requests = drained => has_requests,
             () = session.closed.cancelled() => return Err(Status::unavailable(SESSION_INVALID)),
             () = tokio::time::sleep(DRAIN_TIMEOUT) => {
                 return Err(Status::deadline_exceeded("timed out waiting to drain the task"));
             }
-        }
-        Ok(Response::new(AwaitDrainedResponse {}))
+        };
+        Ok(Response::new(AwaitDrainedResponse { has_requests }))
     }
 }
 

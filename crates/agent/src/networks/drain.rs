@@ -76,6 +76,7 @@ async fn await_drained(connection: &Connection, task: &Task) -> Result<(), Statu
         session_id: connection.session_id.clone(),
         service_id: task.service_id.clone(),
         network_ids: task.networks.iter().map(|n| n.network_id.clone()).collect(),
+        task_id: task.id.clone(),
     };
     DispatcherClient::new(connection.channel.clone()).await_drained(request).await.map(drop)
 }
@@ -90,7 +91,8 @@ pub async fn report_applied_version(
         let AppliedVersion { session_id, version } = applied.borrow_and_update().clone();
         // Versions are only valid within their session.
         if session_id == connection.session_id {
-            client.networks_applied(NetworksAppliedRequest { session_id, version }).await?;
+            let request = NetworksAppliedRequest { session_id, version, ..Default::default() };
+            client.networks_applied(request).await?;
         }
         if applied.changed().await.is_err() {
             // The agent is shutting down and will drop this future.

@@ -10,6 +10,7 @@ use swarm_raft_store::{Action, Change, View};
 
 use super::assignments::{Scope, is_self_contained};
 use super::endpoint::{ingress_network, is_ready, is_routable, is_starting, service_networks};
+use super::http::{HttpChanges, is_proxy_node};
 use super::{peer_list, volume};
 use crate::dispatch::lease;
 
@@ -34,6 +35,10 @@ pub(super) struct Affected {
     sessions: BTreeSet<String>,
     /// Whether the session message of every node may have changed.
     all_sessions: bool,
+    /// Changes to the settings and services of the HTTP proxy.
+    pub(super) http: HttpChanges,
+    /// Whether the certificates or challenges of the HTTP proxy may have changed.
+    certificates: bool,
 }
 
 impl Affected {
@@ -136,7 +141,9 @@ impl Affected {
         if peer_list::differs(old, Some(node).filter(|_| action != Action::Removed)) {
             self.changed_peers.insert(node.id.clone());
         }
-        if old.is_none_or(|o| o.attachments != node.attachments) {
+        if old.is_none_or(|o| o.attachments != node.attachments)
+            || old.is_some_and(|old| is_proxy_node(view, old) != is_proxy_node(view, node))
+        {
             self.nodes_to_recompute.insert(node.id.clone());
         }
         if action != Action::Updated || old.is_some_and(|o| o.is_down() != node.is_down()) {
@@ -157,7 +164,12 @@ impl Affected {
     /// Returns the affected nodes, or `None` if any node may be affected.
     pub(super) fn nodes(&self) -> Option<BTreeSet<&String>> {
         let affects_all = self.all_nodes_have_local_changes || self.all_sessions;
-        if affects_all || !self.services.is_empty() || !self.changed_peers.is_empty() {
+        let affects_proxies = self.http.all || !self.http.services.is_empty() || self.certificates;
+        if affects_all
+            || affects_proxies
+            || !self.services.is_empty()
+            || !self.changed_peers.is_empty()
+        {
             return None;
         }
         let sets = [
@@ -181,13 +193,17 @@ impl Affected {
         };
         let affected =
             self.services.iter().filter(|(_, networks)| networks.iter().any(is_attached));
+        let is_proxy = view.get::<Node>(node_id).is_some_and(|node| is_proxy_node(view, node));
+        let routed = self.http.services.iter().filter(|_| is_proxy);
         Scope {
             all: false,
             node_assignments: self.all_nodes_have_local_changes
                 || self.nodes_with_local_changes.contains(node_id),
             lease_changed: self.nodes_with_lease_changes.contains(node_id),
             tasks: self.tasks_by_node.get(node_id).cloned().unwrap_or_default(),
-            services: affected.map(|(id, _)| id.clone()).collect(),
+            services: affected.map(|(id, _)| id).chain(routed).cloned().collect(),
+            http: self.http.all,
+            certificates: self.certificates && is_proxy,
             peers: self.changed_peers.iter().any(|id| id != node_id),
         }
     }

@@ -85,8 +85,9 @@ impl AssignmentSet {
         let (shared_changes, exclude_self) =
             if scope.all || scope.peers { self.peer_changes(peers) } else { Default::default() };
         let is_stale = |key: &&AssignmentKey| scope.covers(key) && !desired.contains_key(*key);
+        let is_http = scope.http || scope.certificates;
         let removed: Vec<AssignmentKey> =
-            if scope.all || scope.node_assignments || !scope.services.is_empty() {
+            if scope.all || scope.node_assignments || is_http || !scope.services.is_empty() {
                 self.digests.keys().rev().filter(is_stale).cloned().collect()
             } else {
                 let tasks = scope.tasks.iter().map(|id| AssignmentKey::Task(id.clone()));

@@ -9,9 +9,11 @@ use swarm_api::{
     RegistryAuth, RegistryAuthAssignment, Secret, SecretAssignment, Service, Task, TaskState,
     TunnelAssignment, Volume, VolumeAssignment, assignment,
 };
+use swarm_api::{CertificateAssignment, ChallengeAssignment, HttpServiceAssignment, HttpSettings};
 use swarm_raft_store::View;
 
 use super::endpoint::{EndpointCache, ingress_network};
+use super::http::HttpCache;
 use super::volume;
 
 /// Identifies an assignment. Variants are in dependency order, so a task sorts after all of its dependencies.
@@ -29,6 +31,14 @@ pub enum AssignmentKey {
     Network(String),
     /// Service ID and network ID.
     Endpoint(String, String),
+    /// Routes and backends of the HTTP proxy, by service ID.
+    HttpService(String),
+    /// Certificate ID.
+    Certificate(String),
+    /// ACME challenge ID.
+    Challenge(String),
+    /// Starts the HTTP proxy, and therefore follows the rest of its configuration.
+    HttpSettings,
     /// Volume ID.
     Volume(String),
     /// Task ID.
@@ -49,6 +59,10 @@ pub(super) struct Scope {
     pub(super) services: BTreeSet<String>,
     /// Whether the peer list may have changed.
     pub(super) peers: bool,
+    /// All assignments of the HTTP proxy.
+    pub(super) http: bool,
+    /// The certificates and challenges of the HTTP proxy.
+    pub(super) certificates: bool,
 }
 
 impl Scope {
@@ -67,6 +81,8 @@ impl Scope {
         self.tasks.extend(other.tasks);
         self.services.extend(other.services);
         self.peers |= other.peers;
+        self.http |= other.http;
+        self.certificates |= other.certificates;
     }
 
     pub(super) fn covers(&self, key: &AssignmentKey) -> bool {
@@ -80,16 +96,25 @@ impl Scope {
                 | AssignmentKey::Tunnel => self.node_assignments,
                 AssignmentKey::Task(id) => self.node_assignments || self.tasks.contains(id),
                 AssignmentKey::Endpoint(service_id, _) => self.services.contains(service_id),
+                AssignmentKey::HttpService(id) => self.http || self.services.contains(id),
+                AssignmentKey::Certificate(_) | AssignmentKey::Challenge(_) => {
+                    self.http || self.certificates
+                }
+                AssignmentKey::HttpSettings => self.http,
             }
     }
 }
 
 /// Returns all assignments of the node.
 pub fn node_assignments(view: &View, node_id: &str) -> BTreeMap<AssignmentKey, Assignment> {
-    assignments_in_scope(view, &mut EndpointCache::default(), node_id, &Scope::all())
+    let (mut http, scope) = (HttpCache::default(), Scope::all());
+    let mut all = assignments_in_scope(view, &mut EndpointCache::default(), node_id, &scope);
+    http.advance(view);
+    http.add_assignments(node_id, &scope, &mut all);
+    all
 }
 
-/// Returns the node's assignments within `scope`. Advances the `endpoints` cache to `view`.
+/// Returns the node's assignments within `scope`, except for those of the HTTP proxy. Advances the `endpoints` cache to `view`.
 pub(super) fn assignments_in_scope(
     view: &View,
     endpoints: &mut EndpointCache,
@@ -266,7 +291,7 @@ fn add_endpoints(
     }
 }
 
-fn to_assignment(item: assignment::Item) -> Assignment {
+pub(super) fn to_assignment(item: assignment::Item) -> Assignment {
     Assignment { item: Some(item) }
 }
 
@@ -287,6 +312,16 @@ pub(super) fn removal_assignment(key: &AssignmentKey) -> Assignment {
             network_id,
             ..Default::default()
         }),
+        AssignmentKey::HttpService(service_id) => {
+            Item::HttpService(HttpServiceAssignment { service_id, ..Default::default() })
+        }
+        AssignmentKey::Certificate(id) => {
+            Item::Certificate(CertificateAssignment { id, ..Default::default() })
+        }
+        AssignmentKey::Challenge(id) => {
+            Item::Challenge(ChallengeAssignment { id, ..Default::default() })
+        }
+        AssignmentKey::HttpSettings => Item::HttpSettings(HttpSettings::default()),
         AssignmentKey::Volume(id) => Item::Volume(Box::new(VolumeAssignment {
             volume: Some(Volume { id, ..Default::default() }),
             repository: None,

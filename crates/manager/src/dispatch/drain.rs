@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_api::{AwaitDrainedRequest, Node};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use super::assignments::{Scope, node_networks};
@@ -14,17 +14,23 @@ use super::session::Session;
 
 /// Poll interval for a node that has no session.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which one call waits for the requests of an HTTP proxy. The agent decides how often to repeat the call.
+const REQUEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Waits until every node on the task's networks has applied the current state of its service. Also waits for nodes
 /// without a session until they are marked down, because their forwarding tables remain active while the daemon restarts
-/// or searches for a new leader.
+/// or searches for a new leader. Returns whether an HTTP proxy still has requests to the task.
 ///
 /// Each call recomputes other nodes' assignments, so `node_id` is limited to its own services and networks.
-pub(super) async fn wait_drained(shared: &Shared, node_id: &str, request: &AwaitDrainedRequest) {
+pub(super) async fn wait_drained(
+    shared: &Shared,
+    node_id: &str,
+    request: &AwaitDrainedRequest,
+) -> bool {
     let view = shared.store.view();
-    let Some(caller) = view.get::<Node>(node_id) else { return };
+    let Some(caller) = view.get::<Node>(node_id) else { return false };
     if !view.tasks_by_node(node_id).any(|task| task.service_id == request.service_id) {
-        return;
+        return false;
     }
     let caller_networks = node_networks(&view, caller);
     let networks: BTreeSet<&String> =
@@ -34,11 +40,19 @@ pub(super) async fn wait_drained(shared: &Shared, node_id: &str, request: &Await
     let affected = view.all::<Node>().filter(is_attached).map(|node| node.id.as_str());
     let services = BTreeSet::from([request.service_id.clone()]);
     let scope = Scope { services, ..Scope::default() };
-    join_all(affected.map(|node| wait_applied(shared, node, &scope))).await;
+    let nodes = affected.map(|node| drain_node(shared, node, &scope, &request.task_id));
+    join_all(nodes).await.contains(&true)
+}
+
+/// Waits until the node has applied `scope`. Returns whether its HTTP proxy still has requests to the task.
+async fn drain_node(shared: &Shared, node_id: &str, scope: &Scope, task_id: &str) -> bool {
+    wait_applied(shared, node_id, scope).await;
+    let Some(session) = shared.sessions.get(node_id) else { return false };
+    timeout(REQUEST_WAIT, session.wait_task_idle(task_id)).await != Ok(true)
 }
 
 /// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied them.
-async fn wait_applied(shared: &Shared, node_id: &str, scope: &Scope) {
+pub(super) async fn wait_applied(shared: &Shared, node_id: &str, scope: &Scope) {
     while let Some(session) = wait_for_session(shared, node_id).await {
         if session.wait_settled(session.queue_changes(scope.clone())).await {
             return;

@@ -7,6 +7,7 @@ use swarm_raft_store::{Lagged, Subscription};
 
 use super::Shared;
 use super::affected::Affected;
+use super::stream::latest_http;
 
 /// Maximum number of commits coalesced before sessions are notified.
 const MAX_COALESCED_COMMITS: usize = 1000;
@@ -26,6 +27,7 @@ pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscripti
             commit.changes.iter().for_each(|change| changes.record(&view, change));
             event = events.next().now_or_never();
         }
+        changes.http = latest_http(shared).take_changes();
         notify(shared, &changes).await;
     }
 }

@@ -1,6 +1,7 @@
 //! Node registration, heartbeat updates and session messages.
 
 use ipnet::Ipv4Net;
+use swarm_api::sanitize::{escape_single_line, truncate_middle};
 use swarm_api::time::to_proto;
 use swarm_api::{
     DiskPressure, ManagerPeer, Node, NodeDescription, NodeRole, NodeState, NodeTlsInfo,
@@ -162,6 +163,8 @@ const MAX_HOST_ROUTES: usize = 256;
 const MAX_CLIENT_ADDRS: usize = 16;
 /// Maximum number of host process ports stored per node.
 const MAX_HOST_PORTS: usize = 256;
+/// Maximum length of the error of a node's HTTP proxy, in bytes.
+const MAX_PROXY_ERROR_LEN: usize = 400;
 /// Minimum prefix length of a host route. Wider routes would leave no address space for networks.
 const MIN_ROUTE_PREFIX_LEN: u8 = 8;
 
@@ -177,6 +180,8 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
     sanitized.cdi_devices.retain(|name| swarm_api::host_access::is_cdi_name(name));
     sanitized.cdi_devices.truncate(swarm_api::gpu::MAX_NODE_DEVICES);
     swarm_api::firewall::sanitize(&mut sanitized.firewall_blocks);
+    sanitized.http_proxy_error = escape_single_line(&reported.http_proxy_error).into_owned();
+    truncate_middle(&mut sanitized.http_proxy_error, MAX_PROXY_ERROR_LEN);
     if let Some(stored) = node.description.as_ref().filter(|_| reported.tunnel_keys.is_empty()) {
         sanitized.tunnel_keys.clone_from(&stored.tunnel_keys);
     }

@@ -1,7 +1,7 @@
 //! Agent sessions: registrations, liveness deadlines and pending changes. This state exists only on the current leader;
 //! a new leader starts empty and waits for agents to reconnect.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,6 +31,8 @@ pub(super) struct Session {
     pending: Mutex<Pending>,
     /// Number of changes that the node has applied.
     settled: watch::Sender<u64>,
+    /// IDs of the former backends that still process requests of the node's HTTP proxy.
+    draining_tasks: watch::Sender<BTreeSet<String>>,
     deadline: Mutex<Instant>,
     /// Cached lease requirement, with the singleton change count at which it was computed.
     lease_cache: Mutex<Option<(u64, bool)>>,
@@ -53,6 +55,10 @@ struct Pending {
 
 /// Minimum interval between writes caused by heartbeats.
 const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of draining tasks stored per session.
+const MAX_DRAINING_TASKS: usize = 4096;
+/// Maximum length of the ID of a draining task, in bytes.
+const MAX_TASK_ID_LEN: usize = 64;
 
 impl Session {
     /// Records that the node closed its stream, and keeps it alive for at least `grace`.
@@ -138,6 +144,22 @@ impl Session {
         }
     }
 
+    /// Records the former backends that still process requests of the node's HTTP proxy.
+    pub(super) fn record_draining(&self, task_ids: Vec<String>) {
+        let valid = task_ids.into_iter().filter(|id| id.len() <= MAX_TASK_ID_LEN);
+        self.draining_tasks.send_replace(valid.take(MAX_DRAINING_TASKS).collect());
+    }
+
+    /// Waits until the node's HTTP proxy has no requests to the task. Returns false if the session closes first.
+    pub(super) async fn wait_task_idle(&self, task_id: &str) -> bool {
+        let mut draining = self.draining_tasks.subscribe();
+        tokio::select! {
+            biased;
+            _ = draining.wait_for(|ids| !ids.contains(task_id)) => true,
+            () = self.closed.cancelled() => false,
+        }
+    }
+
     /// Resets the liveness deadline to `timeout` from now.
     pub(super) fn reset_deadline(&self, timeout: Duration) {
         *self.deadline.lock() = Instant::now() + timeout;
@@ -189,6 +211,7 @@ impl Sessions {
             assignments_changed: Notify::new(),
             pending: Mutex::default(),
             settled: watch::Sender::new(0),
+            draining_tasks: watch::Sender::default(),
             deadline: Mutex::new(Instant::now() + grace),
             lease_cache: Mutex::default(),
             last_write: Mutex::default(),

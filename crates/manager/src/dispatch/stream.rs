@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
+use parking_lot::MutexGuard;
 use swarm_api::{AssignmentsMessage, NodeState, SessionMessage};
 use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::assignment_set::AssignmentSet;
 use super::assignments::{Scope, assignments_in_scope};
+use super::http::HttpCache;
 use super::liveness::{RESTART_GRACE, heartbeat_period, update_states};
 use super::register::session_message;
 use super::session::Session;
@@ -139,7 +141,8 @@ async fn complete_message(
     let (_, change_seq) = session.take_pending();
     let view = shared.store.view();
     peers.advance(&view);
-    let all = assignments_in_scope(&view, endpoints, &session.node_id, &Scope::all());
+    let mut all = assignments_in_scope(&view, endpoints, &session.node_id, &Scope::all());
+    latest_http(shared).add_assignments(&session.node_id, &Scope::all(), &mut all);
     let first = assignment_set.complete_message(all, peers);
     session.record_sent(assignment_set.version(), change_seq);
     first
@@ -164,7 +167,15 @@ async fn incremental_messages(
         scope = Scope::all();
         desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
     }
+    latest_http(shared).add_assignments(&session.node_id, &scope, &mut desired);
     let messages = assignment_set.incremental_messages(&scope, desired, peers);
     session.record_sent(assignment_set.version(), change_seq);
     messages
+}
+
+/// Locks the assignments of the HTTP proxy and advances them to the latest view.
+pub(super) fn latest_http(shared: &Shared) -> MutexGuard<'_, HttpCache> {
+    let mut http = shared.http.lock();
+    http.advance(&shared.store.view());
+    http
 }

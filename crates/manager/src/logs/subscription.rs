@@ -212,6 +212,7 @@ impl NodeProgress {
             options: Some(options),
             task_ids: self.unrequested_tasks.iter().cloned().collect(),
             close: false,
+            service_names: Vec::new(),
         }
     }
 

@@ -19,7 +19,8 @@ fn world_with_published_port() -> World {
 impl TestDispatcher {
     async fn ack_networks_applied(&self, agent: &Agent, version: u64) {
         let session_id = agent.session_id.clone();
-        let request = request_from(&agent.node_id, NetworksAppliedRequest { session_id, version });
+        let request = NetworksAppliedRequest { session_id, version, ..Default::default() };
+        let request = request_from(&agent.node_id, request);
         self.dispatcher.networks_applied(request).await.unwrap();
     }
 
@@ -28,6 +29,7 @@ impl TestDispatcher {
             session_id: agent.session_id.clone(),
             service_id: "web".into(),
             network_ids: vec![network.into()],
+            task_id: String::new(),
         };
         self.dispatcher.await_drained(request_from(&agent.node_id, request)).await.map(drop)
     }

@@ -29,6 +29,10 @@ fn assignment_key(assignment: &Assignment) -> AssignmentKey {
         Item::Endpoint(e) => AssignmentKey::Endpoint(e.service_id.clone(), e.network_id.clone()),
         Item::Volume(v) => AssignmentKey::Volume(v.volume_id().to_owned()),
         Item::Task(t) => AssignmentKey::Task(t.id.clone()),
+        Item::HttpSettings(_) => AssignmentKey::HttpSettings,
+        Item::HttpService(s) => AssignmentKey::HttpService(s.service_id.clone()),
+        Item::Certificate(c) => AssignmentKey::Certificate(c.id.clone()),
+        Item::Challenge(c) => AssignmentKey::Challenge(c.id.clone()),
     }
 }
 

@@ -174,6 +174,7 @@ fn scheduling_description(node: &Node) -> Option<NodeDescription> {
         host_ports,
         host_udp_ports,
         firewall_blocks: Vec::new(),
+        http_proxy_error: String::new(),
         ..node.description.clone()?
     })
 }

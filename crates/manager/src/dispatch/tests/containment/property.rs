@@ -116,8 +116,8 @@ impl Fixture {
             }
             Message::Attach(attachments) => drop(self.attach(ATTACKER, attachments).await),
             Message::NetworksApplied(version) => {
-                let request =
-                    request_from(ATTACKER, NetworksAppliedRequest { session_id, version });
+                let request = NetworksAppliedRequest { session_id, version, ..Default::default() };
+                let request = request_from(ATTACKER, request);
                 dispatcher.networks_applied(request).await.unwrap();
             }
         }

@@ -1,0 +1,38 @@
+//! Selection of the nodes that run the HTTP proxy.
+
+use crate::constraint::Constraint;
+use crate::{HttpSettings, Node};
+
+impl HttpSettings {
+    /// Returns whether `node` runs the proxy while a route exists. An invalid constraint selects no node.
+    pub fn selects(&self, node: &Node) -> bool {
+        let matches = |text: &String| Constraint::parse(text).is_ok_and(|c| c.matches(node));
+        self.constraints.iter().all(matches)
+    }
+}
+
+impl Node {
+    /// Returns why the proxy of a ready node does not serve all of its ports.
+    pub fn http_proxy_error(&self) -> Option<&str> {
+        let description = self.description.as_ref().filter(|_| self.is_ready())?;
+        Some(description.http_proxy_error.as_str()).filter(|error| !error.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_must_satisfy_all_constraints() {
+        let node = Node { id: "a".to_owned(), ..Node::default() };
+        let selects = |constraints: &[&str]| {
+            let constraints = constraints.iter().map(|text| (*text).to_owned()).collect();
+            HttpSettings { constraints, ..HttpSettings::default() }.selects(&node)
+        };
+        assert!(selects(&[]));
+        assert!(selects(&["node.id==a", "node.labels.edge!=no"]));
+        assert!(!selects(&["node.id==a", "node.labels.edge==yes"]));
+        assert!(!selects(&["invalid"]));
+    }
+}
