@@ -158,6 +158,7 @@ fn hostile_repository_changes_nothing(f: &Fixture) {
     f.ctl(&f.follow("evil", "-q --credentials git --env GIVEN=1")).ok();
     assert_eq!(f.version("evil"), "unset-1");
     std::os::unix::fs::symlink("/etc/hostname", f.git.path("evil/link")).expect("failed to link");
+    f.ctl("image tag busybox team/private").ok();
     let bind_mount = "    volumes: ['/:/host']\n";
     for (addition, expected) in [
         ("    env_file: ../../../../../../etc/hostname\n", "compose.yaml:"),
@@ -167,6 +168,7 @@ fn hostile_repository_changes_nothing(f: &Fixture) {
             "    build: {context: ., dockerfile_inline: FROM busybox, network: host}\n",
             "not allowed",
         ),
+        ("    build: {context: ., dockerfile_inline: FROM team/private}\n", "team/private"),
         (bind_mount, "--allow host-access"),
     ] {
         f.git.push("evil", &(compose("2") + addition));

@@ -26,6 +26,11 @@ pub enum LogExportError {
     TooLarge,
 }
 
+/// Returns whether `pem` is empty or contains certificates and no private key, which clients would be able to read.
+pub(crate) fn is_optional_ca_bundle(pem: &str) -> bool {
+    pem.is_empty() || (pem.contains("BEGIN CERTIFICATE") && !pem.contains("PRIVATE KEY"))
+}
+
 impl LogExport {
     /// Validates the setting.
     pub fn validate(&self) -> Result<(), LogExportError> {
@@ -44,9 +49,7 @@ impl LogExport {
                 return Err(LogExportError::Redacted(name.clone()));
             }
         }
-        let pem = &self.ca_pem;
-        let is_certificate = pem.contains("BEGIN CERTIFICATE") && !pem.contains("PRIVATE KEY");
-        (pem.is_empty() || is_certificate).then_some(()).ok_or(LogExportError::Certificate)
+        is_optional_ca_bundle(&self.ca_pem).then_some(()).ok_or(LogExportError::Certificate)
     }
 
     /// Returns the URL that receives the logs.

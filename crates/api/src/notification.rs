@@ -73,8 +73,7 @@ impl WebhookEndpoint {
             return Err(EndpointError::TooLarge);
         }
         http_url(&self.url).map_err(EndpointError::Url)?;
-        let pem = &self.ca_pem;
-        if !pem.is_empty() && (!pem.contains("BEGIN CERTIFICATE") || pem.contains("PRIVATE KEY")) {
+        if !crate::log_export::is_optional_ca_bundle(&self.ca_pem) {
             return Err(EndpointError::Certificate);
         }
         let uri: Uri = self.url.parse().map_err(|_| EndpointError::Url("malformed URL"))?;

@@ -31,6 +31,13 @@ impl ResolveImage {
             Self::Never => false,
         }
     }
+
+    /// Returns whether a service whose label names the `declared` image may keep its `current` one. An operator can set
+    /// the label on a service with any image, which must not inherit the rights of this client. The other policies are
+    /// explicit requests to keep the image, as in Docker.
+    fn may_keep(self, current: &PinnedImage, declared: &str) -> bool {
+        self != Self::Always || is_same_repository(&current.reference, declared)
+    }
 }
 
 /// Pins the image of each service. Returns the images that could not be resolved.
@@ -46,11 +53,8 @@ pub(super) async fn pin_images(
 ) -> Result<BTreeSet<String>, CallError> {
     let (mut cache, mut unresolved) = (BTreeMap::new(), BTreeSet::new());
     for spec in specs {
-        let (current, name) = (unchanged_image(spec, existing), image_mut(spec).clone());
-        // An operator can set the label on a service with any image, which must not inherit the rights of this client.
-        let current = current.filter(|current| {
-            policy != ResolveImage::Always || is_same_repository(&current.reference, &name)
-        });
+        let name = image_mut(spec).clone();
+        let current = unchanged_image(spec, existing).filter(|c| policy.may_keep(c, &name));
         let should_resolve = policy.should_resolve(current.is_some());
         if should_resolve && spec.container().is_some_and(|c| c.pull_policy() == PullPolicy::Never)
         {
@@ -89,4 +93,17 @@ fn unchanged_image(spec: &ServiceSpec, existing: &[Service]) -> Option<PinnedIma
     let stored = existing.iter().find(|s| s.spec_name() == desired.name)?;
     let same = stored.labels()?.get(IMAGE_LABEL)? == desired.labels.get(IMAGE_LABEL)?;
     same.then(|| PinnedImage::from_spec(stored.spec.as_ref()?)).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fallback_image_must_be_in_the_declared_repository() {
+        let image = |name: &str| PinnedImage { reference: name.into(), platforms: Vec::new() };
+        assert!(ResolveImage::Always.may_keep(&image("docker.io/library/app:1"), "app:2"));
+        assert!(!ResolveImage::Always.may_keep(&image("attacker/app:2"), "app:2"));
+        assert!(ResolveImage::Never.may_keep(&image("patched/app:2"), "app:2"));
+    }
 }

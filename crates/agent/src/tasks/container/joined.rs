@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::future::select_all;
-use swarm_api::{HostAccess, Task};
+use swarm_api::{HostAccess, Task, TaskSpec, grant};
 use swarm_engine::spec::{ContainerSpec, NetworkMode, SharedMemory, Sharing};
 use swarm_engine::{ContainerState, Owner, Phase};
 
@@ -32,11 +32,17 @@ impl ContainerController {
         let Some(access) = self.joining_access() else { return Ok(()) };
         let mut ids = Vec::new();
         for service in access.joined_services() {
-            let (other, pid) = self.wait_for_container(service).await?;
+            let (task, other, pid) = self.wait_for_container(service).await?;
             if service == access.network_service {
                 join_network(spec, &other, pid);
             }
             if service == access.pid_service {
+                if let Some(exposed) = exposed_access(&self.task, &task, has_user_namespace(pid)) {
+                    return Err(fatal(format!(
+                        "cannot join the PID namespace of {service}, which would expose {exposed} \
+                         to it: run {service} with '--userns private' (userns_mode: private)"
+                    )));
+                }
                 spec.pid = Sharing::Other(format!("/proc/{pid}/ns/pid").into());
             }
             if service == access.ipc_service {
@@ -49,8 +55,11 @@ impl ContainerController {
         Ok(())
     }
 
-    /// Returns a running container of `service` and its PID. Fails if this node no longer has a task of the service.
-    async fn wait_for_container(&self, service: &str) -> Result<(ContainerState, i32), StepError> {
+    /// Returns a running task of `service`, its container and its PID. Fails if this node no longer has a task of the service.
+    async fn wait_for_container(
+        &self,
+        service: &str,
+    ) -> Result<(Task, ContainerState, i32), StepError> {
         self.progress.send_replace(format!("waiting for a task of {service} to start"));
         loop {
             let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
@@ -72,11 +81,11 @@ impl ContainerController {
         }
     }
 
-    fn running_container(&self, task: &Task) -> Option<(ContainerState, i32)> {
+    fn running_container(&self, task: &Task) -> Option<(Task, ContainerState, i32)> {
         let container = self.node.engine.inspect(&task.full_name()).ok()?;
         let is_running = container.owner() == Owner::Task && container.phase == Phase::Running;
         let pid = container.pid.filter(|_| is_running)?;
-        Some((container, pid))
+        Some((task.clone(), container, pid))
     }
 
     /// Resolves to the task's error when a container that `container` has joined exits. Never resolves for other tasks.
@@ -101,4 +110,55 @@ fn join_network(spec: &mut ContainerSpec, other: &ContainerState, pid: i32) {
     spec.address = other.spec().address;
     spec.hosts.clone_from(&other.spec().hosts);
     spec.resolv_conf.clone_from(&other.spec().resolv_conf);
+}
+
+/// Returns whether the process runs in another user namespace than the daemon. Returns false if that cannot be determined.
+fn has_user_namespace(pid: i32) -> bool {
+    let namespace = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/user"));
+    matches!((namespace(&pid.to_string()), namespace("self")), (Ok(other), Ok(own)) if other != own)
+}
+
+/// Returns the host access that `joined` would gain if `joining` entered its PID namespace.
+///
+/// Root in the host's user namespace can open `/proc/PID/root` of the joining processes. Operators may run commands in a
+/// task that has no host access of its own, so they would gain it too.
+fn exposed_access(joining: &Task, joined: &Task, has_user_namespace: bool) -> Option<String> {
+    if has_user_namespace || joined.spec.as_deref().and_then(grant::first_host_access).is_some() {
+        return None;
+    }
+    let mut spec = TaskSpec::clone(joining.spec.as_deref()?);
+    let access = spec.container.as_mut()?.host_access.as_mut()?;
+    let namespaces = [&mut access.network_service, &mut access.ipc_service];
+    for service in namespaces.into_iter().filter(|service| **service == access.pid_service) {
+        service.clear();
+    }
+    access.pid_service.clear();
+    grant::first_host_access(&spec)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn task(access: HostAccess) -> Task {
+        let container =
+            swarm_api::ContainerSpec { host_access: Some(access), ..Default::default() };
+        let spec = TaskSpec { container: Some(container), ..TaskSpec::default() };
+        Task { spec: Some(spec.into()), ..Task::default() }
+    }
+
+    #[test]
+    fn host_access_is_not_exposed_to_an_ordinary_task_in_the_host_user_namespace() {
+        let joins = HostAccess {
+            pid_service: "app".into(),
+            network_service: "app".into(),
+            ..HostAccess::default()
+        };
+        let ordinary = task(HostAccess::default());
+        let privileged = task(HostAccess { privileged: true, ..joins.clone() });
+        assert!(exposed_access(&privileged, &ordinary, false).is_some());
+        assert_eq!(exposed_access(&privileged, &ordinary, true), None);
+        assert_eq!(exposed_access(&privileged, &privileged, false), None);
+        assert_eq!(exposed_access(&task(joins), &ordinary, false), None);
+    }
 }

@@ -118,6 +118,15 @@ async fn rolled_back_image_is_skipped_until_the_tag_moves() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn rollback_does_not_record_an_image_of_another_repository() {
+    let context = test_context().await;
+    deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
+    deploy(&context, following("digest", format!("attacker:1@{}", digest('b')))).await.unwrap();
+    roll_back(&context, 0).await.unwrap();
+    assert_eq!(stored::<Service>(&context, "shop_web").auto_update_status, None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn failed_check_is_reported_until_one_succeeds() {
     let context = test_context().await;
     deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
