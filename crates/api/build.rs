@@ -9,6 +9,7 @@ use prost_types::{DescriptorProto, FileDescriptorSet};
 const PROTO_FILES: &[&str] = &[
     "types.proto",
     "http.proto",
+    "canary.proto",
     "specs.proto",
     "objects.proto",
     "stack.proto",

@@ -52,6 +52,9 @@ impl ServiceSpec {
         if let Some(task) = &mut self.task {
             fill_task_defaults(task, is_job);
         }
+        if let Some(canary) = &mut self.canary {
+            canary.fill_defaults();
+        }
         // Jobs have no rolling updates; changing a job starts a new run.
         for config in [&mut self.update, &mut self.rollback].into_iter().filter(|_| !is_job) {
             let parallelism = UPDATE_PARALLELISM;

@@ -88,6 +88,8 @@ pub const LAN_NETWORKS: Feature = Feature {
 pub const HTTP_ROUTES: Feature = Feature { name: "HTTP routes", min_level: 6 };
 /// Automatic image updates.
 pub const AUTO_UPDATE: Feature = Feature { name: "auto-update", min_level: 5 };
+/// Canary releases. An older manager would replace all tasks without a comparison.
+pub const CANARY: Feature = Feature { name: "a canary release", min_level: 6 };
 /// Notification targets. An older manager cannot store them.
 pub const NOTIFICATIONS: Feature = Feature { name: "a notification target", min_level: 5 };
 

@@ -92,6 +92,8 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
         autoscale,
         priority,
         legacy_networks: _,
+        // The additional tasks count toward the stack's quota.
+        canary: _,
         // Selects only images from the repository that the spec names.
         auto_update: _,
         routes: _,

@@ -12,6 +12,7 @@ mod shared_changes;
 pub mod audit;
 pub mod auto_update;
 pub mod backup;
+pub mod canary;
 pub mod cgroup;
 pub mod constraint;
 pub mod cow_arc;

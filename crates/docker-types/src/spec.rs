@@ -10,7 +10,7 @@ pub mod task;
 
 use swarm_api::service_spec::Mode;
 use swarm_api::{self as api, Concurrency, DependencyCondition, EndpointMode, FailureAction};
-use swarm_api::{LbPolicy, RestartCondition, UpdateOrder, Userns};
+use swarm_api::{CanaryTimeoutAction, LbPolicy, RestartCondition, UpdateOrder, Userns};
 
 use self::endpoint::EndpointSpec;
 use self::task::{NetworkAttachmentConfig, TaskSpec};
@@ -23,6 +23,7 @@ use crate::wire::{Mirror, StringMap, objects};
 const RUNTIME: &str = "container";
 
 names! {
+    CanaryTimeoutAction { Pause => "pause", Rollback => "rollback" }
     Concurrency as concurrency { Forbid => "forbid", Allow => "allow", Replace => "replace" }
     DependencyCondition as dependency_condition {
         ServiceStarted => "service_started",
@@ -59,6 +60,7 @@ objects! {
         /// The location of the networks in older API versions.
         networks: Vec<NetworkAttachmentConfig> [omitempty],
         endpoint_spec: Option<EndpointSpec> [omitempty],
+        canary: Extension<ZeroIsUnset<Canary>> [omitempty],
         schedule: Extension<ZeroIsUnset<Schedule>> [omitempty],
         autoscale: Extension<ZeroIsUnset<Autoscale>> [omitempty],
         auto_update: Extension<ZeroIsUnset<AutoUpdate>> [omitempty],
@@ -96,6 +98,18 @@ objects! {
         monitor: ZeroIsUnset<Nanos> [omitempty],
         max_failure_ratio: f64,
         order: Name<UpdateOrder>,
+    }
+
+    /// The steps and tolerances of canary releases. The tolerances are percentages.
+    pub struct Canary mirrors api::CanaryConfig {
+        steps: Vec<u32> [omitempty],
+        interval: Option<Nanos> [omitempty],
+        min_requests: Option<u64> [omitempty],
+        max_error_increase: Option<f64> [omitempty],
+        max_latency_increase: Option<f64> [omitempty],
+        latency_floor: Option<Nanos> [omitempty],
+        timeout: Option<Nanos> [omitempty],
+        timeout_action: Name<CanaryTimeoutAction>,
     }
 
     /// The schedule of a recurring job.
@@ -160,6 +174,7 @@ impl Mirror for ServiceSpec {
             update_config: Mirror::from_api(&spec.update),
             rollback_config: Mirror::from_api(&spec.rollback),
             endpoint_spec: Mirror::from_api(&spec.endpoint),
+            canary: Mirror::from_api(&spec.canary),
             schedule: Mirror::from_api(&spec.schedule),
             autoscale: Mirror::from_api(&spec.autoscale),
             auto_update: Mirror::from_api(&spec.auto_update),
@@ -189,6 +204,7 @@ impl Mirror for ServiceSpec {
             update: self.update_config.into_api()?,
             rollback: self.rollback_config.into_api()?,
             endpoint: self.endpoint_spec.into_api()?,
+            canary: self.canary.into_api()?,
             schedule: self.schedule.into_api()?,
             autoscale: self.autoscale.into_api()?,
             auto_update: self.auto_update.into_api()?,

@@ -17,6 +17,7 @@ pub(crate) mod attachments;
 pub(crate) mod audit;
 mod audit_resource;
 mod backup_target;
+mod canary;
 mod cluster;
 mod config;
 mod context;
@@ -153,6 +154,8 @@ control! {
     remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove;
     batch_update_services(BatchUpdateServicesRequest) -> BatchUpdateServicesResponse =
         service::batch_update;
+    get_canary(GetCanaryRequest) -> GetCanaryResponse = canary::get;
+    promote_service(PromoteServiceRequest) -> PromoteServiceResponse = canary::promote;
 
     list_tasks(ListTasksRequest) -> ListTasksResponse = task::list;
     get_task(GetTaskRequest) -> GetTaskResponse = task::get;

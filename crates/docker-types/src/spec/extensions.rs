@@ -11,6 +11,7 @@ impl ServiceSpec {
         for network in self.attachments_mut() {
             inherit_addresses(network, &stored);
         }
+        self.canary.inherit(stored.canary);
         self.schedule.inherit(stored.schedule);
         self.autoscale.inherit(stored.autoscale);
         self.auto_update.inherit(stored.auto_update);

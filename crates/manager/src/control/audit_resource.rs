@@ -64,6 +64,7 @@ audited_resources! { view;
     UpdateServiceRequest(request) => describe_existing::<Service>(view, &request.service_id);
     RemoveServiceRequest(request) => describe_existing::<Service>(view, &request.service);
     BatchUpdateServicesRequest(request) => describe_services(view, request);
+    PromoteServiceRequest(request) => describe_existing::<Service>(view, &request.service);
     ConnectTaskRequest(request) => format!("task {}", request.task);
     DisconnectTaskRequest(request) => format!("task {}", request.task);
     RebalanceRequest(_request) => "cluster".into();

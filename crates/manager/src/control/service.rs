@@ -172,6 +172,7 @@ fn without_history(service: &Service) -> Service {
         previous_spec_version: service.previous_spec_version,
         endpoint: service.endpoint.clone(),
         update_status: service.update_status.clone(),
+        canary: service.canary.clone(),
         history: Vec::new(),
         job_status: service.job_status.clone(),
         dependencies_met_version: service.dependencies_met_version,

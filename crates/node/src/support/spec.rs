@@ -80,6 +80,7 @@ pub fn service(service: &Service, scrubber: &Scrubber) -> Service {
         previous_spec: service.previous_spec.as_ref().map(service_spec),
         endpoint: service.endpoint.clone(),
         scale_events: service.scale_events.clone(),
+        canary: service.canary.clone(),
         update_status,
         job_status,
         ..Service::default()
@@ -98,6 +99,7 @@ pub fn task(task: &Task, scrubber: &Scrubber) -> Task {
         spec: task.spec.as_deref().map(|spec| task_spec(spec).into()),
         service_id: task.service_id.clone(),
         slot: task.slot,
+        canary: task.canary,
         node_id: task.node_id.clone(),
         desired_state: task.desired_state,
         networks: task.networks.clone(),
@@ -132,6 +134,7 @@ fn service_spec(spec: &ServiceSpec) -> ServiceSpec {
         mode: spec.mode,
         update: spec.update,
         rollback: spec.rollback,
+        canary: spec.canary.clone(),
         endpoint: spec.endpoint.clone(),
         schedule: spec.schedule.clone(),
         depends_on: spec.depends_on.clone(),

@@ -68,7 +68,7 @@ const RULES: &[Rule] = &[
 
 const READ_METHODS: &str = "\
     GetCluster ListNodes GetNode ListServices GetService ListTasks GetTask ExplainPlacement \
-    ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig \
+    GetCanary ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig \
     ListStackQuotas ListStacks GetStack DiffStack ListVolumes";
 /// RPCs that also require object-level authorization; see `control::operator`.
 const DEPLOY_METHODS: &str = "\
@@ -76,7 +76,7 @@ const DEPLOY_METHODS: &str = "\
     CreateNetwork UpdateNetwork RemoveNetwork CreateSecret UpdateSecret \
     RemoveSecret CreateConfig UpdateConfig RemoveConfig ApplyStack RollbackStack RemoveStack \
     UploadStackFiles MoveVolume BackupVolume VerifyVolume RestoreVolume CancelVolumeOperation \
-    UpdateSecretData UpdateConfigData EnsureAgeKey \
+    PromoteService UpdateSecretData UpdateConfigData EnsureAgeKey \
     AbandonVolume RemoveVolume";
 const FOLLOW_METHODS: &str =
     "FollowStack UnfollowStack SyncStack SuspendStack ResumeStack ReportStackSync";

@@ -83,6 +83,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         mount_image_access,
         volumes,
         depends_on,
+        canary,
     } = new;
     *id == old.id
         && *desired_state == old.desired_state
@@ -98,6 +99,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *dns_scoped == old.dns_scoped
         && *volumes == old.volumes
         && *depends_on == old.depends_on
+        && *canary == old.canary
         && *networks == old.networks
         && *endpoint == old.endpoint
         && *assigned_generic_resources == old.assigned_generic_resources

@@ -1,0 +1,38 @@
+//! Canary release handlers: the live comparison and the manual promotion.
+
+use swarm_api::{
+    GetCanaryRequest, GetCanaryResponse, PromoteServiceRequest, PromoteServiceResponse, Service,
+};
+
+use super::context::ControlContext;
+use crate::error::ApiError;
+
+pub async fn get(
+    context: &ControlContext,
+    request: GetCanaryRequest,
+) -> Result<GetCanaryResponse, ApiError> {
+    let view = context.view().await?;
+    view.resolve::<Service>(&request.service)?;
+    Ok(GetCanaryResponse { status: None })
+}
+
+/// Requests the promotion, which the reconciler then performs.
+pub async fn promote(
+    context: &ControlContext,
+    request: PromoteServiceRequest,
+) -> Result<PromoteServiceResponse, ApiError> {
+    let commit = context.write_idempotent(|tx| {
+        let mut service = tx.view().resolve::<Service>(&request.service)?.clone();
+        let (name, version) = (service.spec_name().to_owned(), service.spec_version);
+        let conflict = |reason: &str| ApiError::Conflict(format!("service {name} {reason}"));
+        let state = service.canary.as_mut().filter(|state| state.spec_version == version);
+        let state = state.ok_or_else(|| conflict("has no canary release in progress"))?;
+        if request.spec_version.is_some_and(|expected| expected != version) {
+            return Err(conflict("was updated again, and another version is under test"));
+        }
+        state.promote = true;
+        Ok(tx.update(service)?)
+    });
+    commit.await?;
+    Ok(PromoteServiceResponse {})
+}
