@@ -90,6 +90,9 @@ pub const HTTP_ROUTES: Feature = Feature { name: "HTTP routes", min_level: 6 };
 pub const AUTO_UPDATE: Feature = Feature { name: "auto-update", min_level: 5 };
 /// Canary releases. An older manager would replace all tasks without a comparison.
 pub const CANARY: Feature = Feature { name: "a canary release", min_level: 6 };
+/// Autoscaling by HTTP traffic. An older manager would drop the target, and never wake the service.
+pub const REQUEST_AUTOSCALE: Feature =
+    Feature { name: "autoscale with rps or min 0", min_level: 6 };
 /// Notification targets. An older manager cannot store them.
 pub const NOTIFICATIONS: Feature = Feature { name: "a notification target", min_level: 5 };
 

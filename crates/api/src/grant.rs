@@ -109,7 +109,16 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
             | Mode::GlobalJob(GlobalJobMode {}),
         ) => {}
     }
-    autoscale.iter().for_each(|Autoscale { min: _, max: _, cpu_percent: _, cooldown: _ }| {});
+    autoscale.iter().for_each(
+        |Autoscale {
+             min: _,
+             max: _,
+             cpu_percent: _,
+             cooldown: _,
+             requests_per_second: _,
+             idle: _,
+         }| {},
+    );
     // A dependency only affects the service that declares it.
     for Dependency { service: _, condition: _, ordering_only: _, restart: _ } in depends_on {}
     update.iter().chain(rollback).for_each(allow_update_config);

@@ -11,6 +11,7 @@ mod shared_changes;
 
 pub mod audit;
 pub mod auto_update;
+pub mod autoscale;
 pub mod backup;
 pub mod canary;
 pub mod cgroup;

@@ -132,6 +132,8 @@ objects! {
         max: u64,
         cpu_percent: u32 as "CPUPercent",
         cooldown: Option<Nanos> [omitempty],
+        requests_per_second: u32 [omitempty],
+        idle: Option<Nanos> [omitempty],
     }
 
     /// A service that must reach a condition before this one starts.

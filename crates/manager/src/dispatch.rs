@@ -20,6 +20,7 @@ mod status;
 mod stream;
 mod validate_node;
 mod volume;
+mod wake;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +32,8 @@ use swarm_api::{
     AssignmentsMessage, AssignmentsRequest, AwaitDrainedRequest, AwaitDrainedResponse,
     HeartbeatRequest, HeartbeatResponse, NetworksAppliedRequest, NetworksAppliedResponse,
     RejectedStatus, SessionMessage, SessionRequest, Task, TaskStatusUpdate,
-    UpdateTaskStatusRequest, UpdateTaskStatusResponse, dispatcher_server,
+    UpdateTaskStatusRequest, UpdateTaskStatusResponse, WakeServiceRequest, WakeServiceResponse,
+    dispatcher_server,
 };
 use swarm_raft_store::{Store, StoreError, Subscription};
 use tokio::sync::{mpsc, oneshot};
@@ -46,6 +48,7 @@ use crate::identity::authorize::{calling_node, is_removed};
 use self::peer_list::PeerList;
 use crate::error::ApiError;
 use crate::raft::managers::Managers;
+use crate::traffic::{TrafficRecords, TrafficReport};
 use crate::usage::{self, UsageRecords};
 use endpoint::EndpointCache;
 use register::Heartbeat;
@@ -93,6 +96,7 @@ struct Shared {
     store: Store,
     managers: Managers,
     usage: UsageRecords,
+    traffic: TrafficRecords,
     clock: Clock,
     /// Canceled when this manager's leadership term is over.
     leadership_lost: CancellationToken,
@@ -133,6 +137,7 @@ impl Dispatcher {
             store,
             managers,
             usage,
+            traffic: TrafficRecords::default(),
             clock,
             leadership_lost,
             sessions,
@@ -166,6 +171,11 @@ impl Dispatcher {
     /// Returns the resource usage reported by nodes.
     pub(crate) fn usage(&self) -> UsageRecords {
         self.shared.usage.clone()
+    }
+
+    /// Returns the HTTP traffic reported by nodes.
+    pub fn traffic(&self) -> TrafficRecords {
+        self.shared.traffic.clone()
     }
 
     fn find_session<T>(
@@ -240,6 +250,10 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         if let Some(usage) = request.usage {
             self.shared.usage.add_report(&view, &session.node_id, now, usage, request.tasks);
         }
+        let mut period = liveness::heartbeat_period(&view);
+        let (node_id, session_id) = (&session.node_id, &session.id);
+        let traffic = TrafficReport { node_id, session_id, period, entries: &request.http_traffic };
+        self.shared.traffic.add_report(&view, &traffic);
         let skew_ms = |sent: Timestamp| to_nanos(&sent).saturating_sub(now) / 1_000_000;
         let heartbeat = Heartbeat {
             description: request.description,
@@ -255,7 +269,6 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             }
             result => result?,
         }
-        let mut period = liveness::heartbeat_period(&view);
         let mut lease = None;
         let needed = || lease::is_needed(&self.shared.store.view(), &session.node_id);
         if session.needs_lease(needed) {
@@ -315,6 +328,15 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         session.record_draining(request.draining_task_ids);
         session.record_applied(request.version);
         Ok(Response::new(NetworksAppliedResponse {}))
+    }
+
+    async fn wake_service(
+        &self,
+        request: Request<WakeServiceRequest>,
+    ) -> Result<Response<WakeServiceResponse>, Status> {
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
+        wake::wake_service(&self.shared, &session, &request.get_ref().service_id).await?;
+        Ok(Response::new(WakeServiceResponse {}))
     }
 
     async fn await_drained(

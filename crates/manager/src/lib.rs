@@ -11,7 +11,9 @@
 //! - [`identity`]: certificates, per-RPC authorization and cluster keys;
 //! - `audit`: the audit log;
 //! - `auto_update` and `notify`: automatic image updates and webhook notifications;
+//! - `autoscale`: scaling by load, and to and from zero;
 //! - `usage`: resource usage reporting;
+//! - [`traffic`]: HTTP traffic of services, for autoscaling and canary releases;
 //! - `volume_schedule`: scheduled backups and verifications of volumes;
 //! - [`logs`]: task log streaming from nodes to clients;
 //! - [`backup`]: scheduled snapshots and cluster recovery.
@@ -28,6 +30,7 @@ pub mod reconcile;
 
 mod audit;
 mod auto_update;
+mod autoscale;
 pub mod backup;
 mod backup_target;
 mod budget;
@@ -43,6 +46,7 @@ pub mod raft;
 mod rate_limit;
 #[cfg(feature = "simulation")]
 pub mod simulation;
+pub mod traffic;
 mod usage;
 mod volume_schedule;
 

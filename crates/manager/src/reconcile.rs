@@ -12,7 +12,6 @@
 //! changes.
 
 mod allocate;
-pub(crate) mod autoscale;
 mod connect;
 pub(crate) mod cron;
 mod explain;

@@ -131,6 +131,7 @@ impl UsageRecords {
             nodes: series(&nodes, &records.node_histories, from),
             services: series(&records.services, &records.service_histories, from),
             tasks: tasks.collect(),
+            ..GetUsageResponse::default()
         }
     }
 

@@ -156,5 +156,6 @@ fn usage() -> GetUsageResponse {
         nodes: vec![series("m1-id", 500_000_000, 2 * GIB)],
         services: vec![series("web-id", 1_500_000_000, GIB / 4), series("db-id", 0, GIB)],
         tasks: vec![series("web-1-task-id", 1_250_000_000, GIB / 8)],
+        ..GetUsageResponse::default()
     }
 }

@@ -80,17 +80,26 @@ impl<'a> Converter<'a> {
         let view = deploy.get("x-autoscale")?;
         self.report.ok_or_record(view.entries())?;
         let report = &mut *self.report;
-        let missing = ["max", "cpu"].into_iter().find(|key| view.get(key).is_none());
-        if let Some(key) = missing {
-            report.errors.push(view.error(format!("{key} is required")));
+        let error_count = report.errors.len();
+        if view.get("max").is_none() {
+            report.errors.push(view.error("max is required"));
         }
-        let parse_count = |view: &View<'_>| view.integer_in(1..=limits::MAX_REPLICAS);
-        Some(Autoscale {
-            min: report.parse_field(&view, "min", parse_count).unwrap_or(1),
-            max: report.parse_field(&view, "max", parse_count)?,
-            cpu_percent: report.parse_field(&view, "cpu", parse_percent)?,
+        let parse_min = |view: &View<'_>| view.integer_in(0..=limits::MAX_REPLICAS);
+        let parse_max = |view: &View<'_>| view.integer_in(1..=limits::MAX_REPLICAS);
+        let parse_rate = |view: &View<'_>| view.integer_in(1..=u32::MAX);
+        let rule = Autoscale {
+            min: report.parse_field(&view, "min", parse_min).unwrap_or(1),
+            max: report.parse_field(&view, "max", parse_max)?,
+            cpu_percent: report.parse_field(&view, "cpu", parse_percent).unwrap_or(0),
+            requests_per_second: report.parse_field(&view, "rps", parse_rate).unwrap_or(0),
             cooldown: report.parse_field(&view, "cooldown", View::duration),
-        })
+            idle: report.parse_field(&view, "idle", View::duration),
+        };
+        if report.errors.len() > error_count {
+            return None;
+        }
+        report.ok_or_record(rule.validate().map_err(|error| view.error(error.to_string())))?;
+        Some(rule)
     }
 }
 

@@ -480,10 +480,12 @@ pub const DEPLOY_KEYS: &[Key] = &[
         "services.*.deploy.x-autoscale",
         "scales the number of replicas based on load",
     ),
-    supported("services.*.deploy.x-autoscale.min"),
+    supported_with_note("services.*.deploy.x-autoscale.min", "0 lets a service with a route sleep"),
     supported("services.*.deploy.x-autoscale.max"),
     supported_with_note("services.*.deploy.x-autoscale.cpu", "such as 70%"),
+    supported_with_note("services.*.deploy.x-autoscale.rps", "requests per second and task"),
     supported("services.*.deploy.x-autoscale.cooldown"),
+    supported_with_note("services.*.deploy.x-autoscale.idle", "time until the service sleeps"),
     supported_with_note(
         "services.*.deploy.x-docker-socket",
         "API access level for a service that mounts /var/run/docker.sock: full, read-only or off",

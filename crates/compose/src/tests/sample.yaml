@@ -176,7 +176,7 @@ services:
           devices: [{driver: amd, count: 1, capabilities: [gpu]}, {device_ids: ["4"]}]
   built: {build: {context: /etc, dockerfile: passwd, platforms: [linux/arm64]}}
   sniffer: {image: i, network_mode: host}
-  busy: {image: i, deploy: {x-autoscale: {min: 2, max: 9, cpu: 70%, cooldown: 30s}}}
+  busy: {image: i, deploy: {x-autoscale: {min: 0, max: 9, cpu: 70%, rps: 50, cooldown: 30s, idle: 2m}}}
 networks:
   front:
     name: real-front

@@ -302,6 +302,8 @@ fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
     let has_routes = service.spec.iter().any(|spec| !spec.routes.is_empty());
     let routes = has_routes.then_some(&feature_gate::HTTP_ROUTES);
     let task_features = task_features.chain(auto_update).chain(routes);
+    let autoscale = service.autoscale().filter(|rule| rule.uses_requests());
+    let task_features = task_features.chain(autoscale.map(|_| &feature_gate::REQUEST_AUTOSCALE));
     crate::feature_gate::require_support(
         view,
         task_features.chain(auth).chain(ordering).chain(restart),

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::assignments::Scope;
 use super::progress::Progress;
+use crate::rate_limit::RateLimiter;
 
 /// A node's registration with the dispatcher.
 pub(super) struct Session {
@@ -38,6 +39,8 @@ pub(super) struct Session {
     lease_cache: Mutex<Option<(u64, bool)>>,
     /// Time of the last write caused by a heartbeat.
     last_write: Mutex<Option<Instant>>,
+    /// Limits the writes that wake services.
+    wake_limiter: Mutex<RateLimiter<WAKE_BURST, WAKE_INTERVAL_MS>>,
     /// Whether the node has closed its stream, in which case its host may have rejoined as another node.
     disconnected: AtomicBool,
     /// Cancels the node's current assignments stream.
@@ -59,6 +62,10 @@ const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DRAINING_TASKS: usize = 4096;
 /// Maximum length of the ID of a draining task, in bytes.
 const MAX_TASK_ID_LEN: usize = 64;
+/// Number of services that a node may wake at once.
+const WAKE_BURST: u32 = 200;
+/// Interval at which a node may wake further services.
+const WAKE_INTERVAL_MS: u64 = 20;
 
 impl Session {
     /// Records that the node closed its stream, and keeps it alive for at least `grace`.
@@ -176,6 +183,11 @@ impl Session {
         is_allowed
     }
 
+    /// Returns whether the node may wake a service now, and counts the write if so.
+    pub(super) fn try_reserve_wake(&self, now: SystemTime) -> bool {
+        self.wake_limiter.lock().try_acquire(now)
+    }
+
     /// Extends the deadline by the duration of a leader stall, up to a full grace period from now.
     fn extend_for_stall(&self, delay: Duration, grace: Duration) {
         let mut deadline = self.deadline.lock();
@@ -215,6 +227,7 @@ impl Sessions {
             deadline: Mutex::new(Instant::now() + grace),
             lease_cache: Mutex::default(),
             last_write: Mutex::default(),
+            wake_limiter: Mutex::default(),
             disconnected: AtomicBool::new(false),
             assignments_stream: Mutex::default(),
         });

@@ -74,4 +74,11 @@ impl DispatcherRpc for DispatcherService {
     ) -> Result<Response<AwaitDrainedResponse>, Status> {
         self.current_dispatcher()?.await_drained(request).await
     }
+
+    async fn wake_service(
+        &self,
+        request: Request<WakeServiceRequest>,
+    ) -> Result<Response<WakeServiceResponse>, Status> {
+        self.current_dispatcher()?.wake_service(request).await
+    }
 }

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::autoscale;
 use crate::clock::Clock;
 use crate::dispatch::Dispatcher;
 use crate::error::ApiError;
@@ -27,7 +28,6 @@ use crate::raft::managers::Managers;
 use crate::raft::membership;
 use crate::raft::membership::RoleManager;
 use crate::reconcile;
-use crate::reconcile::autoscale;
 use crate::reconcile::rebalance::automatic;
 use crate::{usage, volume_schedule};
 
@@ -211,6 +211,7 @@ impl TermRunner {
             store.clone(),
             self.clock.clone(),
             dispatcher.usage(),
+            dispatcher.traffic(),
             term_ended.clone(),
         );
         actors.spawn(async { ("autoscaler", scaler.await.map_err(|e| e.to_string())) });

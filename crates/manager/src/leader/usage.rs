@@ -19,8 +19,9 @@ impl usage_server::Usage for UsageService {
         &self,
         request: Request<GetUsageRequest>,
     ) -> Result<Response<GetUsageResponse>, Status> {
-        let records = self.leader_state.borrow().services().map(|s| s.dispatcher.usage());
-        let records = records.ok_or_else(|| Status::from(ApiError::no_leader()))?;
-        Ok(Response::new(records.query(request.get_ref(), self.clock.now_nanos())))
+        let dispatcher = self.leader_state.borrow().services().map(|s| s.dispatcher.clone());
+        let dispatcher = dispatcher.ok_or_else(|| Status::from(ApiError::no_leader()))?;
+        let usage = dispatcher.usage().query(request.get_ref(), self.clock.now_nanos());
+        Ok(Response::new(GetUsageResponse { traffic: dispatcher.traffic().rates(), ..usage }))
     }
 }

@@ -248,7 +248,11 @@ impl State {
         };
         let nodes = self.nodes.iter().enumerate().map(|(index, node)| series(index, &node.id));
         let services = self.services.iter().enumerate().map(|(index, s)| series(index, &s.id));
-        GetUsageResponse { nodes: nodes.collect(), services: services.collect(), tasks: Vec::new() }
+        GetUsageResponse {
+            nodes: nodes.collect(),
+            services: services.collect(),
+            ..GetUsageResponse::default()
+        }
     }
 
     /// Returns sample audit events.

@@ -62,8 +62,9 @@ pub struct SharedFlags {
     /// Number of tasks (for a job, the number of completions)
     #[arg(long, value_name = "N")]
     pub replicas: Option<u64>,
-    /// Scale the service based on CPU load (format: min=2,max=10,cpu=70%[,cooldown=1m], or "off"). The percentage is
-    /// relative to the task's CPU reservation, or its limit, or one CPU if neither is set
+    /// Scale the service based on load (format: min=2,max=10[,cpu=70%][,rps=100][,cooldown=1m][,idle=5m], or "off").
+    /// cpu is relative to the task's CPU reservation, or its limit, or one CPU if neither is set. rps is the number of
+    /// requests per second and task on the service's routes. With min=0, the service sleeps after idle without requests
     #[arg(long, value_name = "RULE", value_parser = autoscale::parse)]
     autoscale: Option<autoscale::AutoscaleRule>,
     #[command(flatten)]

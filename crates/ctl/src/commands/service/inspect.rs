@@ -133,8 +133,7 @@ fn write_auto_update(out: &mut PrettyOutput, service: &Service) {
 fn write_autoscale(out: &mut PrettyOutput, service: &Service) {
     let rule = service.spec.as_ref().and_then(|s| s.autoscale);
     if let Some(rule) = rule {
-        let text = format!("{} to {} tasks, cpu {}%", rule.min, rule.max, rule.cpu_percent);
-        out.line("Autoscale", text);
+        out.line("Autoscale", rule);
     }
     for event in service.scale_events.iter().rev() {
         let timestamp = rfc3339(event.timestamp.as_ref());

@@ -48,7 +48,8 @@ const STRING_FIELDS: &str = "\
 const NUMBER_FIELDS: &str = "\
     CPUPercent Cooldown ExitCode History IdleTimeout Interval MaxAttempts MaxFailureRatio \
     MaxReplicas MemoryBytes Monitor NanoCPUs OomScoreAdj PID Parallelism Pids Priority \
-    PublishedPort Retries Slot StartInterval StartPeriod StopTimeout Timeout";
+    PublishedPort Retries Slot StartInterval StartPeriod StopTimeout Timeout \
+    Idle RequestsPerSecond";
 const BOOL_FIELDS: &str = "\
     Attachable ConfigOnly EnableIPv6 IPv6Enabled Ingress Internal Leader NoCopy \
     OpenStdin ReadOnly Singleton Skipped TTY";

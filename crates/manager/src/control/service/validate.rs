@@ -3,7 +3,7 @@
 //! This module performs no I/O. `resolve` and `ports` check references and port conflicts.
 
 use swarm_api::constraint::Constraint;
-use swarm_api::limits::{AUTOSCALE_PERCENT_RANGE, MAX_REPLICAS};
+use swarm_api::limits::MAX_REPLICAS;
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
 
@@ -165,18 +165,8 @@ fn check_autoscale(spec: &ServiceSpec) -> Result<(), ApiError> {
     if !matches!(spec.mode(), Mode::Replicated(_)) {
         return Err(invalid("autoscale can only be used with replicated mode"));
     }
-    let Autoscale { min, max, cpu_percent, .. } = *autoscale;
-    if min == 0 || max < min || max > MAX_REPLICAS {
-        let message = format!(
-            "invalid autoscale min={min},max={max}: expected 1 <= min <= max <= {MAX_REPLICAS}"
-        );
-        return Err(ApiError::Invalid(message));
-    }
-    if !AUTOSCALE_PERCENT_RANGE.contains(&cpu_percent) {
-        let (min, max) = (AUTOSCALE_PERCENT_RANGE.start(), AUTOSCALE_PERCENT_RANGE.end());
-        let message = format!("invalid autoscale cpu={cpu_percent}%: expected {min}% to {max}%");
-        return Err(ApiError::Invalid(message));
-    }
+    check_duration(autoscale.idle.as_ref(), "autoscale idle")?;
+    autoscale.validate().map_err(|error| ApiError::Invalid(error.to_string()))?;
     check_duration(autoscale.cooldown.as_ref(), "autoscale cooldown")
 }
 

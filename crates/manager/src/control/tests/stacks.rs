@@ -218,7 +218,7 @@ async fn network_changes_are_applied_or_rejected() {
 async fn redeploy_keeps_restart_counter_and_autoscaled_replicas() {
     let context = test_context().await;
     let autoscaled = |max| {
-        let rule = Autoscale { min: 2, max, cpu_percent: 70, cooldown: None };
+        let rule = Autoscale { min: 2, max, cpu_percent: 70, ..Autoscale::default() };
         shop_with(|stack| web(stack).autoscale = Some(rule))
     };
     deploy(&context, autoscaled(10)).await.unwrap();

@@ -38,6 +38,7 @@ pub(super) fn assignment(view: &View, service: &Service) -> HttpServiceAssignmen
         service_name: service.spec_name().to_owned(),
         routes,
         backends: backends(view, service),
+        wakeable: service.is_wakeable(),
         ..HttpServiceAssignment::default()
     }
 }

@@ -87,7 +87,7 @@ const ADMIN_METHODS: &str = "\
     GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota \
     SetBackupTarget RemoveBackupTarget GetBackupRepository";
 const DISPATCHER_METHODS: &str =
-    "Session Heartbeat UpdateTaskStatus Assignments NetworksApplied AwaitDrained";
+    "Session Heartbeat UpdateTaskStatus Assignments NetworksApplied AwaitDrained WakeService";
 
 /// Returns the role required for `path` (`/swarm.v1.SERVICE/METHOD`), or `None` for an unknown RPC.
 pub fn required_role(path: &str) -> Option<RequiredRole> {

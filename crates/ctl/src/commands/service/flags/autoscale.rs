@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use swarm_api::Autoscale;
+use swarm_api::time::to_proto;
 
 /// An autoscaling rule. `None` disables autoscaling.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -17,29 +18,37 @@ pub fn parse(text: &str) -> Result<AutoscaleRule> {
         let (key, value) =
             part.split_once('=').with_context(|| format!("\"{part}\": {EXPECTED_FORMAT}"))?;
         let number = || value.parse().with_context(|| format!("{key}: invalid number \"{value}\""));
+        let duration =
+            || swarm_api::duration::parse(value).map(to_proto).with_context(|| key.to_owned());
         match key {
             "min" => rule.min = number()?,
             "max" => rule.max = number()?,
             "cpu" => {
                 let percent = value.strip_suffix('%').and_then(|number| number.parse().ok());
-                rule.cpu_percent = percent.with_context(|| {
+                rule.cpu_percent = percent.filter(|percent| *percent > 0).with_context(|| {
                     format!("cpu: invalid value \"{value}\": expected a percentage such as 70%")
                 })?;
             }
-            "cooldown" => {
-                let cooldown = swarm_api::duration::parse(value)?;
-                rule.cooldown = Some(swarm_api::time::to_proto(cooldown));
+            "rps" => {
+                let rate = value.parse().ok().filter(|rate| *rate > 0);
+                rule.requests_per_second = rate.with_context(|| {
+                    format!("rps: invalid value \"{value}\": expected a positive integer")
+                })?;
             }
+            "cooldown" => rule.cooldown = Some(duration()?),
+            "idle" => rule.idle = Some(duration()?),
             _ => bail!("unknown key \"{key}\": {EXPECTED_FORMAT}"),
         }
     }
-    if rule.max == 0 || rule.cpu_percent == 0 {
-        bail!("max and cpu are required: {EXPECTED_FORMAT}");
+    if rule.max == 0 {
+        bail!("max is required and must be at least 1: {EXPECTED_FORMAT}");
     }
+    rule.validate()?;
     Ok(AutoscaleRule(Some(rule)))
 }
 
-const EXPECTED_FORMAT: &str = "expected min=2,max=10,cpu=70%[,cooldown=1m] or off";
+const EXPECTED_FORMAT: &str =
+    "expected min=2,max=10[,cpu=70%][,rps=100][,cooldown=1m][,idle=5m] or off";
 
 #[cfg(test)]
 mod tests {
@@ -50,9 +59,14 @@ mod tests {
         let rule = parse("min=2,max=10,cpu=70%,cooldown=30s").unwrap().0.unwrap();
         assert_eq!((rule.min, rule.max, rule.cpu_percent), (2, 10, 70));
         assert_eq!(rule.cooldown.unwrap().seconds, 30);
+        let rule = parse("min=0,max=4,rps=50,idle=90s").unwrap().0.unwrap();
+        assert_eq!((rule.min, rule.requests_per_second, rule.idle.unwrap().seconds), (0, 50, 90));
         assert_eq!(parse("off").unwrap(), AutoscaleRule(None));
         for (input, expected) in [
-            ("max=3", "max and cpu are required"),
+            ("cpu=70%", "max is required"),
+            ("max=3", "requires a cpu or rps target"),
+            ("max=3,rps=0", "expected a positive integer"),
+            ("max=3,rps=5,idle=1m", "idle requires min 0"),
             ("max=3,cpu=70", "invalid value \"70\": expected a percentage"),
             ("max=many,cpu=1%", "invalid number \"many\""),
             ("max=3,cpu=1%,memory=1%", "unknown key \"memory\""),

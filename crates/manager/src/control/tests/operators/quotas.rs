@@ -48,7 +48,7 @@ async fn every_mode_counts_its_largest_number_of_tasks() {
     create_service(&ci, spec_with_replicas("shop_web", "shop", 1)).await.unwrap();
     let base = || stack_service("shop_more", "shop");
     let job = ReplicatedJobMode { max_concurrent: 1, total_completions: 3 };
-    let autoscale = Some(Autoscale { min: 1, max: 3, cpu_percent: 50, cooldown: None });
+    let autoscale = Some(Autoscale { min: 1, max: 3, cpu_percent: 50, ..Autoscale::default() });
     for spec in [
         ServiceSpec { mode: replicas(3), ..base() },
         ServiceSpec { autoscale, ..base() },

@@ -1,0 +1,242 @@
+//! Autoscaling of replicated services by CPU usage and request rate. `sleep` scales between zero and one replica.
+//!
+//! [`Scaler::decide`] depends only on the load, its earlier recommendations and the current time. [`run`] applies each
+//! decision like `service scale` and records the reason. Runs on the leader; a new leader waits until it has collected
+//! its own samples.
+
+mod event;
+pub(crate) mod sleep;
+mod target;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swarm_api::defaults::AUTOSCALE_COOLDOWN;
+use swarm_api::time::{from_nanos, nanos, to_nanos, to_std_or};
+use swarm_api::{ScaleEvent, Service, Task};
+use swarm_raft_store::{Store, StoreError, View};
+use tokio_util::sync::CancellationToken;
+
+use self::target::{Load, Recommendation};
+use crate::clock::Clock;
+use crate::traffic::{TrafficRecords, is_routed};
+use crate::usage::UsageRecords;
+
+/// Interval between load evaluations.
+const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Autoscaler state: timestamped replica recommendations by service ID.
+#[derive(Default)]
+struct Scaler {
+    recommendations: BTreeMap<String, Vec<(i64, u64)>>,
+}
+
+impl Scaler {
+    /// Returns the scale event that the service requires, if any. `now` is in nanoseconds since the epoch.
+    fn decide(
+        &mut self,
+        view: &View,
+        service: &Service,
+        load: &Load,
+        now: i64,
+    ) -> Option<ScaleEvent> {
+        let (rule, from) = (service.autoscale()?, service.replicas()?);
+        // A service that has lost its routes cannot be woken, so it is scaled up below.
+        if service.is_sleeping() && is_routed(service) {
+            self.recommendations.remove(&service.id);
+            return None;
+        }
+        let scale_to = |to, reason| {
+            let timestamp = Some(from_nanos(now));
+            (to != from).then(|| ScaleEvent { timestamp, from, to, reason, node_ids: Vec::new() })
+        };
+        let (min, max) = (rule.min.max(1), rule.max);
+        if !(min..=max).contains(&from) {
+            let reason = format!("replica count must be between {min} and {max}");
+            return scale_to(from.min(max).max(min), reason);
+        }
+        let running: Vec<&Task> = sleep::running_tasks(view, service).collect();
+        let Recommendation { replicas: desired, reason } =
+            target::recommend(service, rule, &running, load)?;
+        let cooldown = to_std_or(rule.cooldown.as_ref(), AUTOSCALE_COOLDOWN);
+        let window_start = now.saturating_sub(nanos(cooldown));
+        let history = self.recommendations.entry(service.id.clone()).or_default();
+        // Keep one sample from before the window to show that the history covers the entire window.
+        let last_before_window = history.iter().rposition(|(time, _)| *time <= window_start);
+        history.drain(..last_before_window.unwrap_or(0));
+        history.push((now, desired));
+        // Waking starts no cooldown, because the first task may be far too few.
+        let last_event = service.scale_events.last().filter(|event| event.from > 0);
+        let last_scaled = last_event.and_then(|e| e.timestamp.as_ref()).map_or(i64::MIN, to_nanos);
+        let max_recommended = history.iter().map(|(_, desired)| *desired).max().unwrap_or(desired);
+        if last_scaled > window_start {
+            return None;
+        }
+        if desired > from {
+            return scale_to(desired.min(max), reason);
+        }
+        // Scale down only if the load has been low for an entire cooldown period.
+        last_before_window.and_then(|_| scale_to(max_recommended.clamp(min, from), reason))
+    }
+}
+
+/// Runs the autoscaler until canceled or until a store error indicates loss of leadership.
+pub(crate) async fn run(
+    store: Store,
+    clock: Clock,
+    usage: UsageRecords,
+    traffic: TrafficRecords,
+    leadership_lost: CancellationToken,
+) -> Result<(), StoreError> {
+    tokio::select! {
+        () = leadership_lost.cancelled() => Ok(()),
+        result = scale_by_load(&store, &clock, &usage, &traffic) => result,
+        result = sleep::run(&store, &clock, &traffic) => result,
+    }
+}
+
+/// Evaluates the load periodically. Returns only if leadership is lost.
+async fn scale_by_load(
+    store: &Store,
+    clock: &Clock,
+    usage: &UsageRecords,
+    traffic: &TrafficRecords,
+) -> Result<(), StoreError> {
+    let mut scaler = Scaler::default();
+    loop {
+        tokio::time::sleep(EVALUATION_INTERVAL).await;
+        let (view, now) = (store.view(), clock.now_nanos());
+        scaler.recommendations.retain(|id, _| view.get::<Service>(id).is_some());
+        let autoscaled: Vec<&Service> =
+            view.all::<Service>().filter(|service| service.autoscale().is_some()).collect();
+        if autoscaled.is_empty() {
+            continue;
+        }
+        let ids: BTreeSet<&str> = autoscaled.iter().map(|service| service.id.as_str()).collect();
+        let load = Load {
+            cpu_by_task: usage.cpu_by_task(&ids),
+            rates: traffic.rates(),
+            has_all_rates: traffic.has_all_rates(&view),
+        };
+        for service in autoscaled {
+            if let Some(decided) = scaler.decide(&view, service, &load, now) {
+                let result = event::commit(store, service, &decided, now, |_| true).await;
+                event::ignore_transient(result)?;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::executor::block_on;
+    use swarm_api::service_spec::Mode;
+    use swarm_api::time::to_proto;
+    use swarm_api::{
+        Autoscale, HttpRoute, ReplicatedMode, ServiceSpec, TaskState, TaskStatus, TrafficRate,
+    };
+
+    use super::*;
+
+    const SECOND: i64 = 1_000_000_000;
+
+    /// Returns the replica count after each evaluation, ten seconds apart, for the given per-task CPU percentages. The
+    /// target is 60%.
+    fn simulate(replicas: u64, percents: &[u64]) -> Vec<u64> {
+        let store = Store::standalone();
+        let autoscale = Autoscale {
+            min: 2,
+            max: 6,
+            cpu_percent: 60,
+            cooldown: Some(to_proto(Duration::from_secs(20))),
+            ..Autoscale::default()
+        };
+        let mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
+        let spec = ServiceSpec { mode, autoscale: Some(autoscale), ..ServiceSpec::default() };
+        let service = Service { id: "s".into(), spec: Some(spec), ..Service::default() };
+        block_on(store.transact(0, |tx| tx.create(service.clone()))).unwrap();
+        let (mut scaler, mut now, mut counts) = (Scaler::default(), 0, Vec::new());
+        for percent in percents {
+            now += 10 * SECOND;
+            let replicas = sync_tasks(&store, now);
+            let loads = (0..replicas).map(|n| (format!("t{n}"), percent * 10_000_000));
+            let load = Load { cpu_by_task: loads.collect(), ..Load::default() };
+            let service = store.view().get::<Service>("s").cloned().unwrap();
+            if let Some(event) = scaler.decide(&store.view(), &service, &load, now) {
+                block_on(event::commit(&store, &service, &event, now, |_| true)).unwrap();
+            }
+            counts.push(sync_tasks(&store, now));
+        }
+        counts
+    }
+
+    /// Creates or removes tasks to match the replica count, and returns it.
+    fn sync_tasks(store: &Store, now: i64) -> u64 {
+        let result = store.transact(now, |tx| {
+            let spec = tx.view().get::<Service>("s").and_then(|s| s.spec.clone());
+            let Some(Mode::Replicated(mode)) = spec.and_then(|s| s.mode) else { unreachable!() };
+            let before = tx.view().count::<Task>() as u64;
+            (mode.replicas..before).try_for_each(|n| tx.remove::<Task>(&format!("t{n}")))?;
+            let running = TaskState::Running.into();
+            let status = Some(TaskStatus { state: running, ..TaskStatus::default() });
+            for n in before..mode.replicas {
+                tx.create(Task {
+                    id: format!("t{n}"),
+                    service_id: "s".into(),
+                    status: status.clone(),
+                    desired_state: running,
+                    ..Task::default()
+                })?;
+            }
+            Ok::<u64, StoreError>(mode.replicas)
+        });
+        block_on(result).unwrap()
+    }
+
+    #[test]
+    fn scales_up_with_cooldown_between_steps() {
+        assert_eq!(simulate(2, &[90, 90, 90, 90]), [3, 3, 5, 5]);
+        assert_eq!(simulate(2, &[64, 55, 64]), [2, 2, 2], "load is within the tolerance");
+    }
+
+    #[test]
+    fn scales_down_only_after_sustained_low_load() {
+        assert_eq!(simulate(6, &[10, 60, 10, 10, 10]), [6, 6, 6, 6, 2]);
+    }
+
+    #[test]
+    fn respects_min_and_max_replicas() {
+        assert_eq!(simulate(1, &[0]), [2]);
+        assert_eq!(simulate(9, &[100]), [6]);
+        assert_eq!(simulate(5, &[500, 500, 500, 500]), [6, 6, 6, 6]);
+    }
+
+    /// Returns the count to which a service with `min=0` and a target of 10 requests per second is scaled just after it
+    /// was woken.
+    fn scale_by_requests(replicas: u64, routes: usize, requests_per_second: f64) -> Option<u64> {
+        let spec = Some(ServiceSpec {
+            mode: Some(Mode::Replicated(ReplicatedMode { replicas })),
+            autoscale: Some(Autoscale { max: 5, requests_per_second: 10, ..Autoscale::default() }),
+            routes: vec![HttpRoute::default(); routes],
+            ..ServiceSpec::default()
+        });
+        let woken = ScaleEvent { timestamp: Some(from_nanos(0)), to: 1, ..ScaleEvent::default() };
+        let service = Service { spec, scale_events: vec![woken], ..Service::default() };
+        let rate = TrafficRate { requests_per_second, ..TrafficRate::default() };
+        let rates = BTreeMap::from([(String::new(), rate)]);
+        let load = Load { rates, has_all_rates: true, ..Load::default() };
+        let event = Scaler::default().decide(&Store::standalone().view(), &service, &load, SECOND);
+        event.map(|event| event.to)
+    }
+
+    #[test]
+    fn waking_starts_no_cooldown() {
+        assert_eq!(scale_by_requests(1, 1, 1000.0), Some(5));
+    }
+
+    #[test]
+    fn only_a_routed_service_stays_at_zero() {
+        assert_eq!(scale_by_requests(0, 1, 0.0), None);
+        assert_eq!(scale_by_requests(0, 0, 0.0), Some(1));
+    }
+}

@@ -1,0 +1,162 @@
+//! Scaling to and from zero (ADR 84).
+//!
+//! A service is idle only for as long as every proxy has reported no traffic for it while it was able to respond. Time in
+//! which the leader lacks reports does not count, so neither an election nor a silent node scales a service to zero.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use swarm_api::time::from_nanos;
+use swarm_api::{ScaleEvent, Service, Task, TaskState};
+use swarm_raft_store::{Store, StoreError, View};
+use tokio::time::Instant;
+
+use super::event::{commit, ignore_transient};
+use crate::clock::Clock;
+use crate::traffic::{Coverage, TrafficRecords, is_routed};
+
+/// Interval between checks for idle services.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of nodes that are recorded when a service is scaled to zero.
+const MAX_RECORDED_NODES: usize = 16;
+
+/// Scales a sleeping service to one replica in one commit, regardless of the cooldown. Does nothing if it has replicas.
+pub(crate) async fn wake(store: &Store, service: &Service, now: i64) -> Result<(), StoreError> {
+    let event = ScaleEvent {
+        timestamp: Some(from_nanos(now)),
+        from: 0,
+        to: 1,
+        reason: "woken by a request".to_owned(),
+        node_ids: Vec::new(),
+    };
+    commit(store, service, &event, now, Service::is_sleeping).await
+}
+
+/// Checks the services periodically. Returns only if leadership is lost.
+pub(super) async fn run(
+    store: &Store,
+    clock: &Clock,
+    traffic: &TrafficRecords,
+) -> Result<(), StoreError> {
+    let mut tracker = IdleTracker::default();
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        tracker.check(store, traffic, clock.now_nanos()).await?;
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Sleeping,
+    /// Starting, failing or being updated. Scaling to zero would hide a failure, or skip the rest of the update.
+    Unsettled,
+    Serving {
+        spec_version: u64,
+    },
+}
+
+impl Phase {
+    fn of(view: &View, service: &Service) -> Self {
+        if service.is_sleeping() {
+            Self::Sleeping
+        } else if service.is_updating() || running_tasks(view, service).next().is_none() {
+            Self::Unsettled
+        } else {
+            Self::Serving { spec_version: service.spec_version }
+        }
+    }
+}
+
+/// The phase of each service that scales to zero, and the time at which this leader first saw it, by service ID.
+#[derive(Default)]
+struct IdleTracker {
+    phases: HashMap<String, (Phase, Instant)>,
+}
+
+impl IdleTracker {
+    async fn check(
+        &mut self,
+        store: &Store,
+        traffic: &TrafficRecords,
+        now: i64,
+    ) -> Result<(), StoreError> {
+        let view = store.view();
+        let previous = std::mem::take(&mut self.phases);
+        let services: Vec<&Service> =
+            view.all::<Service>().filter(|s| s.is_wakeable() && is_routed(s)).collect();
+        if services.is_empty() {
+            return Ok(());
+        }
+        let (coverage, rates) = (traffic.coverage(&view), traffic.rates());
+        for service in services {
+            let phase = Phase::of(&view, service);
+            let unchanged = previous.get(&service.id).filter(|(old, _)| *old == phase);
+            let since = unchanged.map_or_else(Instant::now, |(_, since)| *since);
+            self.phases.insert(service.id.clone(), (phase, since));
+            let last_active = || traffic.last_active(&service.id);
+            let result = match phase {
+                // A request that raced with the scale-down, or whose wake request was lost, is still waiting.
+                Phase::Sleeping
+                    if rates.get(&service.id).is_some_and(|rate| rate.active > 0)
+                        && last_active() > Some(since) =>
+                {
+                    wake(store, service, now).await
+                }
+                Phase::Serving { spec_version } => {
+                    let is_still_idle = |service: &Service| {
+                        service.spec_version == spec_version
+                            && is_idle(service, since, last_active(), coverage)
+                    };
+                    if !is_still_idle(service) {
+                        continue;
+                    }
+                    let event = sleep_event(&view, service, now);
+                    commit(store, service, &event, now, is_still_idle).await
+                }
+                Phase::Sleeping | Phase::Unsettled => continue,
+            };
+            ignore_transient(result)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the service is known to have had no traffic for its idle period.
+fn is_idle(
+    service: &Service,
+    serving_since: Instant,
+    last_active: Option<Instant>,
+    coverage: Option<Coverage>,
+) -> bool {
+    let (Some(rule), Some(coverage)) = (service.autoscale(), coverage) else { return false };
+    let start = last_active.unwrap_or(serving_since).max(serving_since).max(coverage.from);
+    coverage.until.saturating_duration_since(start) >= rule.idle_period()
+}
+
+fn sleep_event(view: &View, service: &Service, now: i64) -> ScaleEvent {
+    let mut tasks: Vec<&Task> = running_tasks(view, service).collect();
+    tasks.sort_by_key(|task| task.slot);
+    let mut seen = BTreeSet::new();
+    let nodes = tasks.iter().map(|task| task.node_id.clone()).filter(|id| seen.insert(id.clone()));
+    let idle = service.autoscale().map(|rule| rule.idle_period()).unwrap_or_default();
+    ScaleEvent {
+        timestamp: Some(from_nanos(now)),
+        from: service.replicas().unwrap_or(0),
+        to: 0,
+        reason: format!("no requests for {}", swarm_api::duration::format(idle)),
+        node_ids: nodes.take(MAX_RECORDED_NODES).collect(),
+    }
+}
+
+/// Returns the tasks that are running and are meant to keep running.
+pub(super) fn running_tasks<'v>(
+    view: &'v View,
+    service: &'v Service,
+) -> impl Iterator<Item = &'v Task> {
+    let is_running =
+        |t: &&Task| t.state() == TaskState::Running && t.desired_state() == TaskState::Running;
+    view.tasks_by_service(&service.id).filter(is_running)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,184 @@
+//! HTTP traffic of services, reported by the nodes' proxies with heartbeats (ADR 84).
+//!
+//! The data is held only in the leader's memory, so all counts start at zero in each term. Reports are untrusted: their
+//! size is limited, sums saturate, and only routed services have records.
+
+mod counts;
+mod service_record;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use swarm_api::{HttpTraffic, Node, Service, TrafficRate};
+use swarm_raft_store::View;
+use tokio::time::Instant;
+
+pub use self::counts::TrafficCounts;
+use self::service_record::ServiceRecord;
+
+/// Maximum number of entries that are read from one report.
+const MAX_REPORT_ENTRIES: usize = 20_000;
+/// Period over which rates are averaged, unless heartbeats are less frequent than by default.
+const MIN_RATE_WINDOW: Duration = Duration::from_secs(10);
+/// Minimum number of heartbeat periods in the rate window. One report more or less then changes a rate by at most 10%.
+const MIN_REPORTS_PER_WINDOW: u32 = 10;
+/// Interval at which the records of removed objects are dropped.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The traffic that one heartbeat reports.
+pub struct TrafficReport<'a> {
+    pub node_id: &'a str,
+    pub session_id: &'a str,
+    /// Interval between the node's heartbeats.
+    pub period: Duration,
+    pub entries: &'a [HttpTraffic],
+}
+
+/// The interval in which the leader has received the reports of all proxies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Coverage {
+    pub from: Instant,
+    pub until: Instant,
+}
+
+/// In-memory traffic records. Clones share the same state.
+#[derive(Clone, Debug, Default)]
+pub struct TrafficRecords(Arc<Mutex<Records>>);
+
+#[derive(Debug, Default)]
+struct Records {
+    nodes: HashMap<String, NodeRecord>,
+    services: HashMap<String, ServiceRecord>,
+    rate_window: Duration,
+    pruned_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct NodeRecord {
+    session_id: String,
+    /// Times of the first and last report of the session. A report may have been lost between two sessions.
+    reported: Coverage,
+    /// Requests in progress at the last report, by service ID.
+    active: HashMap<String, u64>,
+}
+
+impl TrafficRecords {
+    /// Stores a report. An empty report is significant: it shows that the node had no traffic.
+    pub fn add_report(&self, view: &View, report: &TrafficReport<'_>) {
+        let now = Instant::now();
+        let is_accepted = !report.entries.is_empty()
+            && view.get::<Node>(report.node_id).is_some_and(|node| runs_proxy(view, node));
+        let limit = if is_accepted { MAX_REPORT_ENTRIES } else { 0 };
+        let entries = report.entries.iter().take(limit).filter_map(|entry| {
+            Some((view.get::<Service>(&entry.service_id).filter(|s| is_routed(s))?, entry))
+        });
+        let entries: Vec<(&Service, &HttpTraffic)> = entries.collect();
+        let window = MIN_RATE_WINDOW.max(report.period * MIN_REPORTS_PER_WINDOW);
+        let mut records = self.0.lock();
+        records.rate_window = window;
+        let previous = records.nodes.remove(report.node_id);
+        let from = previous.filter(|n| n.session_id == report.session_id).map(|n| n.reported.from);
+        let mut active: HashMap<String, u64> = HashMap::new();
+        for (service, entry) in entries {
+            let record = records.services.entry(service.id.clone()).or_default();
+            record.add(service, entry, now);
+            // The first report of a session covers an unknown period.
+            if from.is_some() {
+                record.add_to_rate(entry, now, window);
+            }
+            if entry.active > 0 {
+                let sum = active.entry(service.id.clone()).or_default();
+                *sum = sum.saturating_add(entry.active);
+            }
+        }
+        let reported = Coverage { from: from.unwrap_or(now), until: now };
+        let node = NodeRecord { session_id: report.session_id.to_owned(), reported, active };
+        records.nodes.insert(report.node_id.to_owned(), node);
+        records.prune(view, now);
+    }
+
+    /// Returns the service's counts in this term by spec version. The counts of the current version, the previous version
+    /// and the versions that have tasks only increase. Version 0 counts the requests that no task received.
+    pub fn counts_by_version(&self, service_id: &str) -> BTreeMap<u64, TrafficCounts> {
+        let records = self.0.lock();
+        records.services.get(service_id).map(|record| record.versions.clone()).unwrap_or_default()
+    }
+
+    /// Returns the current rates by service ID. Services that have had no traffic in this term are omitted.
+    pub fn rates(&self) -> BTreeMap<String, TrafficRate> {
+        let (records, now) = (self.0.lock(), Instant::now());
+        let window = records.rate_window;
+        let rates = records.services.iter().map(|(id, s)| (id.clone(), s.rate(now, window)));
+        let mut rates: BTreeMap<String, TrafficRate> = rates.collect();
+        let recent = records.nodes.values().filter(|node| now - node.reported.until < window);
+        for (id, active) in recent.flat_map(|node| &node.active) {
+            if let Some(rate) = rates.get_mut(id) {
+                rate.active = rate.active.saturating_add(*active);
+            }
+        }
+        rates
+    }
+
+    /// Returns whether every proxy has reported throughout the period over which [`Self::rates`] are averaged.
+    pub fn has_all_rates(&self, view: &View) -> bool {
+        let window = self.0.lock().rate_window;
+        let max_delay = window / MIN_REPORTS_PER_WINDOW * 2;
+        self.coverage(view).is_some_and(|coverage| {
+            coverage.from.elapsed() >= window && coverage.until.elapsed() <= max_delay
+        })
+    }
+
+    /// Records that a request for an existing service has just arrived, ahead of the next report.
+    pub fn mark_active(&self, service: &Service) {
+        let mut records = self.0.lock();
+        records.services.entry(service.id.clone()).or_default().active_at = Some(Instant::now());
+    }
+
+    /// Returns when the leader last learned of a request, stream or tunnel of the service.
+    pub fn last_active(&self, service_id: &str) -> Option<Instant> {
+        self.0.lock().services.get(service_id)?.active_at
+    }
+
+    /// Returns the interval in which the absence of reported traffic means that there was none, or `None` if a proxy has
+    /// not reported yet. Nodes that are down are not considered.
+    pub fn coverage(&self, view: &View) -> Option<Coverage> {
+        let proxies: Vec<&Node> =
+            view.all::<Node>().filter(|node| !node.is_down() && runs_proxy(view, node)).collect();
+        let records = self.0.lock();
+        let reported = proxies.iter().map(|node| Some(records.nodes.get(&node.id)?.reported));
+        let reported: Vec<Coverage> = reported.collect::<Option<_>>()?;
+        let from = reported.iter().map(|interval| interval.from).max()?;
+        let until = reported.iter().map(|interval| interval.until).min()?;
+        Some(Coverage { from, until })
+    }
+}
+
+impl Records {
+    /// Drops the records of removed nodes, services and versions, at most once per [`PRUNE_INTERVAL`].
+    fn prune(&mut self, view: &View, now: Instant) {
+        if self.pruned_at.is_some_and(|time| now - time < PRUNE_INTERVAL) {
+            return;
+        }
+        self.pruned_at = Some(now);
+        self.nodes.retain(|id, _| view.get::<Node>(id).is_some());
+        self.services.retain(|id, record| {
+            let Some(service) = view.get::<Service>(id) else { return false };
+            record.prune_versions(view, service);
+            true
+        });
+    }
+}
+
+/// Returns whether the proxies serve routes of the service.
+pub(crate) fn is_routed(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| !spec.routes.is_empty())
+}
+
+fn runs_proxy(view: &View, node: &Node) -> bool {
+    let settings = view.cluster().and_then(|cluster| cluster.spec.as_ref()?.http.as_ref());
+    settings.is_none_or(|settings| settings.selects(node))
+}

@@ -1,0 +1,58 @@
+//! Cumulative request counts.
+
+use swarm_api::HttpTraffic;
+use swarm_api::latency::BUCKET_COUNT;
+
+/// Requests of one or more versions of a service, summed over all nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TrafficCounts {
+    pub requests: u64,
+    /// Requests that failed because of the task. At most `requests`.
+    pub errors: u64,
+    /// See [`swarm_api::latency`]. The sum is at most `requests`.
+    pub latency_buckets: [u64; BUCKET_COUNT],
+}
+
+impl Default for TrafficCounts {
+    fn default() -> Self {
+        Self { requests: 0, errors: 0, latency_buckets: [0; BUCKET_COUNT] }
+    }
+}
+
+impl TrafficCounts {
+    /// Largest request count of one report entry. A larger one could saturate the sums, which would then never change.
+    const MAX_REPORTED_REQUESTS: u64 = u32::MAX as u64;
+
+    /// Converts a report entry, and reduces the values that contradict its request count.
+    pub(super) fn from_report(entry: &HttpTraffic) -> Self {
+        let requests = entry.requests.min(Self::MAX_REPORTED_REQUESTS);
+        let mut counts = Self { requests, errors: entry.errors.min(requests), ..Self::default() };
+        let mut remaining = requests;
+        for (bucket, reported) in counts.latency_buckets.iter_mut().zip(&entry.latency_buckets) {
+            *bucket = remaining.min(*reported);
+            remaining -= *bucket;
+        }
+        counts
+    }
+
+    /// Returns the sum of both counts.
+    #[must_use]
+    pub fn saturating_add(&self, other: &Self) -> Self {
+        self.combine(other, u64::saturating_add)
+    }
+
+    /// Returns the requests that were counted after `earlier`.
+    #[must_use]
+    pub fn saturating_sub(&self, earlier: &Self) -> Self {
+        self.combine(earlier, u64::saturating_sub)
+    }
+
+    fn combine(&self, other: &Self, operation: fn(u64, u64) -> u64) -> Self {
+        let bucket = |i: usize| operation(self.latency_buckets[i], other.latency_buckets[i]);
+        Self {
+            requests: operation(self.requests, other.requests),
+            errors: operation(self.errors, other.errors),
+            latency_buckets: std::array::from_fn(bucket),
+        }
+    }
+}

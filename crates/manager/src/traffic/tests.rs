@@ -1,0 +1,101 @@
+use swarm_api::{Annotations, Cluster, ClusterSpec, HttpRoute, HttpSettings, ServiceSpec};
+use swarm_raft_store::{Store, StoreError};
+use tokio::time::advance;
+
+use super::service_record::MAX_VERSIONS;
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Returns a store with the proxy nodes `a` and `b`, the node `other`, the routed service `web` and the service `db`.
+async fn store() -> Store {
+    let store = Store::standalone();
+    let result = store.transact(0, |tx| {
+        let constraints = vec!["node.id!=other".to_owned()];
+        let http = Some(HttpSettings { constraints, ..HttpSettings::default() });
+        let annotations = Some(Annotations { name: "default".into(), ..Annotations::default() });
+        let spec = Some(ClusterSpec { annotations, http, ..ClusterSpec::default() });
+        tx.create(Cluster { id: "cluster".into(), spec, ..Cluster::default() })?;
+        for id in ["a", "b", "other"] {
+            let mut node = Node { id: id.into(), ..Node::default() };
+            node.status.get_or_insert_default().set_state(swarm_api::NodeState::NodeReady);
+            tx.create(node)?;
+        }
+        let routes = vec![HttpRoute::default()];
+        let spec = Some(ServiceSpec { routes, ..ServiceSpec::default() });
+        tx.create(Service { id: "web".into(), spec, spec_version: 100, ..Service::default() })?;
+        tx.create(Service { id: "db".into(), ..Service::default() })?;
+        Ok::<_, StoreError>(())
+    });
+    result.await.unwrap();
+    store
+}
+
+fn entry(service: &str, spec_version: u64, requests: u64, errors: u64) -> HttpTraffic {
+    let service_id = service.to_owned();
+    HttpTraffic { service_id, spec_version, requests, errors, ..HttpTraffic::default() }
+}
+
+fn report(records: &TrafficRecords, store: &Store, node_id: &str, entries: &[HttpTraffic]) {
+    let report = TrafficReport { node_id, session_id: "first", period: SECOND, entries };
+    records.add_report(&store.view(), &report);
+}
+
+#[tokio::test(start_paused = true)]
+async fn sums_the_reports_of_all_proxies() {
+    let (store, records) = (store().await, TrafficRecords::default());
+    for _ in 0..20 {
+        advance(SECOND).await;
+        report(&records, &store, "a", &[entry("web", 100, 30, 3)]);
+        report(&records, &store, "b", &[HttpTraffic { active: 2, ..entry("web", 0, 10, 0) }]);
+    }
+    let counts = records.counts_by_version("web");
+    assert_eq!((counts[&100].requests, counts[&100].errors, counts[&0].requests), (600, 60, 200));
+    assert_eq!(counts[&100].saturating_sub(&counts[&0]).requests, 400);
+    let expected = TrafficRate { requests_per_second: 40.0, errors_per_second: 3.0, active: 2 };
+    assert_eq!(records.rates()["web"], expected);
+    advance(MIN_RATE_WINDOW).await;
+    assert_eq!(records.rates()["web"], TrafficRate::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn limits_hostile_reports() {
+    let (store, records) = (store().await, TrafficRecords::default());
+    report(&records, &store, "other", &[entry("web", 100, 1, 1)]);
+    report(&records, &store, "a", &[entry("db", 0, 1, 1), entry("unknown", 0, 1, 1)]);
+    assert!(records.rates().is_empty());
+
+    let versions: Vec<_> = (1..100).map(|v| entry("web", v, u64::MAX, u64::MAX)).collect();
+    report(&records, &store, "a", &versions);
+    let latency_buckets = vec![u64::MAX; 1000];
+    report(&records, &store, "a", &[HttpTraffic { latency_buckets, ..entry("web", 100, 5, 9) }]);
+    let counts = records.counts_by_version("web");
+    assert_eq!(counts.len(), MAX_VERSIONS + 1);
+    assert_eq!((counts[&100].errors, counts[&100].latency_buckets.iter().sum::<u64>()), (5, 5));
+
+    advance(PRUNE_INTERVAL).await;
+    report(&records, &store, "a", &[]);
+    assert_eq!(records.counts_by_version("web").into_keys().collect::<Vec<_>>(), [100]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn coverage_requires_uninterrupted_reports_of_every_proxy() {
+    let (store, records) = (store().await, TrafficRecords::default());
+    report(&records, &store, "a", &[]);
+    assert_eq!(records.coverage(&store.view()), None);
+    advance(SECOND).await;
+    let from = Instant::now();
+    report(&records, &store, "b", &[]);
+    advance(SECOND).await;
+    report(&records, &store, "a", &[]);
+    assert_eq!(records.coverage(&store.view()), Some(Coverage { from, until: from }));
+
+    let entries = [entry("web", 100, 1000, 0)];
+    let reconnected =
+        TrafficReport { node_id: "b", session_id: "second", period: SECOND, entries: &entries };
+    records.add_report(&store.view(), &reconnected);
+    let now = Instant::now();
+    assert_eq!(records.coverage(&store.view()), Some(Coverage { from: now, until: now }));
+    assert_eq!(records.last_active("web"), Some(now));
+    assert_eq!(records.rates()["web"], TrafficRate::default(), "a backlog is not a rate");
+}
