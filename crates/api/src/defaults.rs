@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::generated::service_spec::Mode;
 use crate::generated::{
-    ContainerSpec, FileTarget, RestartCondition, ServiceSpec, TaskSpec, UpdateConfig,
+    ContainerSpec, FileTarget, RestartCondition, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder,
 };
 use crate::time::to_proto;
 
@@ -55,11 +55,15 @@ impl ServiceSpec {
         if let Some(canary) = &mut self.canary {
             canary.fill_defaults();
         }
+        let order = self.default_update_order().into();
         // Jobs have no rolling updates; changing a job starts a new run.
         for config in [&mut self.update, &mut self.rollback].into_iter().filter(|_| !is_job) {
             let parallelism = UPDATE_PARALLELISM;
-            let config = config
-                .get_or_insert_with(|| UpdateConfig { parallelism, ..UpdateConfig::default() });
+            let config = config.get_or_insert_with(|| UpdateConfig {
+                parallelism,
+                order,
+                ..Default::default()
+            });
             config.monitor.get_or_insert_with(|| to_proto(UPDATE_MONITOR));
             config.delay.get_or_insert_default();
         }
@@ -70,8 +74,11 @@ impl ServiceSpec {
     pub fn omit_defaults(&mut self) {
         let mut defaults = ServiceSpec { mode: self.mode, ..ServiceSpec::default() };
         defaults.fill_defaults();
-        self.update.take_if(|update| defaults.update.as_ref() == Some(update));
-        self.rollback.take_if(|rollback| defaults.rollback.as_ref() == Some(rollback));
+        // Docker clients assume stop-first if the config is absent.
+        if self.default_update_order() == UpdateOrder::StopFirst {
+            self.update.take_if(|update| defaults.update.as_ref() == Some(update));
+            self.rollback.take_if(|rollback| defaults.rollback.as_ref() == Some(rollback));
+        }
         let is_job = self.is_job();
         self.task.iter_mut().for_each(|task| task.omit_defaults(is_job));
     }

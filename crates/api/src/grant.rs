@@ -8,11 +8,13 @@
 mod cgroup;
 mod container;
 mod kind;
+mod route;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
+pub use self::route::route_grant;
 use crate::service_spec::Mode;
 use crate::*;
 
@@ -96,7 +98,7 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
         canary: _,
         // Selects only images from the repository that the spec names.
         auto_update: _,
-        routes: _,
+        routes,
     } = spec;
     allow_annotations(annotations.as_ref());
     // Task counts are bounded by the stack's quota.
@@ -125,6 +127,7 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
 
     let mut grants: Vec<Grant> = task.iter().flat_map(task_grants).collect();
     grants.extend(endpoint.iter().flat_map(endpoint_grants));
+    grants.extend(routes.iter().filter_map(route_grant));
     grants.extend(schedule.iter().filter_map(schedule_grant));
     grants.extend((*priority > 0).then_some(Grant::Priority(*priority)));
     grants

@@ -1,4 +1,169 @@
-//! HTTP routes.
+//! Routes of the HTTP ingress: their syntax, canonical form and validation, and the rules that relate them to each other.
 
+mod conflict;
+mod credentials;
+mod display;
+mod forward_auth;
+mod host;
 pub mod htpasswd;
 pub mod middleware;
+mod parse;
+mod path;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod validate;
+
+pub use conflict::{Conflict, RouteIndex};
+pub use credentials::{redact_route, redact_routes, redact_user_labels, restore_redacted};
+pub use forward_auth::{AuthError, AuthResolver, AuthTarget};
+pub use host::{canonical_host, host_matches};
+pub use parse::{parse, parse_header, parse_rate, parse_selector, parse_short};
+pub use path::canonical_path;
+pub use settings::{DEFAULT_HTTP_PORT, DEFAULT_HTTPS_PORT};
+pub use validate::{canonicalize, canonicalize_all, unroutable_reason};
+
+use crate::generated::{
+    BackendProtocol, CertificateIssuer, HttpForwardAuth, HttpRoute, PathMatch, RouteScheme,
+    Service, ServiceSpec, UpdateOrder,
+};
+
+/// Container port of a route that does not specify one.
+pub const DEFAULT_PORT: u32 = 80;
+/// Maximum number of routes per service.
+pub const MAX_ROUTES_PER_SERVICE: usize = 100;
+/// Maximum encoded size of the routes of a service, in bytes. Every proxy holds them in memory.
+pub const MAX_ROUTE_BYTES_PER_SERVICE: usize = 256 << 10;
+
+/// Names of the path match types, as used in flags and Compose files.
+pub const PATH_MATCHES: [(&str, PathMatch); 3] = [
+    ("prefix", PathMatch::Prefix),
+    ("exact", PathMatch::Exact),
+    ("string-prefix", PathMatch::StringPrefix),
+];
+/// Names of the backend protocols.
+pub const PROTOCOLS: [(&str, BackendProtocol); 4] = [
+    ("http", BackendProtocol::Http),
+    ("h2c", BackendProtocol::H2c),
+    ("grpc", BackendProtocol::H2c),
+    ("tls-passthrough", BackendProtocol::TlsPassthrough),
+];
+/// Names of the schemes.
+pub const SCHEMES: [(&str, RouteScheme); 4] = [
+    ("redirect", RouteScheme::Redirect),
+    ("both", RouteScheme::Both),
+    ("http", RouteScheme::Http),
+    ("https", RouteScheme::Https),
+];
+/// Names of the certificate issuers.
+pub const ISSUERS: [(&str, CertificateIssuer); 4] = [
+    ("auto", CertificateIssuer::Auto),
+    ("acme", CertificateIssuer::Acme),
+    ("cluster", CertificateIssuer::Cluster),
+    ("secret", CertificateIssuer::Secret),
+];
+
+/// Error returned for an invalid route or invalid HTTP settings.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RouteError(String);
+
+impl RouteError {
+    /// Creates the error for an invalid `value` of `field`.
+    fn invalid(field: &str, value: &str, reason: impl std::fmt::Display) -> Self {
+        let mut value = value.escape_debug().to_string();
+        crate::sanitize::truncate_middle(&mut value, 120);
+        Self(format!("invalid {field} \"{value}\": {reason}"))
+    }
+}
+
+/// Returns the first name of `value` in a table such as [`SCHEMES`].
+pub fn name_of<T: PartialEq>(names: &[(&'static str, T)], value: &T) -> &'static str {
+    names.iter().find(|(_, other)| other == value).map_or("unknown", |(name, _)| *name)
+}
+
+/// Returns the routes that the proxies serve for a service: those of its spec or, if it has none, those of its labels.
+pub fn effective_routes(service: &Service) -> &[HttpRoute] {
+    match service.spec.as_ref().filter(|spec| !spec.routes.is_empty()) {
+        Some(spec) => &spec.routes,
+        None => service.label_routes.as_ref().map_or(&[], |labels| &labels.routes),
+    }
+}
+
+impl Service {
+    /// Returns whether the proxies connect to the tasks, for a route or for forward authentication.
+    pub fn is_proxied(&self) -> bool {
+        self.auth_target || !effective_routes(self).is_empty()
+    }
+
+    /// Returns whether the tasks must be attached to the ingress network.
+    pub fn needs_ingress_network(&self) -> bool {
+        self.has_ingress_ports() || self.is_proxied()
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the update order to use if none is specified. With start-first, a single replica loses no request.
+    pub fn default_update_order(&self) -> UpdateOrder {
+        let mut interfaces = self.networks().iter().filter_map(|n| n.interface.as_ref());
+        let has_mac_address = interfaces.any(|interface| !interface.mac_address.is_empty());
+        let access = self.container().and_then(|container| container.host_access.as_ref());
+        let is_exclusive = has_mac_address || access.is_some_and(|a| !a.devices.is_empty());
+        match !self.routes.is_empty() && self.tasks_may_overlap() && !is_exclusive {
+            true => UpdateOrder::StartFirst,
+            false => UpdateOrder::StopFirst,
+        }
+    }
+}
+
+impl HttpRoute {
+    /// Returns whether the route occupies its match on the HTTP port, if only to redirect.
+    pub fn uses_http_port(&self) -> bool {
+        self.scheme() != RouteScheme::Https
+    }
+
+    /// Returns whether the route is served on the HTTPS port.
+    pub fn uses_https_port(&self) -> bool {
+        self.scheme() != RouteScheme::Http
+    }
+
+    /// Returns the forward authentication settings, if any.
+    pub fn forward_auth(&self) -> Option<&HttpForwardAuth> {
+        self.middleware.as_ref()?.forward_auth.as_ref()
+    }
+
+    /// Returns whether the route responds with a maintenance page.
+    pub fn is_in_maintenance(&self) -> bool {
+        self.middleware.as_ref().is_some_and(|middleware| middleware.maintenance.is_some())
+    }
+
+    /// Returns why the route responds to every request with an error, if it does.
+    pub fn disabled_reason(&self) -> Option<&str> {
+        Some(self.middleware.as_ref()?.disabled_reason.as_str()).filter(|text| !text.is_empty())
+    }
+
+    /// Returns whether the route rejects some clients because of their address or credentials.
+    pub fn restricts_clients(&self) -> bool {
+        self.middleware.as_ref().is_some_and(|middleware| {
+            !middleware.allow.is_empty()
+                || middleware.basic_auth.is_some()
+                || middleware.forward_auth.is_some()
+                || !middleware.disabled_reason.is_empty()
+        })
+    }
+
+    /// Returns the names of the referenced secrets.
+    pub fn secret_names(&self) -> impl Iterator<Item = &str> {
+        let certificate = self.certificate.iter().flat_map(|c| [&c.secret, &c.key_secret]);
+        let users = self.middleware.iter().flat_map(|m| &m.basic_auth).map(|auth| &auth.secret);
+        certificate.chain(users).map(String::as_str).filter(|name| !name.is_empty())
+    }
+
+    /// Mutable version of [`Self::secret_names`].
+    pub fn secret_names_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let certificate =
+            self.certificate.iter_mut().flat_map(|c| [&mut c.secret, &mut c.key_secret]);
+        let auth = self.middleware.iter_mut().flat_map(|m| &mut m.basic_auth);
+        certificate.chain(auth.map(|auth| &mut auth.secret)).filter(|name| !name.is_empty())
+    }
+}

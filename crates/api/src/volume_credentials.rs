@@ -54,8 +54,9 @@ pub fn redact_options(driver: &str, options: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Redacts the current, previous and historical specs of a service, including their log drivers.
+/// Redacts the current, previous and historical specs of a service, including their log drivers and routes.
 pub fn redact_service(service: &mut Service) {
+    crate::route::redact_routes(service);
     let history = service.history.iter_mut().map(|revision| &mut revision.spec);
     let specs = [&mut service.spec, &mut service.previous_spec].into_iter().chain(history);
     for spec in specs.flatten() {
@@ -71,6 +72,9 @@ pub fn redact_service(service: &mut Service) {
 
 /// Redacts the spec of a task.
 pub fn redact_task(task: &mut Task) {
+    if let Some(annotations) = &mut task.service_annotations {
+        crate::route::redact_user_labels(&mut annotations.labels);
+    }
     let has_credentials =
         |spec: &TaskSpec| spec.log_driver.iter().any(log_credentials::has_credentials);
     if let Some(spec) = task.spec.as_mut().filter(|spec| has_credentials(spec)) {

@@ -2,9 +2,10 @@
 
 use crate::generated::service_spec::Mode;
 use crate::generated::{
-    ContainerSpec, JobRun, NetworkAttachmentConfig, PortConfig, ReplicatedMode, RestartPolicy,
-    Schedule, Service, ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateState,
+    ContainerSpec, JobRun, Mount, NetworkAttachmentConfig, PortConfig, ReplicatedMode,
+    RestartPolicy, Schedule, Service, ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateState,
 };
+use crate::mount::Type;
 use crate::object::{Stored, annotation_name};
 use crate::port;
 
@@ -69,6 +70,17 @@ impl ServiceSpec {
     /// Returns the ports in the endpoint spec.
     pub fn ports(&self) -> &[PortConfig] {
         self.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+    }
+
+    /// Returns whether two tasks of a slot can safely overlap. False for singletons, jobs, and services with a static address,
+    /// host ports or writable mounts.
+    pub fn tasks_may_overlap(&self) -> bool {
+        let is_writable =
+            |m: &Mount| matches!(m.r#type(), Type::Volume | Type::Bind) && !m.read_only;
+        !(self.is_job()
+            || self.task.iter().any(|task| task.singleton || task.has_static_address())
+            || self.ports().iter().any(|port| !port.is_ingress() && port.published != 0)
+            || self.container().is_some_and(|container| container.mounts.iter().any(is_writable)))
     }
 }
 

@@ -173,8 +173,9 @@ pub fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError>
 
 fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
     if network.is_ingress() {
-        let dependent =
-            view.all::<Service>().find(|s| s.reserved_ports().any(PortConfig::is_ingress));
+        let dependent = view
+            .all::<Service>()
+            .find(|s| s.is_proxied() || s.reserved_ports().any(PortConfig::is_ingress));
         return match dependent {
             None => Ok(()),
             Some(service) => Err(ApiError::Conflict(format!(

@@ -183,6 +183,8 @@ fn without_history(service: &Service) -> Service {
         dns_scope: service.dns_scope.clone(),
         image_access: service.image_access.clone(),
         auto_update_status: service.auto_update_status.clone(),
+        label_routes: service.label_routes.clone(),
+        auth_target: service.auth_target,
     }
 }
 

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use swarm_api::time::to_nanos;
 use swarm_api::{
-    Mount, Network, Service, Task, TaskSpec, TaskState, TerminationReason, UpdateConfig,
-    UpdateOrder, mount,
+    Mount, Network, Service, ServiceSpec, Task, TaskSpec, TaskState, TerminationReason,
+    UpdateConfig, UpdateOrder,
 };
 
 use super::pass::Pass;
@@ -93,10 +93,6 @@ pub(crate) fn replicas(service: &Service) -> u64 {
     service.replicas().unwrap_or(1)
 }
 
-fn has_host_ports(service: &Service) -> bool {
-    service.ports().iter().any(|port| !port.is_ingress() && port.published != 0)
-}
-
 /// Returns the effective update order. The scheduler may still fall back to stop-first if there is no capacity for both tasks.
 pub(crate) fn update_order(service: &Service, config: Option<&UpdateConfig>) -> UpdateOrder {
     let configured = config.map_or(UpdateOrder::StopFirst, |c| c.order());
@@ -128,12 +124,7 @@ pub(crate) fn is_prepared(pass: &Pass<'_>, task: &Task) -> bool {
 /// Returns whether two tasks of a slot can safely overlap. False for singletons, jobs, and services with host ports or
 /// writable mounts.
 pub(crate) fn may_overlap(service: &Service) -> bool {
-    let is_writable =
-        |m: &Mount| matches!(m.r#type(), mount::Type::Volume | mount::Type::Bind) && !m.read_only;
-    exclusivity_reason(service).is_none()
-        && !has_host_ports(service)
-        && !service.is_job()
-        && !service.task_spec().is_some_and(|spec| mounts(spec).iter().any(is_writable))
+    service.spec.as_ref().is_none_or(ServiceSpec::tasks_may_overlap)
 }
 
 pub(crate) fn mounts(spec: &TaskSpec) -> &[Mount] {

@@ -78,6 +78,8 @@ fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiErr
         swarm_api::log_driver::credentials::restore(&mut task.log_driver, stored)
             .map_err(|error| ApiError::Invalid(error.to_string()))?;
     }
+    swarm_api::route::restore_redacted(spec, stored)
+        .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))?;
     volume_credentials::restore_redacted(spec, stored)
         .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))
 }

@@ -47,6 +47,7 @@ pub fn service(mut spec: ServiceSpec, allow_unrunnable: bool) -> Result<ServiceS
     if let Some(policy) = &mut spec.auto_update {
         policy.interval = Some(time::to_proto(policy.period()));
     }
+    route::canonicalize_all(&mut spec.routes).map_err(|error| with_name(invalid(error)))?;
     check(&spec).map_err(with_name)?;
     if !allow_unrunnable {
         runnable(&spec)?;
@@ -95,6 +96,9 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
         return Err(ApiError::Invalid(message));
     }
     job::check(spec)?;
+    if let Some(reason) = route::unroutable_reason(spec).filter(|_| !spec.routes.is_empty()) {
+        return Err(invalid(format!("cannot have routes: {reason}")));
+    }
     if spec.is_global() && spec.task.as_ref().is_some_and(|t| t.singleton) {
         return Err(invalid("a singleton requires replicated or replicated-job mode"));
     }

@@ -108,7 +108,7 @@ fn task_attachments(
         let network_id = config.target.clone();
         attachments.push(NetworkAttachment { network_id, ..NetworkAttachment::default() });
     }
-    if service.has_ingress_ports()
+    if service.needs_ingress_network()
         && let Some(network) = ingress_network(pass)
         && attachments.iter().all(|a| a.network_id != network.id)
     {

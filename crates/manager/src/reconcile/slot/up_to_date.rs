@@ -44,7 +44,7 @@ fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
         return true;
     }
     let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-    let missing_ingress = service.has_ingress_ports()
+    let missing_ingress = service.needs_ingress_network()
         && ingress_network(pass)
             .is_some_and(|n| task.networks.iter().all(|a| a.network_id != n.id));
     task_level_ports(service.ports()) == task_level_ports(ports) && !missing_ingress

@@ -66,7 +66,7 @@ pub async fn list(context: Context) -> Panel {
 fn services<'a>(cluster: &'a ClusterState, network: &Network) -> Vec<&'a Service> {
     let is_attached = |service: &&Service| {
         service.networks().iter().any(|attachment| attachment.target == network.id)
-            || (network.is_ingress() && service.has_ingress_ports())
+            || (network.is_ingress() && service.needs_ingress_network())
     };
     let mut services: Vec<&Service> = cluster.services.values().filter(is_attached).collect();
     services.sort_by(|a, b| natural_cmp(a.name(), b.name()));

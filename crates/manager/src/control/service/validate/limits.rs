@@ -39,6 +39,7 @@ pub fn count_list_entries(spec: &ServiceSpec) -> usize {
 fn list_lengths(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
     let mut lists = vec![
         ("ports", spec.endpoint.as_ref().map_or(0, |endpoint| endpoint.ports.len())),
+        ("routes", spec.routes.len()),
         ("dependencies", spec.depends_on.len()),
     ];
     let Some(task) = &spec.task else { return lists };

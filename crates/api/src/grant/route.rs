@@ -1,0 +1,55 @@
+//! Classifies the fields of a route.
+
+use std::net::IpAddr;
+
+use super::Grant;
+use crate::{HttpMiddleware, HttpRoute, RouteCertificate};
+
+/// Returns the grant that a canonical route needs, if any.
+pub fn route_grant(route: &HttpRoute) -> Option<Grant> {
+    // The host belongs to the route's stack, so the other criteria affect only that stack.
+    let HttpRoute {
+        host,
+        path: _,
+        path_match: _,
+        headers: _,
+        port: _,
+        protocol: _,
+        scheme: _,
+        priority: _,
+        certificate,
+        middleware,
+    } = route;
+    // The managers check the access to secrets and to the target of forward authentication.
+    certificate.iter().for_each(|RouteCertificate { issuer: _, secret: _, key_secret: _ }| {});
+    middleware.iter().for_each(allow_middleware);
+    let scope = match host.strip_prefix("*.") {
+        _ if host.is_empty() => "every host",
+        _ if host.parse::<IpAddr>().is_ok() => "an IP address",
+        Some(domain) if !domain.contains('.') => "a top-level domain",
+        _ => return None,
+    };
+    Some(Grant::Setting(format!("route {} for {scope}", route.name())))
+}
+
+/// Allows any middleware. The destructuring forces new fields to be classified.
+fn allow_middleware(middleware: &HttpMiddleware) {
+    let HttpMiddleware {
+        allow: _,
+        rate_limit: _,
+        maintenance: _,
+        redirects: _,
+        basic_auth: _,
+        forward_auth: _,
+        strip_prefixes: _,
+        add_prefix: _,
+        request_headers: _,
+        response_headers: _,
+        compress: _,
+        max_body_bytes: _,
+        response_timeout: _,
+        idle_timeout: _,
+        sticky_cookie: _,
+        disabled_reason: _,
+    } = middleware;
+}

@@ -1,0 +1,186 @@
+//! Resolves the address of forward authentication to a service and a container port.
+//!
+//! The proxy can reach every task on the ingress network, so an address must not give an operator access to another stack, and
+//! an operator must not be able to take over the name that another stack uses. [`Service::dns_scope`] marks the services that
+//! an operator has defined.
+
+use std::collections::HashMap;
+
+use super::conflict::stack_of;
+use super::host::parent_domains;
+use super::middleware::{AuthAddress, parse_auth_address};
+use super::{DEFAULT_PORT, effective_routes, unroutable_reason};
+use crate::generated::{BackendProtocol, HttpRoute, PathMatch, Service};
+use crate::stack;
+
+/// The destination of authorization requests.
+#[derive(Debug, Clone, Copy)]
+pub struct AuthTarget<'a> {
+    /// The service whose tasks receive the requests.
+    pub service: &'a Service,
+    /// The container port.
+    pub port: u32,
+}
+
+/// Error returned for an address without a target. Requests to such a route are denied.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AuthError {
+    /// The address is not a URL.
+    #[error("expected a URL such as http://auth:9091/verify")]
+    Syntax,
+    /// Nothing has this name.
+    #[error("{0} is neither the name of a service nor the host of a route")]
+    NotFound(String),
+    /// Several services have this name.
+    #[error("services {0} and {1} both have this name: use the full name of one of them")]
+    Ambiguous(String, String),
+    /// The proxy cannot reach the service.
+    #[error("service {0} cannot receive requests: {1}")]
+    Unroutable(String, &'static str),
+    /// The address has a scheme that the proxy does not use for tasks.
+    #[error("service {0} is reached without TLS over the ingress network: use http://")]
+    Tls(String),
+    /// The target is not available to an operator's service.
+    #[error(
+        "service {0} belongs to another stack, and has no route for this port and path that is \
+         open to all clients"
+    )]
+    Denied(String),
+}
+
+/// The parts of an address that select the target.
+struct Address<'u> {
+    is_https: bool,
+    host: String,
+    port: Option<u32>,
+    path: &'u str,
+}
+
+impl<'u> Address<'u> {
+    fn parse(url: &'u str) -> Option<Self> {
+        let AuthAddress { is_https, host, port, target, .. } = parse_auth_address(url).ok()?;
+        let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
+        let path = target.split('?').next().filter(|path| !path.is_empty()).unwrap_or("/");
+        Some(Self { is_https, host, port: port.map(u32::from), path })
+    }
+
+    fn matches_path(&self, route: &HttpRoute) -> bool {
+        self.path.strip_prefix(route.path.as_str()).is_some_and(|rest| match route.path_match() {
+            PathMatch::Exact => rest.is_empty(),
+            PathMatch::Prefix => route.path == "/" || rest.is_empty() || rest.starts_with('/'),
+            PathMatch::StringPrefix => true,
+        })
+    }
+
+    /// Returns whether any client could send this request to `route`.
+    fn is_public(&self, route: &HttpRoute) -> bool {
+        // A task could interpret these as a path that the route does not cover.
+        let may_escape =
+            self.path.contains("/.") || self.path.contains("//") || self.path.contains(['%', ';']);
+        let rewrites = route
+            .middleware
+            .iter()
+            .any(|m| !m.add_prefix.is_empty() || !m.strip_prefixes.is_empty());
+        is_http(route) && self.matches_path(route) && !may_escape && !rewrites
+    }
+}
+
+fn is_http(route: &HttpRoute) -> bool {
+    route.protocol() != BackendProtocol::TlsPassthrough && route.headers.is_empty()
+}
+
+/// Index of the names by which an address can refer to a service.
+#[derive(Default)]
+pub struct AuthResolver<'a> {
+    by_name: HashMap<String, Vec<&'a Service>>,
+    by_host: HashMap<&'a str, Vec<(&'a Service, &'a HttpRoute)>>,
+}
+
+impl<'a> AuthResolver<'a> {
+    /// Indexes all services of the cluster.
+    pub fn new(services: impl Iterator<Item = &'a Service>) -> Self {
+        let mut resolver = Self::default();
+        for service in services {
+            let name = service.spec_name();
+            let aliases = service.networks().iter().flat_map(|network| &network.aliases);
+            let names = [name].into_iter().chain(stack::strip_prefix(name, stack_of(service)));
+            for name in names.chain(aliases.map(String::as_str)) {
+                let named = resolver.by_name.entry(name.to_ascii_lowercase()).or_default();
+                if named.last().is_none_or(|last| last.id != service.id) {
+                    named.push(service);
+                }
+            }
+            for route in effective_routes(service).iter().filter(|route| is_http(route)) {
+                resolver.by_host.entry(route.host.as_str()).or_default().push((service, route));
+            }
+        }
+        resolver
+    }
+
+    /// Returns the target of `url` in a route of `service`. The host of the URL is looked up among the services of the same
+    /// stack, the services of other stacks, and the hosts of routes, in this order.
+    pub fn resolve(&self, service: &Service, url: &str) -> Result<AuthTarget<'a>, AuthError> {
+        let address = Address::parse(url).ok_or(AuthError::Syntax)?;
+        let target = match self.find_service(service, &address.host)? {
+            Some(named) if address.is_https => {
+                return Err(AuthError::Tls(named.spec_name().to_owned()));
+            }
+            Some(named) => {
+                AuthTarget { service: named, port: address.port.unwrap_or(DEFAULT_PORT) }
+            }
+            None => self.find_route(&address).ok_or(AuthError::NotFound(address.host.clone()))?,
+        };
+        let name = || target.service.spec_name().to_owned();
+        if let Some(reason) = target.service.spec.as_ref().and_then(unroutable_reason) {
+            return Err(AuthError::Unroutable(name(), reason));
+        }
+        let is_trusted =
+            service.dns_scope.is_none() || stack_of(service) == stack_of(target.service);
+        let routes = effective_routes(target.service).iter().filter(|r| r.port == target.port);
+        let is_public = routes.clone().any(|route| address.is_public(route))
+            && !routes.filter(|r| address.matches_path(r)).any(HttpRoute::restricts_clients);
+        if is_trusted || is_public { Ok(target) } else { Err(AuthError::Denied(name())) }
+    }
+
+    fn find_service(&self, user: &Service, name: &str) -> Result<Option<&'a Service>, AuthError> {
+        let name =
+            name.strip_prefix("tasks.").filter(|n| self.by_name.contains_key(*n)).unwrap_or(name);
+        let named = self.by_name.get(name).map_or(&[][..], Vec::as_slice);
+        let shares_network = |other: &Service| {
+            other.networks().iter().any(|a| user.networks().iter().any(|b| a.target == b.target))
+        };
+        let rank = |other: &Service| {
+            let is_full_name = other.spec_name().eq_ignore_ascii_case(name);
+            match (stack_of(other) == stack_of(user), other.dns_scope.is_none()) {
+                (true, _) => Some(u8::from(!is_full_name)),
+                (false, true) if is_full_name => Some(2),
+                (false, true) if shares_network(other) => Some(3),
+                (false, false) if is_full_name && !stack_of(other).is_empty() => Some(4),
+                _ => None,
+            }
+        };
+        let mut ranked: Vec<(u8, &'a Service)> =
+            named.iter().filter_map(|other| Some((rank(other)?, *other))).collect();
+        ranked.sort_by_key(|&(rank, other)| (rank, other.spec_name()));
+        match ranked.as_slice() {
+            [(first, a), (second, b), ..] if first == second => {
+                Err(AuthError::Ambiguous(a.spec_name().to_owned(), b.spec_name().to_owned()))
+            }
+            ranked => Ok(ranked.first().map(|(_, other)| *other)),
+        }
+    }
+
+    fn find_route(&self, address: &Address<'_>) -> Option<AuthTarget<'a>> {
+        let wildcards = parent_domains(&address.host).map(|domain| format!("*.{domain}"));
+        std::iter::once(address.host.clone()).chain(wildcards).find_map(|host| {
+            let routes = self.by_host.get(host.as_str())?.iter().copied();
+            let matching = routes.filter(|(_, route)| address.matches_path(route));
+            let (service, route) = matching.max_by_key(|(_, route)| {
+                let is_exact = route.path_match() == PathMatch::Exact;
+                let has_scheme = route.uses_https_port() == address.is_https;
+                (route.priority, is_exact, route.path.len(), has_scheme)
+            })?;
+            Some(AuthTarget { service, port: route.port })
+        })
+    }
+}

@@ -1,0 +1,234 @@
+//! Parser of the short syntax (`shop.example.com/api:8080`) and the long syntax (`host=shop.example.com,port=8080`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::validate::invalid_port;
+use super::{ISSUERS, PATH_MATCHES, PROTOCOLS, RouteError, SCHEMES};
+use super::{canonical_host, canonical_path, canonicalize};
+use crate::generated::{HttpMiddleware, HttpRedirect, HttpRoute, RouteScheme};
+use crate::{duration, mount, size, time};
+
+const SYNTAX: &str = "expected [http://]HOST[/PATH][:PORT], such as shop.example.com/api:8080";
+const KEYS: &str = "expected host, path, path-match, header, port, protocol, scheme, priority, \
+    certificate, certificate-secret, key-secret, allow, rate-limit, rate-limit-burst, \
+    maintenance, redirect, redirect-pattern, redirect-permanent, basic-auth-secret, \
+    basic-auth-user, basic-auth-realm, basic-auth-remove-header, basic-auth-user-header, \
+    forward-auth, forward-auth-header, strip-prefix, add-prefix, request-header, \
+    response-header, compress, max-body, response-timeout, idle-timeout or sticky-cookie";
+const REPEATABLE_KEYS: &str = "header allow redirect redirect-pattern redirect-permanent \
+    basic-auth-user forward-auth-header strip-prefix request-header response-header";
+
+/// Parses a `--route` value: comma-separated `key=value` fields, of which the first may be in the short syntax instead.
+pub fn parse(text: &str) -> Result<HttpRoute, RouteError> {
+    let mut route = parse_fields(text)?;
+    canonicalize(&mut route)?;
+    Ok(route)
+}
+
+/// Parses the short syntax, `[http://]HOST[/PATH][:PORT]`.
+pub fn parse_short(text: &str) -> Result<HttpRoute, RouteError> {
+    let mut route = split_short(text)?;
+    canonicalize(&mut route)?;
+    Ok(route)
+}
+
+/// Parses a value that selects existing routes, and returns their predicate. The host and path must be equal. The other
+/// properties are compared only if the value sets them.
+pub fn parse_selector(text: &str) -> Result<impl Fn(&HttpRoute) -> bool + use<>, RouteError> {
+    let mut wanted = parse_fields(text)?;
+    wanted.host = canonical_host(&wanted.host)?;
+    canonical_path(&wanted.path, wanted.path_match())?;
+    Ok(move |route: &HttpRoute| {
+        let has_header = |(name, value): (&String, &String)| {
+            route.headers.get(&name.to_ascii_lowercase()) == Some(value)
+        };
+        let choices = [
+            (wanted.path_match, route.path_match),
+            (wanted.protocol, route.protocol),
+            (wanted.scheme, route.scheme),
+            (wanted.priority, route.priority),
+        ];
+        route.host == wanted.host
+            && canonical_path(&wanted.path, route.path_match()).is_ok_and(|p| p == route.path)
+            && (wanted.port == 0 || wanted.port == route.port)
+            && choices.iter().all(|(wanted, actual)| *wanted == 0 || wanted == actual)
+            && wanted.headers.iter().all(has_header)
+    })
+}
+
+/// Parses `NAME:VALUE`.
+pub fn parse_header(text: &str) -> Result<(String, String), RouteError> {
+    let invalid = || RouteError::invalid("header", text, "expected NAME:VALUE");
+    let (name, value) = text.split_once(':').ok_or_else(invalid)?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
+}
+
+/// Parses a number of requests per period, such as `100/s` or `20/5m`.
+pub fn parse_rate(text: &str) -> Result<(u32, prost_types::Duration), RouteError> {
+    let parsed = text.split_once('/').and_then(|(requests, period)| {
+        let period = duration::parse(period).or_else(|_| duration::parse(&format!("1{period}")));
+        Some((requests.parse().ok()?, time::to_proto(period.ok()?)))
+    });
+    let reason = "expected REQUESTS/PERIOD, such as 100/s or 20/5m";
+    parsed.ok_or_else(|| RouteError::invalid("rate limit", text, reason))
+}
+
+fn split_short(text: &str) -> Result<HttpRoute, RouteError> {
+    let invalid = |reason: &str| RouteError::invalid("route", text, reason);
+    let (scheme, rest) = match text.split_once("://") {
+        None => (RouteScheme::Redirect, text),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (RouteScheme::Http, rest),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => {
+            (RouteScheme::Redirect, rest)
+        }
+        Some(_) => return Err(invalid(SYNTAX)),
+    };
+    let (address, port) = match rest.rsplit_once(':').filter(|(_, port)| !port.contains(']')) {
+        Some((_, port)) if port.contains('/') => {
+            return Err(invalid("the container port follows the path, as in example.com/api:8080"));
+        }
+        Some((address, port)) => (address, parse_port(port)?),
+        None => (rest, 0),
+    };
+    let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
+    // An unset variable in `${HOST}:80` must not result in a route for every host.
+    if host.is_empty() {
+        return Err(invalid("the host is missing: use * to match every host"));
+    }
+    if (host.contains(':') && !host.starts_with('[')) || text.contains(char::is_whitespace) {
+        return Err(invalid(SYNTAX));
+    }
+    let (host, path) = (host.to_owned(), path.to_owned());
+    Ok(HttpRoute { host, path, port, scheme: scheme.into(), ..HttpRoute::default() })
+}
+
+fn parse_port(text: &str) -> Result<u32, RouteError> {
+    let port = text.parse::<u16>().ok().filter(|port| *port != 0 && !text.starts_with('+'));
+    port.map(u32::from).ok_or_else(|| invalid_port(text))
+}
+
+fn parse_fields(text: &str) -> Result<HttpRoute, RouteError> {
+    let fields = mount::split_fields(text).map_err(|error| RouteError(error.to_string()))?;
+    let mut route = HttpRoute::default();
+    let mut seen = BTreeSet::new();
+    for (index, field) in fields.iter().enumerate() {
+        let is_key = |key: &str| key.bytes().all(|b| b.is_ascii_alphabetic() || b"-_".contains(&b));
+        let (key, value) = match field.split_once('=').filter(|(key, _)| is_key(key)) {
+            Some(pair) => pair,
+            None if index == 0 => {
+                route = split_short(field)?;
+                let is_http = route.scheme() == RouteScheme::Http;
+                let set = [("path", !route.path.is_empty()), ("port", route.port != 0)];
+                let set = set.into_iter().chain([("host", true), ("scheme", is_http)]);
+                seen.extend(set.filter_map(|(key, is_set)| is_set.then_some(key)));
+                continue;
+            }
+            None => return Err(RouteError::invalid("field", field, "expected KEY=VALUE")),
+        };
+        if !seen.insert(key) && !REPEATABLE_KEYS.split(' ').any(|other| other == key) {
+            return Err(RouteError::invalid("field", key, "specified more than once"));
+        }
+        if value.is_empty() {
+            return Err(RouteError::invalid("field", key, "the value is empty"));
+        }
+        set_field(&mut route, key, value)?;
+    }
+    match seen.contains("host") {
+        true => Ok(route),
+        false => Err(RouteError("the host is missing: use host=* to match every host".into())),
+    }
+}
+
+fn set_field(route: &mut HttpRoute, key: &str, value: &str) -> Result<(), RouteError> {
+    let text = value.to_owned();
+    match key {
+        "host" => route.host = text,
+        "path" => route.path = text,
+        "path-match" => route.set_path_match(choice(key, value, &PATH_MATCHES)?),
+        "header" => insert_header(&mut route.headers, value)?,
+        "port" => route.port = parse_port(value)?,
+        "protocol" => route.set_protocol(choice(key, value, &PROTOCOLS)?),
+        "scheme" => route.set_scheme(choice(key, value, &SCHEMES)?),
+        "priority" => route.priority = integer(key, value)?,
+        "certificate" => {
+            route.certificate.get_or_insert_default().set_issuer(choice(key, value, &ISSUERS)?);
+        }
+        "certificate-secret" => route.certificate.get_or_insert_default().secret = text,
+        "key-secret" => route.certificate.get_or_insert_default().key_secret = text,
+        _ => set_middleware(route.middleware.get_or_insert_default(), key, value)?,
+    }
+    Ok(())
+}
+
+fn set_middleware(m: &mut HttpMiddleware, key: &str, value: &str) -> Result<(), RouteError> {
+    let text = value.to_owned();
+    let boolean = || choice(key, value, &[("true", true), ("false", false)]);
+    let timeout = || {
+        let parsed = duration::parse(value).map(time::to_proto);
+        parsed.map(Some).map_err(|error| RouteError(format!("{key}: {error}")))
+    };
+    match key {
+        "allow" => m.allow.push(text),
+        "rate-limit" => {
+            let (limit, (requests, period)) =
+                (m.rate_limit.get_or_insert_default(), parse_rate(value)?);
+            (limit.requests, limit.period) = (requests, Some(period));
+        }
+        "rate-limit-burst" => m.rate_limit.get_or_insert_default().burst = integer(key, value)?,
+        "maintenance" => m.maintenance = boolean()?.then(Default::default),
+        "redirect" => m.redirects.push(HttpRedirect { location: text, ..Default::default() }),
+        "redirect-pattern" => last_redirect(m, key)?.pattern = text,
+        "redirect-permanent" => last_redirect(m, key)?.permanent = boolean()?,
+        "basic-auth-secret" => m.basic_auth.get_or_insert_default().secret = text,
+        "basic-auth-user" => m.basic_auth.get_or_insert_default().users.push(text),
+        "basic-auth-realm" => m.basic_auth.get_or_insert_default().realm = text,
+        "basic-auth-remove-header" => {
+            m.basic_auth.get_or_insert_default().remove_header = boolean()?;
+        }
+        "basic-auth-user-header" => m.basic_auth.get_or_insert_default().user_header = text,
+        "forward-auth" => m.forward_auth.get_or_insert_default().address = text,
+        "forward-auth-header" => m.forward_auth.get_or_insert_default().response_headers.push(text),
+        "strip-prefix" => m.strip_prefixes.push(text),
+        "add-prefix" => m.add_prefix = text,
+        "request-header" => insert_header(&mut m.request_headers, value)?,
+        "response-header" => insert_header(&mut m.response_headers, value)?,
+        "compress" => m.compress = boolean()?,
+        "max-body" => {
+            let bytes = size::parse_ram(value).map_err(|e| RouteError(format!("{key}: {e}")))?;
+            m.max_body_bytes = bytes.unsigned_abs();
+        }
+        "response-timeout" => m.response_timeout = timeout()?,
+        "idle-timeout" => m.idle_timeout = timeout()?,
+        "sticky-cookie" => m.sticky_cookie = text,
+        _ => return Err(RouteError::invalid("field", key, KEYS)),
+    }
+    Ok(())
+}
+
+fn last_redirect<'a>(
+    middleware: &'a mut HttpMiddleware,
+    key: &str,
+) -> Result<&'a mut HttpRedirect, RouteError> {
+    let missing = || RouteError::invalid("field", key, "must follow the field redirect");
+    middleware.redirects.last_mut().ok_or_else(missing)
+}
+
+fn insert_header(headers: &mut BTreeMap<String, String>, text: &str) -> Result<(), RouteError> {
+    let (name, value) = parse_header(text)?;
+    match headers.insert(name.clone(), value) {
+        None => Ok(()),
+        Some(_) => Err(RouteError::invalid("header", &name, "specified more than once")),
+    }
+}
+
+fn integer<T: std::str::FromStr>(key: &str, value: &str) -> Result<T, RouteError> {
+    value.parse().map_err(|_| RouteError::invalid(key, value, "expected a 32-bit integer"))
+}
+
+fn choice<T: Copy>(key: &str, value: &str, choices: &[(&str, T)]) -> Result<T, RouteError> {
+    let selected = choices.iter().find(|(name, _)| *name == value).map(|(_, choice)| *choice);
+    selected.ok_or_else(|| {
+        let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
+        RouteError::invalid(key, value, format!("must be one of {}", names.join(", ")))
+    })
+}

@@ -1,0 +1,166 @@
+use super::*;
+use crate::generated::{Annotations, DnsScope, HttpSettings, NetworkAttachmentConfig, ServiceSpec};
+use crate::stack::NAMESPACE_LABEL;
+
+/// Returns a service whose stack is the part of `name` before the underscore.
+fn service(name: &str, routes: &[&str]) -> Service {
+    let stack = name.split_once('_').map(|(stack, _)| (NAMESPACE_LABEL.into(), stack.into()));
+    let annotations = Some(Annotations { name: name.into(), labels: stack.into_iter().collect() });
+    let routes = routes.iter().map(|text| parse(text).unwrap()).collect();
+    let mut spec = ServiceSpec { annotations, routes, ..ServiceSpec::default() };
+    let network = NetworkAttachmentConfig { target: "shared".into(), ..Default::default() };
+    spec.task.get_or_insert_default().networks.push(network);
+    Service { id: name.into(), spec: Some(spec), ..Service::default() }
+}
+
+#[test]
+fn parses_to_canonical_form() {
+    for (text, expected) in [
+        ("shop.example.com", "shop.example.com:80"),
+        ("HTTPS://Shop.Example.COM./api/:8080", "shop.example.com/api:8080"),
+        ("http://*.example.com:1", "http://*.example.com:1"),
+        ("bücher.example/größe", "xn--bcher-kva.example/gr%C3%B6%C3%9Fe:80"),
+        ("*/%61%3f/a:b:81", "*/a%3F/a:b:81"),
+        ("[2001:DB8:0::1]", "[2001:db8::1]:80"),
+        ("192.0.2.1/a=b", "192.0.2.1/a=b:80"),
+        ("host=a.test,path=/x/,path-match=exact", "a.test/x/:80,path-match=exact"),
+        ("a.test:9,header=X-V: 2,protocol=grpc", "a.test:9,header=x-v:2,protocol=h2c"),
+        ("a.test,scheme=both,priority=-1", "a.test:80,scheme=both,priority=-1"),
+    ] {
+        let route = parse(text).unwrap();
+        assert_eq!(route.to_string(), expected);
+        assert_eq!(parse(expected), Ok(route));
+    }
+}
+
+#[test]
+fn rejects_invalid_routes() {
+    for (text, expected) in [
+        ("", "the host is missing"),
+        (":80", "the host is missing"),
+        ("port=80", "the host is missing"),
+        ("8080:80", "cannot be a number"),
+        ("a.test:0", "from 1 to 65535"),
+        ("a.test:65536", "from 1 to 65535"),
+        ("a.test:80/api", "follows the path"),
+        ("ftp://a.test", "expected [http://]HOST"),
+        ("::1", "expected [http://]HOST"),
+        ("a.*.test", "whole first label"),
+        ("a..test", "1 to 63 characters"),
+        ("user@a.test", "expected a DNS name"),
+        ("a.test/a/%2e%2E/b", "segments"),
+        ("a.test//a", "segments"),
+        ("a.test/a?b", "query"),
+        ("a.test/a/*", "wildcards"),
+        ("a.test/%4", "hexadecimal"),
+        ("a.test:80,port=81", "more than once"),
+        ("a.test,header=A:1,header=a:2", "more than once"),
+        ("a.test,prot=h2c", "expected host, path"),
+        ("a.test,rate-limit=5", "REQUESTS/PERIOD"),
+        ("http://a.test,certificate=acme", "cannot have a certificate"),
+        ("a.test,key-secret=key", "is required"),
+        ("a.test,certificate=acme,certificate-secret=c", "not both"),
+        ("a.test/x,protocol=tls-passthrough", "cannot match a path"),
+        ("a.test,protocol=tls-passthrough,compress=true", "supports only"),
+    ] {
+        let error = parse(text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn selector_compares_only_the_given_properties() {
+    let route = parse("a.test/api:8080,header=x:1").unwrap();
+    let selects = |text| parse_selector(text).unwrap()(&route);
+    assert!(selects("A.test/api/") && selects("a.test/api:8080,header=X:1"));
+    assert!(!selects("a.test") && !selects("a.test/api:80") && !selects("http://a.test/api"));
+}
+
+#[test]
+fn host_belongs_to_one_stack() {
+    let existing = [
+        service("a_web", &["shop.test/api", "*.apps.test", "http://plain.test", "*/x"]),
+        service("solo", &["solo.test,certificate=acme"]),
+    ];
+    for (name, route, expected) in [
+        ("a_api", "shop.test", ""),
+        ("a_api", "shop.test/api,header=v:2", ""),
+        ("a_api", "one.apps.test", ""),
+        ("a_api", "plain.test,scheme=https", ""),
+        ("a_api", "plain.test", "the same requests"),
+        ("a_api", "shop.test/api:81", "the same requests"),
+        ("a_api", "shop.test,protocol=tls-passthrough", "all HTTPS connections"),
+        ("b_web", "shop.test/other", "belongs to stack a"),
+        ("b_web", "x.y.apps.test", "belongs to stack a"),
+        ("b_web", "*.y.apps.test", "belongs to stack a"),
+        ("b_web", "*.test", "belongs to stack a"),
+        ("b_web", "apps.test", ""),
+        ("b_web", "*/y", ""),
+        ("b_web", "*/x", "the same requests"),
+        ("b_web", "solo.test/b", "outside stacks"),
+        ("other", "solo.test/b", ""),
+        ("other", "solo.test/b,certificate=cluster", "different certificates"),
+    ] {
+        let new = service(name, &[route]);
+        let conflict = RouteIndex::new(existing.iter()).find_conflict(&new);
+        let message = conflict.map(|conflict| conflict.to_string()).unwrap_or_default();
+        let is_expected = message.contains(expected) && message.is_empty() == expected.is_empty();
+        assert!(is_expected, "{name} {route}: {message}");
+    }
+}
+
+#[test]
+fn forward_auth_stays_within_the_rights_of_the_author() {
+    let scoped = |service| Service { dns_scope: Some(DnsScope::default()), ..service };
+    let services = [
+        service(
+            "sso_login",
+            &["login.test/api:9091", "login.test/api/admin:9091,allow=10.0.0.0/8"],
+        ),
+        scoped(service("evil_login", &[])),
+        scoped(service("team_check", &[])),
+        service("db_main", &[]),
+    ];
+    let resolver = AuthResolver::new(services.iter());
+    let (admin, operator) = (service("app_web", &[]), scoped(service("team_web", &[])));
+    for (user, url, expected) in [
+        (&operator, "http://check:81/v", Some(("team_check", 81))),
+        (&operator, "http://login:9091/api/verify?rd=x", Some(("sso_login", 9091))),
+        (&operator, "https://login.test/api/verify", Some(("sso_login", 9091))),
+        (&operator, "http://sso_login:9091/metrics", None),
+        (&operator, "http://sso_login:9091/api/../metrics", None),
+        (&operator, "http://sso_login:9091/api/admin", None),
+        (&operator, "http://db_main:5432", None),
+        (&admin, "http://db_main", Some(("db_main", 80))),
+        (&admin, "http://check:81", None),
+        (&admin, "https://db_main", None),
+        (&admin, "http://192.0.2.1", None),
+    ] {
+        let target = resolver.resolve(user, url).ok();
+        assert_eq!(target.map(|t| (t.service.spec_name(), t.port)), expected, "{url}");
+    }
+}
+
+#[test]
+fn redacted_hashes_are_restored() {
+    let user = "ann:$apr1$abcdefgh$0123456789abcdefghijkl";
+    let stored = service("web", &[&format!("a.test,basic-auth-user={user}")]);
+    let mut read = stored.clone();
+    redact_routes(&mut read);
+    let mut spec = read.spec.unwrap();
+    let users = &spec.routes[0].middleware.as_ref().unwrap().basic_auth.as_ref().unwrap().users;
+    assert!(credentials::is_redacted(&users[0]));
+    canonicalize_all(&mut spec.routes).unwrap();
+    assert!(restore_redacted(&mut spec.clone(), None).is_err());
+    restore_redacted(&mut spec, stored.spec.as_ref()).unwrap();
+    assert_eq!(Some(spec), stored.spec);
+}
+
+#[test]
+fn validates_settings() {
+    let trusted_proxies = vec!["10.1.2.3/8".into(), "::1".into()];
+    let mut settings = HttpSettings { trusted_proxies, ..HttpSettings::default() };
+    settings.canonicalize().unwrap();
+    assert_eq!(settings.trusted_proxies, ["10.0.0.0/8", "::1/128"]);
+    assert!(HttpSettings { http_port: 443, ..HttpSettings::default() }.canonicalize().is_err());
+}
