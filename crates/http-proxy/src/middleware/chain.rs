@@ -1,0 +1,187 @@
+//! The steps of one route, and their order.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use http::{HeaderValue, Request, Response, StatusCode};
+use ipnet::IpNet;
+use swarm_api::route::middleware::{InvalidMiddleware, parse_network};
+use swarm_api::{HttpMaintenance, HttpMiddleware, HttpRoute};
+
+use super::basic_auth::{BasicAuth, Verifier};
+use super::body_limit;
+use super::compress::{Compressor, Preference};
+use super::forward_auth::{AuthTarget, ForwardAuth};
+use super::headers::HeaderChanges;
+use super::rate_limit::{Buckets, RateLimit};
+use super::redirect::Redirects;
+use super::rewrite::Rewrite;
+use crate::body::Body;
+use crate::client::ClientInfo;
+use crate::response;
+
+const MAINTENANCE_PAGE: &str = "<!DOCTYPE html>\n<html lang=\"en\">\n<title>Maintenance</title>\n\
+    <h1>Maintenance</h1>\n<p>This site is temporarily unavailable. Please try again later.</p>\n\
+    </html>\n";
+
+/// State that all chains use. Its size does not depend on the number of routes.
+#[derive(Default)]
+pub struct Resources {
+    buckets: Buckets,
+    verifier: Verifier,
+    compressor: Compressor,
+}
+
+/// Compiled middleware of one route.
+pub struct Chain {
+    resources: Arc<Resources>,
+    /// `None` if the route is disabled.
+    steps: Option<Box<Steps>>,
+}
+
+struct Steps {
+    allow: Vec<IpNet>,
+    rate_limit: Option<RateLimit>,
+    maintenance_page: Option<Bytes>,
+    redirects: Redirects,
+    basic_auth: Option<BasicAuth>,
+    forward_auth: Option<ForwardAuth>,
+    max_body_bytes: u64,
+    rewrite: Rewrite,
+    request_headers: HeaderChanges,
+    response_headers: HeaderChanges,
+    compress: bool,
+}
+
+impl Chain {
+    pub(super) fn new(
+        resources: &Arc<Resources>,
+        service_id: &str,
+        route: &HttpRoute,
+        spec: &HttpMiddleware,
+    ) -> Result<Self, InvalidMiddleware> {
+        if !spec.disabled_reason.is_empty() {
+            return Ok(Self::disabled(resources));
+        }
+        let invalid =
+            |field: &'static str| move |reason: String| InvalidMiddleware { field, reason };
+        let allow: Result<Vec<_>, _> = spec.allow.iter().map(|text| parse_network(text)).collect();
+        let rate_limit =
+            spec.rate_limit.as_ref().map(|limit| resources.buckets.limit(service_id, route, limit));
+        let basic_auth = spec.basic_auth.as_ref().map(BasicAuth::new);
+        let forward_auth = spec.forward_auth.as_ref().map(ForwardAuth::new);
+        let steps = Steps {
+            allow: allow.map_err(invalid("allow"))?,
+            rate_limit: rate_limit.transpose().map_err(invalid("rate_limit"))?,
+            maintenance_page: spec.maintenance.as_ref().map(maintenance_page),
+            redirects: Redirects::new(&spec.redirects).map_err(invalid("redirects"))?,
+            basic_auth: basic_auth.transpose().map_err(invalid("basic_auth"))?,
+            forward_auth: forward_auth.transpose().map_err(invalid("forward_auth"))?,
+            max_body_bytes: spec.max_body_bytes,
+            rewrite: Rewrite::new(&spec.strip_prefixes, &spec.add_prefix),
+            request_headers: HeaderChanges::new(&spec.request_headers)
+                .map_err(invalid("request_headers"))?,
+            response_headers: HeaderChanges::new(&spec.response_headers)
+                .map_err(invalid("response_headers"))?,
+            compress: spec.compress,
+        };
+        Ok(Self { resources: Arc::clone(resources), steps: Some(Box::new(steps)) })
+    }
+
+    /// Returns a chain that responds to every request with status 503.
+    pub(super) fn disabled(resources: &Arc<Resources>) -> Self {
+        Self { resources: Arc::clone(resources), steps: None }
+    }
+
+    /// Processes a request. `authorize` sends a request to the service of forward authentication, and `forward` sends one
+    /// to the service of the route. Both report a failure as a 5xx response.
+    ///
+    /// The future is boxed so that it does not enlarge the future of requests without middleware.
+    pub fn run<'a, A, AF, F, FF>(
+        &'a self,
+        request: Request<Body>,
+        client: ClientInfo,
+        authorize: A,
+        forward: F,
+    ) -> Pin<Box<dyn Future<Output = Response<Body>> + Send + 'a>>
+    where
+        A: FnOnce(&'a AuthTarget, Request<Body>) -> AF + Send + 'a,
+        AF: Future<Output = Response<Body>> + Send + 'a,
+        F: FnOnce(Request<Body>) -> FF + Send + 'a,
+        FF: Future<Output = Response<Body>> + Send + 'a,
+    {
+        Box::pin(async move {
+            let Some(steps) = &self.steps else {
+                return response::error(StatusCode::SERVICE_UNAVAILABLE);
+            };
+            let (mut head, body) = request.into_parts();
+            let preference = steps.compress.then(|| Preference::of(&head));
+            let mut rejection = steps.screen(&self.resources, &head, client);
+            if let (true, Some(auth)) = (rejection.is_none(), &steps.basic_auth) {
+                rejection = auth.check(&self.resources.verifier, &mut head.headers, client).await;
+            }
+            if let (true, Some(auth)) = (rejection.is_none(), &steps.forward_auth) {
+                rejection = auth.check(&mut head, authorize).await;
+            }
+            let mut response = match rejection {
+                Some(response) => response,
+                None => steps.send(Request::from_parts(head, body), forward).await,
+            };
+            steps.response_headers.apply(response.headers_mut());
+            match preference {
+                Some(preference) => self.resources.compressor.apply(preference, response),
+                None => response,
+            }
+        })
+    }
+}
+
+impl Steps {
+    /// Runs the steps that precede authentication. Returns the response of the first one that handles the request.
+    fn screen(
+        &self,
+        resources: &Resources,
+        head: &http::request::Parts,
+        client: ClientInfo,
+    ) -> Option<Response<Body>> {
+        let address = client.address;
+        if !self.allow.is_empty() && !self.allow.iter().any(|network| network.contains(&address)) {
+            return Some(response::error(StatusCode::FORBIDDEN));
+        }
+        let limited = self.rate_limit.and_then(|limit| resources.buckets.check(limit, address));
+        limited
+            .or_else(|| self.maintenance_page.clone().map(maintenance_response))
+            .or_else(|| self.redirects.check(head, client.scheme))
+    }
+
+    /// Runs the steps that follow authentication, and forwards the request.
+    async fn send<F, FF>(&self, mut request: Request<Body>, forward: F) -> Response<Body>
+    where
+        F: FnOnce(Request<Body>) -> FF,
+        FF: Future<Output = Response<Body>>,
+    {
+        if self.rewrite.apply(&mut request).is_none() {
+            return response::error(StatusCode::BAD_REQUEST);
+        }
+        self.request_headers.apply(request.headers_mut());
+        body_limit::forward(self.max_body_bytes, request, forward).await
+    }
+}
+
+fn maintenance_page(spec: &HttpMaintenance) -> Bytes {
+    if spec.page.is_empty() {
+        Bytes::from_static(MAINTENANCE_PAGE.as_bytes())
+    } else {
+        Bytes::from(spec.page.clone())
+    }
+}
+
+fn maintenance_response(page: Bytes) -> Response<Body> {
+    let mut response = response::text(StatusCode::SERVICE_UNAVAILABLE, page);
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
