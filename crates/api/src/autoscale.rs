@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::generated::{Autoscale, Service};
+use crate::generated::{Autoscale, Service, ServiceSpec, service_spec::Mode};
 use crate::limits::{AUTOSCALE_PERCENT_RANGE, MAX_REPLICAS};
 use crate::time::to_std_or;
 
@@ -87,6 +87,17 @@ impl fmt::Display for Autoscale {
     }
 }
 
+impl ServiceSpec {
+    /// If the spec is autoscaled, copies the replica count of `stored`, clamped to the range of the rule.
+    pub fn keep_autoscaled_replicas(&mut self, stored: &Service) {
+        if let (Some(rule), Some(Mode::Replicated(mode)), Some(replicas)) =
+            (&self.autoscale, &mut self.mode, stored.replicas())
+        {
+            mode.replicas = replicas.min(rule.max).max(rule.min);
+        }
+    }
+}
+
 impl Service {
     /// Returns the autoscaling rule, if any.
     pub fn autoscale(&self) -> Option<&Autoscale> {
@@ -101,6 +112,14 @@ impl Service {
     /// Returns whether the service has no replicas until it receives a request.
     pub fn is_sleeping(&self) -> bool {
         self.is_wakeable() && self.replicas() == Some(0)
+    }
+
+    /// Returns the node that ran `slot` before the service was last scaled to zero by the autoscaler.
+    pub fn node_before_sleep(&self, slot: u64) -> Option<&str> {
+        let mut earlier = self.scale_events.iter().rev().skip_while(|event| event.from > 0);
+        let (_woken, slept) = (earlier.next()?, earlier.next()?);
+        let index = usize::try_from(slot).ok()?.checked_sub(1)?;
+        slept.node_ids.get(index).map(String::as_str)
     }
 }
 

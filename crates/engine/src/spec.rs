@@ -114,6 +114,8 @@ pub struct ContainerSpec {
     pub pre_stop: Vec<LifecycleHook>,
     /// Replaces the image's health check.
     pub healthcheck: Option<Healthcheck>,
+    /// Whether the health check also runs before its first interval has passed, until it succeeds. Those failures are ignored.
+    pub eager_health_checks: bool,
     pub oom_score_adj: Option<i32>,
     pub log: LogLimits,
     pub log_config: LogConfig,

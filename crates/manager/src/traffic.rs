@@ -175,7 +175,7 @@ impl Records {
 
 /// Returns whether the proxies serve routes of the service.
 pub(crate) fn is_routed(service: &Service) -> bool {
-    service.spec.as_ref().is_some_and(|spec| !spec.routes.is_empty())
+    !swarm_api::route::effective_routes(service).is_empty()
 }
 
 fn runs_proxy(view: &View, node: &Node) -> bool {

@@ -13,6 +13,8 @@ use crate::networks::Networks;
 
 /// Interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Shortest interval between checks for listening sockets. Requests may be waiting, and many servers start within milliseconds.
+const MIN_LISTEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Timeout for a task to start listening. Slower applications need a health check.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for ports that are only exposed by the image, which the task's command often does not serve.
@@ -32,7 +34,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Ports on which a task is expected to listen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpectedPorts {
-    /// Ports that the service publishes. The task must listen on all of them.
+    /// Ports that the service publishes or routes to. The task must listen on all of them.
     Published(BTreeSet<u16>),
     /// Ports that the image exposes. The task must listen on at least one.
     Exposed(BTreeSet<u16>),
@@ -79,7 +81,7 @@ impl<'a> ConnectionMonitor<'a> {
         let timeout = expected.timeout();
         // Do not wait if the sockets cannot be listed.
         let is_met = move || listening_ports().is_none_or(|listening| expected.is_met(&listening));
-        self.poll_until(timeout, is_met).await;
+        self.poll_until(timeout, MIN_LISTEN_POLL_INTERVAL, is_met).await;
     }
 
     /// Waits until the task has served its clients. The task must already be removed from load balancing.
@@ -93,20 +95,21 @@ impl<'a> ConnectionMonitor<'a> {
                     &listening_ports().unwrap_or_default(),
                 )
         };
-        self.poll_until(SERVE_TIMEOUT, is_served).await;
+        self.poll_until(SERVE_TIMEOUT, POLL_INTERVAL, is_served).await;
     }
 
     /// Waits until all data sent by the task is acknowledged. The kernel discards pending data when the network is removed.
     pub async fn wait_until_acked(&self) {
         let is_acked =
             || !sock_diag::connected_tcp().unwrap_or_default().iter().any(has_unacked_data);
-        self.poll_until(SEND_TIMEOUT, is_acked).await;
+        self.poll_until(SEND_TIMEOUT, POLL_INTERVAL, is_acked).await;
     }
 
     /// Polls `condition` on a thread in the task's network namespace until it returns `true`.
     async fn poll_until(
         &self,
         timeout: Duration,
+        min_interval: Duration,
         mut condition: impl FnMut() -> bool + Send + 'static,
     ) {
         let wait = move || {
@@ -115,7 +118,7 @@ impl<'a> ConnectionMonitor<'a> {
                 if start.elapsed() > timeout {
                     return false;
                 }
-                std::thread::sleep(POLL_INTERVAL);
+                std::thread::sleep(start.elapsed().clamp(min_interval, POLL_INTERVAL));
             }
             true
         };

@@ -21,6 +21,8 @@ const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_RETRIES: u32 = 3;
 /// Minimum delay between checks, because an image may specify a negligible interval and each check spawns several processes.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
+/// Ratio of the time since the start to the delay between eager checks. They detect readiness at most 25% late.
+const EAGER_DELAY_DIVISOR: u32 = 4;
 /// Number of check results to retain. This limit and the output limit below match Docker.
 const MAX_LOG_ENTRIES: usize = 5;
 const MAX_OUTPUT_LEN: usize = 4096;
@@ -41,6 +43,9 @@ impl Engine {
             let mut phase = entry.phase.subscribe();
             let checks = async {
                 let mut tracker = HealthTracker::new(&check);
+                if entry.record().spec.eager_health_checks {
+                    tracker.start_eagerly();
+                }
                 loop {
                     tokio::time::sleep(tracker.next_delay()).await;
                     // The task must not keep the engine alive.
@@ -198,6 +203,8 @@ struct HealthTracker {
     interval: Duration,
     start_interval: Duration,
     start_period_end: Instant,
+    /// Start of the eager checks, if they are enabled.
+    eager_since: Option<Instant>,
     retries: u32,
     consecutive_failures: u32,
     has_passed: bool,
@@ -210,10 +217,19 @@ impl HealthTracker {
             interval: or_default(check.interval, DEFAULT_INTERVAL),
             start_interval: or_default(check.start_interval, DEFAULT_START_INTERVAL),
             start_period_end: Instant::now() + period,
+            eager_since: None,
             retries: check.retries.filter(|n| *n > 0).unwrap_or(DEFAULT_RETRIES),
             consecutive_failures: 0,
             has_passed: false,
         }
+    }
+
+    /// Checks frequently during the start period, which then lasts at least until the first regular check is due.
+    fn start_eagerly(&mut self) {
+        let now = Instant::now();
+        self.eager_since = Some(now);
+        let first_check = now.checked_add(self.interval).unwrap_or(now);
+        self.start_period_end = self.start_period_end.max(first_check);
     }
 
     fn in_start_period(&self) -> bool {
@@ -222,7 +238,11 @@ impl HealthTracker {
 
     /// Returns the delay until the next check.
     fn next_delay(&self) -> Duration {
-        let interval = if self.in_start_period() { self.start_interval } else { self.interval };
+        let interval = match self.eager_since {
+            _ if !self.in_start_period() => self.interval,
+            Some(start) => self.start_interval.min(start.elapsed() / EAGER_DELAY_DIVISOR),
+            None => self.start_interval,
+        };
         interval.min(self.interval).max(MIN_INTERVAL)
     }
 
@@ -268,6 +288,19 @@ mod tests {
         assert_eq!(tracker.record_result(false), Some(HealthState::Unhealthy));
         assert_eq!(tracker.record_result(true), Some(HealthState::Healthy));
         assert_eq!(tracker.record_result(false), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn eager_checks_back_off_and_do_not_count_as_failures() {
+        let check = Healthcheck { retries: Some(1), ..Healthcheck::default() };
+        let mut tracker = HealthTracker::new(&check);
+        tracker.start_eagerly();
+        assert_eq!((tracker.next_delay(), tracker.record_result(false)), (MIN_INTERVAL, None));
+        tokio::time::advance(Duration::from_secs(4)).await;
+        assert_eq!(tracker.next_delay(), Duration::from_secs(1));
+        tokio::time::advance(DEFAULT_INTERVAL).await;
+        assert_eq!(tracker.next_delay(), DEFAULT_INTERVAL);
+        assert_eq!(tracker.record_result(false), Some(HealthState::Unhealthy));
     }
 
     #[test]

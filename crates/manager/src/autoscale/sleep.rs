@@ -3,7 +3,7 @@
 //! A service is idle only for as long as every proxy has reported no traffic for it while it was able to respond. Time in
 //! which the leader lacks reports does not count, so neither an election nor a silent node scales a service to zero.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use swarm_api::time::from_nanos;
@@ -136,8 +136,7 @@ fn is_idle(
 fn sleep_event(view: &View, service: &Service, now: i64) -> ScaleEvent {
     let mut tasks: Vec<&Task> = running_tasks(view, service).collect();
     tasks.sort_by_key(|task| task.slot);
-    let mut seen = BTreeSet::new();
-    let nodes = tasks.iter().map(|task| task.node_id.clone()).filter(|id| seen.insert(id.clone()));
+    let nodes = tasks.iter().map(|task| task.node_id.clone());
     let idle = service.autoscale().map(|rule| rule.idle_period()).unwrap_or_default();
     ScaleEvent {
         timestamp: Some(from_nanos(now)),

@@ -396,7 +396,7 @@ fn roll_back(
     service.spec_version = service.version();
     // Dependencies were met when this spec ran before.
     service.dependencies_met_version = Some(service.spec_version);
-    revision::replace_spec(&mut service, target, from_nanos(now));
+    revision::roll_back_spec(&mut service, target, from_nanos(now));
     if service.is_job() {
         if service.schedule().is_none() {
             job::start_run(&mut service, now, "");

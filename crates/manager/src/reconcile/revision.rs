@@ -18,6 +18,12 @@ pub(crate) fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timest
     service.previous_spec = Some(old);
 }
 
+/// Like [`replace_spec`], for an earlier spec. An autoscaled service keeps its replica count, which matches the current load.
+pub(crate) fn roll_back_spec(service: &mut Service, mut spec: ServiceSpec, now: Timestamp) {
+    spec.keep_autoscaled_replicas(service);
+    replace_spec(service, spec, now);
+}
+
 /// Returns the revision number of the current spec.
 pub(crate) fn current_number(service: &Service) -> u64 {
     service.history.last().map_or(1, |revision| revision.number + 1)
@@ -79,6 +85,15 @@ mod tests {
         assert_eq!(current_number(&service), 3);
         assert_eq!(restore_spec(&service, 1), Ok(spec_with(0, 5)));
         assert_eq!(service.previous_spec, Some(spec_with(2, 1)));
+    }
+
+    #[test]
+    fn rollback_does_not_put_a_woken_service_to_sleep() {
+        let autoscale = Some(swarm_api::Autoscale { max: 5, ..Default::default() });
+        let spec = |image, replicas| ServiceSpec { autoscale, ..spec_with(image, replicas) };
+        let mut service = service_after([spec(2, 3)].into_iter());
+        roll_back_spec(&mut service, spec(1, 0), Timestamp::default());
+        assert_eq!(service.spec, Some(spec(1, 3)));
     }
 
     #[test]

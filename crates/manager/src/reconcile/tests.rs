@@ -32,6 +32,7 @@ mod replicated;
 mod restarts;
 mod runner;
 mod singletons;
+mod sleeping;
 mod static_addresses;
 mod update_availability;
 mod updates;

@@ -49,6 +49,9 @@ fn row(service: &Service, state: &State) -> Row {
 
 fn replicas_cell(service: &Service, status: &ServiceStatus) -> Cell {
     let counts = status.counts.unwrap_or_default();
+    if service.is_sleeping() {
+        return Cell::new("sleeping");
+    }
     let highlight = match counts.running.cmp(&counts.desired) {
         _ if service.is_job() => Highlight::Plain,
         Ordering::Less if counts.running == 0 => Highlight::Error,

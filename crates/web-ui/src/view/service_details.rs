@@ -68,6 +68,9 @@ fn render_properties(service: &Service) -> Markup {
                     }
                 }
             }
+            @if let Some(rule) = service.autoscale() {
+                div { dt { "Autoscale" } dd { (rule.to_string()) } }
+            }
             (auto_update_property(service))
             div { dt { "Created" } dd { (time_element(created.as_ref())) " ago" } }
         }

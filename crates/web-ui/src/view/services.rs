@@ -140,7 +140,8 @@ pub fn status_badges(status: &ServiceSummary<'_>) -> Markup {
     let is_scaled_to_zero = status.service.mode() == Mode::Replicated(Default::default());
     html! {
         @if let Some(update) = status.update_summary() { " " span.warning { (update) } }
-        @if is_scaled_to_zero { " " span.muted { "scaled to 0" } }
+        @if status.service.is_sleeping() { " " span.muted { "sleeping until the next request" } }
+        @else if is_scaled_to_zero { " " span.muted { "scaled to 0" } }
         @for error in status.errors {
             " " span.reason { (error.message) }
             @if let Some(at) = error.retry_at {

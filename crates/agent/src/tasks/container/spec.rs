@@ -85,6 +85,7 @@ pub fn container_spec(
         post_start: spec.post_start.iter().map(to_engine_hook).collect(),
         pre_stop: spec.pre_stop.iter().map(to_engine_hook).collect(),
         healthcheck: spec.healthcheck.as_ref().map(to_engine_healthcheck),
+        eager_health_checks: task.wakeable,
         oom_score_adj: i32::try_from(spec.oom_score_adj).ok().filter(|adj| *adj != 0),
         no_new_privileges: privileges.no_new_privileges,
         seccomp: to_engine_seccomp(privileges.seccomp.as_ref()),

@@ -68,12 +68,14 @@ impl ContainerController {
         }
     }
 
-    /// Returns the ports that the task should listen on: the published ports or, if there are none, the image's exposed ports.
+    /// Returns the ports that the task should listen on: the published and routed ports or, if there are none, the image's
+    /// exposed ports.
     async fn expected_ports(&self) -> ExpectedPorts {
         let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
         let tcp = ports.iter().filter(|p| p.protocol() == Protocol::Tcp && p.target != 0);
-        let published: BTreeSet<u16> = tcp.filter_map(|p| u16::try_from(p.target).ok()).collect();
-        if !ports.is_empty() {
+        let targets = tcp.map(|p| p.target).chain(self.task.route_ports.iter().copied());
+        let published: BTreeSet<u16> = targets.filter_map(|p| u16::try_from(p).ok()).collect();
+        if !ports.is_empty() || !published.is_empty() {
             return ExpectedPorts::Published(published);
         }
         let image = self.container_spec().map(|c| c.image.clone()).unwrap_or_default();

@@ -101,6 +101,9 @@ pub fn format_replicas(service: &Service, counts: Option<&ServiceCounts>) -> Str
     if max_per_node > 0 {
         text += &format!(" (max {max_per_node} per node)");
     }
+    if service.is_sleeping() {
+        text += " (sleeping)";
+    }
     if service.is_job() {
         text += &format!(" ({}/{} completed)", counts.completed, counts.total_completions);
     }

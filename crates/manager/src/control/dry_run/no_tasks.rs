@@ -15,7 +15,9 @@ pub fn reason(view: &View, service: &Service, now: i64) -> String {
     }
     let no_eligible_node =
         || !reconcile::explain(view, service, None, now).iter().any(|fit| fit.rank > 0);
-    if service.replicas() == Some(0) {
+    if service.is_sleeping() {
+        "the service is sleeping until its route receives a request".into()
+    } else if service.replicas() == Some(0) {
         "the service is scaled to 0 replicas".into()
     } else if service.is_global() && no_eligible_node() {
         "no available node satisfies the placement constraints".into()

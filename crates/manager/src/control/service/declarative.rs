@@ -1,7 +1,6 @@
 //! Creates or updates services by name, for stack deployments and rollbacks.
 
 use swarm_api::object::Stored;
-use swarm_api::service_spec::Mode;
 use swarm_api::*;
 use swarm_raft_store::Transaction;
 
@@ -83,10 +82,6 @@ fn with_runtime_state(mut spec: ServiceSpec, stored: &Service) -> ServiceSpec {
     if let (Some(task), Some(stored)) = (&mut spec.task, stored.task_spec()) {
         task.force_update = stored.force_update;
     }
-    if let (Some(rule), Some(Mode::Replicated(mode)), Some(replicas)) =
-        (&spec.autoscale, &mut spec.mode, stored.replicas())
-    {
-        mode.replicas = replicas.min(rule.max).max(rule.min);
-    }
+    spec.keep_autoscaled_replicas(stored);
     spec
 }

@@ -69,6 +69,10 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
     if dependency.ordering_only && !is_expected_to_start(service) {
         return None;
     }
+    // A sleeping service is available: it starts when its route receives a request.
+    if service.is_sleeping() && dependency.condition() != DependencyCondition::ServiceCompleted {
+        return None;
+    }
     if dependency.restart && has_outdated_tasks(pass, service) {
         return Some(format!("waiting for {name} to be updated"));
     }

@@ -7,7 +7,7 @@ use swarm_api::{Service, Task, TaskState};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::new_task::{create_task, with_must_wait};
 use crate::reconcile::slot::restart_policy::is_occupied;
-use crate::reconcile::slot::{Slot, replicas, tasks_by_slot};
+use crate::reconcile::slot::{Slot, may_overlap, replicas, tasks_by_slot};
 use crate::reconcile::volume::adopt::keep_order;
 
 /// Creates tasks for missing slots and removes the tasks of surplus slots.
@@ -35,8 +35,10 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
             )
         })
         .collect();
+    // Requests are waiting for a woken service, whose previous task may take its whole grace period to stop.
+    let starts_at_once = service.is_wakeable() && may_overlap(service);
     for (slot, delayed) in missing {
-        create_task(pass, service, &slot, delayed);
+        create_task(pass, service, &slot, delayed && !starts_at_once);
     }
 }
 

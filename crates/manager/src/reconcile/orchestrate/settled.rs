@@ -83,6 +83,8 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         mount_image_access,
         volumes,
         depends_on,
+        route_ports,
+        wakeable,
         canary,
     } = new;
     *id == old.id
@@ -99,6 +101,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *dns_scoped == old.dns_scoped
         && *volumes == old.volumes
         && *depends_on == old.depends_on
+        && (route_ports, *wakeable) == (&old.route_ports, old.wakeable)
         && *canary == old.canary
         && *networks == old.networks
         && *endpoint == old.endpoint

@@ -1,9 +1,12 @@
 //! Volume affinity. A task that writes to unmanaged volumes prefers the node of its slot's previous task, because any
 //! other node would provide empty volumes. If that node is ineligible, the `scheduler` selects another.
+//!
+//! The tasks of a service that wakes from zero have no previous task. They prefer the nodes that the autoscaler recorded,
+//! which also have the image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Mount, Task, TaskSpec, mount};
+use swarm_api::{Mount, Task, TaskSpec, TaskState, mount};
 use swarm_scheduler::{
     Candidate, ClusterView, Decision, Outcome, Predecessor, TaskGroup, schedule,
 };
@@ -79,7 +82,9 @@ fn find_affinities<'d>(
     pass: &'d Pass<'_>,
     group: &TaskGroup<'d>,
 ) -> BTreeMap<&'d str, Affinity<'d>> {
-    if !has_writable_volumes(group.spec) {
+    let has_volumes = has_writable_volumes(group.spec);
+    let woken = pass.service(group.service_id).filter(|service| service.is_wakeable());
+    if !has_volumes && woken.is_none() {
         return BTreeMap::new();
     }
     let mut latest_by_slot: BTreeMap<Slot, &Task> = BTreeMap::new();
@@ -92,14 +97,21 @@ fn find_affinities<'d>(
     }
     let affinity = |task: &Candidate<'d>| {
         let new = pass.task(task.task_id).filter(|t| t.node_id.is_empty())?;
-        let old = latest_by_slot
-            .get(&Slot::for_task(new))
-            .filter(|_| new.consecutive_failures < MAX_AFFINITY_FAILURES)?;
+        if new.consecutive_failures >= MAX_AFFINITY_FAILURES {
+            return None;
+        }
+        let predecessor = task.predecessor;
+        let old = latest_by_slot.get(&Slot::for_task(new));
+        let is_first = old.is_none_or(|old| old.desired_state() == TaskState::Remove);
+        let Some(old) = old.filter(|_| has_volumes) else {
+            let node_id = woken.filter(|_| is_first)?.node_before_sleep(new.slot)?;
+            let affinity = Affinity { node_id, frees_resources_soon: false, predecessor };
+            return Some((task.task_id, affinity));
+        };
         let is_stopping = old.occupies_node()
             && !old.should_run()
             && NodeCondition::for_task(pass, old) == NodeCondition::Healthy;
         let frees_resources_soon = is_stopping && stop_deadline(pass, old) > pass.now;
-        let predecessor = task.predecessor;
         Some((task.task_id, Affinity { node_id: &old.node_id, frees_resources_soon, predecessor }))
     };
     group.tasks.iter().filter_map(affinity).collect()

@@ -1,6 +1,6 @@
 //! Task creation: new tasks from the service's template and replacements for existing tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::feature_gate::HIGH_IDS;
 use swarm_api::time::from_nanos;
@@ -50,6 +50,8 @@ pub(crate) fn create_with_state(
     let mount_image_access = restricted.map(|(image, access)| (image.clone(), *access)).collect();
     let id = pass.new_id();
     let dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
+    let routes = swarm_api::route::effective_routes(service).iter();
+    let route_ports: BTreeSet<u32> = routes.map(|route| route.port).collect();
     let timestamp = Some(from_nanos(pass.now));
     let status = TaskStatus { timestamp, message: "created".into(), ..TaskStatus::default() };
     pass.put_task(Task {
@@ -69,6 +71,8 @@ pub(crate) fn create_with_state(
         image_access,
         mount_image_access,
         depends_on: dependencies.map(|dependency| dependency.service.clone()).collect(),
+        route_ports: route_ports.into_iter().collect(),
+        wakeable: service.is_wakeable(),
         ..Task::default()
     });
     Some(id)

@@ -66,7 +66,9 @@ impl VolumeGroup {
         fits: &[NodeFit],
     ) -> Option<String> {
         let others = self.0.iter().flat_map(|volume| sharing_services(pass, volume));
-        let others = others.filter(|other| other.id != service.id && other.replicas() != Some(0));
+        let others = others.filter(|other| {
+            other.id != service.id && (other.replicas() != Some(0) || other.is_sleeping())
+        });
         let specs: Vec<&TaskSpec> = others.filter_map(Service::task_spec).collect();
         let eligible = fits.iter().filter(|fit| fit.rank > 0);
         let nodes = eligible.filter_map(|fit| pass.node(&fit.node_id));

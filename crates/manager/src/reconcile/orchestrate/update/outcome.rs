@@ -91,7 +91,7 @@ impl RollingUpdate<'_> {
             return set_status(pass, service, UpdateState::UpdatePaused, &message);
         }
         if let Some(previous) = service.previous_spec.take_if(|_| rolls_back) {
-            revision::replace_spec(&mut service, previous, from_nanos(pass.now));
+            revision::roll_back_spec(&mut service, previous, from_nanos(pass.now));
             // Do not keep the failed spec as a rollback target.
             service.previous_spec = None;
             service.spec_version = std::mem::take(&mut service.previous_spec_version);
