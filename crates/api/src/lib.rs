@@ -14,6 +14,7 @@ pub mod auto_update;
 pub mod autoscale;
 pub mod backup;
 pub mod canary;
+pub mod certificate;
 pub mod cgroup;
 pub mod constraint;
 pub mod cow_arc;

@@ -10,13 +10,14 @@ const MAX_ENDPOINT_SIZE: usize = 32 << 10;
 
 impl EventType {
     /// The event types that a target can select.
-    pub const SELECTABLE: [Self; 6] = [
+    pub const SELECTABLE: [Self; 7] = [
         Self::DeployFailed,
         Self::Rollback,
         Self::BackupFailed,
         Self::NodeDown,
         Self::JobFailed,
         Self::AutoUpdateFailed,
+        Self::CertificateFailed,
     ];
 
     /// Returns the name used in requests and on the command line.
@@ -29,6 +30,7 @@ impl EventType {
             Self::NodeDown => "node-down",
             Self::JobFailed => "job-failed",
             Self::AutoUpdateFailed => "auto-update-failed",
+            Self::CertificateFailed => "certificate-failed",
         }
     }
 }

@@ -9,8 +9,8 @@ mod stack;
 mod task;
 
 use crate::generated::{
-    Annotations, AuditBatch, Cluster, Config, Kind, Meta, Network, Node, NotificationTarget,
-    Object, Secret, Service, Stack, StackManifest, Task, Volume, object,
+    Annotations, AuditBatch, Certificate, Cluster, Config, Kind, Meta, Network, Node,
+    NotificationTarget, Object, Secret, Service, Stack, StackManifest, Task, Volume, object,
 };
 
 /// Container label that holds the task ID. Matches Docker.
@@ -137,6 +137,7 @@ impl_stored!(
     NotificationTarget,
     |target| target.annotations.as_ref()
 );
+impl_stored!(Certificate, Certificate, "certificate", Certificate, |c| c.annotations.as_ref());
 impl_stored!(Cluster, Cluster, "cluster", Cluster, |c| c.spec.as_ref()?.annotations.as_ref());
 
 #[cfg(test)]

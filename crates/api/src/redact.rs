@@ -2,6 +2,7 @@
 
 use std::fmt::{Debug, Formatter, Result};
 
+use crate::generated::{AcmeOrder, CertificateKeys, IssuedCertificate};
 use crate::generated::{AgeKey, UpdateConfigDataRequest, UpdateSecretDataRequest};
 use crate::generated::{
     BackupCredentials, ClusterKeys, ConfigAssignment, ConfigSpec, EngineChunk,
@@ -10,6 +11,7 @@ use crate::generated::{
     SecretSpec, TunnelSecret, UnlockRequest, VolumeChunk, WebhookEndpoint,
 };
 use crate::generated::{CertificateAssignment, ChallengeAssignment, HttpBasicAuth};
+use crate::generated::{EnableAcmeRequest, SetDnsProviderRequest};
 
 /// Replaces a value that may contain credentials in a response.
 pub const REDACTED: &str = "<redacted>";
@@ -126,6 +128,9 @@ impl_opaque_debug!(
 impl_opaque_debug!(AgeKey, UpdateSecretDataRequest, UpdateConfigDataRequest);
 
 impl_opaque_debug!(HttpBasicAuth, CertificateAssignment, ChallengeAssignment);
+
+impl_opaque_debug!(AcmeOrder, CertificateKeys, IssuedCertificate);
+impl_opaque_debug!(EnableAcmeRequest, SetDnsProviderRequest);
 
 impl Debug for RotateRootCaRequest {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {

@@ -10,6 +10,7 @@ mod connection;
 mod credentials;
 mod digest;
 mod error;
+pub mod http;
 mod identity;
 mod join;
 mod lock;

@@ -111,11 +111,15 @@ impl Root {
     }
 }
 
-/// Encodes a certificate as PEM (RFC 7468), with 64-character lines.
 fn to_pem(certificate: &CertificateDer<'_>) -> String {
-    let text = base64::engine::general_purpose::STANDARD.encode(certificate);
+    encode_pem("CERTIFICATE", certificate)
+}
+
+/// Encodes `der` as PEM (RFC 7468), with 64-character lines.
+pub(crate) fn encode_pem(label: &str, der: &[u8]) -> String {
+    let text = base64::engine::general_purpose::STANDARD.encode(der);
     let lines: Vec<_> = text.as_bytes().chunks(64).map(String::from_utf8_lossy).collect();
-    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
 }
 
 impl std::fmt::Debug for Root {

@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 use crate::clock::Clock;
 use crate::raft::managers::Managers;
 
+mod acme;
 mod age_key;
 mod api_client;
 pub(crate) mod attachments;
@@ -18,10 +19,12 @@ pub(crate) mod audit;
 mod audit_resource;
 mod backup_target;
 mod canary;
+pub(crate) mod certificate;
 mod cluster;
 mod config;
 mod context;
 pub(crate) mod diagnose;
+mod dns_provider;
 mod dry_run;
 mod filter;
 pub(crate) mod image_authorization;
@@ -141,6 +144,15 @@ control! {
         -> RemoveNotificationTargetResponse = notification::remove;
     test_notification_target(TestNotificationTargetRequest) -> TestNotificationTargetResponse =
         notification::test;
+
+    list_certificates(ListCertificatesRequest) -> ListCertificatesResponse = certificate::list;
+    renew_route_certificate(RenewRouteCertificateRequest) -> RenewRouteCertificateResponse =
+        certificate::renew;
+    enable_acme(EnableAcmeRequest) -> EnableAcmeResponse = acme::enable;
+    disable_acme(DisableAcmeRequest) -> DisableAcmeResponse = acme::disable;
+    set_dns_provider(SetDnsProviderRequest) -> SetDnsProviderResponse = dns_provider::set;
+    remove_dns_provider(RemoveDnsProviderRequest) -> RemoveDnsProviderResponse =
+        dns_provider::remove;
 
     list_nodes(ListNodesRequest) -> ListNodesResponse = node::list;
     get_node(GetNodeRequest) -> GetNodeResponse = node::get;

@@ -57,6 +57,13 @@ audited_resources! { view;
     CreateNotificationTargetRequest(request) => format!("notification target {}", request.name);
     RemoveNotificationTargetRequest(request) => format!("notification target {}", request.target);
     TestNotificationTargetRequest(request) => format!("notification target {}", request.target);
+    RenewRouteCertificateRequest(request) =>
+        describe_existing::<Certificate>(view, &request.certificate);
+    EnableAcmeRequest(_request) => "ACME account".into();
+    DisableAcmeRequest(_request) => "ACME account".into();
+    SetDnsProviderRequest(request) =>
+        format!("DNS provider {}", request.provider.as_ref().map_or("", |p| &p.domain));
+    RemoveDnsProviderRequest(request) => format!("DNS provider {}", request.domain);
     UpdateNodeRequest(request) => describe_node(view, &request.node_id);
     RemoveNodeRequest(request) => describe_node(view, &request.node);
     CreateServiceRequest(request) =>

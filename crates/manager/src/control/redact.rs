@@ -59,6 +59,19 @@ pub fn notification_target(target: &NotificationTarget) -> NotificationTarget {
     NotificationTarget { endpoint: None, known_incidents: Vec::new(), ..target.clone() }
 }
 
+/// Removes the private keys and challenge responses of a certificate.
+pub fn certificate(certificate: &Certificate) -> Certificate {
+    let mut certificate = certificate.clone();
+    if let Some(current) = &mut certificate.current {
+        current.key_pem.clear();
+    }
+    if let Some(order) = &mut certificate.order {
+        order.key_pem.clear();
+        order.response = None;
+    }
+    certificate
+}
+
 /// Removes the service's registry credentials.
 pub fn service(service: Service) -> Service {
     Service { registry_auth: None, ..service }
@@ -118,6 +131,9 @@ pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
     }
     if let Some(typed) = NotificationTarget::from_object(object) {
         return notification_target(typed).into_object();
+    }
+    if let Some(typed) = Certificate::from_object(object) {
+        return certificate(typed).into_object();
     }
     if let Some(typed) = Cluster::from_object(object) {
         return cluster(typed.clone(), client).into_object();

@@ -52,6 +52,7 @@ const KINDS: [Kind; KIND_COUNT - 1] = [
     Kind::StackManifest,
     Kind::Volume,
     Kind::NotificationTarget,
+    Kind::Certificate,
 ];
 
 /// Returns the number of items in a snapshot of `state`.

@@ -2,19 +2,19 @@
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    AuditBatch, Cluster, Config, Kind, Meta, Network, Node, NotificationTarget, Object, Secret,
-    Service, Stack, StackManifest, Task, Volume,
+    AuditBatch, Certificate, Cluster, Config, Kind, Meta, Network, Node, NotificationTarget,
+    Object, Secret, Service, Stack, StackManifest, Task, Volume,
 };
 
 /// Number of kinds including `Unknown`, used to size arrays indexed by kind.
-pub(crate) const KIND_COUNT: usize = 13;
+pub(crate) const KIND_COUNT: usize = 14;
 
 // Check tasks first, because they are the most common objects.
 macro_rules! dispatch {
     ($value:expr, $default:expr, $inner:ident => $body:expr) => {
         dispatch!($value, $default, $inner => $body,
             Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch, Stack, StackManifest,
-            Volume, NotificationTarget)
+            Volume, NotificationTarget, Certificate)
     };
     ($value:expr, $default:expr, $inner:ident => $body:expr, $($type:ident),*) => {
         $(if let Some($inner) = $type::from_object($value) { $body } else)* { $default }
@@ -72,7 +72,8 @@ pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
         Stack,
         StackManifest,
         Volume,
-        NotificationTarget
+        NotificationTarget,
+        Certificate
     );
 }
 
@@ -92,5 +93,6 @@ pub(crate) fn kind_name(kind: Kind) -> &'static str {
         Kind::StackManifest => StackManifest::NOUN,
         Kind::Volume => Volume::NOUN,
         Kind::NotificationTarget => NotificationTarget::NOUN,
+        Kind::Certificate => Certificate::NOUN,
     }
 }

@@ -24,6 +24,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-gitops", &["swarm-api", "swarm-client", "swarm-raft-store", "swarm-stack-source"]),
     ("swarm-dns", &["swarm-proxy", "swarm-supervisor"]),
     ("swarm-ca", &["swarm-api", "swarm-disk"]),
+    ("swarm-acme", &["swarm-api"]),
     ("swarm-scheduler", &["swarm-api"]),
     ("swarm-raft-store", &["swarm-api", "swarm-disk"]),
     ("swarm-compose", &["swarm-api", "swarm-reference"]),
@@ -106,6 +107,7 @@ const CTL_DEPS: &[&str] = &[
 ];
 
 const MANAGER_DEPS: &[&str] = &[
+    "swarm-acme",
     "swarm-api",
     "swarm-reference",
     "swarm-budget",

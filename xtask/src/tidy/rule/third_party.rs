@@ -20,9 +20,17 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("libcgroups", &["swarm-engine"]),
     (
         "reqwest",
-        &["swarm-image", "swarm-builder", "swarm-engine", "swarm-log-forwarder", "swarm-node"],
+        &[
+            "swarm-acme",
+            "swarm-image",
+            "swarm-builder",
+            "swarm-engine",
+            "swarm-log-forwarder",
+            "swarm-node",
+        ],
     ),
-    ("hickory-*", &["swarm-dns", "swarm-fuzz"]),
+    ("instant-acme", &["swarm-acme"]),
+    ("hickory-*", &["swarm-acme", "swarm-dns", "swarm-fuzz"]),
     ("rcgen", &["swarm-ca", "swarm-http-proxy", "swarm-log-forwarder", "swarm-tests"]),
     ("ratatui", &["swarm-tui"]),
     ("clap", &["swarm-ctl", "swarm-node"]),
@@ -36,6 +44,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
 
 const ASYNC_PACKAGES: &[&str] = &[
     "demo-web",
+    "swarm-acme",
     "swarm-agent",
     "swarm-api",
     "swarm-budget",

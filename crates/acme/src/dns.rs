@@ -1,0 +1,14 @@
+//! TXT records of DNS-01 challenges. Creating an existing record and deleting a missing one both succeed, and other records
+//! with the same name are preserved.
+
+mod cloudflare;
+mod exchange;
+mod propagation;
+mod record;
+mod rfc2136;
+mod tsig;
+
+pub use cloudflare::Cloudflare;
+pub use propagation::wait_for_record;
+pub use record::Action;
+pub use rfc2136::Rfc2136;

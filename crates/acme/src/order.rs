@@ -1,0 +1,137 @@
+//! An order for one host. The next step is derived from the state on the server alone.
+
+use std::time::Duration;
+
+use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, OrderStatus};
+use swarm_api::{AcmeChallenge, CertificateProblem};
+
+use crate::AcmeError;
+use crate::transport::Transport;
+
+/// Snapshot of an order.
+pub struct Order {
+    inner: instant_acme::Order,
+    transport: Transport,
+}
+
+/// What an order requires next.
+pub enum Progress {
+    /// The response to the challenge must be published, followed by [`Order::validate`].
+    Challenge(Challenge),
+    /// The server is working. Contains the polling delay that it requested.
+    Processing(Option<Duration>),
+    /// The host is authorized, and the order requires [`Order::finalize`].
+    Ready,
+    /// Contains the certificate chain as PEM.
+    Issued(String),
+}
+
+/// The values from which the response to a challenge is built.
+pub struct Challenge {
+    /// Last path segment of the HTTP-01 request.
+    pub token: String,
+    /// Body of the HTTP-01 response.
+    pub key_authorization: String,
+    /// SHA-256 digest for the TLS-ALPN-01 certificate.
+    pub digest: Vec<u8>,
+    /// Value of the DNS-01 record.
+    pub dns_value: String,
+}
+
+impl Order {
+    pub(crate) fn new(inner: instant_acme::Order, transport: Transport) -> Self {
+        Self { inner, transport }
+    }
+
+    /// Returns the URL by which the order can be resumed.
+    pub fn url(&self) -> &str {
+        self.inner.url()
+    }
+
+    /// Returns the next step if the host is authorized with a challenge of this `kind`.
+    pub async fn progress(&mut self, kind: AcmeChallenge) -> Result<Progress, AcmeError> {
+        let status = self.inner.state().status;
+        match status {
+            OrderStatus::Pending => self.pending_challenge(kind).await,
+            OrderStatus::Ready => Ok(Progress::Ready),
+            OrderStatus::Processing => Ok(Progress::Processing(self.transport.retry_after())),
+            OrderStatus::Valid => {
+                let chain = self.inner.certificate().await;
+                let chain = chain.map_err(|error| self.transport.error(error))?;
+                Ok(chain.map_or(Progress::Processing(None), Progress::Issued))
+            }
+            OrderStatus::Invalid => Err(self.failure().await),
+        }
+    }
+
+    async fn pending_challenge(&mut self, kind: AcmeChallenge) -> Result<Progress, AcmeError> {
+        let transport = self.transport.clone();
+        let mut authorizations = self.inner.authorizations();
+        let authorization = authorizations.next().await.ok_or_else(no_authorization)?;
+        let mut authorization = authorization.map_err(|error| transport.error(error))?;
+        let is_started = authorization.status != AuthorizationStatus::Pending
+            || authorization.challenges.iter().any(|c| c.status != ChallengeStatus::Pending);
+        if is_started {
+            return Ok(Progress::Processing(transport.retry_after()));
+        }
+        let challenge = authorization.challenge(challenge_type(kind));
+        let challenge = challenge.ok_or_else(|| not_offered(kind))?;
+        let response = challenge.key_authorization();
+        let digest = response.digest().as_ref().to_vec();
+        Ok(Progress::Challenge(Challenge {
+            token: challenge.token.clone(),
+            key_authorization: response.as_str().to_owned(),
+            digest,
+            dns_value: response.dns_value(),
+        }))
+    }
+
+    /// Asks the server to validate the challenge, whose response must be published.
+    pub async fn validate(&mut self, kind: AcmeChallenge) -> Result<(), AcmeError> {
+        let transport = self.transport.clone();
+        let mut authorizations = self.inner.authorizations();
+        let authorization = authorizations.next().await.ok_or_else(no_authorization)?;
+        let mut authorization = authorization.map_err(|error| transport.error(error))?;
+        let challenge = authorization.challenge(challenge_type(kind));
+        let mut challenge = challenge.ok_or_else(|| not_offered(kind))?;
+        challenge.set_ready().await.map_err(|error| transport.error(error))
+    }
+
+    /// Requests the certificate for a signing request in DER format.
+    pub async fn finalize(&mut self, csr: &[u8]) -> Result<(), AcmeError> {
+        let result = self.inner.finalize_csr(csr).await;
+        result.map_err(|error| self.transport.error(error))
+    }
+
+    /// Returns the cause of an invalid order. The error of a challenge is more specific than that of the order.
+    async fn failure(&mut self) -> AcmeError {
+        let order_error = self.inner.state().error.as_ref().map(AcmeError::from_challenge);
+        let mut authorizations = self.inner.authorizations();
+        let challenge_error = match authorizations.next().await {
+            Some(Ok(authorization)) => {
+                let mut errors = authorization.challenges.iter().flat_map(|c| &c.error);
+                errors.next().map(AcmeError::from_challenge)
+            }
+            _ => None,
+        };
+        let expired = || AcmeError::server("the order has expired").ending_order();
+        challenge_error.or(order_error).unwrap_or_else(expired)
+    }
+}
+
+fn challenge_type(kind: AcmeChallenge) -> ChallengeType {
+    match kind {
+        AcmeChallenge::Http => ChallengeType::Http01,
+        AcmeChallenge::TlsAlpn => ChallengeType::TlsAlpn01,
+        AcmeChallenge::Dns => ChallengeType::Dns01,
+    }
+}
+
+fn no_authorization() -> AcmeError {
+    AcmeError::server("the pending order has no authorization").ending_order()
+}
+
+fn not_offered(kind: AcmeChallenge) -> AcmeError {
+    let message = format!("the ACME server does not offer {} for this host", kind.label());
+    AcmeError::new(CertificateProblem::Rejected, message)
+}

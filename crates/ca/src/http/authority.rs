@@ -1,0 +1,66 @@
+//! The cluster's CA for routes. Users choose the hosts, so it shares neither its key nor its name with the root CA: no node,
+//! manager or API client trusts its certificates.
+
+use std::time::{Duration, SystemTime};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+use swarm_api::{CertificateIssuer, IssuedCertificate};
+use time::OffsetDateTime;
+use zeroize::Zeroizing;
+
+use super::chain::parse_certificate;
+use crate::{BACKDATE, CaError};
+
+const CA_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+const LEAF_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
+/// Name in the certificate for the routes without a host.
+const DEFAULT_HOST: &str = "localhost";
+
+/// Certificate and key of the CA, as PEM.
+pub struct HttpAuthority {
+    /// The certificate that clients must trust.
+    pub certificate_pem: String,
+    /// The signing key.
+    pub key_pem: Zeroizing<String>,
+}
+
+impl HttpAuthority {
+    /// Generates the CA of a cluster.
+    pub fn generate(cluster_id: &str, now: SystemTime) -> Result<Self, CaError> {
+        let malformed = |e| CaError::malformed("HTTP CA", e);
+        let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, format!("swarm-http-ca {cluster_id}"));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params.not_before = OffsetDateTime::from(now) - BACKDATE;
+        params.not_after = OffsetDateTime::from(now) + CA_VALIDITY;
+        let certificate_pem = params.self_signed(&*key).map_err(malformed)?.pem();
+        Ok(Self { certificate_pem, key_pem: Zeroizing::new(key.serialize_pem()) })
+    }
+
+    /// Issues a server certificate with a new key for a route host.
+    pub fn issue(&self, host: &str, now: SystemTime) -> Result<IssuedCertificate, CaError> {
+        let malformed = |e| CaError::malformed("route certificate", e);
+        let ca_key = Zeroizing::new(KeyPair::from_pem(&self.key_pem).map_err(malformed)?);
+        let issuer =
+            Issuer::from_ca_cert_pem(&self.certificate_pem, &*ca_key).map_err(malformed)?;
+        let host = if host.is_empty() { DEFAULT_HOST } else { host };
+        let mut params = CertificateParams::new(vec![host.to_owned()]).map_err(malformed)?;
+        params.distinguished_name.push(DnType::CommonName, "swarm-route");
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        params.not_before = OffsetDateTime::from(now) - BACKDATE;
+        params.not_after = OffsetDateTime::from(now) + LEAF_VALIDITY;
+        let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
+        let chain = params.signed_by(&*key, &issuer).map_err(malformed)?.pem();
+        let key_pem = Zeroizing::new(key.serialize_pem());
+        let parsed = parse_certificate(chain.as_bytes(), key_pem.as_bytes())?;
+        Ok(IssuedCertificate { issuer: CertificateIssuer::Cluster.into(), ..parsed })
+    }
+}

@@ -1,0 +1,81 @@
+//! Certificate handlers. The `certificate` module of the leader issues and renews the certificates.
+
+use std::collections::BTreeMap;
+
+use swarm_api::object::Stored;
+use swarm_api::route::effective_routes;
+use swarm_api::time::{nanos, to_nanos};
+use swarm_api::*;
+use swarm_raft_store::View;
+
+use super::context::ControlContext;
+use super::redact;
+use crate::error::ApiError;
+
+pub(super) async fn list(
+    context: &ControlContext,
+    request: ListCertificatesRequest,
+) -> Result<ListCertificatesResponse, ApiError> {
+    let (view, now) = (context.view().await?, context.clock.now_nanos());
+    let mut certificates: Vec<&Certificate> = match request.certificate.as_str() {
+        "" => view.all().collect(),
+        reference => vec![view.resolve(reference)?],
+    };
+    certificates.sort_by(|a, b| a.name().cmp(b.name()));
+    let mut services = services_by_host(&view);
+    let summaries = certificates.into_iter().map(|certificate| CertificateSummary {
+        certificate: Some(redact::certificate(certificate)),
+        status: Some(certificate.status(now)),
+        services: services.remove(certificate.host()).unwrap_or_default(),
+    });
+    Ok(ListCertificatesResponse { certificates: summaries.collect() })
+}
+
+fn services_by_host(view: &View) -> BTreeMap<&str, Vec<String>> {
+    let mut services: Vec<&Service> = view.all().collect();
+    services.sort_by(|a, b| a.name().cmp(b.name()));
+    let mut by_host = BTreeMap::<&str, Vec<String>>::new();
+    for service in services {
+        for route in effective_routes(service).iter().filter(|r| certificate::is_required(r)) {
+            let names = by_host.entry(&route.host).or_default();
+            if names.last().is_none_or(|last| last != service.name()) {
+                names.push(service.name().to_owned());
+            }
+        }
+    }
+    by_host
+}
+
+pub(super) async fn renew(
+    context: &ControlContext,
+    request: RenewRouteCertificateRequest,
+) -> Result<RenewRouteCertificateResponse, ApiError> {
+    let renewed = context.update_object::<Certificate>(&request.certificate, |tx| {
+        let mut certificate = tx.view().resolve::<Certificate>(&request.certificate)?.clone();
+        check_renewable(&certificate, context.clock.now_nanos())?;
+        certificate.renewal_requested = true;
+        certificate.failure = None;
+        let id = certificate.id.clone();
+        tx.update(certificate)?;
+        Ok(id)
+    });
+    Ok(RenewRouteCertificateResponse { certificate: Some(redact::certificate(&renewed.await?)) })
+}
+
+fn check_renewable(certificate: &Certificate, now: i64) -> Result<(), ApiError> {
+    let failure = certificate.failure.as_ref();
+    let rate_limit = failure.filter(|f| f.problem() == CertificateProblem::RateLimited);
+    let retry_at = rate_limit.and_then(|failure| failure.retry_at.as_ref()).map_or(0, to_nanos);
+    let reason = if certificate.unused_since.is_some() {
+        "no route uses it".to_owned()
+    } else if certificate.issuer() == CertificateIssuer::Secret {
+        "it comes from a secret; replace it with `swarmctl secret update`".to_owned()
+    } else if retry_at > now {
+        let second = std::time::Duration::from_secs(1);
+        let wait = second * u32::try_from((retry_at - now) / nanos(second) + 1).unwrap_or(u32::MAX);
+        format!("the rate limit of the ACME server applies for another {}", duration::format(wait))
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::Conflict(format!("cannot renew certificate {}: {reason}", certificate.name())))
+}
