@@ -3,6 +3,7 @@
 //!
 //! - [`proxy`]: the entry point, which applies a [`Config`] and serves listeners.
 //! - [`middleware`], [`access_log`]: the processing of a request between its route and its task.
+//! - [`upstream`]: load balancing, retries and the connections to tasks.
 //! - [`worker`]: the threads that serve connections.
 //! - [`body`], [`client`], [`response`]: types that all stages of a request use.
 #![forbid(unsafe_code)]
@@ -15,6 +16,7 @@ pub mod metrics;
 pub mod middleware;
 pub mod proxy;
 pub mod response;
+pub mod upstream;
 pub mod worker;
 
 pub use body::{Body, BodyError};

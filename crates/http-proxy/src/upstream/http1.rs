@@ -1,0 +1,95 @@
+//! HTTP/1.1 connection to a task.
+//!
+//! The request that uses a connection also polls it, which saves two task switches per request.
+
+use std::io;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use hyper::client::conn::http1::{Builder, Connection, Parts, SendRequest};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+
+use super::timeouts::Timer;
+use super::upload::Reader;
+use super::waker::ConnectionWaker;
+
+/// Limit for the response headers, and for the buffered data in each direction.
+const MAX_BUFFER_BYTES: usize = 128 * 1024;
+/// Number of times that a connection is polled before other tasks may run.
+const MAX_POLLS: usize = 8;
+
+/// An HTTP/1.1 connection.
+pub struct Http1 {
+    /// Submits a request, which is written when the connection is polled.
+    pub sender: SendRequest<Reader>,
+    /// Timer for the requests on this connection.
+    pub timer: Timer,
+    /// `None` once the connection no longer speaks HTTP.
+    connection: Option<Box<Connection<TokioIo<TcpStream>, Reader>>>,
+    remains: Option<Box<Parts<TokioIo<TcpStream>>>>,
+    waker: ConnectionWaker,
+}
+
+impl Http1 {
+    /// Takes over a new TCP connection.
+    pub async fn new(stream: TcpStream) -> io::Result<Self> {
+        let handshake =
+            Builder::new().max_buf_size(MAX_BUFFER_BYTES).handshake(TokioIo::new(stream));
+        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+        Ok(Self {
+            sender,
+            timer: Timer::default(),
+            connection: Some(Box::new(connection)),
+            remains: None,
+            waker: ConnectionWaker::woken(),
+        })
+    }
+
+    /// Polls the connection until `output`, which waits for a part of the response, is ready.
+    pub fn poll_with<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut output: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        self.waker.detach();
+        for _ in 0..MAX_POLLS {
+            if let Poll::Ready(value) = output(&mut self.waker.context()) {
+                return Poll::Ready(value);
+            }
+            if !self.waker.take_or_attach(Some(cx.waker())) {
+                return Poll::Pending;
+            }
+            self.drive();
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Processes the events since the last poll, and returns whether the connection can send another request.
+    pub fn is_reusable(&mut self) -> bool {
+        if self.waker.take_or_attach(None) {
+            self.drive();
+        }
+        self.sender.is_ready()
+    }
+
+    /// After a response with status 101, returns `Ready` with the socket and the data that followed the response.
+    pub fn poll_upgrade(&mut self, cx: &mut Context<'_>) -> Poll<Option<(TcpStream, Bytes)>> {
+        if self.connection.is_some() {
+            let _: Poll<()> = self.poll_with(cx, |_| Poll::Pending);
+        }
+        if self.connection.is_some() {
+            return Poll::Pending;
+        }
+        Poll::Ready(self.remains.take().map(|parts| (parts.io.into_inner(), parts.read_buf)))
+    }
+
+    fn drive(&mut self) {
+        let Some(connection) = &mut self.connection else { return };
+        // Errors reach the request through its channels, which are closed when the connection is taken apart.
+        if connection.poll_without_shutdown(&mut self.waker.context()).is_ready() {
+            self.remains = self.connection.take().map(|ended| Box::new(ended.into_parts()));
+        }
+    }
+}

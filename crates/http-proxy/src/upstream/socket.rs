@@ -1,0 +1,50 @@
+//! TCP connections to tasks.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::net::sockopt;
+use tokio::net::TcpStream;
+
+/// Time without traffic before the first keepalive probe.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+const KEEPALIVE_PROBES: u32 = 5;
+/// Time for which data may remain unacknowledged. Equal to the time that the keepalive probes take.
+const USER_TIMEOUT_MILLIS: u32 = 10_000;
+
+/// How a connection detects that the node of its task has failed. All connections send keepalive probes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    /// The connection also fails if data is not acknowledged. Without this, the kernel retransmits for 15 minutes.
+    Strict,
+    /// For transfers that the task may pause by not reading, which `TCP_USER_TIMEOUT` would abort.
+    AllowBackpressure,
+}
+
+/// Opens a connection.
+pub async fn connect(
+    address: SocketAddr,
+    liveness: Liveness,
+    timeout: Duration,
+) -> io::Result<TcpStream> {
+    let stream = tokio::time::timeout(timeout, TcpStream::connect(address)).await??;
+    stream.set_nodelay(true)?;
+    sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(&stream, KEEPALIVE_PROBES)?;
+    sockopt::set_socket_keepalive(&stream, true)?;
+    if liveness == Liveness::Strict {
+        sockopt::set_tcp_user_timeout(&stream, USER_TIMEOUT_MILLIS)?;
+    }
+    Ok(stream)
+}
+
+/// Returns whether a connection failed because the proxy has run out of a resource.
+pub fn is_local_error(error: &io::Error) -> bool {
+    const LOCAL: [Errno; 5] =
+        [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::ADDRNOTAVAIL];
+    Errno::from_io_error(error).is_some_and(|errno| LOCAL.contains(&errno))
+}
