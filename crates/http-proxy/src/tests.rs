@@ -1,0 +1,8 @@
+//! Tests of the whole proxy, with real clients and backends on loopback.
+
+mod exhaustion;
+mod forwarding;
+pub(crate) mod harness;
+mod lifecycle;
+mod smuggling;
+mod tls;
