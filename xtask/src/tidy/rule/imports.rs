@@ -134,7 +134,6 @@ const AGENT_DEPS: &[&str] = &[
 
 /// Crates that parse untrusted input.
 const FUZZ_DEPS: &[&str] = &[
-    "swarm-http-proxy",
     "swarm-sops",
     "swarm-plugin",
     "swarm-api",

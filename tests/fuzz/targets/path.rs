@@ -1,0 +1,25 @@
+//! Fuzzes the path normalization of the HTTP proxy. The result is stable, and no interpretation of it has a dot segment.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+/// Includes only this module, because the full crate has many dependencies.
+#[path = "../../../crates/http-proxy/src/request"]
+mod request {
+    pub mod path;
+}
+
+use request::path::{comparable, interpretations, normalize};
+
+fuzz_target!(|text: &str| {
+    let Ok(path) = normalize(text) else { return };
+    assert_eq!(normalize(&path).as_deref(), Ok(&*path));
+    let decoded = path.replace("%2F", "/").replace("%5C", "/");
+    for path in interpretations(&path).into_iter().chain([decoded.replace("%3B", ";")]) {
+        for segment in comparable(&path).split(|byte| *byte == b'/') {
+            let name = segment.split(|byte| *byte == b';').next();
+            assert!(!matches!(name, Some(b"." | b"..")), "{path}");
+            assert!(!segment.contains(&b'\\'), "{path}");
+        }
+    }
+});
