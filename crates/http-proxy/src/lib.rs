@@ -2,6 +2,9 @@
 //! request to a task. It runs as a separate process (`swarmd-proxy`) so that it survives daemon restarts.
 //!
 //! - [`proxy`]: the entry point, which applies a [`Config`] and serves listeners.
+//! - `server`, `limits`: client connections. `handler`: the stages of a request.
+//! - `request`: validation, normalization and forwarding headers.
+//! - `snapshot`, `routing`, `certificates`, `host_map`: the compiled configuration.
 //! - [`middleware`], [`access_log`]: the processing of a request between its route and its task.
 //! - [`upstream`]: load balancing, retries and the connections to tasks.
 //! - [`worker`]: the threads that serve connections.
@@ -10,12 +13,22 @@
 
 pub mod access_log;
 pub mod body;
+mod certificates;
 pub mod client;
 pub mod config;
+mod handler;
+mod host_map;
+mod limits;
 pub mod metrics;
 pub mod middleware;
 pub mod proxy;
+mod request;
 pub mod response;
+mod routing;
+mod server;
+mod snapshot;
+#[cfg(test)]
+mod tests;
 pub mod upstream;
 pub mod worker;
 

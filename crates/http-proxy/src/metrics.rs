@@ -63,7 +63,8 @@ impl RouteCounters {
         let workers = self.0.get()?;
         let (service, host, path) = labels.clone();
         let latency_buckets = vec![0; BUCKET_COUNT];
-        let mut totals = RouteMetrics { service, host, path, latency_buckets, ..Default::default() };
+        let mut totals =
+            RouteMetrics { service, host, path, latency_buckets, ..Default::default() };
         for counters in workers.iter().filter_map(OnceLock::get) {
             let responses = totals.responses.iter_mut().zip(&counters.responses);
             let buckets = totals.latency_buckets.iter_mut().zip(&counters.latency_buckets);

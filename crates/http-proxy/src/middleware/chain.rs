@@ -1,5 +1,6 @@
 //! The steps of one route, and their order.
 
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -95,6 +96,11 @@ impl Chain {
         Self { resources: Arc::clone(resources), steps: None }
     }
 
+    /// Returns whether a TLS passthrough connection from `address` may be forwarded.
+    pub fn admits(&self, address: IpAddr) -> bool {
+        self.steps.as_ref().is_some_and(|steps| steps.allows(address))
+    }
+
     /// Processes a request. `authorize` sends a request to the service of forward authentication, and `forward` sends one
     /// to the service of the route. Both report a failure as a 5xx response.
     ///
@@ -139,6 +145,10 @@ impl Chain {
 }
 
 impl Steps {
+    fn allows(&self, address: IpAddr) -> bool {
+        self.allow.is_empty() || self.allow.iter().any(|network| network.contains(&address))
+    }
+
     /// Runs the steps that precede authentication. Returns the response of the first one that handles the request.
     fn screen(
         &self,
@@ -147,7 +157,7 @@ impl Steps {
         client: ClientInfo,
     ) -> Option<Response<Body>> {
         let address = client.address;
-        if !self.allow.is_empty() && !self.allow.iter().any(|network| network.contains(&address)) {
+        if !self.allows(address) {
             return Some(response::error(StatusCode::FORBIDDEN));
         }
         let limited = self.rate_limit.and_then(|limit| resources.buckets.check(limit, address));

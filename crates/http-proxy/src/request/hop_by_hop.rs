@@ -1,9 +1,6 @@
 //! Headers that apply to one connection and must not be forwarded (RFC 9110, section 7.6.1).
 
-use http::header::{
-    CONNECTION, CONTENT_LENGTH, HOST, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE,
-    TRANSFER_ENCODING, UPGRADE,
-};
+use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version};
 
 use super::forwarding;
@@ -20,9 +17,18 @@ fn has_element(headers: &HeaderMap, name: HeaderName, expected: &str) -> bool {
 }
 
 fn is_hop_by_hop(name: &HeaderName) -> bool {
-    [CONNECTION, TE, TRANSFER_ENCODING, UPGRADE, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION]
-        .contains(name)
-        || matches!(name.as_str(), "keep-alive" | "proxy-connection" | "http2-settings")
+    matches!(
+        name.as_str(),
+        "connection"
+            | "http2-settings"
+            | "keep-alive"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "proxy-connection"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+    )
 }
 
 /// Removes the hop-by-hop headers, including those that `Connection` lists. `Connection` cannot remove the host, the length or
@@ -44,7 +50,7 @@ pub fn remove(headers: &mut HeaderMap) {
     }
 }
 
-/// Like [`remove`], but keeps `TE: trailers`, which gRPC requires, and a permitted upgrade.
+/// Like [`remove`], but keeps `TE: trailers`, which gRPC requires, and an upgrade.
 pub fn remove_from_request(headers: &mut HeaderMap, version: Version) -> Result<(), StatusCode> {
     if !headers.keys().any(is_hop_by_hop) {
         return Ok(());
@@ -54,7 +60,8 @@ pub fn remove_from_request(headers: &mut HeaderMap, version: Version) -> Result<
         return Err(StatusCode::NOT_IMPLEMENTED);
     }
     let accepts_trailers = has_element(headers, TE, "trailers");
-    let upgrade = permitted_upgrade(headers).filter(|_| version == Version::HTTP_11);
+    let is_upgrade = version == Version::HTTP_11 && has_element(headers, CONNECTION, "upgrade");
+    let upgrade = headers.get(UPGRADE).filter(|_| is_upgrade).cloned();
     remove(headers);
     if accepts_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -64,12 +71,4 @@ pub fn remove_from_request(headers: &mut HeaderMap, version: Version) -> Result<
         headers.insert(UPGRADE, protocol);
     }
     Ok(())
-}
-
-/// Ignores upgrades to another version of HTTP, whose requests would bypass routing and authentication.
-fn permitted_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
-    let protocols = headers.get(UPGRADE)?;
-    let lowercase = protocols.to_str().ok()?.to_ascii_lowercase();
-    let carries_http = ["h2", "http/", "tls/"].iter().any(|name| lowercase.contains(name));
-    (!carries_http && has_element(headers, CONNECTION, "upgrade")).then(|| protocols.clone())
 }

@@ -16,6 +16,7 @@ use super::protocol;
 use super::socket::{ClientStream, Socket};
 use super::watchdog::{Verdict, Watchdog};
 use crate::client::ClientInfo;
+use crate::handler::pass_through;
 
 /// Interval of the timeout checks during a shutdown.
 const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -100,7 +101,7 @@ async fn serve(
         }
         Ok(Negotiated::Passthrough(route, stream)) => {
             context.socket.update(|activity| activity.requests += 1);
-            Box::pin(context.server.handler.pass_through(&route, context.peer, stream)).await;
+            Box::pin(pass_through(&route, context.peer, stream)).await;
         }
         Ok(Negotiated::Challenge) => {}
         Err(error) => tracing::debug!(client = %context.peer.address, %error, "handshake failed"),

@@ -51,6 +51,13 @@ impl Upstreams {
     /// Replaces the backends of all services. A removed task receives no new request after this call. Returns the backends
     /// that are invalid.
     pub fn apply(&self, services: &[HttpServiceAssignment]) -> Vec<ConfigError> {
+        let errors = self.update(services);
+        self.retain(services);
+        errors
+    }
+
+    /// The first step of [`Self::apply`]: replaces the backends of `services`.
+    pub fn update(&self, services: &[HttpServiceAssignment]) -> Vec<ConfigError> {
         let mut errors = Vec::new();
         let mut state = self.state.lock();
         for assignment in services {
@@ -58,6 +65,12 @@ impl Upstreams {
             let removed = self.service(&mut state, id).apply(assignment, &mut errors);
             state.removed.extend(removed.into_iter().map(|backend| (id.clone(), backend)));
         }
+        errors
+    }
+
+    /// The second step of [`Self::apply`]: removes the backends of all services except `services`.
+    pub fn retain(&self, services: &[HttpServiceAssignment]) {
+        let mut state = self.state.lock();
         let listed: HashSet<_> = services.iter().map(|s| s.service_id.as_str()).collect();
         let State { services, removed } = &mut *state;
         services.retain(|id, service| {
@@ -71,7 +84,6 @@ impl Upstreams {
         if removed.len() > MAX_REMOVED_BACKENDS {
             removed.retain(|(_, backend)| !backend.is_idle());
         }
-        errors
     }
 
     /// Returns the destination of a route, of which the port, the protocol, the timeouts and the sticky cookie are used.
