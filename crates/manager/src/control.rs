@@ -74,6 +74,12 @@ impl Control {
         self
     }
 
+    /// Sets the source of the measurements of canary releases.
+    pub(crate) fn with_canaries(mut self, canaries: crate::canary::CanaryStatuses) -> Self {
+        self.context.canaries = canaries;
+        self
+    }
+
     /// Enables the methods that call other nodes.
     pub(crate) fn with_credentials(mut self, credentials: swarm_ca::Credentials) -> Self {
         self.context.backup_reader = Some(std::sync::Arc::new(credentials));

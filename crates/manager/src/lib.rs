@@ -12,6 +12,7 @@
 //! - `audit`: the audit log;
 //! - `auto_update` and `notify`: automatic image updates and webhook notifications;
 //! - `autoscale`: scaling by load, and to and from zero;
+//! - `canary`: the comparison of the versions in a canary release;
 //! - `usage`: resource usage reporting;
 //! - [`traffic`]: HTTP traffic of services, for autoscaling and canary releases;
 //! - `volume_schedule`: scheduled backups and verifications of volumes;
@@ -34,6 +35,7 @@ mod autoscale;
 pub mod backup;
 mod backup_target;
 mod budget;
+mod canary;
 mod changes;
 pub mod error;
 mod feature_gate;

@@ -136,6 +136,7 @@ struct ManagerInner {
     not_ready: NotReadyReason,
     fatal_error: watch::Sender<Option<String>>,
     audit_recorder: Recorder,
+    canaries: crate::canary::CanaryStatuses,
     uploader: Option<Arc<SnapshotUploader>>,
     sops: Option<Arc<dyn Sops>>,
     cancel: CancellationToken,
@@ -218,6 +219,7 @@ impl Manager {
             },
             fatal_error,
             audit_recorder: Recorder::new(identity.node_id.clone()),
+            canaries: Default::default(),
             cancel: CancellationToken::new(),
             task_tracker: TaskTracker::new(),
         }));

@@ -3,6 +3,7 @@
 //! The data is held only in the leader's memory, so all counts start at zero in each term. Reports are untrusted: their
 //! size is limited, sums saturate, and only routed services have records.
 
+mod canary_record;
 mod counts;
 mod service_record;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use swarm_api::{HttpTraffic, Node, Service, TrafficRate};
 use swarm_raft_store::View;
 use tokio::time::Instant;
 
+pub use self::canary_record::{StepId, VersionCounts};
 pub use self::counts::TrafficCounts;
 use self::service_record::ServiceRecord;
 
@@ -85,7 +87,7 @@ impl TrafficRecords {
         let mut active: HashMap<String, u64> = HashMap::new();
         for (service, entry) in entries {
             let record = records.services.entry(service.id.clone()).or_default();
-            record.add(service, entry, now);
+            record.add(service, report.node_id, entry, now);
             // The first report of a session covers an unknown period.
             if from.is_some() {
                 record.add_to_rate(entry, now, window);
@@ -101,11 +103,10 @@ impl TrafficRecords {
         records.prune(view, now);
     }
 
-    /// Returns the service's counts in this term by spec version. The counts of the current version, the previous version
-    /// and the versions that have tasks only increase. Version 0 counts the requests that no task received.
-    pub fn counts_by_version(&self, service_id: &str) -> BTreeMap<u64, TrafficCounts> {
+    /// Returns the requests that each node has reported in this term for a step of the service's canary release.
+    pub fn canary_counts(&self, service_id: &str, step: StepId) -> Vec<VersionCounts> {
         let records = self.0.lock();
-        records.services.get(service_id).map(|record| record.versions.clone()).unwrap_or_default()
+        records.services.get(service_id).map(|r| r.canary.counts(step)).unwrap_or_default()
     }
 
     /// Returns the current rates by service ID. Services that have had no traffic in this term are omitted.
@@ -158,18 +159,14 @@ impl TrafficRecords {
 }
 
 impl Records {
-    /// Drops the records of removed nodes, services and versions, at most once per [`PRUNE_INTERVAL`].
+    /// Drops the records of removed nodes and services, at most once per [`PRUNE_INTERVAL`].
     fn prune(&mut self, view: &View, now: Instant) {
         if self.pruned_at.is_some_and(|time| now - time < PRUNE_INTERVAL) {
             return;
         }
         self.pruned_at = Some(now);
         self.nodes.retain(|id, _| view.get::<Node>(id).is_some());
-        self.services.retain(|id, record| {
-            let Some(service) = view.get::<Service>(id) else { return false };
-            record.prune_versions(view, service);
-            true
-        });
+        self.services.retain(|id, _| view.get::<Service>(id).is_some());
     }
 }
 

@@ -62,7 +62,9 @@ fn for_cpu(
 ) -> Option<Recommendation> {
     let usage = running.iter().map(|t| load.cpu_by_task.get(&t.id).map(|cpu| u128::from(*cpu)));
     let usage: u128 = usage.sum::<Option<u128>>()?;
-    let (count, target) = (running.len() as u128, u128::from(target));
+    // Canary tasks take over a part of the load only temporarily.
+    let count = running.iter().filter(|task| !task.canary).count() as u128;
+    let target = u128::from(target);
     let percent = (usage * 100).checked_div(cpu_baseline(service) * count)?;
     let replicas = if is_within_tolerance(percent, target) {
         count

@@ -12,8 +12,8 @@ pub async fn get(
     request: GetCanaryRequest,
 ) -> Result<GetCanaryResponse, ApiError> {
     let view = context.view().await?;
-    view.resolve::<Service>(&request.service)?;
-    Ok(GetCanaryResponse { status: None })
+    let service = view.resolve::<Service>(&request.service)?;
+    Ok(GetCanaryResponse { status: context.canaries.get(&view, service) })
 }
 
 /// Requests the promotion, which the reconciler then performs.

@@ -2,6 +2,7 @@
 
 mod backup_reader;
 mod base_version;
+pub(super) mod canary_routes;
 mod disk_space;
 mod object_size;
 mod sops;
@@ -21,6 +22,7 @@ pub use sops::{AgeKeyPair, EncryptedFile, Sops, SopsError};
 
 use super::operator;
 use crate::audit::CallerName;
+use crate::canary::CanaryStatuses;
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_client;
@@ -33,6 +35,7 @@ pub(crate) struct ControlContext {
     pub(super) store: Store,
     pub(super) managers: Managers,
     pub(super) clock: Clock,
+    pub(super) canaries: CanaryStatuses,
     /// Idempotency key consisting of the RPC name and request ID. Empty if the client sent no ID.
     idempotency_key: String,
     /// Set if this manager is a follower serving the read from its local replica.
@@ -61,6 +64,7 @@ impl ControlContext {
             user,
             backup_reader,
             sops: None,
+            canaries: CanaryStatuses::default(),
         }
     }
 
@@ -98,6 +102,7 @@ impl ControlContext {
             user,
             backup_reader,
             sops: self.sops.clone(),
+            canaries: self.canaries.clone(),
         })
     }
 
@@ -115,6 +120,7 @@ impl ControlContext {
             user: self.user.clone(),
             backup_reader: None,
             sops: self.sops.clone(),
+            canaries: self.canaries.clone(),
         }
     }
 
@@ -150,6 +156,7 @@ impl ControlContext {
     /// Rejects writes that are too large, unauthorized or exceed the available disk space.
     fn check_writes(&self, tx: &Transaction) -> Result<(), ApiError> {
         object_size::check(tx)?;
+        canary_routes::check(tx)?;
         operator::check(self.client.as_ref(), tx)?;
         self.check_growth(tx)
     }

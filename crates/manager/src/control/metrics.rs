@@ -74,6 +74,9 @@ pub struct ServiceMetrics {
     pub usage: Option<UsageSample>,
     /// Whether the last check for a new image failed. `None` without automatic updates.
     pub auto_update_failed: Option<bool>,
+    /// Percentage of requests that the version under test receives. `None` without a canary release in progress.
+    pub canary_percent: Option<u32>,
+    pub is_canary_paused: bool,
 }
 
 /// Metrics for one managed volume.
@@ -147,6 +150,8 @@ impl Metrics {
             name: service.spec_name().to_owned(),
             is_job: service.is_job(),
             counts: task_counts(view, service),
+            canary_percent: swarm_api::canary::traffic_split(service).map(|split| split.percent),
+            is_canary_paused: service.canary.is_some() && service.is_update_paused(),
             usage: usage.get(&service.id).copied(),
             auto_update_failed: service
                 .auto_update()

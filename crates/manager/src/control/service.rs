@@ -18,6 +18,7 @@ use crate::reconcile::{job, revision};
 pub(super) mod addresses;
 pub(crate) mod auto_update;
 pub(super) mod batch;
+pub(super) mod canary;
 pub(super) mod canonical;
 pub(super) mod declarative;
 mod image_access;
@@ -84,6 +85,7 @@ pub async fn batch_update(
         services.iter().flat_map(|service| warnings::for_service(&view, service)).collect();
     warnings
         .extend(services.iter().flat_map(|s| volume_warnings::for_change(context, &previous, s)));
+    warnings.extend(services.iter().filter_map(|service| canary::warning(&previous, service)));
     let services = services.into_iter().map(redact::service).collect();
     Ok(BatchUpdateServicesResponse { services, warnings })
 }
@@ -300,6 +302,7 @@ fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
     let restart = restart.then_some(&feature_gate::DEPENDENCY_RESTART);
     let ordering =
         dependencies.any(|d| d.ordering_only).then_some(&feature_gate::ORDERING_DEPENDENCY);
+    let task_features = task_features.chain(service.canary_config().map(|_| &feature_gate::CANARY));
     let auto_update = service.auto_update().map(|_| &feature_gate::AUTO_UPDATE);
     let has_routes = service.spec.iter().any(|spec| !spec.routes.is_empty());
     let routes = has_routes.then_some(&feature_gate::HTTP_ROUTES);
@@ -346,6 +349,7 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
             service.mode_name()
         )));
     }
+    let stored = (spec.canary.is_some() || service.canary.is_some()).then(|| service.clone());
     let before = service.spec.clone().unwrap_or_default();
     let range = |spec: &ServiceSpec| spec.auto_update.as_ref().map(|policy| policy.semver.clone());
     if range(&spec) != range(&before) {
@@ -357,6 +361,9 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
     }
     revision::replace_spec(&mut service, spec.clone(), from_nanos(now));
     service.update_status = None;
+    if let Some(stored) = &stored {
+        canary::update_state(stored, &mut service);
+    }
     if service.is_job() {
         rerun_job(&mut service, &before, &spec, now);
     }
@@ -396,6 +403,7 @@ fn roll_back(
     service.spec_version = service.version();
     // Dependencies were met when this spec ran before.
     service.dependencies_met_version = Some(service.spec_version);
+    service.canary = None;
     revision::roll_back_spec(&mut service, target, from_nanos(now));
     if service.is_job() {
         if service.schedule().is_none() {

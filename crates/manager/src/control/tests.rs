@@ -9,6 +9,7 @@ use crate::error::ApiError;
 
 mod api_clients;
 mod attachments;
+mod canary;
 mod cluster_registry;
 mod container_attachments;
 mod credentials;

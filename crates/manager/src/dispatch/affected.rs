@@ -99,7 +99,7 @@ impl Affected {
                 self.nodes_with_local_changes.extend(nodes);
             }
         }
-        let state = |t: &Task| (is_ready(view, t), is_starting(view, t));
+        let state = |t: &Task| (is_ready(view, t), is_starting(view, t), t.canary);
         let routing_state = |t: &Task| (is_routable(view, t), state(t), t.networks.clone());
         let before = old.map(routing_state).filter(|(routable, ..)| *routable);
         let after = Some(routing_state(task)).filter(|(routable, ..)| *routable && !removed);

@@ -164,6 +164,7 @@ fn digest(item: &Assignment) -> u64 {
             (task.meta, task.status) = (None, None);
             (task.start_after, task.running_since) = (None, None);
             task.spec_version = 0;
+            task.canary = false;
             hasher.write(&task.encode_to_vec());
         }
         _ => hasher.write(&item.encode_to_vec()),

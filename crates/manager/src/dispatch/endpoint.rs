@@ -238,7 +238,9 @@ fn task_backends<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'
 }
 
 fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend {
-    let (ready, starting) = (is_ready(view, task), is_starting(view, task));
+    // Only the HTTP proxy can limit and measure the requests that a canary task receives.
+    let ready = !task.canary && is_ready(view, task);
+    let starting = !task.canary && is_starting(view, task);
     let names =
         container_dns_names(view, task).into_iter().chain(attachment.aliases.iter().cloned());
     let config = task.spec.as_deref().and_then(|s| s.static_attachment(&attachment.network_id));

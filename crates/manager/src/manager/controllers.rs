@@ -7,6 +7,7 @@ use swarm_raft_store::Store;
 
 use super::Manager;
 use crate::auto_update::{ImageRegistry, ImageUpdater};
+use crate::canary::CanaryAnalyzer;
 use crate::job_runner;
 use crate::leader::state::LeaderState;
 use crate::notify::{self, Delivery, WebhookSender};
@@ -28,15 +29,20 @@ impl Manager {
             recorder: self.0.audit_recorder.clone(),
             node_id: self.0.credentials.identity().node_id.clone(),
         };
+        let canaries = self.0.canaries.clone();
         let mut leader_state = self.0.leader_state.clone();
         let run = async move {
             loop {
                 let state = leader_state.borrow_and_update().clone();
-                if let LeaderState::Local { term_ended, .. } = state {
+                if let LeaderState::Local { term_ended, services } = state {
+                    let (traffic, statuses) = (services.dispatcher.traffic(), canaries.clone());
+                    let analyzer =
+                        CanaryAnalyzer::new(store.clone(), clock.clone(), traffic, statuses);
                     tokio::select! {
                         () = term_ended.cancelled() => {}
                         never = job_runner::run(&store, &updater) => match never {},
                         never = job_runner::run(&store, &delivery) => match never {},
+                        never = analyzer.run() => match never {},
                         never = sync_stacks(store.clone()) => match never {},
                         Err(error) = notify::detect(&store, &clock) => {
                             return Err(error.to_string());

@@ -35,7 +35,12 @@ impl Manager {
         if !is_leader {
             return Vec::new();
         }
-        [health::findings(&view, now), auto_update::findings(&view), notify::findings(&view)]
-            .concat()
+        [
+            health::findings(&view, now),
+            auto_update::findings(&view),
+            crate::canary::findings(&view),
+            notify::findings(&view),
+        ]
+        .concat()
     }
 }

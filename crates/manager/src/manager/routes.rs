@@ -123,7 +123,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
 fn control_server(inner: &ManagerInner) -> ControlServer<Control> {
     let managers = Managers::Replicated(inner.replica.clone());
     let control = Control::new(inner.replica.store(), managers, inner.clock.clone());
-    let control = control.with_sops(inner.sops.clone());
+    let control = control.with_sops(inner.sops.clone()).with_canaries(inner.canaries.clone());
     ControlServer::new(control.with_credentials(inner.credentials.clone()))
         .max_decoding_message_size(MAX_REQUEST_SIZE)
 }

@@ -135,6 +135,8 @@ impl ReadKind {
 
     fn from_path(path: &str) -> Option<Self> {
         match path.strip_prefix("/swarm.v1.")?.split_once('/')? {
+            // Only the leader has the measurements.
+            ("Control", "GetCanary") => None,
             ("Control", "GetNode" | "ListNodes") => Some(Self::Nodes),
             ("Control", method) if method.starts_with("Get") || method.starts_with("List") => {
                 Some(Self::Objects)

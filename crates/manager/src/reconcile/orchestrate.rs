@@ -41,13 +41,15 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupT
     };
     restart::restart_tasks(pass, &service, &mut wakeup);
     depends_on::mark_if_met(pass, &service);
+    let service = update::canary::advance(pass, service);
     if service.is_job() {
         job::reconcile(pass, &service, &mut wakeup);
     } else {
         if service.is_global() {
             global::reconcile(pass, &service);
         } else {
-            replicated::scale(pass, &service);
+            let stable = update::canary::stable_service(&service);
+            replicated::scale(pass, stable.as_ref().unwrap_or(&service));
         }
         update::adopt_matching_tasks(pass, &service);
         update::advance_update(pass, &service, &mut wakeup);

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use futures::FutureExt;
 use swarm_api::time::nanos;
-use swarm_api::{Node, Service, Task, TaskState, TaskStatus, TaskStatusUpdate};
-use swarm_raft_store::{Store, StoreError, Subscription, View};
+use swarm_api::{CanaryVerdict, Node, Service, Task, TaskState, TaskStatus, TaskStatusUpdate};
+use swarm_raft_store::{Store, StoreError, Subscription, Transaction, View};
 use tokio_util::sync::CancellationToken;
 
 use super::runner::{ReconcileError, Runner};
@@ -47,7 +47,9 @@ pub(crate) async fn simulate(
         let now = time.load(Ordering::Relaxed);
         if runner.collect_work(&mut events) {
             runner.run_pass().await?;
-        } else if !agents.report(store, &clock).await.map_err(ReconcileError::Store)? {
+        } else if !agents.report(store, &clock).await.map_err(ReconcileError::Store)?
+            && !store.transact(now, pass_canary_steps).await.map_err(ReconcileError::Store)?
+        {
             let view = store.view();
             // Ignore cron jobs, which never converge.
             let next_wake = |(id, wake_at): (&str, i64)| {
@@ -60,6 +62,25 @@ pub(crate) async fn simulate(
         }
     }
     Ok(false)
+}
+
+/// Passes the canary steps whose tasks are running, because a simulation has no traffic. Returns whether there was one.
+fn pass_canary_steps(tx: &mut Transaction) -> Result<bool, StoreError> {
+    let is_measuring = |service: &&Service| {
+        let Some((state, config)) = service.canary.as_ref().zip(service.canary_config()) else {
+            return false;
+        };
+        state.verdict.is_none()
+            && state.percent >= config.step_percent(state.step)
+            && !service.is_update_paused()
+    };
+    let services: Vec<Service> = tx.view().all::<Service>().filter(is_measuring).cloned().collect();
+    let has_passed = !services.is_empty();
+    for mut service in services {
+        service.canary.iter_mut().for_each(|state| state.set_verdict(CanaryVerdict::Pass));
+        tx.update(service)?;
+    }
+    Ok(has_passed)
 }
 
 fn is_cron_job(view: &View, service_id: &str) -> bool {

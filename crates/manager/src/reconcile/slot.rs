@@ -20,7 +20,7 @@ use bound_copy::awaits_commit;
 use node_condition::NodeCondition;
 
 /// Position for one live task, identified by a number (replicated) or a node (global). Each job run has its own slots.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Slot {
     /// Job iteration, or 0 if the service is not a job.
     pub(crate) job_iteration: u64,
@@ -28,12 +28,14 @@ pub(crate) struct Slot {
     pub(crate) number: u64,
     /// Node ID for a global service, otherwise empty.
     pub(crate) node_id: String,
+    /// Whether this is the additional slot of a canary release; see `Task.canary`.
+    pub(crate) canary: bool,
 }
 
 impl Slot {
     pub(crate) fn for_task(task: &Task) -> Slot {
         let node_id = if task.slot == 0 { task.node_id.clone() } else { String::new() };
-        Slot { job_iteration: task.job_iteration, number: task.slot, node_id }
+        Slot { job_iteration: task.job_iteration, number: task.slot, node_id, canary: task.canary }
     }
 }
 

@@ -19,6 +19,7 @@ use crate::reconcile::job;
 use crate::reconcile::simulate::volume::{is_awaiting_volumes, report_operations};
 
 mod allocation;
+mod canary;
 mod dependencies;
 mod dependents;
 mod global;

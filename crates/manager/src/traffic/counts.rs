@@ -41,10 +41,10 @@ impl TrafficCounts {
         self.combine(other, u64::saturating_add)
     }
 
-    /// Returns the requests that were counted after `earlier`.
+    /// Returns the counts without the requests of `part`.
     #[must_use]
-    pub fn saturating_sub(&self, earlier: &Self) -> Self {
-        self.combine(earlier, u64::saturating_sub)
+    pub fn saturating_sub(&self, part: &Self) -> Self {
+        self.combine(part, u64::saturating_sub)
     }
 
     fn combine(&self, other: &Self, operation: fn(u64, u64) -> u64) -> Self {

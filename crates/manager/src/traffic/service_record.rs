@@ -1,22 +1,20 @@
-//! The traffic of one service: cumulative counts per version, and recent counts for rates.
+//! The traffic of one service: the counts of its canary release, and recent counts for rates.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use swarm_api::{HttpTraffic, Service, TrafficRate};
-use swarm_raft_store::View;
 use tokio::time::Instant;
 
+use super::canary_record::CanaryRecord;
 use super::counts::TrafficCounts;
 
-/// Number of versions above which only the current and the previous version are added.
-pub(super) const MAX_VERSIONS: usize = 8;
 /// Number of slots into which the rate window is divided.
 const SLOTS_PER_WINDOW: u32 = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct ServiceRecord {
-    pub(super) versions: BTreeMap<u64, TrafficCounts>,
+    pub(super) canary: CanaryRecord,
     /// Time of the last sign of a request.
     pub(super) active_at: Option<Instant>,
     /// Counts within the rate window, oldest first.
@@ -31,19 +29,18 @@ struct Slot {
 }
 
 impl ServiceRecord {
-    /// Adds an entry to the cumulative counts.
-    pub(super) fn add(&mut self, service: &Service, entry: &HttpTraffic, now: Instant) {
+    /// Adds an entry of a node's report.
+    pub(super) fn add(
+        &mut self,
+        service: &Service,
+        node_id: &str,
+        entry: &HttpTraffic,
+        now: Instant,
+    ) {
         if entry.requests > 0 || entry.active > 0 {
             self.active_at = Some(now);
         }
-        let version = entry.spec_version;
-        if is_permanent(service, version)
-            || self.versions.len() < MAX_VERSIONS
-            || self.versions.contains_key(&version)
-        {
-            let counts = self.versions.entry(version).or_default();
-            *counts = counts.saturating_add(&TrafficCounts::from_report(entry));
-        }
+        self.canary.add(service, node_id, entry);
     }
 
     /// Adds an entry to the counts of the last `window`.
@@ -73,20 +70,4 @@ impl ServiceRecord {
         }
         rate
     }
-
-    /// Drops the counts of older versions that no longer have tasks.
-    pub(super) fn prune_versions(&mut self, view: &View, service: &Service) {
-        if self.versions.keys().all(|version| is_permanent(service, *version)) {
-            return;
-        }
-        let used: BTreeSet<u64> =
-            view.tasks_by_service(&service.id).map(|task| task.spec_version).collect();
-        self.versions
-            .retain(|version, _| is_permanent(service, *version) || used.contains(version));
-    }
-}
-
-/// Returns whether `version` is counted even if it has no tasks.
-fn is_permanent(service: &Service, version: u64) -> bool {
-    [0, service.spec_version, service.previous_spec_version].contains(&version)
 }

@@ -2,7 +2,6 @@ use swarm_api::{Annotations, Cluster, ClusterSpec, HttpRoute, HttpSettings, Serv
 use swarm_raft_store::{Store, StoreError};
 use tokio::time::advance;
 
-use super::service_record::MAX_VERSIONS;
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,7 +22,11 @@ async fn store() -> Store {
         }
         let routes = vec![HttpRoute::default()];
         let spec = Some(ServiceSpec { routes, ..ServiceSpec::default() });
-        tx.create(Service { id: "web".into(), spec, spec_version: 100, ..Service::default() })?;
+        let step_started_at = Some(Default::default());
+        let state =
+            swarm_api::CanaryState { spec_version: 100, step_started_at, ..Default::default() };
+        let web = Service { id: "web".into(), spec, spec_version: 100, ..Service::default() };
+        tx.create(Service { canary: Some(state), ..web })?;
         tx.create(Service { id: "db".into(), ..Service::default() })?;
         Ok::<_, StoreError>(())
     });
@@ -49,9 +52,6 @@ async fn sums_the_reports_of_all_proxies() {
         report(&records, &store, "a", &[entry("web", 100, 30, 3)]);
         report(&records, &store, "b", &[HttpTraffic { active: 2, ..entry("web", 0, 10, 0) }]);
     }
-    let counts = records.counts_by_version("web");
-    assert_eq!((counts[&100].requests, counts[&100].errors, counts[&0].requests), (600, 60, 200));
-    assert_eq!(counts[&100].saturating_sub(&counts[&0]).requests, 400);
     let expected = TrafficRate { requests_per_second: 40.0, errors_per_second: 3.0, active: 2 };
     assert_eq!(records.rates()["web"], expected);
     advance(MIN_RATE_WINDOW).await;
@@ -69,13 +69,12 @@ async fn limits_hostile_reports() {
     report(&records, &store, "a", &versions);
     let latency_buckets = vec![u64::MAX; 1000];
     report(&records, &store, "a", &[HttpTraffic { latency_buckets, ..entry("web", 100, 5, 9) }]);
-    let counts = records.counts_by_version("web");
-    assert_eq!(counts.len(), MAX_VERSIONS + 1);
-    assert_eq!((counts[&100].errors, counts[&100].latency_buckets.iter().sum::<u64>()), (5, 5));
-
-    advance(PRUNE_INTERVAL).await;
-    report(&records, &store, "a", &[]);
-    assert_eq!(records.counts_by_version("web").into_keys().collect::<Vec<_>>(), [100]);
+    let step = StepId::of(store.view().get("web").unwrap()).unwrap();
+    let [VersionCounts { stable, canary }] = records.canary_counts("web", step)[..] else {
+        panic!()
+    };
+    assert_eq!((canary.errors, canary.latency_buckets.iter().sum::<u64>()), (5, 5));
+    assert_eq!(stable.requests, 0, "other versions should not count as stable");
 }
 
 #[tokio::test(start_paused = true)]

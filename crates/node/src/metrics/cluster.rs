@@ -62,6 +62,9 @@ fn service_metrics(services: &[ServiceMetrics]) -> Vec<Metric> {
     let running = services.iter().map(|s| ([&s.name], s.counts.running as f64));
     let checks =
         services.iter().filter_map(|s| Some(([&s.name], f64::from(s.auto_update_failed?))));
+    let canaries = || services.iter().filter_map(|s| Some((s, s.canary_percent?)));
+    let shares = canaries().map(|(s, percent)| ([&s.name], f64::from(percent) / 100.0));
+    let paused = canaries().map(|(s, _)| ([&s.name], f64::from(s.is_canary_paused)));
     let usage_samples = |select: fn(&UsageSample) -> f64| {
         let usages = services.iter().filter_map(|s| Some((s.name.as_str(), s.usage.as_ref()?)));
         usages.map(move |(name, usage)| ([name], select(usage)))
@@ -79,6 +82,16 @@ fn service_metrics(services: &[ServiceMetrics]) -> Vec<Metric> {
             "Whether the last check for a new image failed.",
         )
         .with_labels(["service"], checks),
+        Metric::gauge(
+            "swarm_service_canary_traffic_ratio",
+            "Share of requests that the new version receives during a canary release.",
+        )
+        .with_labels(["service"], shares),
+        Metric::gauge(
+            "swarm_service_canary_paused",
+            "Whether a canary release waits for a promotion or rollback.",
+        )
+        .with_labels(["service"], paused),
         Metric::gauge(
             "swarm_service_cpus",
             "CPU usage of the service's tasks in cores. Exported by the leader only.",

@@ -86,7 +86,15 @@ impl QuotaUsage for Network {
 impl QuotaUsage for Service {
     fn usage(&self, view: &View) -> Usage {
         let previous = self.previous_spec.as_ref().filter(|_| may_roll_back(view, self));
-        let specs = self.spec.iter().chain(previous).map(|spec| spec_usage(view, spec));
+        // During a canary release, new replicas run the stable version.
+        let stable = self.canary.as_ref().and_then(|_| {
+            Some(ServiceSpec {
+                task: self.previous_spec.as_ref()?.task.clone(),
+                ..self.spec.clone()?
+            })
+        });
+        let specs =
+            self.spec.iter().chain(previous).chain(&stable).map(|spec| spec_usage(view, spec));
         let peak = specs.fold(Usage::default(), |peak, usage| peak.combine(usage, u64::max));
         // A slow or paused update leaves tasks with the larger limits of an earlier spec.
         let mut current = self.spec.as_ref().map(|spec| spec_usage(view, spec)).unwrap_or_default();
@@ -126,6 +134,9 @@ pub fn is_lingering(view: &View, task: &Task) -> bool {
 
 /// Returns whether a failed update could still trigger an automatic rollback.
 fn may_roll_back(view: &View, service: &Service) -> bool {
+    if service.canary.is_some() {
+        return true;
+    }
     let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
     let is_outdated = |task: &Task| task.should_run() && task.spec_version != service.spec_version;
     config.is_some_and(|config| config.failure_action() == FailureAction::FailureRollback)
@@ -142,7 +153,10 @@ fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
         Mode::Replicated(mode) => {
             let max_replicas =
                 mode.replicas.max(spec.autoscale.map_or(0, |autoscale| autoscale.max));
-            (max_replicas, max_replicas)
+            // The additional tasks of a canary release can run indefinitely.
+            let canaries = spec.canary.as_ref().map(|c| c.step_tasks(u32::MAX, max_replicas));
+            let tasks = max_replicas.saturating_add(canaries.unwrap_or(0));
+            (tasks, tasks)
         }
         Mode::ReplicatedJob(job) => {
             (job.total_completions, job.max_concurrent.min(job.total_completions))

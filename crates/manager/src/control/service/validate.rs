@@ -116,6 +116,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_log_driver(task.log_driver.as_ref())?;
     network::check(&task.networks)?;
     static_address::validate(spec).map_err(invalid)?;
+    swarm_api::canary::validate(spec).map_err(invalid)?;
     check_userns(task)?;
     check_shared_settings(spec, replicas)?;
     let container = task.container.as_ref();

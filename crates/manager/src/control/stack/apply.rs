@@ -117,6 +117,7 @@ async fn commit<'t>(
             let written = written.filter_map(|service| after.get::<Service>(&service.id));
             for stored in written {
                 result.warnings.extend(service::warnings::for_service(&after, stored));
+                result.warnings.extend(service::canary::warning(&before, stored));
                 result
                     .warnings
                     .extend(service::volume_warnings::for_change(context, &before, stored));
@@ -182,6 +183,7 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
     write_services(writer, manifest.services.iter().map(|s| (s.clone(), "")).collect(), true)?;
     let mut revisions = view.by_name::<Stack>(stack).into_iter().flat_map(|s| &s.revisions);
     let restored = revisions.find(|revision| revision.number == number);
+    service::canary::skip_for_rollback(writer.tx, &view, stack)?;
     service::auto_update::record_rollback(writer.tx, &view, stack)?;
     Ok(Origin {
         commit: restored.map(|revision| revision.commit.clone()).unwrap_or_default(),

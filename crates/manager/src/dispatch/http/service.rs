@@ -74,6 +74,8 @@ fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
         })
     };
     let ready = view.tasks_by_service(&service.id).filter(|task| is_ready(view, task));
+    // A canary task that was superseded or rolled back would receive the share of the stable tasks until it is shut down.
+    let ready = ready.filter(|task| !task.canary || service.is_current_task(task));
     let mut backends: Vec<_> = ready.filter_map(backend).collect();
     backends.sort_by(|a, b| a.task_id.cmp(&b.task_id));
     backends

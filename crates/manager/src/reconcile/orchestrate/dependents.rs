@@ -49,6 +49,7 @@ fn is_replacing_tasks(pass: &Pass<'_>, service: &Service) -> bool {
         task.spec_version == service.spec_version
             && pass.creation_order(task) > status.started_index
             && task.desired_state() == TaskState::Running
+            && !task.canary
     })
 }
 

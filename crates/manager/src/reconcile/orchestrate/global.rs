@@ -28,7 +28,7 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
     let vacant = |slot: &Slot| by_slot.get(slot).is_none_or(|tasks| !is_occupied(tasks));
     let available = eligible.iter().filter(|(_, is_available)| **is_available);
     let to_create: Vec<(Slot, bool)> = available
-        .map(|(id, _)| Slot { job_iteration: 0, number: 0, node_id: id.clone() })
+        .map(|(id, _)| Slot { node_id: id.clone(), ..Slot::default() })
         .filter(vacant)
         .map(|slot| with_must_wait(pass, &by_slot, slot))
         .collect();

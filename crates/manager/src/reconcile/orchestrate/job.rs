@@ -166,7 +166,7 @@ fn advance_run(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
         _ => eligible_nodes(pass, service)
             .into_iter()
             .filter(|(_, is_available)| *is_available)
-            .map(|(node_id, _)| Slot { job_iteration: run.iteration, number: 0, node_id })
+            .map(|(node_id, _)| Slot { job_iteration: run.iteration, node_id, ..Slot::default() })
             .filter(|slot| !progress.occupied.contains(slot))
             .collect(),
     };
@@ -201,7 +201,7 @@ fn vacant_slots(mode: ReplicatedJobMode, job_iteration: u64, progress: &RunProgr
     let capacity = usize::try_from(mode.max_concurrent.saturating_sub(progress.active_count))
         .unwrap_or(usize::MAX);
     (1..=mode.total_completions)
-        .map(|number| Slot { job_iteration, number, node_id: String::new() })
+        .map(|number| Slot { job_iteration, number, ..Slot::default() })
         .filter(|slot| !progress.occupied.contains(slot))
         .take(capacity)
         .collect()

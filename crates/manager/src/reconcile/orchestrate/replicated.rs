@@ -15,7 +15,7 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     let target = usize::try_from(replicas(service)).unwrap_or(usize::MAX);
     let by_slot = tasks_by_slot(pass, &service.id);
     let occupied: BTreeMap<&Slot, &Vec<&Task>> =
-        by_slot.iter().filter(|(_, tasks)| is_occupied(tasks)).collect();
+        by_slot.iter().filter(|(slot, tasks)| !slot.canary && is_occupied(tasks)).collect();
     if occupied.len() > target {
         for id in surplus_task_ids(pass, service, &occupied, target) {
             pass.raise_desired_state(&id, TaskState::Remove);
@@ -27,13 +27,7 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     // Committing these tasks triggers another pass, which creates the rest.
     let missing = free.take((target - occupied.len()).min(pass.remaining_capacity().max(1)));
     let missing: Vec<(Slot, bool)> = missing
-        .map(|number| {
-            with_must_wait(
-                pass,
-                &by_slot,
-                Slot { job_iteration: 0, number, node_id: String::new() },
-            )
-        })
+        .map(|number| with_must_wait(pass, &by_slot, Slot { number, ..Slot::default() }))
         .collect();
     // Requests are waiting for a woken service, whose previous task may take its whole grace period to stop.
     let starts_at_once = service.is_wakeable() && may_overlap(service);

@@ -16,6 +16,7 @@ use crate::reconcile::slot::up_to_date::matches_spec;
 /// still be waiting to be scheduled.
 pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
     if service.is_updating()
+        || service.canary.is_some()
         || service.is_global()
         || service.is_job()
         || depends_on::is_blocked(service)
@@ -39,6 +40,7 @@ pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
 fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     task.desired_state() == TaskState::Running
         && !task.is_terminal()
+        && !task.canary
         && task.spec_version == service.spec_version
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
         && matches_spec(pass, service, task)

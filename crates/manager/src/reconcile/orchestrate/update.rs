@@ -3,6 +3,7 @@
 //! All state is in the store: the service's update status, its current and previous specs, and the task timestamps. A
 //! new leader therefore resumes an update where the previous leader stopped.
 
+pub(super) mod canary;
 mod outcome;
 mod slot;
 mod status;
@@ -72,6 +73,8 @@ pub(crate) fn adopt_matching_tasks(pass: &mut Pass<'_>, service: &Service) {
 /// Advances the service's update.
 pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
     match service.update_state() {
+        // The regular tasks are replaced only after the promotion.
+        _ if service.canary.is_some() => return,
         UpdateState::UpdatePaused | UpdateState::RollbackPaused => return,
         UpdateState::Updating | UpdateState::RollbackStarted => {}
         UpdateState::UpdateNone | UpdateState::UpdateCompleted | UpdateState::RollbackCompleted => {

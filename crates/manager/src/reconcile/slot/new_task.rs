@@ -60,6 +60,7 @@ pub(crate) fn create_with_state(
         spec_version: service.spec_version,
         service_id: service.id.clone(),
         slot: slot.number,
+        canary: slot.canary,
         job_iteration: slot.job_iteration,
         node_id: slot.node_id.clone(),
         service_annotations: service.spec.as_ref().and_then(|s| s.annotations.clone()),

@@ -41,6 +41,8 @@ impl AvailabilityGuard {
         config: Option<&UpdateConfig>,
     ) -> AvailabilityGuard {
         let slots = tasks_by_slot(pass, &service.id).into_iter();
+        // Canary tasks do not serve the service's virtual IP, so they cannot stand in for regular tasks.
+        let slots = slots.filter(|(slot, _)| !slot.canary);
         let slots: BTreeMap<Slot, SlotAvailability> =
             slots.map(|(slot, tasks)| (slot, slot_availability(pass, &tasks))).collect();
         let total = if service.is_global() { slots.len() as u64 } else { replicas(service) };
@@ -99,7 +101,7 @@ mod tests {
     use super::*;
 
     fn slot(number: u64) -> Slot {
-        Slot { job_iteration: 0, number, node_id: String::new() }
+        Slot { number, ..Slot::default() }
     }
 
     /// Tries to stop each slot's task in order and returns the results.

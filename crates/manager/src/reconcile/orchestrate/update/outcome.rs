@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_api::time::{from_nanos, nanos, to_nanos, to_std_or};
-use swarm_api::{FailureAction, Task, TaskState, UpdateState, defaults};
+use swarm_api::{FailureAction, Service, Task, TaskState, UpdateState, defaults};
 
 use super::slot::SlotUpdate;
 use super::status::{set_status, stop_first_suffix};
@@ -84,23 +84,33 @@ impl RollingUpdate<'_> {
         let rolls_back = !self.rolling_back
             && self.config.failure_action() == FailureAction::FailureRollback
             && !dependents::is_dependency_restart(self.service);
-        let mut service = self.service.clone();
-        let previous = self.service.previous_spec.as_ref().filter(|_| rolls_back);
-        if let Some(missing) = previous.and_then(|spec| reference::find_missing(pass, spec)) {
-            let message = format!("update paused {reason}; cannot roll back: {missing}");
-            return set_status(pass, service, UpdateState::UpdatePaused, &message);
-        }
-        if let Some(previous) = service.previous_spec.take_if(|_| rolls_back) {
-            revision::roll_back_spec(&mut service, previous, from_nanos(pass.now));
-            // Do not keep the failed spec as a rollback target.
-            service.previous_spec = None;
-            service.spec_version = std::mem::take(&mut service.previous_spec_version);
-            service.dependencies_met_version = Some(service.spec_version);
-            let message = format!("update rolled back {reason}");
-            return set_status(pass, service, UpdateState::RollbackStarted, &message);
+        let service = self.service.clone();
+        if rolls_back && service.previous_spec.is_some() {
+            return start_rollback(pass, service, &reason);
         }
         let state =
             if self.rolling_back { UpdateState::RollbackPaused } else { UpdateState::UpdatePaused };
         set_status(pass, service, state, &format!("{operation} paused {reason}"));
     }
+}
+
+/// Restores the previous spec, or pauses the update if that spec refers to a removed object.
+pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
+    let Some(previous) = service.previous_spec.clone() else { return };
+    if let Some(missing) = reference::find_missing(pass, &previous) {
+        let message = format!("update paused {reason}; cannot roll back: {missing}");
+        return set_status(pass, service, UpdateState::UpdatePaused, &message);
+    }
+    revision::roll_back_spec(&mut service, previous, from_nanos(pass.now));
+    // Do not keep the failed spec as a rollback target.
+    service.previous_spec = None;
+    service.canary = None;
+    service.spec_version = std::mem::take(&mut service.previous_spec_version);
+    service.dependencies_met_version = Some(service.spec_version);
+    set_status(
+        pass,
+        service,
+        UpdateState::RollbackStarted,
+        &format!("update rolled back {reason}"),
+    );
 }

@@ -29,13 +29,13 @@ impl SlotUpdate {
     }
 }
 
-/// Returns the service's slots, excluding global slots on nodes that are down. `started_index` is the store version at
-/// which the update started.
+/// Returns the service's slots, excluding canary slots and global slots on nodes that are down. `started_index` is the store
+/// version at which the update started.
 pub fn slot_updates(pass: &Pass<'_>, service: &Service, started_index: u64) -> Vec<SlotUpdate> {
     let global = service.is_global();
     let unreachable = |slot: &Slot| global && pass.node(&slot.node_id).is_none_or(Node::is_down);
     let all = tasks_by_slot(pass, &service.id).into_iter();
-    all.filter(|(slot, _)| !unreachable(slot))
+    all.filter(|(slot, _)| !slot.canary && !unreachable(slot))
         .filter_map(|(slot, tasks)| slot_update(pass, service, started_index, slot, &tasks))
         .collect()
 }

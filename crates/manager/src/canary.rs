@@ -1,0 +1,191 @@
+//! The leader's analysis of canary releases (ADR 83). It measures the current step of each release, and stores a verdict
+//! when the step ends. `reconcile` runs the tasks and acts on the verdicts.
+//!
+//! Measurements are held only in memory, so a new leader starts the current step again.
+
+mod analysis;
+mod confidence;
+mod step;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use swarm_api::{CanaryStatus, CanaryVerdict, Finding, Service, Task, TaskState};
+use swarm_raft_store::{Store, View};
+use tokio::time::Instant;
+
+use self::step::Progress;
+use crate::clock::Clock;
+use crate::traffic::{StepId, TrafficRecords};
+
+/// Interval between evaluations.
+const EVALUATION_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of `doctor` findings.
+const MAX_FINDINGS: usize = 20;
+
+/// The latest comparison of each release, by service ID. Clones share the same state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CanaryStatuses(Arc<Mutex<HashMap<String, (StepId, CanaryStatus)>>>);
+
+impl CanaryStatuses {
+    /// Returns the status of the service's release, or `None` if it has none.
+    pub(crate) fn get(&self, view: &View, service: &Service) -> Option<CanaryStatus> {
+        let (state, config) = (service.canary.as_ref()?, service.canary_config()?);
+        let latest = self.0.lock().get(&service.id).cloned();
+        let latest = latest.filter(|(step, _)| Some(*step) == StepId::of(service));
+        let measured = latest.map(|(_, status)| status).unwrap_or_default();
+        let is_running = |t: &&Task| t.canary && t.should_run() && t.state() == TaskState::Running;
+        let paused = service.is_update_paused();
+        let reason = match paused {
+            true => "paused until the release is promoted or rolled back".to_owned(),
+            false => measured.reason,
+        };
+        Some(CanaryStatus {
+            step: state.step + 1,
+            step_count: config.steps.len() as u32,
+            percent: state.percent,
+            running_tasks: view.tasks_by_service(&service.id).filter(is_running).count() as u64,
+            desired_tasks: config.step_tasks(state.step, service.replicas().unwrap_or(0)),
+            paused,
+            reason,
+            ..measured
+        })
+    }
+}
+
+/// Timing of the step that is being measured.
+#[derive(Clone, Copy)]
+struct Measurement {
+    step: StepId,
+    started_at: Instant,
+    /// Time at which the new version first received the step's full share.
+    full_share_at: Option<Instant>,
+}
+
+/// Evaluates the releases during one term.
+pub(crate) struct CanaryAnalyzer {
+    store: Store,
+    clock: Clock,
+    traffic: TrafficRecords,
+    statuses: CanaryStatuses,
+    view: View,
+    /// The services that have a release in progress, by ID.
+    releases: BTreeMap<String, Option<Measurement>>,
+}
+
+impl CanaryAnalyzer {
+    pub(crate) fn new(
+        store: Store,
+        clock: Clock,
+        traffic: TrafficRecords,
+        statuses: CanaryStatuses,
+    ) -> Self {
+        statuses.0.lock().clear();
+        Self { store, clock, traffic, statuses, view: View::default(), releases: BTreeMap::new() }
+    }
+
+    /// Runs until the future is dropped.
+    pub(crate) async fn run(mut self) -> Infallible {
+        loop {
+            self.evaluate().await;
+            tokio::time::sleep(EVALUATION_INTERVAL).await;
+        }
+    }
+
+    async fn evaluate(&mut self) {
+        let view = self.store.view();
+        self.track_releases(&view);
+        let ids: Vec<String> = self.releases.keys().cloned().collect();
+        for id in &ids {
+            let Some(service) = view.get::<Service>(id) else { continue };
+            if let Some((step, verdict, reason)) = self.measure(service)
+                && (verdict == CanaryVerdict::Fail || !service.is_update_paused())
+            {
+                self.store_verdict(&service.id, step, verdict, &reason).await;
+            }
+            // The cost of a comparison grows with the number of nodes.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn track_releases(&mut self, view: &View) {
+        let before = std::mem::replace(&mut self.view, view.clone());
+        for (old, new) in view.changes_since::<Service>(&before) {
+            if let Some(service) = new.filter(|service| service.canary.is_some()) {
+                self.releases.entry(service.id.clone()).or_default();
+            } else if let Some(service) = old {
+                self.releases.remove(&service.id);
+                self.statuses.0.lock().remove(&service.id);
+            }
+        }
+    }
+
+    /// Compares the versions and publishes the status. Returns the verdict and its reason if the step has ended.
+    fn measure(&mut self, service: &Service) -> Option<(StepId, CanaryVerdict, String)> {
+        let (state, config) = (service.canary.as_ref()?, service.canary_config()?);
+        let (step, now) = (StepId::of(service)?, Instant::now());
+        let measurement = self.releases.get_mut(&service.id)?;
+        measurement.take_if(|measurement| measurement.step != step);
+        let measurement =
+            measurement.get_or_insert(Measurement { step, started_at: now, full_share_at: None });
+        let has_full_share = state.percent >= config.step_percent(state.step);
+        measurement.full_share_at = measurement.full_share_at.or(has_full_share.then_some(now));
+        let elapsed = now - measurement.full_share_at.unwrap_or(measurement.started_at);
+        let comparison = analysis::compare(config, &self.traffic.canary_counts(&service.id, step));
+        let decision = step::decide(config, &comparison, Progress { elapsed, has_full_share });
+        let [stable, canary] =
+            [&comparison.total.stable, &comparison.total.canary].map(analysis::summary);
+        let status = CanaryStatus {
+            stable: Some(stable),
+            canary: Some(canary),
+            errors: comparison.errors.into(),
+            latency: comparison.latency.into(),
+            reason: decision.cause.clone(),
+            ..CanaryStatus::default()
+        };
+        self.statuses.0.lock().insert(service.id.clone(), (step, status));
+        let (verdict, stable, canary) = (decision.verdict?, stable.describe(), canary.describe());
+        Some((step, verdict, format!("{} (new: {canary}; stable: {stable})", decision.cause)))
+    }
+
+    /// Stores the verdict unless the release has moved on. After an error, the next evaluation tries again.
+    async fn store_verdict(&self, id: &str, step: StepId, verdict: CanaryVerdict, reason: &str) {
+        let write = self.store.transact(self.clock.now_nanos(), |tx| {
+            let service = tx.view().get::<Service>(id).filter(|s| StepId::of(s) == Some(step));
+            let Some(mut service) = service.cloned() else { return Ok(()) };
+            let Some(state) = service.canary.as_mut().filter(|state| state.verdict.is_none())
+            else {
+                return Ok(());
+            };
+            state.set_verdict(verdict);
+            reason.clone_into(&mut state.reason);
+            tx.update(service)
+        });
+        if let Err(error) = write.await {
+            tracing::warn!(%error, service = id, "failed to store the verdict of a canary step");
+        }
+    }
+}
+
+/// Reports the releases that wait for a user.
+pub(crate) fn findings(view: &View) -> Vec<Finding> {
+    let finding = |service: &Service| {
+        let name = service.spec_name();
+        let reason = service.update_status.as_ref().map_or("", |status| &status.reason);
+        Finding {
+            subject: format!("service {name}"),
+            problem: format!("the canary release is stalled: {reason}"),
+            remedy: format!(
+                "run 'swarmctl service promote {name}' or 'swarmctl service rollback {name}'; for \
+                 a service with little traffic, use larger steps, tolerances or timeouts"
+            ),
+        }
+    };
+    let stalled = view.all::<Service>().filter(|s| s.canary.is_some() && s.is_update_paused());
+    stalled.map(finding).take(MAX_FINDINGS).collect()
+}

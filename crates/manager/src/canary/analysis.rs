@@ -1,0 +1,133 @@
+//! Statistical comparison of the new version with the stable one. Pure.
+//!
+//! Both checks compare the rate of bad requests: failed ones, and slow ones. A check passes if the confidence bounds exclude
+//! more than the tolerated increase, fails if they prove more, and otherwise needs more requests.
+
+use std::time::Duration;
+
+use swarm_api::time::to_proto;
+use swarm_api::{CanaryConfig, CanaryTraffic, CanaryVerdict, latency};
+
+use super::confidence::Rate;
+use crate::traffic::{TrafficCounts, VersionCounts};
+
+/// Probability that one of the bounds that justify a pass is wrong, over all evaluations of a step.
+const PASS_RISK: f64 = 0.05;
+/// The same for a failure. It is lower because most versions are good, and each one is tested in several steps.
+const FAIL_RISK: f64 = 0.001;
+/// Quantile of the stable version's latency on which the latency limit is based.
+const LATENCY_QUANTILE: f64 = 0.95;
+/// Tolerated increase in the share of slow requests. Without it, a service for which 5% of the requests are much slower than
+/// the rest could never pass.
+const SLOW_SHARE_TOLERANCE: f64 = 0.025;
+
+/// Returns the figures for display.
+pub(super) fn summary(counts: &TrafficCounts) -> CanaryTraffic {
+    let latency = latency_quantile(counts).map(to_proto);
+    CanaryTraffic { requests: counts.requests, errors: counts.errors, latency }
+}
+
+fn latency_quantile(counts: &TrafficCounts) -> Option<Duration> {
+    latency::quantile(&counts.latency_buckets, LATENCY_QUANTILE)
+}
+
+fn error_rate(counts: &TrafficCounts) -> Rate {
+    Rate { events: counts.errors, trials: counts.requests }
+}
+
+/// Returns the rate of the requests in the buckets after the one that contains `limit`.
+fn slow_rate(counts: &TrafficCounts, limit: Duration) -> Rate {
+    let sum_from = |index| {
+        counts.latency_buckets.iter().skip(index).fold(0, |sum: u64, n| sum.saturating_add(*n))
+    };
+    Rate { events: sum_from(latency::bucket(limit) + 1), trials: sum_from(0) }
+}
+
+/// Result of [`compare`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Comparison {
+    /// Requests on all nodes.
+    pub total: VersionCounts,
+    pub errors: CanaryVerdict,
+    pub latency: CanaryVerdict,
+}
+
+/// Compares the versions, given the requests that each node has reported.
+///
+/// Workers are not trusted, so each check is repeated without each node. A node thus cannot hide a regression that the other
+/// nodes observe, however many requests it reports.
+pub(super) fn compare(config: &CanaryConfig, nodes: &[VersionCounts]) -> Comparison {
+    let add = |sum: VersionCounts, node: &VersionCounts| VersionCounts {
+        stable: sum.stable.saturating_add(&node.stable),
+        canary: sum.canary.saturating_add(&node.canary),
+    };
+    let total = nodes.iter().fold(VersionCounts::default(), add);
+    let is_enough = |counts: &VersionCounts| {
+        counts.stable.requests.min(counts.canary.requests) >= config.min_requests()
+    };
+    if !is_enough(&total) {
+        return Comparison { total, ..Comparison::default() };
+    }
+    let without_node = nodes.iter().map(|node| VersionCounts {
+        stable: total.stable.saturating_sub(&node.stable),
+        canary: total.canary.saturating_sub(&node.canary),
+    });
+    let subsets: Vec<VersionCounts> = without_node.filter(is_enough).collect();
+    let judge = |check: fn(&CanaryConfig, &VersionCounts) -> Check| {
+        let overall = check(config, &total);
+        let partial: Vec<Check> = subsets.iter().map(|counts| check(config, counts)).collect();
+        if overall.proves_regression() || partial.iter().any(Check::proves_regression) {
+            CanaryVerdict::Fail
+        } else if overall.excludes_regression() && !partial.iter().any(Check::suggests_regression) {
+            CanaryVerdict::Pass
+        } else {
+            CanaryVerdict::InsufficientTraffic
+        }
+    };
+    let (errors, latency) = (judge(Check::errors), judge(Check::latency));
+    Comparison { total, errors, latency }
+}
+
+/// Rates of bad requests, and the tolerated difference between them.
+#[derive(Default)]
+struct Check {
+    stable: Rate,
+    canary: Rate,
+    tolerance: f64,
+}
+
+impl Check {
+    fn errors(config: &CanaryConfig, counts: &VersionCounts) -> Check {
+        Check {
+            stable: error_rate(&counts.stable),
+            canary: error_rate(&counts.canary),
+            tolerance: f64::from(config.max_error_increase()) / 100.0,
+        }
+    }
+
+    /// A stable request is slow if it exceeds the quantile, and a canary request if it also exceeds the tolerated increase.
+    fn latency(config: &CanaryConfig, counts: &VersionCounts) -> Check {
+        let Some(quantile) = latency_quantile(&counts.stable) else { return Check::default() };
+        let relative = quantile.mul_f64(f64::from(config.max_latency_increase()) / 100.0);
+        let limit = quantile + relative.max(config.tolerated_latency());
+        Check {
+            stable: slow_rate(&counts.stable, quantile),
+            canary: slow_rate(&counts.canary, limit),
+            tolerance: SLOW_SHARE_TOLERANCE,
+        }
+    }
+
+    fn suggests_regression(&self) -> bool {
+        self.canary.observed() - self.stable.observed() > self.tolerance
+    }
+
+    fn proves_regression(&self) -> bool {
+        self.suggests_regression()
+            && self.canary.lower_bound(FAIL_RISK) - self.stable.upper_bound(FAIL_RISK)
+                > self.tolerance
+    }
+
+    fn excludes_regression(&self) -> bool {
+        self.canary.upper_bound(PASS_RISK) - self.stable.lower_bound(PASS_RISK) <= self.tolerance
+    }
+}

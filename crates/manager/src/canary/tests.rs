@@ -1,0 +1,99 @@
+use swarm_api::{
+    CanaryConfig, CanaryState, HttpRoute, HttpTraffic, Node, ServiceSpec, UpdateState, UpdateStatus,
+};
+use swarm_raft_store::StoreError;
+use tokio::time::advance;
+
+use super::*;
+use crate::traffic::TrafficReport;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// Returns a store with one node and the service `web`, whose version 2 receives the share of the first step.
+async fn store(state: UpdateState) -> Store {
+    let spec = ServiceSpec {
+        routes: vec![HttpRoute::default()],
+        canary: Some(CanaryConfig::standard()),
+        ..ServiceSpec::default()
+    };
+    let step_started_at = Some(Default::default());
+    let canary =
+        CanaryState { spec_version: 2, percent: 10, step_started_at, ..Default::default() };
+    let service = Service {
+        id: "web".into(),
+        spec: Some(spec),
+        spec_version: 2,
+        previous_spec_version: 1,
+        canary: Some(canary),
+        update_status: Some(UpdateStatus { state: state.into(), ..UpdateStatus::default() }),
+        ..Service::default()
+    };
+    let store = Store::standalone();
+    let result = store.transact::<_, StoreError>(0, |tx| {
+        tx.create(Node { id: "a".into(), ..Node::default() })?;
+        tx.create(service.clone())
+    });
+    result.await.unwrap();
+    store
+}
+
+async fn new_leader(store: &Store) -> CanaryAnalyzer {
+    let (traffic, statuses) = (TrafficRecords::default(), CanaryStatuses::default());
+    let mut analyzer = CanaryAnalyzer::new(store.clone(), Clock::system(), traffic, statuses);
+    analyzer.evaluate().await;
+    analyzer
+}
+
+impl CanaryAnalyzer {
+    /// Reports 1000 requests to the new version, of which `errors` fail.
+    fn report(&self, errors: u64) {
+        let entries = [(1, 9000, 0), (2, 1000, errors)].map(|(spec_version, requests, errors)| {
+            let (service_id, latency_buckets) = ("web".into(), vec![requests]);
+            HttpTraffic {
+                service_id,
+                spec_version,
+                requests,
+                errors,
+                latency_buckets,
+                ..Default::default()
+            }
+        });
+        let report =
+            TrafficReport { node_id: "a", session_id: "s", period: INTERVAL, entries: &entries };
+        self.traffic.add_report(&self.store.view(), &report);
+    }
+
+    async fn verdict_after(&mut self, time: Duration) -> Option<CanaryVerdict> {
+        advance(time).await;
+        self.evaluate().await;
+        let state = self.store.view().get::<Service>("web")?.canary.clone()?;
+        state.verdict.map(|_| state.verdict())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_leader_measures_the_step_again() {
+    let store = store(UpdateState::Updating).await;
+    let mut first = new_leader(&store).await;
+    first.report(0);
+    assert_eq!(first.verdict_after(INTERVAL / 2).await, None);
+    let view = store.view();
+    let status = first.statuses.get(&view, view.get("web").unwrap()).unwrap();
+    assert_eq!((status.canary.unwrap().requests, status.errors()), (1000, CanaryVerdict::Pass));
+
+    let mut second = new_leader(&store).await;
+    assert_eq!(second.verdict_after(INTERVAL).await, None);
+    second.report(0);
+    assert_eq!(second.verdict_after(Duration::ZERO).await, Some(CanaryVerdict::Pass));
+}
+
+#[tokio::test(start_paused = true)]
+async fn paused_release_can_only_fail() {
+    let store = store(UpdateState::UpdatePaused).await;
+    assert_eq!(findings(&store.view()).len(), 1);
+    let mut leader = new_leader(&store).await;
+    leader.report(0);
+    assert_eq!(leader.verdict_after(INTERVAL).await, None);
+    leader.report(200);
+    assert_eq!(leader.verdict_after(Duration::ZERO).await, Some(CanaryVerdict::Fail));
+}

@@ -1,0 +1,40 @@
+//! Checks that the services with a canary configuration have routes whose requests can be compared.
+
+use std::collections::BTreeSet;
+
+use swarm_api::route::effective_routes;
+use swarm_api::{BackendProtocol, Service};
+use swarm_raft_store::Transaction;
+
+use crate::error::ApiError;
+
+/// Rejects a change after which a release could not compare the versions. Routes from labels must be up to date.
+pub fn check(tx: &Transaction) -> Result<(), ApiError> {
+    tx.changes::<Service>()
+        .try_for_each(|(old, new)| new.map_or(Ok(()), |new| check_service(old, new)))
+}
+
+/// Returns the container ports whose requests the proxies can measure.
+pub fn http_ports(service: &Service) -> BTreeSet<u32> {
+    let routes = effective_routes(service).iter();
+    routes.filter(|r| r.protocol() != BackendProtocol::TlsPassthrough).map(|r| r.port).collect()
+}
+
+fn check_service(old: Option<&Service>, service: &Service) -> Result<(), ApiError> {
+    if service.canary_config().is_none() || old.is_some_and(|old| old.spec == service.spec) {
+        return Ok(());
+    }
+    let (name, ports) = (service.spec_name(), http_ports(service));
+    let old_ports = old.map(http_ports).unwrap_or_default();
+    // The routes of a service can disappear with a change of the cluster settings. It must remain possible to scale it.
+    let had_no_route = old.is_some_and(|old| old.canary_config().is_some()) && old_ports.is_empty();
+    let problem = if ports.is_empty() && !had_no_route {
+        "a canary release requires a route that is not a TLS passthrough"
+    } else if service.canary.is_some() && !old_ports.is_empty() && ports.is_disjoint(&old_ports) {
+        "both versions of a canary release must listen on the port of the route; change the port \
+         in an update without a canary release"
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::Invalid(format!("service {name}: {problem}")))
+}

@@ -1,0 +1,87 @@
+//! Admission of canary releases: whether an update starts one, and how it affects one that is in progress.
+
+use swarm_api::{CanaryState, Service, ServiceSpec, TaskSpec, UpdateState, canary};
+use swarm_raft_store::{Transaction, View};
+
+use crate::control::context::canary_routes::http_ports;
+use crate::control::operator::ownership::members;
+use crate::error::ApiError;
+
+/// Starts, continues or ends the release of `service`, whose spec has just been replaced. `before` is its earlier state.
+///
+/// During a release, the previous spec remains the stable one, so that every kind of rollback restores it.
+pub(super) fn update_state(before: &Service, service: &mut Service) {
+    let fresh = CanaryState { spec_version: service.spec_version, ..CanaryState::default() };
+    let Some(mut state) = service.canary.take() else {
+        let starts = service.canary_config().is_some()
+            && is_new_version(before.spec.as_ref(), service.spec.as_ref())
+            && obstacle(before).is_none()
+            && (service.replicas() != Some(0) || service.is_wakeable());
+        service.canary = starts.then_some(fresh);
+        return;
+    };
+    // An update that restores the stable version is an ordinary change of the spec.
+    if !is_new_version(before.previous_spec.as_ref(), service.spec.as_ref()) {
+        return;
+    }
+    let mut stable = before.previous_spec.clone().unwrap_or_default();
+    if service.replicas() != before.replicas() {
+        stable.mode = Some(service.mode());
+    }
+    service.previous_spec = Some(stable);
+    service.previous_spec_version = before.previous_spec_version;
+    let steps = |service: &Service| service.canary_config().map(|config| config.steps.clone());
+    if service.spec_version != before.spec_version || steps(service) != steps(before) {
+        state = fresh;
+    } else if before.is_update_paused() {
+        state = CanaryState { step: state.step, percent: state.percent, ..fresh };
+    } else {
+        service.update_status.clone_from(&before.update_status);
+    }
+    service.canary = service.canary_config().is_some().then_some(state);
+}
+
+/// Returns whether the tasks differ in more than their placement or a forced restart.
+fn is_new_version(old: Option<&ServiceSpec>, new: Option<&ServiceSpec>) -> bool {
+    let version = |spec: Option<&ServiceSpec>| {
+        let task = super::canonical::without_empty_sections(spec?.clone()).task?;
+        Some(TaskSpec { force_update: 0, placement: None, ..task })
+    };
+    version(old) != version(new)
+}
+
+/// Returns why a service cannot be the stable version of a comparison.
+fn obstacle(stable: &Service) -> Option<String> {
+    if http_ports(stable).is_empty() {
+        return Some("the previous version had no route".into());
+    }
+    if stable.replicas() == Some(0) && !stable.is_wakeable() {
+        return Some("the service had no replicas".into());
+    }
+    let setting = canary::exclusive_setting(stable.spec.as_ref()?)?;
+    Some(format!("two versions cannot run at once with {setting}"))
+}
+
+/// Warns if an update replaces the tasks without the configured release. `before` is the state that preceded it.
+pub fn warning(before: &View, service: &Service) -> Option<String> {
+    let old = before.get::<Service>(&service.id)?;
+    let is_skipped = service.canary_config().is_some()
+        && service.canary.is_none()
+        && service.update_state() != UpdateState::RollbackStarted
+        && is_new_version(old.spec.as_ref(), service.spec.as_ref());
+    let reason = obstacle(old).filter(|_| is_skipped)?;
+    Some(format!("this update is not a canary release, because {reason}"))
+}
+
+/// Ends the releases that a stack rollback has started since `before`. The restored versions have run before, and a rollback
+/// must not wait for traffic.
+pub fn skip_for_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Result<(), ApiError> {
+    for old in members::<Service>(before, stack) {
+        let service = tx.view().get::<Service>(&old.id);
+        let started = service.filter(|s| s.canary.is_some() && s.spec_version != old.spec_version);
+        if let Some(service) = started.cloned() {
+            tx.update(Service { canary: None, ..service })?;
+        }
+    }
+    Ok(())
+}
