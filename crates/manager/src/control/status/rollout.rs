@@ -15,6 +15,8 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
         return RolloutStatus { state: state.into(), done, total, reason };
     }
     let tasks = view.tasks_by_service(&service.id).filter(|task| service.is_current_task(task));
+    // Canary tasks replace nothing until they are promoted.
+    let tasks = tasks.filter(|task| !task.canary);
     let (slots, restart) = (slot::group(tasks), service.restart_policy());
     let done = slots.values().filter(|tasks| is_slot_done(tasks, &restart)).count() as u64;
     let (done, total) = (done.min(counts.desired), counts.desired);
@@ -25,6 +27,7 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
         UpdateState::Updating => (State::Progressing, reason),
         UpdateState::RollbackStarted => (State::RollingBack, reason),
         UpdateState::UpdatePaused | UpdateState::RollbackPaused => (State::Paused, reason),
+        _ if service.canary.is_some() => (State::Progressing, reason),
         _ if done < total
             && let Some(failure) = failure() =>
         {
