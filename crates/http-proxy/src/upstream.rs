@@ -26,6 +26,8 @@ mod service;
 mod socket;
 mod sticky;
 mod target;
+#[cfg(test)]
+mod tests;
 mod timeouts;
 mod traffic;
 mod transport;

@@ -134,7 +134,7 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
-/// gRPC-Web is not included, because it works with HTTP/1.1.
+/// Excludes gRPC-Web, which works with HTTP/1.1.
 fn is_grpc(headers: &HeaderMap) -> bool {
     let suffix = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let suffix = suffix.and_then(|value| value.strip_prefix(b"application/grpc"));

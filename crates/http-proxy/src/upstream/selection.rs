@@ -26,14 +26,14 @@ const MAX_CONNECT_FAILURES: u32 = 8;
 /// Number of times that a request is sent again after its connection failed.
 const MAX_RESENDS: u32 = 3;
 
-/// Why a backend is excluded from the next attempt.
+/// Reason why a backend is excluded from the next attempt.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Exclusion {
-    /// It is not listening yet. It is tried again after this pause, if there is no other.
+    /// The task is not listening yet. It is tried again after this pause, if there is no other.
     Starting(Duration),
-    /// It closed the connection. It is tried again if there is no other.
+    /// The task closed the connection. It is tried again if there is no other.
     Reset,
-    /// It is not tried again.
+    /// The connection attempt failed. The task is not tried again.
     Unreachable,
 }
 

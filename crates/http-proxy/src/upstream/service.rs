@@ -141,7 +141,7 @@ impl Service {
         removed
     }
 
-    /// Reserves room for a waiting request.
+    /// Reserves capacity for a waiting request.
     pub fn hold(&self) -> Option<[SemaphorePermit<'_>; 2]> {
         Some([self.held.try_acquire().ok()?, self.shared.held.try_acquire().ok()?])
     }

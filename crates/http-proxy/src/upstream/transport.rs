@@ -19,7 +19,7 @@ use super::upload::Reader;
 /// Protocol of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// HTTP/1.1.
+    /// HTTP/1.1, with the given socket options.
     Http1(Liveness),
     /// HTTP/2 without TLS.
     Http2,
@@ -82,7 +82,7 @@ impl Transport {
         response.err_into::<SendError>()
     }
 
-    /// Polls `output`, which waits for a part of the response, and the connection if it has no task of its own.
+    /// Polls `output`, which waits for a part of the response, and the connection if it has no dedicated task.
     pub fn poll_with<T>(
         &mut self,
         cx: &mut Context<'_>,

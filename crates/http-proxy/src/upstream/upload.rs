@@ -16,7 +16,7 @@ use crate::body::{Body, BodyError};
 const MAX_REPLAY_BYTES: usize = 64 * 1024;
 const MAX_REPLAY_CHUNKS: usize = 32;
 
-/// What the transfer of a request body is waiting for.
+/// Event that the transfer of a request body is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// The task must accept data.
@@ -32,7 +32,7 @@ pub enum Phase {
 /// The current phase of a transfer and the time of its last progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
-    /// What the transfer is waiting for.
+    /// Event that the transfer is waiting for.
     pub phase: Phase,
     /// Time of the last progress.
     pub since: Instant,
@@ -194,9 +194,9 @@ impl State {
     }
 
     fn keep(&mut self, frame: &Frame<Bytes>) {
-        let has_room = self.rewindable && self.replay.len() < MAX_REPLAY_CHUNKS;
+        let has_capacity = self.rewindable && self.replay.len() < MAX_REPLAY_CHUNKS;
         match frame.data_ref() {
-            Some(chunk) if has_room && chunk.len() <= self.replay_capacity => {
+            Some(chunk) if has_capacity && chunk.len() <= self.replay_capacity => {
                 self.replay_capacity -= chunk.len();
                 self.replay.push(chunk.clone());
                 self.position += 1;

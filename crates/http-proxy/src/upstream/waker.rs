@@ -1,4 +1,4 @@
-//! The waker of an HTTP/1.1 connection, which has no task of its own and is polled by the request that uses it.
+//! The waker of an HTTP/1.1 connection, which has no dedicated task and is polled by the request that uses it.
 //!
 //! It records whether the connection must be polled, and forwards a wake-up only while the request is suspended. The
 //! wake-ups that hyper sends between the two ends of its channels therefore never reach the scheduler.

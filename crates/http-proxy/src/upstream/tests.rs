@@ -1,0 +1,8 @@
+//! Tests of [`Upstreams`](super::Upstreams) with backends on loopback addresses.
+
+mod balancing;
+mod fixture;
+mod holding;
+mod protocols;
+mod retries;
+mod timeouts;
