@@ -43,9 +43,10 @@ impl DpkgRoot {
 }
 
 /// The installed binaries other than `swarmctl`.
-const DAEMON_BINARIES: [&str; 7] = [
+const DAEMON_BINARIES: [&str; 8] = [
     "swarmd",
     "swarmd-dns",
+    "swarmd-proxy",
     "swarmd-shim",
     "swarmd-sockets",
     "swarmd-stack",

@@ -21,6 +21,7 @@ use crate::describe::NodeInfo;
 use crate::doctor::Doctor;
 use crate::doctor::path_monitor::PathMonitor;
 use crate::host_shutdown::HostShutdown;
+use crate::http_proxy::{self, HttpProxy, HttpProxyConfig};
 use crate::images::fetch::Fetcher;
 use crate::local_state::LocalState;
 use crate::logs;
@@ -60,6 +61,7 @@ pub struct AgentConfig {
     pub docker_sockets: DockerSockets,
     /// Path to the `swarmd-volume` binary.
     pub volume_program: PathBuf,
+    pub http_proxy: HttpProxyConfig,
 }
 
 /// Agent startup error.
@@ -67,6 +69,8 @@ pub struct AgentConfig {
 pub enum AgentError {
     #[error("{}: {source}", path.display())]
     State { path: PathBuf, source: std::io::Error },
+    #[error("failed to prepare the HTTP proxy: {0}")]
+    HttpProxy(#[source] std::io::Error),
 }
 
 fn state_error(path: &Path) -> impl FnOnce(std::io::Error) -> AgentError + use<> {
@@ -113,7 +117,7 @@ impl Agent {
         // Restore networks first, because tasks need DNS and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await;
         let queue = StatusQueue::new(store.clone());
-        let doctor = new_doctor(&config, &networks, &path_monitor, &assignments, &session, &queue);
+        let doctor = new_doctor(&config, &networks, &path_monitor, &assignments, &session, &queue)?;
         let executor =
             new_executor(&config, &networks, &fetcher, &volumes, &assignments, &session, &lease);
         let host_shutdown = HostShutdown::new(session.clone(), queue.clone());
@@ -131,6 +135,7 @@ impl Agent {
         actors.spawn("volumes", volumes.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
+        actors.spawn_http_proxy(&doctor, &cancel);
         let usage =
             actors.spawn_monitors(config.engine, config.state_dir, node_id, &session, &cancel);
         let session_config = SessionConfig {
@@ -139,6 +144,7 @@ impl Agent {
             executor,
             status_queue: queue.clone(),
             networks,
+            http_proxy: doctor.http_proxy.clone(),
             disk_pressure: config.disk_pressure,
             engine_labels: config.node_info.engine_labels,
             usage,
@@ -192,6 +198,11 @@ impl Agent {
     /// Returns the node's networks.
     pub fn networks(&self) -> &Networks {
         &self.doctor.networks
+    }
+
+    /// Returns the node's HTTP proxy.
+    pub fn http_proxy(&self) -> &HttpProxy {
+        &self.doctor.http_proxy
     }
 
     /// Returns the monitor that probes connectivity to other nodes.
@@ -278,8 +289,9 @@ fn new_doctor(
     assignments: &watch::Receiver<Option<Arc<Assignments>>>,
     session: &watch::Receiver<SessionState>,
     status_queue: &StatusQueue,
-) -> Doctor {
-    Doctor {
+) -> Result<Doctor, AgentError> {
+    Ok(Doctor {
+        http_proxy: HttpProxy::new(config.http_proxy.clone()).map_err(AgentError::HttpProxy)?,
         credentials: config.credentials.clone(),
         networks: networks.clone(),
         path_monitor: path_monitor.clone(),
@@ -289,7 +301,7 @@ fn new_doctor(
         disk_pressure: config.disk_pressure.clone(),
         status_queue: status_queue.clone(),
         manager_check: Arc::default(),
-    }
+    })
 }
 
 /// Restores the networks from the cached assignments. Also returns the cache.
@@ -365,6 +377,18 @@ impl ActorSupervisor<'_> {
             logs::run(engine, node_id, session.clone(), cancel.child_token()),
         );
         usage
+    }
+
+    /// Spawns the actors of the HTTP proxy, which observe the same state as the doctor.
+    fn spawn_http_proxy(&self, node: &Doctor, cancel: &CancellationToken) {
+        let inputs = http_proxy::Inputs {
+            assignments: node.assignments.clone(),
+            disk_pressure: node.disk_pressure.clone(),
+            networks: node.networks.clone(),
+        };
+        let (proxy, session) = (node.http_proxy.clone(), node.session.clone());
+        self.spawn("HTTP proxy", proxy.clone().run(inputs, cancel.child_token()));
+        self.spawn("wake requests", proxy.forward_wake_requests(session, cancel.child_token()));
     }
 
     fn spawn(&self, name: &'static str, actor: impl Future<Output = ()> + Send + 'static) {

@@ -11,6 +11,7 @@ use swarm_api::{
     AssignmentsMessage, ConfigAssignment, EndpointAssignment, NetworkAssignment, PeerAssignment,
     RegistryAuth, SecretAssignment, Task, VolumeAssignment,
 };
+use swarm_http_proxy::protocol::update::ConfigItems;
 use zeroize::Zeroizing;
 
 /// Secret or config payload, zeroized when the last reference is dropped.
@@ -54,6 +55,8 @@ pub struct Assignments {
     pub volumes: ById<VolumeAssignment>,
     /// IDs of secrets and configs that are templates, expanded per task.
     pub template_ids: BTreeSet<String>,
+    /// Configuration of the HTTP proxy, including private keys.
+    pub http: ConfigItems,
 }
 
 impl Assignments {
@@ -100,10 +103,10 @@ impl Assignments {
                 self.registry_auths.insert(a.service_id, auth.into());
             }
             Item::Volume(v) => drop(self.volumes.insert(v.volume_id().to_owned(), v.into())),
-            Item::HttpSettings(_)
-            | Item::HttpService(_)
-            | Item::Certificate(_)
-            | Item::Challenge(_) => {}
+            Item::HttpSettings(settings) => self.http.settings = Some(settings.into()),
+            Item::HttpService(s) => drop(self.http.services.insert(s.service_id.clone(), s.into())),
+            Item::Certificate(c) => drop(self.http.certificates.insert(c.id.clone(), c.into())),
+            Item::Challenge(c) => drop(self.http.challenges.insert(c.id.clone(), c.into())),
             Item::Tunnel(t) => {
                 let secrets = t.secrets.into_iter();
                 self.tunnel_secrets =
@@ -135,12 +138,24 @@ impl Assignments {
             Item::Peer(p) => drop(self.peers.remove(&p.id)),
             Item::RegistryAuth(a) => drop(self.registry_auths.remove(&a.service_id)),
             Item::Volume(v) => drop(self.volumes.remove(v.volume_id())),
-            Item::HttpSettings(_)
-            | Item::HttpService(_)
-            | Item::Certificate(_)
-            | Item::Challenge(_) => {}
+            Item::HttpSettings(_) => self.http.settings = None,
+            Item::HttpService(s) => drop(self.http.services.remove(&s.service_id)),
+            Item::Certificate(c) => drop(self.http.certificates.remove(&c.id)),
+            Item::Challenge(c) => drop(self.http.challenges.remove(&c.id)),
             Item::Tunnel(_) => self.tunnel_secrets.clear(),
         }
+    }
+
+    /// Returns the ingress network.
+    pub fn ingress(&self) -> Option<&NetworkAssignment> {
+        let mut networks = self.networks.values().map(|network| &**network);
+        networks.find(|network| network.spec.as_ref().is_some_and(|spec| spec.ingress))
+    }
+
+    /// Returns the HTTP port and the HTTPS port if this node runs the HTTP proxy.
+    pub fn proxy_ports(&self) -> Option<[u16; 2]> {
+        // The managers have validated the range.
+        Some(self.http.settings.as_ref()?.ports().map(|port| port.try_into().unwrap_or(u16::MAX)))
     }
 
     /// Returns the service endpoints on a network.

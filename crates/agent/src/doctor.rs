@@ -3,10 +3,12 @@
 //! Failed checks are run a second time, because many problems are transient while tasks start and stop.
 //!
 //! - `containers`: DNS names, virtual IPs and task addresses, checked from inside containers.
+//! - `http_proxy`: the ports and the configuration of the HTTP proxy.
 //! - `ports`: published ports, checked from the hosts.
 //! - `paths`: connectivity between nodes, probed by [`path_monitor`].
 
 mod containers;
+mod http_proxy;
 pub mod path_monitor;
 mod paths;
 mod ports;
@@ -32,6 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::assignment::Assignments;
 use crate::describe::NodeInfo;
 use crate::doctor::path_monitor::PathMonitor;
+use crate::http_proxy::HttpProxy;
 use crate::networks::Networks;
 use crate::session_state::SessionState;
 use crate::tasks::status_queue::{DeliveryProblems, StatusQueue};
@@ -50,6 +53,7 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 pub struct Doctor {
     pub(crate) credentials: Credentials,
     pub(crate) networks: Networks,
+    pub(crate) http_proxy: HttpProxy,
     pub(crate) path_monitor: PathMonitor,
     pub(crate) node_info: Arc<NodeInfo>,
     pub(crate) assignments: watch::Receiver<Option<Arc<Assignments>>>,
@@ -192,6 +196,7 @@ impl Doctor {
         ));
         assignments.networks.keys().for_each(|_| findings.count_check("networks"));
         findings.problems.extend(check_disk_pressure(&self.disk_pressure.borrow()));
+        findings.merge(http_proxy::check(&self.http_proxy.state().borrow().report, &assignments));
         let node_id = self.credentials.identity().node_id.clone();
         let (plugin_errors, containers, ports, paths) = tokio::join!(
             self.node_info.plugins.check_health(),

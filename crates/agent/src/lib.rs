@@ -4,6 +4,7 @@
 //! - [`session`](mod@session): the connection to the managers; [`assignment`]: the current assignments.
 //! - [`tasks`]: one actor per task, which drives its container and reports its status.
 //! - [`networks`]: reconciles the node's networks and DNS records with the assignments.
+//! - [`http_proxy`]: runs and configures `swarmd-proxy`.
 //! - [`attachments`]: standalone containers attached to cluster networks.
 //! - [`images`]: image transfer from other nodes and registries.
 //! - [`volumes`]: copies of managed volumes, and their moves and backups.
@@ -20,6 +21,7 @@ pub mod attachments;
 pub mod describe;
 pub mod doctor;
 pub mod host_shutdown;
+pub mod http_proxy;
 pub mod images;
 mod local_state;
 mod logs;

@@ -22,6 +22,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
 use swarm_api::{DnsConfig, NetworkAssignment, TunnelKey};
+use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{
     Attachment, HostPort, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox, UsernsConfig,
 };
@@ -70,6 +71,8 @@ struct Shared {
     on_demand: Mutex<BTreeMap<String, OnDemandNetwork>>,
     internal_network_ids: Mutex<BTreeSet<String>>,
     ingress_network_id: Mutex<Option<String>>,
+    /// Ports of the HTTP proxy, if this node runs it.
+    proxy_ports: Mutex<Vec<u16>>,
     attachments: AttachmentSet,
     /// Signals that the assignments must be applied again.
     reapply: Notify,
@@ -137,6 +140,7 @@ impl Networks {
             on_demand: Mutex::default(),
             internal_network_ids: Mutex::default(),
             ingress_network_id: Mutex::default(),
+            proxy_ports: Mutex::default(),
             attachments,
             reapply: Notify::new(),
             cancel,
@@ -161,6 +165,13 @@ impl Networks {
     /// Subscribes to the version of the assignments applied to the kernel and the resolvers.
     pub fn applied(&self) -> watch::Receiver<AppliedVersion> {
         self.shared.applied.subscribe()
+    }
+
+    /// Opens the namespace of the ingress network, if that network is set up.
+    pub(crate) fn ingress_namespace(&self, assignments: &Assignments) -> Option<NetNs> {
+        let id = &assignments.ingress()?.id;
+        self.shared.ref_counts.outcomes().get(id)?.as_ref().ok()?;
+        self.shared.net.network_namespace(id)
     }
 
     /// Subscribes to this node's public keys for encrypted networks.
@@ -202,10 +213,7 @@ impl Networks {
                 self.apply(&latest, &mut last_applied).await;
                 // Report the version even after a failure. The update is retried soon, and stopping tasks would
                 // otherwise be delayed.
-                let applied = AppliedVersion {
-                    session_id: latest.session_id.clone(),
-                    version: latest.version,
-                };
+                let applied = AppliedVersion::of(&latest);
                 self.shared.applied.send_if_modified(|current| {
                     std::mem::replace(current, applied.clone()) != applied
                 });
@@ -228,9 +236,8 @@ impl Networks {
             .filter(|n| n.spec.as_ref().is_some_and(|s| s.internal))
             .map(|n| n.id.clone())
             .collect();
-        let ingress =
-            assignments.networks.values().find(|n| n.spec.as_ref().is_some_and(|s| s.ingress));
-        *self.shared.ingress_network_id.lock() = ingress.map(|n| n.id.clone());
+        *self.shared.ingress_network_id.lock() = assignments.ingress().map(|n| n.id.clone());
+        *self.shared.proxy_ports.lock() = assignments.proxy_ports().into_iter().flatten().collect();
         for network in assignments.networks.values() {
             let outcome = self.apply_network(assignments, network, last_applied).await;
             // Update DNS records after the routes to their addresses. The next repair retries on failure.

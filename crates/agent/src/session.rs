@@ -28,6 +28,7 @@ use self::retry::{BACKOFF, MAX_BACKOFF, ManagerPicker};
 use self::status_reporter::report_statuses;
 use crate::assignment::Assignments;
 use crate::host_shutdown;
+use crate::http_proxy::HttpProxy;
 use crate::networks::Networks;
 use crate::networks::drain::report_applied_version;
 use crate::session_state::{Connection, SessionState};
@@ -59,6 +60,7 @@ pub struct SessionConfig {
     pub executor: Arc<dyn Executor>,
     pub status_queue: StatusQueue,
     pub networks: Networks,
+    pub http_proxy: HttpProxy,
     /// Disk pressure of the node.
     pub disk_pressure: watch::Receiver<DiskPressure>,
     /// Engine labels, which are reported as soon as they change.
@@ -76,7 +78,11 @@ pub struct SessionConfig {
 impl SessionConfig {
     async fn describe(&self) -> NodeDescription {
         let description = self.executor.describe().await;
-        NodeDescription { shutting_down: self.shutting_down.is_cancelled(), ..description }
+        NodeDescription {
+            shutting_down: self.shutting_down.is_cancelled(),
+            http_proxy_error: self.http_proxy.error().borrow().clone(),
+            ..description
+        }
     }
 
     /// Resolves when a heartbeat must report a host shutdown that the managers have not recorded yet.
@@ -164,8 +170,9 @@ async fn run_session(
         message: Some(first),
         removal_reason: None,
     });
+    let (networks, proxy) = (config.networks.applied(), config.http_proxy.state());
     tokio::select! {
-        result = report_applied_version(connection, config.networks.applied()) => result,
+        result = report_applied_version(connection, networks, proxy) => result,
         result = receive_messages(config, messages) => result,
         result = send_heartbeats(config, client.clone(), &session_id, heartbeat_period) => result,
         result = receive_assignments(config, client.clone(), &session_id) => result,
@@ -199,6 +206,9 @@ async fn send_heartbeats(
     let mut labels = config.engine_labels.clone();
     labels.mark_unchanged();
     let mut usage = config.usage.latest.clone();
+    let mut proxy_error = config.http_proxy.error();
+    // The managers would mistake the traffic since the previous session for that of one period.
+    config.http_proxy.take_traffic().await;
     let mut described_at = Instant::now();
     let mut is_repeat_due = false;
     loop {
@@ -210,6 +220,7 @@ async fn send_heartbeats(
             Ok(()) = disk.changed() => {}
             Ok(()) = host.changed() => host_changed = true,
             Ok(()) = labels.changed() => host_changed = true,
+            Ok(()) = proxy_error.changed() => host_changed = true,
             () = config.announcement_due() => host_changed = true,
         }
         let mut description = None;
@@ -224,6 +235,7 @@ async fn send_heartbeats(
             Ok(true) => usage.borrow_and_update().clone(),
             _ => None,
         };
+        let http_traffic = config.http_proxy.take_traffic().await;
         let request = HeartbeatRequest {
             description,
             session_id: session_id.to_owned(),
@@ -233,7 +245,7 @@ async fn send_heartbeats(
             disk: Some(disk.borrow_and_update().clone()),
             usage: sample.as_ref().map(|sample| sample.node),
             tasks: sample.map(|sample| sample.tasks.clone()).unwrap_or_default(),
-            http_traffic: Vec::new(),
+            http_traffic,
         };
         // Measure the lease from the send time. The managers measure from the receive time, so the lease always expires
         // here first.

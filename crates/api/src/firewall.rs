@@ -30,6 +30,8 @@ impl FirewallBlock {
         };
         let effect = if self.forwarding {
             "published ports are unreachable or containers have no external connectivity"
+        } else if self.http_proxy {
+            "clients cannot connect to the HTTP proxy on this node"
         } else {
             "other nodes cannot connect to this node"
         };

@@ -64,7 +64,7 @@ pub struct Confinement {
     pub directories: Vec<Directory>,
     /// Read-only files to create, with their contents.
     pub files: Vec<(PathBuf, Vec<u8>)>,
-    /// Whether TCP and UDP clients can use the host's network.
+    /// Whether TCP and UDP clients can use the process's network namespace.
     pub allow_network: bool,
     /// Whether the host's programs can be run. Requires `user`, and a PID namespace of the process's own.
     pub allow_programs: bool,
@@ -124,7 +124,9 @@ fn switch_user(id: u32) -> nix::Result<()> {
     let (uid, gid) = (Uid::from_raw(id), Gid::from_raw(id));
     setgroups(&[])?;
     setresgid(gid, gid, gid)?;
-    setresuid(uid, uid, uid)
+    setresuid(uid, uid, uid)?;
+    // Changing the user applies `fs.suid_dumpable`, which may allow core dumps.
+    nix::sys::prctl::set_dumpable(false)
 }
 
 /// Returns the possible locations of the system's trusted certificates, in order of precedence. Those that exist are also

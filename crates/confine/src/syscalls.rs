@@ -19,7 +19,8 @@ const RUNTIME: &str = "\
     pipe2 poll ppoll recvfrom recvmsg restart_syscall rseq rt_sigaction rt_sigprocmask \
     rt_sigreturn sched_getaffinity sched_yield sendmsg sendto set_robust_list shutdown \
     sigaltstack socketpair sysinfo uname";
-const NETWORK: &str = "bind connect getpeername getsockname getsockopt sendmmsg setsockopt";
+/// Without `listen`, a process can accept connections only on a socket that was passed to it.
+const NETWORK: &str = "accept4 bind connect getpeername getsockname getsockopt sendmmsg setsockopt";
 /// Safe only for an unprivileged user in a separate PID namespace.
 const PROGRAMS: &str = "\
     alarm arch_prctl close_range execve fork getgroups getitimer getpgid getpgrp getppid \

@@ -7,6 +7,7 @@
 //! - `snapshot`, `routing`, `certificates`, `host_map`: the compiled configuration.
 //! - [`middleware`], [`access_log`]: the processing of a request between its route and its task.
 //! - [`upstream`]: load balancing, retries and the connections to tasks.
+//! - [`process`]: the confined process; [`supervisor`]: the daemon's side; [`protocol`]: the messages between them.
 //! - [`worker`]: the threads that serve connections.
 //! - [`body`], [`client`], [`response`]: types that all stages of a request use.
 #![forbid(unsafe_code)]
@@ -21,12 +22,15 @@ mod host_map;
 mod limits;
 pub mod metrics;
 pub mod middleware;
+pub mod process;
+pub mod protocol;
 pub mod proxy;
 mod request;
 pub mod response;
 mod routing;
 mod server;
 mod snapshot;
+pub mod supervisor;
 #[cfg(test)]
 mod tests;
 pub mod upstream;

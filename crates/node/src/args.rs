@@ -79,6 +79,10 @@ pub struct Args {
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub dns_path: Option<PathBuf>,
+    /// Path to the binary that serves the HTTP routes of services (default: swarmd-proxy next to swarmd)
+    #[arg(long)]
+    #[arg(value_name = "PATH")]
+    pub proxy_path: Option<PathBuf>,
     /// Path to the binary that keeps the Docker API sockets open across restarts (default: swarmd-sockets next to swarmd)
     #[arg(long)]
     #[arg(value_name = "PATH")]

@@ -39,7 +39,7 @@ const SHIM_BINARY: &str = "swarmd-shim";
 /// The log forwarder's subdirectory of the state directory.
 const LOG_FORWARDER_DIR: &str = "log-forwarder";
 /// Private runtime subdirectories for containers, task Docker API sockets, DNS and networks.
-const PRIVATE_DIRS: [&str; 4] = ["containers", "docker", "dns", "net"];
+const PRIVATE_DIRS: [&str; 5] = ["containers", "docker", "dns", "net", "proxy"];
 /// Error for manager requests while the node is not in a cluster.
 pub const NO_CLUSTER: &str = "This node is not a swarm manager. Use \"swarmctl init\" or \
      \"swarmctl join\" to connect this node to swarm and try again.";

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use swarm_agent::http_proxy::{self, HttpProxyConfig, ProcessConfig};
 use swarm_overlay_net::{NetConfig, NetError, NodeNet, VXLAN_PORT};
 use swarm_sandbox::{DnsProcessConfig, NetOpener, Sandboxes, SandboxesConfig};
 use tokio::runtime::Handle;
@@ -29,6 +30,7 @@ const STANDALONE_UNDERLAY: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 pub struct NodeNetwork {
     data_plane: Arc<DataPlane>,
     pub sandboxes: Sandboxes,
+    pub http_proxy: HttpProxyConfig,
 }
 
 impl NodeNetwork {
@@ -37,6 +39,7 @@ impl NodeNetwork {
         let wireguard =
             args.helper_path(args.wireguard_path.as_ref(), WIREGUARD_BINARY, "--wireguard-path")?;
         let dns = args.helper_path(args.dns_path.as_ref(), DNS_BINARY, "--dns-path")?;
+        let http_proxy = http_proxy_config(args, state_dir)?;
         let data_plane = Arc::new(DataPlane {
             net: OnceCell::new(),
             run_dir: args.run_dir.join("net"),
@@ -68,7 +71,7 @@ impl NodeNetwork {
             resolv_conf: "/etc/resolv.conf".into(),
             dns_defaults: args.network.dns(),
         };
-        Ok(Self { data_plane, sandboxes: Sandboxes::open(config).await? })
+        Ok(Self { data_plane, sandboxes: Sandboxes::open(config).await?, http_proxy })
     }
 
     /// Opens the data plane for a cluster member and applies the data path address from `settings`.
@@ -122,6 +125,13 @@ impl DataPlane {
 /// Resets the data path so that other nodes can no longer reach the data plane.
 pub async fn reset_data_path(net: &NodeNet) -> Result<(), NetError> {
     net.set_data_path(STANDALONE_UNDERLAY, VXLAN_PORT).await
+}
+
+fn http_proxy_config(args: &Args, state_dir: &StateDir) -> Result<HttpProxyConfig> {
+    let binary = args.helper_path(args.proxy_path.as_ref(), http_proxy::PROGRAM, "--proxy-path")?;
+    let (command, socket_dir) = (helper_command(args, binary), args.run_dir.join("proxy"));
+    let log_dir = state_dir.agent_dir().join("http-logs");
+    Ok(HttpProxyConfig { process: ProcessConfig { command, socket_dir }, log_dir })
 }
 
 /// Builds the command line for a helper process with the daemon's log level and format.

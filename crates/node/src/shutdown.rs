@@ -76,6 +76,9 @@ impl Shutdown {
                 None => None,
             };
             self.stop_tasks(agent.as_ref()).await;
+            if let Some(member) = &member {
+                member.agent().http_proxy().wait_exited().await;
+            }
             self.containers.stop_all().await;
         };
         if timeout(STOP_TIMEOUT, stop).await.is_err() {
@@ -136,8 +139,9 @@ impl Shutdown {
     }
 }
 
-/// Gives up leadership and makes the node unavailable for new tasks.
+/// Closes the ports of the HTTP proxy, gives up leadership and makes the node unavailable for new tasks.
 async fn leave_service(member: &Member) -> HostShutdown {
+    member.agent().http_proxy().begin_host_shutdown();
     if let Some(manager) = member.manager().await {
         manager.hand_over_leadership().await;
     }

@@ -21,6 +21,7 @@ pub fn run(config: &Config) -> Result<()> {
         ("shim-path", &args.shim_path),
         ("wireguard-path", &args.wireguard_path),
         ("dns-path", &args.dns_path),
+        ("proxy-path", &args.proxy_path),
         ("sockets-path", &args.sockets_path),
         ("volume-path", &args.volume_path),
         ("stack-path", &args.stack_path),

@@ -267,6 +267,13 @@ impl NodeNet {
         self.inner.state.lock().await.networks.keys().cloned().collect()
     }
 
+    /// Opens the namespace of a network, if it exists. Does not wait for changes that are being applied.
+    pub fn network_namespace(&self, network_id: &str) -> Option<NetNs> {
+        validate_id("network", network_id).ok()?;
+        let pin = self.inner.records.network_pin(network_id);
+        NetNs::open(&pin).ok().filter(|_| crate::kernel::netns::is_pinned(&pin))
+    }
+
     /// Replaces the set of routing mesh ports. A port rejects connections if its virtual IP has no backends.
     pub async fn set_ingress(&self, mut ports: Vec<IngressPort>) -> Result<()> {
         ports.sort_unstable();

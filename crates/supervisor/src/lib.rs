@@ -1,11 +1,11 @@
-//! Supervision of the helper processes that keep running across daemon restarts: `swarmd-dns`, `swarmd-wireguard` and
-//! `swarmd-sockets` (ADR 51). All calls are blocking, so that a helper process needs no async runtime.
+//! Supervision of the helper processes that keep running across daemon restarts: `swarmd-dns`, `swarmd-wireguard`,
+//! `swarmd-proxy` and `swarmd-sockets` (ADR 51). All calls are blocking, so that a helper process needs no async runtime.
 //!
 //! - [`ipc`]: JSON messages with file descriptors on a root-only Unix socket.
 //! - [`Client`]: a control connection for a helper's [`Protocol`].
 //! - [`Supervisor`]: adopts or starts processes, reports their exit and delays restarts.
 //! - [`Instance`]: a single process that is reconnected or restarted on demand.
-//! - [`BinaryId`]: upgrade detection.
+//! - [`BinaryId`]: upgrade detection; [`socket_dir`]: the control sockets of a helper that is upgraded by a second process.
 //! - [`socket_keeper`]: the `swarmd-sockets` helper.
 //!
 //! Container shims use a different protocol, because their connections also carry raw container output.
@@ -15,6 +15,7 @@ mod binary_id;
 mod client;
 mod instance;
 pub mod ipc;
+pub mod socket_dir;
 pub mod socket_keeper;
 mod supervisor;
 

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use swarm_api::dispatcher_client::DispatcherClient;
 use swarm_api::{AwaitDrainedRequest, NetworksAppliedRequest, Task};
+use swarm_http_proxy::supervisor::Report;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
+use crate::assignment::Assignments;
 use crate::session_state::{Connection, SessionState, next_connection};
 
 /// Maximum time that draining may delay a task's shutdown. Most delays are shorter, because a leader is elected within
@@ -27,6 +29,20 @@ pub struct AppliedVersion {
     pub version: u64,
 }
 
+impl AppliedVersion {
+    /// Returns the version of `assignments`.
+    pub fn of(assignments: &Assignments) -> Self {
+        Self { session_id: assignments.session_id.clone(), version: assignments.version }
+    }
+}
+
+/// State of the node's HTTP proxy after it has applied a version.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProxyState {
+    pub applied: AppliedVersion,
+    pub report: Report,
+}
+
 /// Waits for tasks to be removed from load balancing. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct DrainWaiter {
@@ -38,26 +54,40 @@ impl DrainWaiter {
         Self { session }
     }
 
-    /// Waits until no node routes new connections to the task, for at most [`DRAIN_TIMEOUT`].
-    pub async fn wait(&self, task: &Task) {
-        if timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await.is_ok() {
-            sleep(IN_FLIGHT_GRACE).await;
-        } else {
+    /// Waits until no node routes new connections to the task, for at most [`DRAIN_TIMEOUT`]. Then waits for the requests
+    /// that HTTP proxies have in progress, for at most `grace_period`.
+    pub async fn wait(&self, task: &Task, grace_period: Duration) {
+        let Ok(has_requests) = timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await else {
             tracing::warn!(
                 task = %task.id, timeout = ?DRAIN_TIMEOUT,
                 "timed out waiting for all nodes to drain the task; stopping it"
             );
+            return;
+        };
+        sleep(IN_FLIGHT_GRACE).await;
+        if has_requests && timeout(grace_period, self.wait_for_requests(task)).await.is_err() {
+            tracing::info!(
+                task = %task.id, ?grace_period,
+                "the task still has HTTP requests in progress; stopping it"
+            );
         }
     }
 
-    /// Waits for the managers' confirmation, retrying on the next session if the current one closes.
-    async fn wait_for_managers(&self, task: &Task) {
+    async fn wait_for_requests(&self, task: &Task) {
+        while self.wait_for_managers(task).await {
+            sleep(IN_FLIGHT_GRACE).await;
+        }
+    }
+
+    /// Waits for the managers' confirmation, retrying on the next session if the current one closes. Returns whether the
+    /// task has HTTP requests in progress.
+    async fn wait_for_managers(&self, task: &Task) -> bool {
         let mut session = self.session.clone();
         let mut connection = session.borrow().connection.clone();
         loop {
             if let Some(connection) = &connection {
                 match await_drained(connection, task).await {
-                    Ok(()) => return,
+                    Ok(has_requests) => return has_requests,
                     Err(error) => {
                         tracing::info!(
                             task = %task.id, %error,
@@ -71,32 +101,66 @@ impl DrainWaiter {
     }
 }
 
-async fn await_drained(connection: &Connection, task: &Task) -> Result<(), Status> {
+async fn await_drained(connection: &Connection, task: &Task) -> Result<bool, Status> {
     let request = AwaitDrainedRequest {
         session_id: connection.session_id.clone(),
         service_id: task.service_id.clone(),
         network_ids: task.networks.iter().map(|n| n.network_id.clone()).collect(),
         task_id: task.id.clone(),
     };
-    DispatcherClient::new(connection.channel.clone()).await_drained(request).await.map(drop)
+    let response = DispatcherClient::new(connection.channel.clone()).await_drained(request).await?;
+    Ok(response.into_inner().has_requests)
 }
 
-/// Reports the applied assignment version to the managers until the connection fails.
+/// Reports the version that both the networks and the HTTP proxy have applied, until the connection fails.
 pub async fn report_applied_version(
     connection: Connection,
-    mut applied: watch::Receiver<AppliedVersion>,
+    mut networks: watch::Receiver<AppliedVersion>,
+    mut proxy: watch::Receiver<ProxyState>,
 ) -> Result<Infallible, Status> {
     let mut client = DispatcherClient::new(connection.channel);
+    let mut reported = None;
     loop {
-        let AppliedVersion { session_id, version } = applied.borrow_and_update().clone();
+        let request = applied_request(&networks.borrow_and_update(), &proxy.borrow_and_update());
         // Versions are only valid within their session.
-        if session_id == connection.session_id {
-            let request = NetworksAppliedRequest { session_id, version, ..Default::default() };
-            client.networks_applied(request).await?;
+        if let Some(request) = request.filter(|r| r.session_id == connection.session_id)
+            && reported.as_ref() != Some(&request)
+        {
+            client.networks_applied(reported.insert(request).clone()).await?;
         }
-        if applied.changed().await.is_err() {
+        tokio::select! {
+            Ok(()) = networks.changed() => {}
+            Ok(()) = proxy.changed() => {}
             // The agent is shutting down and will drop this future.
-            std::future::pending::<()>().await;
+            else => std::future::pending::<()>().await,
         }
+    }
+}
+
+fn applied_request(
+    networks: &AppliedVersion,
+    proxy: &ProxyState,
+) -> Option<NetworksAppliedRequest> {
+    (networks.session_id == proxy.applied.session_id).then(|| NetworksAppliedRequest {
+        session_id: networks.session_id.clone(),
+        version: networks.version.min(proxy.applied.version),
+        draining_task_ids: proxy.report.draining_tasks.iter().cloned().collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_the_lower_version_of_one_session() {
+        let at = |session: &str, version| AppliedVersion { session_id: session.into(), version };
+        let reported = |networks, applied| {
+            let proxy = ProxyState { applied, ..ProxyState::default() };
+            applied_request(&networks, &proxy).map(|request| request.version)
+        };
+        assert_eq!(reported(at("a", 3), at("a", 2)), Some(2));
+        assert_eq!(reported(at("a", 1), at("a", 2)), Some(1));
+        assert_eq!(reported(at("b", 1), at("a", 2)), None);
     }
 }

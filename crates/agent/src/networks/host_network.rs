@@ -165,8 +165,12 @@ impl Networks {
         if let Some(ports) = self.host_udp_ports().await {
             state.udp_ports = ports;
         }
-        match self.shared.net.firewall_blocks(self.shared.listen_addr).await {
-            Ok(blocks) => state.firewall_blocks = blocks.into_iter().map(to_api_block).collect(),
+        let proxy_ports = self.shared.proxy_ports.lock().clone();
+        match self.shared.net.firewall_blocks(self.shared.listen_addr, &proxy_ports).await {
+            Ok(blocks) => {
+                let blocks = blocks.into_iter().flat_map(|b| to_api_blocks(b, &proxy_ports));
+                state.firewall_blocks = blocks.collect();
+            }
             Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
         }
         self.shared.host_network.send_if_modified(|current| {
@@ -265,14 +269,27 @@ impl Networks {
     }
 }
 
-fn to_api_block(block: swarm_overlay_net::FirewallBlock) -> FirewallBlock {
-    FirewallBlock {
-        program: block.program.to_owned(),
-        chain: block.chain,
-        forwarding: block.forwarding,
-        tcp_ports: block.tcp_ports.into_iter().map(u32::from).collect(),
-        udp_ports: block.udp_ports.into_iter().map(u32::from).collect(),
-    }
+/// Converts a block, with a separate entry for the ports of the HTTP proxy.
+fn to_api_blocks(
+    block: swarm_overlay_net::FirewallBlock,
+    proxy_ports: &[u16],
+) -> Vec<FirewallBlock> {
+    let (proxy, cluster): (Vec<u16>, Vec<u16>) =
+        block.tcp_ports.into_iter().partition(|port| proxy_ports.contains(port));
+    let widen = |ports: Vec<u16>| -> Vec<u32> { ports.into_iter().map(u32::from).collect() };
+    let (program, chain) = (block.program.to_owned(), block.chain);
+    let base = FirewallBlock { program, chain, ..FirewallBlock::default() };
+    let mut blocks = vec![
+        FirewallBlock {
+            forwarding: block.forwarding,
+            tcp_ports: widen(cluster),
+            udp_ports: widen(block.udp_ports),
+            ..base.clone()
+        },
+        FirewallBlock { http_proxy: true, tcp_ports: widen(proxy), ..base },
+    ];
+    blocks.retain(|b| b.forwarding || !b.tcp_ports.is_empty() || !b.udp_ports.is_empty());
+    blocks
 }
 
 /// Returns the sorted, non-ephemeral ports of the socket addresses.

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use swarm_api::defaults::STOP_GRACE_PERIOD;
 use swarm_api::{
     ContainerStatus, NetworkAttachment, NodeDescription, PortConfig, PublishMode, Task, Userns,
     sanitize, stack,
@@ -211,7 +212,8 @@ impl Controller for ContainerController {
         }
         let networks = self.networks();
         if !networks.is_empty() {
-            self.node.drain.wait(&Task { networks, ..self.task.clone() }).await;
+            let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
+            self.node.drain.wait(&Task { networks, ..self.task.clone() }, grace).await;
             self.connections().wait_until_served().await;
         }
         self.stop(&container).await?;

@@ -1,18 +1,14 @@
 //! Discovery, startup and control of a single `swarmd-dns` process. All functions are blocking.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use swarm_supervisor::{BinaryId, Client, Supervisor, is_disconnected};
+use swarm_supervisor::{BinaryId, Client, Supervisor, is_disconnected, socket_dir};
 
 use crate::protocol::{Request, Status, WorkerSpec};
 use crate::{Zone, ZoneChange};
-
-/// File extension of control sockets.
-const SOCKET_EXTENSION: &str = "sock";
 
 /// File descriptors for a worker: the UDP and TCP sockets of a resolver, or the listener and network namespace of a relay.
 pub type Sockets = [OwnedFd; 2];
@@ -39,20 +35,20 @@ pub(super) struct Process {
 /// Connects to all servers with a control socket in `dir`. There is normally one, or two during an upgrade.
 pub(super) fn find_processes(dir: &Path, supervisor: &Supervisor) -> io::Result<Vec<Process>> {
     let mut processes = Vec::new();
-    for path in socket_paths(dir)? {
+    for path in socket_dir::list(dir)? {
         match supervisor.adopt(&path)?.map(Process::new) {
             Some(Ok(process)) => processes.push(process),
             // The read timed out. A hung server must not keep the daemon from starting.
             Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => {
                 tracing::warn!(socket = %path.display(), "killing unresponsive swarmd-dns");
                 Client::<Request>::connect(&path)?.kill()?;
-                remove_socket(&path)?;
+                socket_dir::remove(&path)?;
             }
             Some(Err(error)) if !is_disconnected(&error) => {
                 let message = format!("failed to communicate with swarmd-dns: {error}");
                 return Err(io::Error::new(error.kind(), message));
             }
-            _ => remove_socket(&path)?,
+            _ => socket_dir::remove(&path)?,
         }
     }
     Ok(processes)
@@ -60,28 +56,7 @@ pub(super) fn find_processes(dir: &Path, supervisor: &Supervisor) -> io::Result<
 
 /// Stops all servers with a control socket in `dir` and waits for them to exit.
 pub(super) fn stop_all(dir: &Path) -> io::Result<()> {
-    socket_paths(dir)?.iter().try_for_each(|path| match Client::<Request>::connect(path) {
-        Err(error) if is_disconnected(&error) => remove_socket(path),
-        client => client?.stop(),
-    })
-}
-
-fn socket_paths(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let paths = entries.map(|entry| entry.map(|entry| entry.path()));
-    let is_socket =
-        |path: &PathBuf| path.extension().is_some_and(|extension| extension == SOCKET_EXTENSION);
-    paths.filter(|path| path.as_ref().map_or(true, is_socket)).collect()
-}
-
-fn remove_socket(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    socket_dir::stop_all::<Request>(dir)
 }
 
 impl Process {
@@ -94,7 +69,7 @@ impl Process {
 
     /// Starts a server with a unique control socket in `dir`, because an outdated server may still be running.
     pub fn start(dir: &Path, supervisor: &mut Supervisor) -> io::Result<Self> {
-        let path = dir.join(format!("{:08x}.{SOCKET_EXTENSION}", rand::random::<u32>()));
+        let path = socket_dir::path(dir, rand::random());
         Self::new(supervisor.start(&path)?)
     }
 

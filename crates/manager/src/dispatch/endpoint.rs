@@ -214,7 +214,6 @@ fn build_endpoint(
         idle_timeout: endpoint_spec.idle_timeout,
         dns_scoped: service.dns_scope.is_some(),
         exported_names: exported_names(service, &network_id),
-        http_ports: Vec::new(),
         network_id,
         pending_delete: view.get::<Service>(&service.id).is_none(),
         stack: stack::namespace(annotations).to_owned(),

@@ -11,6 +11,7 @@ use swarm_api::{
 };
 use swarm_raft_store::View;
 
+use self::service::Resolver;
 use super::assignments::{AssignmentKey, Scope, to_assignment};
 use super::endpoint::ingress_network;
 
@@ -38,10 +39,8 @@ pub(super) struct HttpCache {
     view: View,
     /// Assignments of the routed services and of their forward authentication targets.
     services: BTreeMap<String, HttpServiceAssignment>,
-    /// Services whose routes refer to a secret or another service, each with the IDs of its targets.
-    referrers: BTreeMap<String, BTreeSet<String>>,
-    /// IDs of the forward authentication targets.
-    targets: BTreeSet<String>,
+    /// IDs of the services whose routes refer to a secret or another service.
+    referrers: BTreeSet<String>,
     changes: HttpChanges,
 }
 
@@ -50,16 +49,10 @@ impl HttpCache {
     pub(super) fn advance(&mut self, view: &View) {
         let before = std::mem::replace(&mut self.view, view.clone());
         let was_empty = self.services.is_empty();
-        let mut targets_may_differ = false;
+        let resolver = Resolver::new(view);
         for id in self.outdated_services(&before) {
-            targets_may_differ |= self.referrers.remove(&id).is_some();
-            self.update(&id);
-            targets_may_differ |= self.referrers.contains_key(&id);
-        }
-        if targets_may_differ {
-            let targets = self.referrers.values().flatten().cloned().collect();
-            let previous = std::mem::replace(&mut self.targets, targets);
-            (&previous ^ &self.targets).iter().for_each(|id| self.update(id));
+            let service = view.get::<Service>(&id).filter(|service| service.is_proxied());
+            self.update(id, service.map(|service| resolver.assignment(service)));
         }
         let settings_differ = cluster_settings(&before) != cluster_settings(view);
         let is_empty = self.services.is_empty();
@@ -110,7 +103,7 @@ impl HttpCache {
             return outdated;
         }
         if references_may_differ || view.changes_since::<Secret>(before).next().is_some() {
-            outdated.extend(self.referrers.keys().cloned());
+            outdated.extend(self.referrers.iter().cloned());
         }
         let ingress_id = |view: &View| ingress_network(view).map(|network| network.id.clone());
         if view.changes_since::<Network>(before).next().is_some()
@@ -129,21 +122,19 @@ impl HttpCache {
         outdated
     }
 
-    /// Recomputes the assignment of a service.
-    fn update(&mut self, id: &str) {
-        let service = self.view.get::<Service>(id);
-        let service = service.filter(|s| service::is_routed(s) || self.targets.contains(id));
-        let new = service.map(|service| service::assignment(&self.view, service));
-        if let Some(targets) = new.as_ref().and_then(service::referenced_targets) {
-            self.referrers.insert(id.to_owned(), targets);
-        }
-        if self.services.get(id) == new.as_ref() {
+    /// Stores or removes the assignment of a service.
+    fn update(&mut self, id: String, new: Option<HttpServiceAssignment>) {
+        if self.services.get(&id) == new.as_ref() {
             return;
         }
-        self.changes.services.insert(id.to_owned());
+        match new.as_ref().is_some_and(service::has_references) {
+            true => self.referrers.insert(id.clone()),
+            false => self.referrers.remove(&id),
+        };
+        self.changes.services.insert(id.clone());
         match new {
-            Some(new) => self.services.insert(id.to_owned(), new),
-            None => self.services.remove(id),
+            Some(new) => self.services.insert(id, new),
+            None => self.services.remove(&id),
         };
     }
 }

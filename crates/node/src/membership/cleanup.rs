@@ -15,6 +15,10 @@ pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     let mut record_failure = |context: &str, error: &dyn std::fmt::Display| {
         failures.push(format!("{context}: {error}"));
     };
+    let proxy = host.network.http_proxy.process.clone();
+    if let Err(error) = swarm_agent::http_proxy::stop(proxy).await {
+        record_failure("failed to stop the HTTP proxy", &error);
+    }
     if let Err(error) = swarm_agent::end_volume_operations(&host.engine).await {
         record_failure("failed to end volume operations", &error);
     }

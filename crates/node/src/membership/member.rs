@@ -158,6 +158,7 @@ impl Member {
             attachments: host.attachments.clone(),
             docker_sockets: docker::task_sockets(&host.args),
             volume_program: host.volume_program.clone(),
+            http_proxy: host.network.http_proxy.clone(),
         })
         .await?;
         host.exit_on_failure(agent.fatal_error());

@@ -27,7 +27,7 @@ pub struct FirewallBlock {
     pub udp_ports: Vec<u16>,
 }
 
-/// A port on which the node receives traffic from other nodes.
+/// A port on which the node receives traffic from other nodes or from clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Listener {
     pub protocol: Protocol,

@@ -13,12 +13,21 @@ const MAX_SAMPLED_PEERS: usize = 8;
 
 impl NodeNet {
     /// Returns the container and cluster traffic that the host's firewall drops, after any pending repair. `listen_addr`
-    /// is the node's TCP address for cluster management.
+    /// is the node's TCP address for cluster management, and `client_ports` are the TCP ports on which it serves external
+    /// clients.
     pub async fn firewall_blocks(
         &self,
         listen_addr: Option<SocketAddr>,
+        client_ports: &[u16],
     ) -> Result<Vec<FirewallBlock>> {
-        let listeners = self.listeners(listen_addr).await?;
+        let mut listeners = self.listeners(listen_addr).await?;
+        listeners.extend(client_ports.iter().map(|port| Listener {
+            protocol: Protocol::Tcp,
+            port: *port,
+            address: None,
+            interface: None,
+            sources: vec![None],
+        }));
         self.find_blocks(false, &listeners).await
     }
 

@@ -174,7 +174,7 @@ impl BaseConfig {
             batch.add_rule("postrouting", &Rule::new().oifname(UPLINK_PEER).snat_to(uplink));
         }
         match &self.ingress_link {
-            Some(trunk) => ingress::add_rules(batch, trunk),
+            Some(trunk) => ingress::add_rules(batch, trunk, self.node_address),
             // If the client address overlaps the subnet, the container's reply would not return through this node without SNAT.
             None if self.uplink.is_some() => {
                 for subnet in &self.subnets {

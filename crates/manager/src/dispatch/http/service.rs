@@ -1,20 +1,51 @@
 //! Computes the routes and backends of one service.
 
-use std::collections::BTreeSet;
+use std::cell::OnceCell;
 
+use swarm_api::canary::traffic_split;
+use swarm_api::route::{AuthResolver, effective_routes};
 use swarm_api::{
-    HttpBackend, HttpBasicAuth, HttpRoute, HttpServiceAssignment, Secret, Service, Task,
+    HttpBackend, HttpBasicAuth, HttpForwardAuth, HttpServiceAssignment, Secret, Service, Task,
 };
 use swarm_raft_store::View;
 
 use crate::dispatch::endpoint::{ingress_network, is_ready};
 
-fn effective_routes(service: &Service) -> &[HttpRoute] {
-    service.spec.as_ref().map_or(&[][..], |spec| &spec.routes)
+/// Resolves the references of routes in one view.
+pub(super) struct Resolver<'a> {
+    view: &'a View,
+    /// Built on first use, because it indexes all services.
+    auth: OnceCell<AuthResolver<'a>>,
 }
 
-pub(super) fn is_routed(service: &Service) -> bool {
-    !effective_routes(service).is_empty()
+impl<'a> Resolver<'a> {
+    pub(super) fn new(view: &'a View) -> Self {
+        Self { view, auth: OnceCell::new() }
+    }
+
+    pub(super) fn assignment(&self, service: &Service) -> HttpServiceAssignment {
+        let mut routes = effective_routes(service).to_vec();
+        for middleware in routes.iter_mut().filter_map(|route| route.middleware.as_mut()) {
+            middleware.basic_auth.iter_mut().for_each(|auth| add_secret_users(self.view, auth));
+            middleware.forward_auth.iter_mut().for_each(|auth| self.set_target(service, auth));
+        }
+        HttpServiceAssignment {
+            service_id: service.id.clone(),
+            service_name: service.spec_name().to_owned(),
+            routes,
+            backends: backends(self.view, service),
+            split: traffic_split(service),
+            wakeable: service.is_wakeable(),
+        }
+    }
+
+    /// An address that does not resolve has no target, so the requests are denied.
+    fn set_target(&self, service: &Service, auth: &mut HttpForwardAuth) {
+        let resolver = self.auth.get_or_init(|| AuthResolver::new(self.view.all::<Service>()));
+        let target = resolver.resolve(service, &auth.address);
+        (auth.service_id, auth.port) =
+            target.map(|target| (target.service.id.clone(), target.port)).unwrap_or_default();
+    }
 }
 
 /// Returns whether the change of a service can affect the target that a forward authentication address resolves to.
@@ -23,33 +54,12 @@ pub(super) fn reference_may_differ(old: Option<&Service>, new: Option<&Service>)
     old.spec != new.spec || effective_routes(old) != effective_routes(new)
 }
 
-pub(super) fn assignment(view: &View, service: &Service) -> HttpServiceAssignment {
-    let mut routes = effective_routes(service).to_vec();
-    for middleware in routes.iter_mut().filter_map(|route| route.middleware.as_mut()) {
-        if let Some(auth) = &mut middleware.basic_auth {
-            add_secret_users(view, auth);
-        }
-        if let Some(auth) = &mut middleware.forward_auth {
-            (auth.service_id, auth.port) = Default::default();
-        }
-    }
-    HttpServiceAssignment {
-        service_id: service.id.clone(),
-        service_name: service.spec_name().to_owned(),
-        routes,
-        backends: backends(view, service),
-        wakeable: service.is_wakeable(),
-        ..HttpServiceAssignment::default()
-    }
-}
-
-/// Returns the IDs of the forward authentication targets, or `None` if no route refers to another object.
-pub(super) fn referenced_targets(assignment: &HttpServiceAssignment) -> Option<BTreeSet<String>> {
-    let chains = || assignment.routes.iter().filter_map(|route| route.middleware.as_ref());
-    let forwarded = || chains().filter_map(|chain| chain.forward_auth.as_ref());
-    let uses_secret = chains().flat_map(|chain| &chain.basic_auth).any(|a| !a.secret.is_empty());
-    let targets = forwarded().map(|auth| auth.service_id.clone()).filter(|id| !id.is_empty());
-    (uses_secret || forwarded().next().is_some()).then(|| targets.collect())
+/// Returns whether a route refers to a secret with users or to another service.
+pub(super) fn has_references(assignment: &HttpServiceAssignment) -> bool {
+    assignment.routes.iter().filter_map(|route| route.middleware.as_ref()).any(|middleware| {
+        middleware.forward_auth.is_some()
+            || middleware.basic_auth.as_ref().is_some_and(|auth| !auth.secret.is_empty())
+    })
 }
 
 /// Adds the lines of the referenced secret. A missing secret adds no users, so their requests are denied.

@@ -20,7 +20,7 @@ async fn shell(ns: &NetNs, script: &str) -> String {
 }
 
 async fn blocks(net: &NodeNet) -> Vec<FirewallBlock> {
-    net.firewall_blocks(Some((underlay_address(0), 2377).into())).await.unwrap()
+    net.firewall_blocks(Some((underlay_address(0), 2377).into()), &[]).await.unwrap()
 }
 
 /// Creates a container with a TCP and a UDP host port, and an external server.

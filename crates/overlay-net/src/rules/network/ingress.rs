@@ -40,13 +40,16 @@ const UNMARK_HOOK: Hook = Hook {
     priority: libc::NF_IP_PRI_CONNTRACK_HELPER,
 };
 
+const OUTPUT_HOOK: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_FILTER };
+
 pub(super) fn add_sets(batch: &mut Batch) {
     batch.add_set(ZONES_MAP, ETHER_ADDR, Some(CT_ZONE));
     batch.add_set(INTERNAL_SET, IPV4_ADDR, None);
 }
 
 /// Adds the ingress chains. `trunk` is the link to the other nodes.
-pub(super) fn add_rules(batch: &mut Batch, trunk: &str) {
+pub(super) fn add_rules(batch: &mut Batch, trunk: &str, node_address: Ipv4Addr) {
     batch.add_chain("zone", Some(ZONE_HOOK));
     batch.add_rule("zone", &Rule::new().iifname(UPLINK_PEER).set_ct_zone(UPLINK_ZONE));
     batch.add_rule("zone", &Rule::new().iifname(trunk).set_ct_zone_by_ether_saddr(ZONES_MAP));
@@ -65,6 +68,15 @@ pub(super) fn add_rules(batch: &mut Batch, trunk: &str) {
     let from_container =
         Rule::new().ct_state_new().iifname_is_not(UPLINK_PEER).iifname_is_not(trunk);
     batch.add_rule("forward", &from_container.oifname_is_not(UPLINK_PEER).reject());
+    add_proxy_rules(batch, node_address);
+}
+
+/// Adds the rules for the HTTP proxy, which runs in this namespace. It may connect to tasks, but not to the host or beyond.
+fn add_proxy_rules(batch: &mut Batch, node_address: Ipv4Addr) {
+    batch.add_chain("output", Some(OUTPUT_HOOK));
+    batch.add_rule("output", &Rule::new().ct_state_new().oifname(UPLINK_PEER).reject());
+    // The kernel selects the gateway address, which all nodes have, so replies from another node would not return.
+    batch.add_rule("postrouting", &Rule::new().tcp().sent_by_process().snat_to(node_address));
 }
 
 pub(super) fn update(batch: &mut Batch, old: &NetworkRules, new: &NetworkRules) {

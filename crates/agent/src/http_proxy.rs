@@ -1,0 +1,233 @@
+//! Runs the node's HTTP proxy according to the assignments, and collects its reports (ADR 80).
+
+mod traffic;
+mod wake;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use swarm_api::{DiskPressure, HttpTraffic, disk_pressure::Level};
+use swarm_http_proxy::Scheme;
+use swarm_http_proxy::supervisor::{Desired, ProxySupervisor};
+pub use swarm_http_proxy::supervisor::{ProcessConfig, Report};
+pub use swarm_http_proxy::{RouteMetrics, protocol::PROGRAM};
+use tokio::net::UnixDatagram;
+use tokio::sync::{Notify, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use self::traffic::TrafficBuffer;
+use crate::assignment::Assignments;
+use crate::networks::Networks;
+use crate::networks::drain::{AppliedVersion, ProxyState};
+use crate::session_state::SessionState;
+
+/// Interval between checks while requests to former backends are in progress.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between attempts to correct an error, such as a port that is in use.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between checks of the ingress network's namespace.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for which a heartbeat waits for the proxy's traffic. A late result is sent with the next heartbeat.
+const TRAFFIC_TIMEOUT: Duration = Duration::from_millis(200);
+/// Time for which a scrape waits for the supervisor.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a host shutdown waits for the proxy's connections after the tasks have stopped.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Configuration of the node's HTTP proxy.
+#[derive(Clone, Debug)]
+pub struct HttpProxyConfig {
+    /// The command line ends with the log format.
+    pub process: ProcessConfig,
+    /// Directory of the access log.
+    pub log_dir: PathBuf,
+}
+
+/// Handle to the node's HTTP proxy. Clones share the same state.
+#[derive(Clone)]
+pub struct HttpProxy {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    /// Locked only on blocking threads.
+    supervisor: Mutex<ProxySupervisor>,
+    exited: Arc<Notify>,
+    wake_requests: UnixDatagram,
+    traffic: Mutex<TrafficBuffer>,
+    state: watch::Sender<ProxyState>,
+    /// The errors of `state` in one line.
+    error: watch::Sender<String>,
+    host_shutdown: CancellationToken,
+}
+
+/// The state from which the proxy's configuration is derived.
+pub(crate) struct Inputs {
+    pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
+    pub disk_pressure: watch::Receiver<DiskPressure>,
+    pub networks: Networks,
+}
+
+impl HttpProxy {
+    pub(crate) fn new(config: HttpProxyConfig) -> io::Result<Self> {
+        let (wake_requests, wake_sender) = UnixDatagram::pair()?;
+        let exited = Arc::new(Notify::new());
+        let (mut process, notify) = (config.process, exited.clone());
+        process.command.push(config.log_dir.into());
+        let supervisor =
+            ProxySupervisor::new(process, wake_sender.into_std()?, move || notify.notify_one());
+        let shared = Shared {
+            supervisor: Mutex::new(supervisor),
+            exited,
+            wake_requests,
+            traffic: Mutex::default(),
+            state: watch::Sender::default(),
+            error: watch::Sender::default(),
+            host_shutdown: CancellationToken::new(),
+        };
+        Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Subscribes to the applied version and the proxy's problems.
+    pub fn state(&self) -> watch::Receiver<ProxyState> {
+        self.shared.state.subscribe()
+    }
+
+    /// Subscribes to the error for the node's description, which is empty if there is none.
+    pub(crate) fn error(&self) -> watch::Receiver<String> {
+        self.shared.error.subscribe()
+    }
+
+    /// Returns the counters of the routes. Empty if the proxy is not running or does not respond.
+    pub async fn metrics(&self) -> Vec<RouteMetrics> {
+        let shared = self.shared.clone();
+        let read = move || Some(shared.supervisor.try_lock_for(METRICS_TIMEOUT)?.metrics());
+        spawn_blocking(read).await.ok().flatten().unwrap_or_default()
+    }
+
+    /// Returns the traffic since the previous call.
+    pub(crate) async fn take_traffic(&self) -> Vec<HttpTraffic> {
+        if self.shared.state.borrow().report.process_count == 0 {
+            return Vec::new();
+        }
+        let shared = self.shared.clone();
+        let collect = spawn_blocking(move || {
+            if let Some(mut supervisor) = shared.supervisor.try_lock_for(TRAFFIC_TIMEOUT) {
+                let traffic = supervisor.take_traffic();
+                shared.traffic.lock().add(traffic);
+            }
+        });
+        let _ = timeout(TRAFFIC_TIMEOUT, collect).await;
+        self.shared.traffic.lock().take()
+    }
+
+    /// Closes the proxy's ports, so that clients connect to other nodes. Requests in progress continue.
+    pub fn begin_host_shutdown(&self) {
+        self.shared.host_shutdown.cancel();
+    }
+
+    /// Waits for a limited time until the proxy has exited after [`Self::begin_host_shutdown`].
+    pub async fn wait_exited(&self) {
+        let mut state = self.state();
+        let _ = timeout(SHUTDOWN_TIMEOUT, state.wait_for(|s| s.report.process_count == 0)).await;
+    }
+
+    /// Forwards the proxy's wake requests to the managers until canceled.
+    pub(crate) async fn forward_wake_requests(
+        self,
+        session: watch::Receiver<SessionState>,
+        cancel: CancellationToken,
+    ) {
+        cancel.run_until_cancelled(wake::forward(&self.shared.wake_requests, session)).await;
+    }
+
+    /// Applies the assignments until canceled. The proxy keeps running afterwards.
+    pub(crate) async fn run(self, mut inputs: Inputs, cancel: CancellationToken) {
+        let mut networks_applied = inputs.networks.applied();
+        loop {
+            let is_shutting_down = self.shared.host_shutdown.is_cancelled();
+            let report = self.reconcile(&mut inputs, is_shutting_down).await;
+            let interval = match &report {
+                report if !report.draining_tasks.is_empty() => DRAIN_INTERVAL,
+                report if !report.errors.is_empty() => RETRY_INTERVAL,
+                _ => REPAIR_INTERVAL,
+            };
+            tokio::select! {
+                () = cancel.cancelled() => return,
+                Ok(()) = inputs.assignments.changed() => {}
+                // The proxy may be waiting for the ingress network, or that network may have been replaced.
+                Ok(()) = networks_applied.changed(), if report != Report::default() => {}
+                () = self.shared.exited.notified() => {}
+                () = self.shared.host_shutdown.cancelled(), if !is_shutting_down => {}
+                () = sleep(interval) => {}
+            }
+        }
+    }
+
+    async fn reconcile(&self, inputs: &mut Inputs, is_shutting_down: bool) -> Report {
+        let latest = inputs.assignments.borrow_and_update().clone();
+        let applied = latest.as_deref().map(AppliedVersion::of).unwrap_or_default();
+        let is_disk_full =
+            matches!(inputs.disk_pressure.borrow().level(), Level::Critical | Level::Full);
+        let (shared, networks) = (self.shared.clone(), inputs.networks.clone());
+        let reconcile = move || {
+            let mut supervisor = shared.supervisor.lock();
+            match latest {
+                _ if is_shutting_down => supervisor.reconcile(None),
+                Some(latest) => supervisor.reconcile(desired(&latest, &networks, is_disk_full)),
+                None => supervisor.observe(),
+            }
+        };
+        let report = match spawn_blocking(reconcile).await {
+            Ok(report) => report,
+            Err(error) => Report { errors: vec![error.to_string()], ..Report::default() },
+        };
+        // The version is reported even after a failure, because stopping tasks would otherwise be delayed.
+        self.publish(ProxyState { applied, report: report.clone() });
+        report
+    }
+
+    fn publish(&self, state: ProxyState) {
+        let known: BTreeSet<String> = problems(&self.shared.state.borrow()).cloned().collect();
+        for problem in problems(&state).filter(|problem| !known.contains(*problem)) {
+            tracing::warn!("HTTP proxy: {problem}");
+        }
+        set_if_different(&self.shared.error, state.report.errors.join("; "));
+        set_if_different(&self.shared.state, state);
+    }
+}
+
+fn problems(state: &ProxyState) -> impl Iterator<Item = &String> {
+    state.report.errors.iter().chain(&state.report.config_errors)
+}
+
+fn set_if_different<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
+}
+
+/// Returns the state that the proxy should have, or `None` if this node does not run it.
+fn desired(assignments: &Assignments, networks: &Networks, is_disk_full: bool) -> Option<Desired> {
+    let [http, https] = assignments.proxy_ports()?;
+    let mut config = assignments.http.clone();
+    if let Some(settings) = config.settings.as_mut().filter(|_| is_disk_full) {
+        Arc::make_mut(settings).access_log = false;
+    }
+    let namespace = networks.ingress_namespace(assignments);
+    Some(Desired {
+        config,
+        ports: [(Scheme::Http, http), (Scheme::Https, https)],
+        namespace: namespace.and_then(|namespace| namespace.as_fd().try_clone_to_owned().ok()),
+    })
+}
+
+/// Stops the proxy when the node leaves its cluster. The agent must be stopped first.
+pub async fn stop(config: ProcessConfig) -> io::Result<()> {
+    spawn_blocking(move || swarm_http_proxy::supervisor::stop_all(&config)).await?
+}

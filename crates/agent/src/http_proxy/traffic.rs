@@ -1,0 +1,67 @@
+//! Collects the traffic of the proxy's processes for the next heartbeat.
+
+use std::collections::BTreeMap;
+
+use swarm_api::HttpTraffic;
+
+/// Traffic that has not been reported, by service ID and version.
+#[derive(Debug, Default)]
+pub(super) struct TrafficBuffer(BTreeMap<(String, u64), HttpTraffic>);
+
+impl TrafficBuffer {
+    /// Adds the result of one collection from all processes.
+    pub(super) fn add(&mut self, collected: Vec<HttpTraffic>) {
+        self.0.values_mut().for_each(|total| total.active = 0);
+        for traffic in collected {
+            let total = self.0.entry((traffic.service_id.clone(), traffic.spec_version));
+            let total = total.or_insert_with(|| without_counts(&traffic, 0));
+            total.requests = total.requests.saturating_add(traffic.requests);
+            total.errors = total.errors.saturating_add(traffic.errors);
+            total.active = total.active.saturating_add(traffic.active);
+            let bucket_count = total.latency_buckets.len().max(traffic.latency_buckets.len());
+            total.latency_buckets.resize(bucket_count, 0);
+            for (sum, count) in total.latency_buckets.iter_mut().zip(traffic.latency_buckets) {
+                *sum = sum.saturating_add(count);
+            }
+        }
+    }
+
+    /// Returns the traffic since the previous call. Active requests are repeated until the next collection, so that a slow
+    /// proxy does not appear idle.
+    pub(super) fn take(&mut self) -> Vec<HttpTraffic> {
+        let mut report = Vec::new();
+        for (key, total) in std::mem::take(&mut self.0) {
+            if total.active > 0 {
+                self.0.insert(key, without_counts(&total, total.active));
+            }
+            report.extend((total.active > 0 || total.requests > 0).then_some(total));
+        }
+        report
+    }
+}
+
+fn without_counts(traffic: &HttpTraffic, active: u64) -> HttpTraffic {
+    let (service_id, spec_version) = (traffic.service_id.clone(), traffic.spec_version);
+    HttpTraffic { service_id, spec_version, active, ..HttpTraffic::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn traffic(latency_buckets: &[u64], active: u64) -> HttpTraffic {
+        let (requests, latency_buckets) = (latency_buckets.iter().sum(), latency_buckets.to_vec());
+        HttpTraffic { requests, latency_buckets, active, ..HttpTraffic::default() }
+    }
+
+    #[test]
+    fn sums_counts_and_reports_the_latest_active_requests() {
+        let mut buffer = TrafficBuffer::default();
+        buffer.add(vec![traffic(&[1], 9)]);
+        buffer.add(vec![traffic(&[1, 2], 1), traffic(&[0, 3], 2)]);
+        assert_eq!(buffer.take(), [traffic(&[2, 5], 3)]);
+        assert_eq!(buffer.take(), [traffic(&[], 3)]);
+        buffer.add(Vec::new());
+        assert!(buffer.take().is_empty());
+    }
+}

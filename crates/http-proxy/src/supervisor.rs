@@ -1,0 +1,279 @@
+//! The daemon's side of `swarmd-proxy`: starts, adopts, configures and replaces its processes (ADR 80). All functions are
+//! blocking.
+//!
+//! At most one process accepts connections. The others are retiring: they complete their requests and exit.
+
+mod connection;
+mod listener;
+
+use std::collections::{BTreeSet, HashMap};
+use std::ffi::OsString;
+use std::io;
+use std::net::TcpListener;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use swarm_api::HttpTraffic;
+use swarm_supervisor::{BinaryId, Client, Supervisor, socket_dir};
+
+use self::connection::Connection;
+use crate::client::Scheme;
+use crate::metrics::RouteMetrics;
+use crate::protocol::update::ConfigItems;
+use crate::protocol::{Request, Response, namespace_id};
+
+/// How the daemon runs the proxy.
+#[derive(Clone, Debug)]
+pub struct ProcessConfig {
+    /// The binary and its arguments, except for the control socket.
+    pub command: Vec<OsString>,
+    /// Directory of the control sockets.
+    pub socket_dir: PathBuf,
+}
+
+/// The state that the proxy should have.
+pub struct Desired {
+    pub config: ConfigItems,
+    pub ports: [(Scheme, u16); 2],
+    /// The ingress network's namespace. While it is `None`, no process is started and a running one is retained.
+    pub namespace: Option<OwnedFd>,
+}
+
+/// The outcome of [`ProxySupervisor::reconcile`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// Reasons why a port is not served, or why the configuration or the installed binary is not in use.
+    pub errors: Vec<String>,
+    /// The invalid parts of the configuration.
+    pub config_errors: Vec<String>,
+    /// IDs of the tasks that are no longer backends, but still process requests.
+    pub draining_tasks: BTreeSet<String>,
+    /// Number of processes, including those that are retiring.
+    pub process_count: usize,
+    /// Number of times that the process exited unexpectedly.
+    pub crash_count: u64,
+}
+
+/// Supervisor of the proxy processes of a node. Dropping it does not stop them.
+pub struct ProxySupervisor {
+    socket_dir: PathBuf,
+    supervisor: Supervisor,
+    /// The binary that was installed when the daemon started or last started a process. A package upgrade takes effect with
+    /// the next daemon.
+    binary_id: Option<BinaryId>,
+    /// The namespace in which the next process starts.
+    namespace: Arc<Mutex<Option<OwnedFd>>>,
+    wake_socket: UnixDatagram,
+    processes: Vec<Connection>,
+    /// Shared with the process, so that connections are queued while it restarts.
+    listeners: HashMap<Scheme, TcpListener>,
+    /// Whether `processes` may differ from the running processes.
+    needs_discovery: Arc<AtomicBool>,
+    crash_count: u64,
+}
+
+impl ProxySupervisor {
+    /// Creates a supervisor. The processes send their wake requests to `wake_socket`, and `on_exit` is called when one exits.
+    pub fn new(
+        config: ProcessConfig,
+        wake_socket: UnixDatagram,
+        on_exit: impl Fn() + Send + Sync + 'static,
+    ) -> Self {
+        let namespace: Arc<Mutex<Option<OwnedFd>>> = Arc::default();
+        let needs_discovery = Arc::new(AtomicBool::new(true));
+        let (next_namespace, has_exited) = (namespace.clone(), needs_discovery.clone());
+        let spawn = move |mut command: Command| {
+            let namespace = next_namespace.lock().take().ok_or(io::ErrorKind::NotFound)?;
+            command.stdin(namespace).spawn()
+        };
+        let supervisor = Supervisor::new(config.command).with_spawn(spawn).on_exit(move || {
+            has_exited.store(true, Ordering::SeqCst);
+            on_exit();
+        });
+        Self {
+            socket_dir: config.socket_dir,
+            binary_id: supervisor.binary_id().ok(),
+            supervisor,
+            namespace,
+            wake_socket,
+            processes: Vec::new(),
+            listeners: HashMap::new(),
+            needs_discovery,
+            crash_count: 0,
+        }
+    }
+
+    /// Adopts the processes of a previous daemon without changing them, for as long as the desired state is unknown.
+    pub fn observe(&mut self) -> Report {
+        let errors = self.discover().err().map(|error| error.to_string());
+        if self.active().is_none() {
+            // No process can be configured, so clients must try another node.
+            self.listeners.clear();
+        }
+        self.report(errors.into_iter().collect())
+    }
+
+    /// Makes the processes match `desired`. `None` retires all of them.
+    pub fn reconcile(&mut self, desired: Option<Desired>) -> Report {
+        let mut errors = Vec::new();
+        let result = self.discover().and_then(|()| match desired {
+            Some(desired) => self.run(desired, &mut errors),
+            None => {
+                self.listeners.clear();
+                self.processes.iter_mut().try_for_each(Connection::retire)
+            }
+        });
+        errors.extend(result.err().map(|error| error.to_string()));
+        self.report(errors)
+    }
+
+    /// Returns the traffic since the previous call. A service version has one entry per process.
+    pub fn take_traffic(&mut self) -> Vec<HttpTraffic> {
+        let responses = self.processes.iter_mut().flat_map(|p| p.call(&Request::TakeTraffic));
+        responses.flat_map(|response| response.decode_traffic().unwrap_or_default()).collect()
+    }
+
+    /// Returns the counters of the process that accepts connections.
+    pub fn metrics(&mut self) -> Vec<RouteMetrics> {
+        let response = self.active().and_then(|process| process.call(&Request::Metrics).ok());
+        response.map(|Response { metrics, .. }| metrics).unwrap_or_default()
+    }
+
+    fn active(&mut self) -> Option<&mut Connection> {
+        self.processes.iter_mut().rfind(|process| !process.status.is_retiring)
+    }
+
+    /// Forgets the processes that have exited, and connects to those without a working connection.
+    fn discover(&mut self) -> io::Result<()> {
+        let is_due = self.needs_discovery.swap(false, Ordering::SeqCst);
+        if !is_due && self.processes.iter().all(Connection::is_open) {
+            return Ok(());
+        }
+        let was_active = self.active().is_some();
+        self.processes.retain_mut(|p| p.is_open() && p.call(&Request::Status).is_ok());
+        self.adopt_all().inspect_err(|_| self.needs_discovery.store(true, Ordering::SeqCst))?;
+        if was_active && self.active().is_none() {
+            tracing::warn!("swarmd-proxy exited unexpectedly");
+            self.crash_count += 1;
+        }
+        Ok(())
+    }
+
+    fn adopt_all(&mut self) -> io::Result<()> {
+        for path in socket_dir::list(&self.socket_dir)? {
+            if self.processes.iter().any(|process| process.socket_path() == path) {
+                continue;
+            }
+            let adopted = Connection::adopt(&path, &self.supervisor, self.wake_socket.as_fd())?;
+            let Some(mut process) = adopted else { continue };
+            for scheme in [Scheme::Http, Scheme::Https] {
+                if let Some(listener) = process.listener(scheme)? {
+                    self.listeners.entry(scheme).or_insert(listener);
+                }
+            }
+            self.processes.push(process);
+        }
+        Ok(())
+    }
+
+    /// Adds the problems that do not prevent the rest from taking effect to `errors`.
+    fn run(&mut self, desired: Desired, errors: &mut Vec<String>) -> io::Result<()> {
+        // First, because starting a process may be slow.
+        for process in &mut self.processes {
+            // A retiring process may exit at any time.
+            if let Err(error) = process.configure(&desired.config)
+                && !process.status.is_retiring
+            {
+                errors.push(format!("failed to configure swarmd-proxy: {error}"));
+            }
+        }
+        if let Err(error) = self.start_if_needed(desired.namespace, &desired.config) {
+            errors.push(error.to_string());
+        }
+        let Some(index) = self.processes.iter().rposition(|p| !p.status.is_retiring) else {
+            self.listeners.clear();
+            return Ok(());
+        };
+        errors.extend(self.open_listeners(desired.ports));
+        for (scheme, listener) in &self.listeners {
+            self.processes[index].serve(*scheme, listener)?;
+        }
+        self.processes[..index].iter_mut().try_for_each(Connection::retire)
+    }
+
+    /// Starts and configures a process, unless the active one runs the installed binary in `namespace`.
+    fn start_if_needed(
+        &mut self,
+        namespace: Option<OwnedFd>,
+        config: &ConfigItems,
+    ) -> io::Result<()> {
+        let active = self.active().map(|process| process.status);
+        let Some(namespace) = namespace else {
+            let error = || io::Error::other("the ingress network is not available on this node");
+            return active.map(drop).ok_or_else(error);
+        };
+        let namespace_id = namespace_id(namespace.as_fd())?;
+        let is_installed = |id: BinaryId| self.binary_id.is_none_or(|installed| installed == id);
+        if active.is_some_and(|s| s.namespace_id == namespace_id && is_installed(s.binary_id)) {
+            return Ok(());
+        }
+        *self.namespace.lock() = Some(namespace);
+        let path = socket_dir::path(&self.socket_dir, rand::random());
+        let started = self.supervisor.start(&path).and_then(|client| {
+            let mut process = Connection::new(client, self.wake_socket.as_fd())?;
+            process.configure(config).map(|()| process)
+        });
+        let process = started.inspect_err(|_| discard(&path))?;
+        self.binary_id = Some(process.status.binary_id);
+        self.processes.push(process);
+        Ok(())
+    }
+
+    /// Opens the listeners whose port has changed, and returns the errors. A previous port is served until that succeeds.
+    fn open_listeners(&mut self, ports: [(Scheme, u16); 2]) -> Vec<String> {
+        let (mut opened, mut errors) = (Vec::new(), Vec::new());
+        for (scheme, port) in ports {
+            let has_port = |socket: &&TcpListener| listener::port(socket) == Some(port);
+            if self.listeners.get(&scheme).filter(has_port).is_some() {
+                continue;
+            }
+            // The port may have belonged to the other scheme.
+            let existing = self.listeners.values().find(has_port);
+            match existing.map_or_else(|| listener::open(port), TcpListener::try_clone) {
+                Ok(socket) => opened.push((scheme, socket)),
+                Err(error) => errors.push(format!("failed to listen on port {port}: {error}")),
+            }
+        }
+        self.listeners.extend(opened);
+        errors
+    }
+
+    fn report(&mut self, errors: Vec<String>) -> Report {
+        let draining = self.processes.iter_mut().flat_map(Connection::draining_tasks);
+        let draining_tasks = draining.flatten().collect();
+        Report {
+            errors,
+            draining_tasks,
+            config_errors: self.active().map(|p| p.config_errors.clone()).unwrap_or_default(),
+            process_count: self.processes.len(),
+            crash_count: self.crash_count,
+        }
+    }
+}
+
+/// Removes a process that failed before it received a listener.
+fn discard(path: &Path) {
+    // The process has usually exited already.
+    let _ = Client::<Request>::connect(path).and_then(Client::kill);
+    let _ = socket_dir::remove(path);
+}
+
+/// Stops all processes immediately and waits for them to exit.
+pub fn stop_all(config: &ProcessConfig) -> io::Result<()> {
+    socket_dir::stop_all::<Request>(&config.socket_dir)
+}
