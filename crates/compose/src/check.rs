@@ -6,6 +6,9 @@ use crate::node::{Entry, Node, Value};
 use crate::schema::{Status, find, has_children};
 use crate::view::join_path;
 
+/// Lists of maps that can also be written as a single map.
+const LISTS_OR_ITEMS: [&str; 2] = ["services.*.x-http", "services.*.x-http.[].redirects"];
+
 /// The kinds of keys that a pass over a tree reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
@@ -25,10 +28,14 @@ pub fn check_names(root: &Node, report: &mut Report) {
 
 /// Validates `node` recursively. `pattern` is its schema path, with `*` and `[]` wildcards.
 fn check_node(node: &Node, pattern: &str, path: &str, pass: Pass, report: &mut Report) {
+    let pattern = if pattern == "services.*.deploy.x-http" { "services.*.x-http" } else { pattern };
     if !has_children(pattern) {
         return;
     }
     match &node.value {
+        Value::Map(_) if LISTS_OR_ITEMS.contains(&pattern) => {
+            check_node(node, &join_path(pattern, "[]"), path, pass, report);
+        }
         Value::Map(entries) => {
             for entry in entries {
                 check_entry(entry, pattern, path, pass, report);

@@ -20,6 +20,7 @@ mod namespace;
 mod network;
 mod port;
 mod resources;
+mod route;
 mod service;
 mod sops;
 mod start_order;
@@ -31,6 +32,7 @@ use std::fmt::Display;
 use swarm_api::{Annotations, name};
 
 pub use container::effective_capabilities;
+pub use route::route_secret_keys;
 
 use self::port::PublishedPort;
 use self::volume_policy::VolumePolicy;

@@ -12,11 +12,13 @@ use crate::view::join_path;
 use crate::{path, render, schema};
 
 /// Keys that are replaced instead of merged, even by null.
-const REPLACED_KEYS: [&str; 4] = [
+const REPLACED_KEYS: [&str; 6] = [
     "services.*.command",
+    "services.*.deploy.x-http",
     "services.*.entrypoint",
     "services.*.healthcheck.test",
     "services.*.ulimits.*",
+    "services.*.x-http",
 ];
 
 /// Maps that can also be written as `KEY=value` lists. A null value overrides the base value instead of leaving it unchanged.

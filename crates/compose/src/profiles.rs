@@ -108,6 +108,9 @@ fn referenced_keys(service: &View<'_>, section: &str) -> Vec<String> {
             Value::Null | Value::Scalar(_) => {}
         }
     }
+    if section == "secrets" {
+        keys.extend(crate::convert::route_secret_keys(service));
+    }
     if section == "networks" && keys.is_empty() {
         keys.push("default".to_owned());
     }

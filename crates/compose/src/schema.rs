@@ -4,6 +4,7 @@
 //! the converted specs. In a path, `*` matches a user-defined name and `[]` matches list items.
 
 mod document;
+mod route;
 mod service;
 
 use std::collections::BTreeMap;
@@ -187,7 +188,11 @@ static KEYS_BY_PATH: LazyLock<BTreeMap<&'static str, &'static Key>> =
 
 /// Returns all keys in documentation order.
 pub fn keys() -> impl Iterator<Item = &'static Key> {
-    TOP_LEVEL_KEYS.iter().chain(service::SERVICE_KEYS).chain(service::DEPLOY_KEYS)
+    TOP_LEVEL_KEYS
+        .iter()
+        .chain(service::SERVICE_KEYS)
+        .chain(service::DEPLOY_KEYS)
+        .chain(route::KEYS)
 }
 
 /// Looks up a key by its exact path pattern.

@@ -6,6 +6,7 @@ pub mod endpoint;
 mod extensions;
 pub mod mount;
 pub mod privileges;
+pub mod route;
 pub mod task;
 
 use swarm_api::service_spec::Mode;
@@ -66,6 +67,7 @@ objects! {
         auto_update: Extension<ZeroIsUnset<AutoUpdate>> [omitempty],
         depends_on: Extension<Vec<Dependency>> [omitempty],
         priority: Extension<i32> [omitempty],
+        routes: Extension<Vec<route::Route>> [omitempty],
     }
 
     /// The scheduling mode of a service. At most one field may be set.
@@ -182,6 +184,7 @@ impl Mirror for ServiceSpec {
             auto_update: Mirror::from_api(&spec.auto_update),
             depends_on: Mirror::from_api(&spec.depends_on),
             priority: Mirror::from_api(&spec.priority),
+            routes: Mirror::from_api(&spec.routes),
         }
     }
 
@@ -212,7 +215,7 @@ impl Mirror for ServiceSpec {
             auto_update: self.auto_update.into_api()?,
             depends_on: self.depends_on.into_api()?,
             priority: self.priority.into_api()?,
-            routes: Vec::new(),
+            routes: self.routes.into_api()?,
             legacy_networks,
         })
     }

@@ -40,6 +40,7 @@ mod operator;
 mod rebalance;
 mod redact;
 mod registry;
+pub(crate) mod route;
 mod secret;
 mod secret_config;
 pub(crate) mod service;

@@ -46,6 +46,7 @@ mod notify;
 mod object_id;
 pub mod raft;
 mod rate_limit;
+mod route_state;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod traffic;

@@ -195,6 +195,28 @@ impl<'a> Converter<'a> {
         references
     }
 
+    /// Returns the name of the secret or config `key` in the top-level `section`. Errors are reported at `source`.
+    pub fn object_name(
+        &self,
+        section: &str,
+        key: &str,
+        source: &View<'a>,
+    ) -> Result<String, Diagnostic> {
+        let singular = section.trim_end_matches('s');
+        let object = self.top_level_object(section, key);
+        let object = object.ok_or_else(|| {
+            let hint = format!("declare it in the top-level {section} section");
+            source.error(format!("undefined {singular} \"{key}\": {hint}"))
+        })?;
+        let explicit_name = object.get("name").map(|name| name.string()).transpose()?;
+        let external = object.get("external").map(|e| e.boolean()).transpose()?.unwrap_or(false);
+        Ok(if external {
+            explicit_name.unwrap_or_else(|| key.to_owned())
+        } else {
+            super::scoped_name(self.stack, key, explicit_name.as_deref())
+        })
+    }
+
     fn reference(
         &mut self,
         item: &View<'a>,
@@ -203,19 +225,7 @@ impl<'a> Converter<'a> {
         item.entries()?;
         let source = item.get("source").ok_or_else(|| item.error("source is required"))?;
         let key = source.str()?;
-        let singular = kind.section.trim_end_matches('s');
-        let object = self.top_level_object(kind.section, key);
-        let object = object.ok_or_else(|| {
-            let hint = format!("declare it in the top-level {} section", kind.section);
-            source.error(format!("undefined {singular} \"{key}\": {hint}"))
-        })?;
-        let explicit_name = object.get("name").map(|name| name.string()).transpose()?;
-        let external = object.get("external").map(|e| e.boolean()).transpose()?.unwrap_or(false);
-        let name = if external {
-            explicit_name.unwrap_or_else(|| key.to_owned())
-        } else {
-            super::scoped_name(self.stack, key, explicit_name.as_deref())
-        };
+        let name = self.object_name(kind.section, key, &source)?;
         if let Some(variable) = item.get("x-env").filter(|_| kind.section == SECRET.section) {
             let target = env_target(item, &variable)?.to_file_name();
             return Ok((name, FileTarget { name: target, ..FileTarget::default() }));

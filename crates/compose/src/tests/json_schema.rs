@@ -24,7 +24,7 @@ fn collect<'a>(schema: &'a Json, pattern: &str, found: &mut BTreeMap<String, &'a
 fn extension_schemas(schema: &Json) -> BTreeMap<String, &Json> {
     let mut found = BTreeMap::new();
     collect(schema, "", &mut found);
-    found.retain(|pattern, _| pattern.contains(".x-"));
+    found.retain(|pattern, _| pattern.contains(".x-") && !pattern.ends_with("[]"));
     found
 }
 

@@ -122,6 +122,37 @@ services:
   cache: {image: i, x-on-node-loss: recreate, volumes: ["cache:/c", "db:/db"]}
   fresh: {image: "i:1.2", x-auto-update: {semver: ^1, interval: 1h}}
   fresher: {image: "i:1.2", deploy: {x-auto-update: {semver: ^1, interval: 1h}}}
+  routed:
+    image: i
+    x-http:
+      - host: a.test
+        path: /a
+        path_match: exact
+        headers: {a: b}
+        port: 81
+        protocol: grpc
+        scheme: both
+        priority: 1
+        certificate: {secret: key, key_secret: there}
+        allow: [10.0.0.0/8]
+        rate_limit: {rate: 1/s, burst: 2}
+        maintenance: {page: p}
+        redirects: [{location: /b, pattern: c, permanent: true}]
+        basic_auth: {secret: key, realm: r, remove_header: true, user_header: u}
+        forward_auth: {address: "http://cache", response_headers: [h]}
+        strip_prefix: /a
+        add_prefix: /b
+        request_headers: {a: b}
+        response_headers: {a: b}
+        compress: true
+        max_body: 1m
+        response_timeout: 1s
+        idle_timeout: 1s
+        sticky_cookie: c
+      - host: b.test
+        maintenance: {enabled: false}
+        basic_auth: {users: ["a:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="]}
+  rerouted: {image: i, deploy: {x-http: "c.test:81"}}
   pinned:
     image: i
     networks: {front: {ipv4_address: 10.1.0.200, ipv6_address: "fd00::2"}}

@@ -5,6 +5,7 @@ mod ca;
 mod doctor;
 mod edit;
 mod explain;
+mod http_flags;
 mod info;
 mod init;
 mod join;

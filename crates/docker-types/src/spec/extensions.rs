@@ -17,6 +17,7 @@ impl ServiceSpec {
         self.auto_update.inherit(stored.auto_update);
         self.depends_on.inherit(stored.depends_on);
         self.priority.inherit(stored.priority);
+        self.routes.inherit(stored.routes);
         if let (Some(task), Some(stored)) = (&mut self.task_template, stored.task_template) {
             task.singleton.inherit(stored.singleton);
             if let (Some(container), Some(stored)) = (&mut task.container, stored.container) {

@@ -66,7 +66,15 @@ pub async fn update(
                 if spec.forbid_host_access {
                     require_support(tx.view(), std::iter::once(&feature_gate::HOST_ACCESS))?;
                 }
-                cluster.spec = Some(log_settings::resolve(tx.view(), spec, cluster.spec.as_ref())?);
+                let mut spec = log_settings::resolve(tx.view(), spec, cluster.spec.as_ref())?;
+                spec.http.take_if(|settings| *settings == HttpSettings::default());
+                if let Some(settings) = &mut spec.http {
+                    settings
+                        .canonicalize()
+                        .map_err(|error| ApiError::Invalid(format!("HTTP settings: {error}")))?;
+                    require_support(tx.view(), std::iter::once(&feature_gate::HTTP_ROUTES))?;
+                }
+                cluster.spec = Some(spec);
             }
             rotate_join_tokens(&mut cluster, &request)?;
             keys::rotate(&mut cluster, &request)?;

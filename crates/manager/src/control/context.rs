@@ -148,6 +148,7 @@ impl ControlContext {
         let checked = |tx: &mut Transaction| {
             let output = callback(tx)?;
             stack_history::remove_orphaned(tx)?;
+            super::route::admit(self.client.as_ref(), tx, &|_| String::new())?;
             self.check_writes(tx).map(|()| output)
         };
         self.store.transact(self.clock.now_nanos(), checked).await
@@ -170,6 +171,7 @@ impl ControlContext {
         let checked = |tx: &mut Transaction| {
             let output = callback(tx)?;
             stack_history::remove_orphaned(tx)?;
+            super::route::admit(self.client.as_ref(), tx, &|_| String::new())?;
             self.check_writes(tx).map(|()| output)
         };
         let commit =

@@ -2,7 +2,8 @@
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    ContainerAttachment, NetworkAttachment, Node, Service, ServiceSpec, Stack, Task, Volume,
+    ContainerAttachment, HttpRoute, NetworkAttachment, Node, Secret, Service, ServiceSpec, Stack,
+    Task, Volume,
 };
 use swarm_raft_store::View;
 
@@ -23,6 +24,12 @@ pub fn service_names<'a>(
         }
     }
     names
+}
+
+/// Returns the IDs of the secrets that `routes` refer to.
+pub fn route_secrets<'a>(view: &'a View, routes: &'a [HttpRoute]) -> impl Iterator<Item = &'a str> {
+    let names = routes.iter().flat_map(HttpRoute::secret_names);
+    names.filter_map(|name| view.by_name::<Secret>(name)).map(Secret::id)
 }
 
 /// Returns the name of each secret that a followed stack uses for its repository or webhook, with the name of the stack.

@@ -14,6 +14,7 @@ use crate::error::ApiError;
 pub mod dns_scope;
 pub mod ownership;
 pub mod quota;
+mod route;
 mod service;
 pub mod update;
 mod usage;
@@ -113,8 +114,12 @@ impl<'a> OperatorAuthorizer<'a> {
 
     fn check_writes(&self, tx: &Transaction) -> Result<(), ApiError> {
         for (before, after) in tx.changes::<Service>() {
+            if route::is_derived_change(before, after) {
+                continue;
+            }
             self.check_ownership(before, after)?;
             after.map_or(Ok(()), |after| self.check_service(before, after))?;
+            after.map_or(Ok(()), |after| self.check_routes(before, after))?;
         }
         for (before, after) in tx.changes::<Network>() {
             // Allocating addresses in a network does not change its spec.

@@ -2,7 +2,10 @@
 //! in use by a service cannot be removed.
 
 use swarm_api::feature_gate::TEMPLATE_DRIVER;
-use swarm_api::{Annotations, Config, Secret, ServiceSpec, Version, limits, name, template};
+use swarm_api::route::effective_routes;
+use swarm_api::{
+    Annotations, Config, Secret, Service, ServiceSpec, Version, limits, name, template,
+};
 use swarm_raft_store::{Transaction, View};
 
 use super::context::{ControlContext, Updatable};
@@ -74,8 +77,13 @@ macro_rules! secret_or_config {
             fn services_using(view: &View, id: &str) -> Vec<String> {
                 let uses_object = |spec: &ServiceSpec| {
                     spec.container().is_some_and(|c| c.$refs.iter().any(|r| r.$id == id))
+                        || in_use::route_secrets(view, &spec.routes).any(|other| other == id)
                 };
-                in_use::service_names(view.$users(id), view, uses_object)
+                let routed = view.all::<Service>().filter(|service| {
+                    in_use::route_secrets(view, effective_routes(service)).any(|other| other == id)
+                        && !view.$users(id).any(|user| user.id == service.id)
+                });
+                in_use::service_names(view.$users(id).chain(routed), view, uses_object)
             }
         }
     };

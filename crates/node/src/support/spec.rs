@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use swarm_api::volume_credentials::REDACTED;
 use swarm_api::{
-    Annotations, ContainerSpec, HealthConfig, LogDriver, Mount, Network, NetworkAttachmentConfig,
-    NetworkSpec, Service, ServiceSpec, Task, TaskSpec, volume_credentials,
+    Annotations, ContainerSpec, HealthConfig, HttpRoute, LogDriver, Mount, Network,
+    NetworkAttachmentConfig, NetworkSpec, Service, ServiceSpec, Task, TaskSpec, volume_credentials,
 };
 
 use super::scrub::Scrubber;
@@ -141,8 +141,14 @@ fn service_spec(spec: &ServiceSpec) -> ServiceSpec {
         autoscale: spec.autoscale,
         auto_update: spec.auto_update.clone(),
         priority: spec.priority,
+        routes: spec.routes.iter().map(route).collect(),
         ..ServiceSpec::default()
     }
+}
+
+/// Copies a route without its middleware and the values of its headers, which may contain credentials.
+fn route(route: &HttpRoute) -> HttpRoute {
+    HttpRoute { headers: keep_values(&route.headers, &[]), middleware: None, ..route.clone() }
 }
 
 fn task_spec(spec: &TaskSpec) -> TaskSpec {

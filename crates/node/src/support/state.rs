@@ -160,6 +160,7 @@ fn cluster(cluster: &Cluster) -> Cluster {
         node_cert_expiry: settings.node_cert_expiry,
         snapshot_interval: settings.snapshot_interval,
         autolock: settings.autolock,
+        http: settings.http.clone(),
         default_log_driver: settings.default_log_driver.as_ref().map(spec::log_driver),
         ..ClusterSpec::default()
     };

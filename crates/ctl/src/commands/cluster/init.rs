@@ -57,6 +57,7 @@ pub struct InitFlags {
 impl InitFlags {
     fn build_request(&self) -> Result<InitRequest> {
         self.spec.validate()?;
+        self.spec.http.validate(true)?;
         data_path::resolve_port(self.data_path_port)?;
         Ok(InitRequest {
             listen_addr: self.listen_addr.clone(),

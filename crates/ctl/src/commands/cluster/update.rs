@@ -11,6 +11,7 @@ use swarm_api::{
 };
 
 use super::edit::update_cluster;
+use super::http_flags::HttpFlags;
 use super::log_flags::LogFlags;
 use super::unlock_key;
 use crate::client::Client;
@@ -111,6 +112,8 @@ pub struct SpecFlags {
     auto_snapshot_keep: Option<u32>,
     #[command(flatten)]
     logs: LogFlags,
+    #[command(flatten)]
+    pub(super) http: HttpFlags,
     #[arg(long, hide = true)]
     max_snapshots: Option<u64>,
     #[arg(long, hide = true)]
@@ -129,6 +132,7 @@ impl SpecFlags {
             bail!("invalid --default-docker-socket \"default\": expected full, read-only or off");
         }
         self.logs.validate()?;
+        self.http.validate(false)?;
         self.cert_expiry.map_or(Ok(()), validate_cert_expiry)
     }
 
@@ -155,10 +159,12 @@ impl SpecFlags {
             || self.default_docker_socket.is_some()
             || self.allow_privileged.is_some()
             || self.logs.has_changes()
+            || self.http.has_changes()
     }
 
     fn apply_to_spec(&self, spec: &mut ClusterSpec) {
         self.logs.apply(spec);
+        self.http.apply(spec);
         if let Some(limit) = self.task_history_limit {
             spec.task_history_limit = limit;
         }

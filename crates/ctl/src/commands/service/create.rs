@@ -9,6 +9,7 @@ use swarm_api::{
 };
 use swarm_client::rollout::WaitTarget;
 
+use super::flags::route::parse_routes;
 use super::flags::{SharedFlags, lists};
 use super::{image, is_cron_job, print_warnings};
 use crate::client::{Client, call};
@@ -57,6 +58,10 @@ pub struct CreateFlags {
     /// published=...,target=...,protocol=...,mode=ingress|host|local, with optional host_ip=...,name=...,proxy=v2)
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
+    /// Add an HTTP route (format: [http://]HOST[/PATH][:PORT], where PORT is the container port, 80 by default, optionally
+    /// followed by options such as ,protocol=grpc or ,allow=10.0.0.0/8; see 'swarmctl route --help')
+    #[arg(long, value_name = "ROUTE")]
+    route: Vec<String>,
     /// Mount a secret in each task (format: NAME or source=...,target=...,uid=...,gid=...,mode=...), or set a
     /// variable to it (format: source=...,env=...)
     #[arg(long, value_name = "SECRET")]
@@ -127,6 +132,7 @@ impl CreateFlags {
             annotations: Some(Annotations { name, labels: labels::parse(&self.label)? }),
             task: Some(self.task_spec()?),
             mode: Some(mode),
+            routes: parse_routes("--route", &self.route)?,
             ..ServiceSpec::default()
         };
         let ports = lists::parse_ports(&self.publish)?;
@@ -134,6 +140,7 @@ impl CreateFlags {
             spec.endpoint.get_or_insert_default().ports = ports;
         }
         self.shared.apply(&mut spec)?;
+        self.shared.apply_default_order(&ServiceSpec::default(), &mut spec);
         Ok(spec)
     }
 

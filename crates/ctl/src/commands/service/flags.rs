@@ -11,6 +11,7 @@ mod lifecycle;
 pub mod lists;
 mod policy;
 mod resources;
+pub mod route;
 mod runtime;
 mod unsupported;
 
@@ -176,6 +177,12 @@ impl SharedFlags {
             spec.endpoint.get_or_insert_default().idle_timeout = idle;
         }
         Ok(())
+    }
+
+    /// Sets the update and rollback orders that the routes of `spec` imply, unless an option sets them.
+    pub fn apply_default_order(&self, before: &ServiceSpec, spec: &mut ServiceSpec) {
+        let is_explicit = [self.update.update_order, self.rollback.rollback_order];
+        route::apply_default_order(before, spec, is_explicit.map(|order| order.is_some()));
     }
 
     fn apply_mode(&self, spec: &mut ServiceSpec) -> Result<()> {

@@ -111,7 +111,22 @@ fn format_service(service: &Service) -> String {
         out.line("Static Address", address);
     }
     write_endpoint(&mut out, service);
+    write_routes(&mut out, service);
     out.0.join("\n") + "\n"
+}
+
+fn write_routes(out: &mut PrettyOutput, service: &Service) {
+    let routes = swarm_api::route::effective_routes(service);
+    if !routes.is_empty() {
+        out.0.push("Routes:".into());
+    }
+    for route in routes {
+        out.0.push(format!(" {route}"));
+        out.line_if_set("  Middleware", &route.middleware_names().join(", "));
+        out.line_if_set("  Disabled", route.disabled_reason().unwrap_or_default());
+    }
+    let warnings = service.label_routes.iter().flat_map(|labels| &labels.warnings);
+    warnings.for_each(|warning| out.line("Label Warning", warning));
 }
 
 fn write_auto_update(out: &mut PrettyOutput, service: &Service) {

@@ -11,6 +11,7 @@ use swarm_client::operation::{ServiceUpdate, rollback_request, update_request};
 use swarm_client::rollout::WaitTarget;
 
 use super::create::check_unique_targets;
+use super::flags::route::RouteFlags;
 use super::flags::{SharedFlags, container_mut, lists, task_mut};
 use super::image::{self, image_mut};
 use super::{find, is_cron_job, print_warnings, rollback};
@@ -36,6 +37,8 @@ pub struct UpdateFlags {
     rollback: bool,
     #[command(flatten)]
     lists: CommonListFlags,
+    #[command(flatten)]
+    routes: RouteFlags,
     #[command(flatten)]
     advanced: AdvancedListFlags,
     #[command(flatten)]
@@ -255,7 +258,9 @@ impl AdvancedListFlags {
 impl UpdateFlags {
     /// Applies all options to `spec` except the networks, which must first be resolved to IDs by the manager.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
+        let before = spec.clone();
         self.lists.apply(spec)?;
+        self.routes.apply(spec)?;
         let task = task_mut(spec);
         self.advanced.apply(task)?;
         if self.force {
@@ -268,12 +273,15 @@ impl UpdateFlags {
             swarm_reference::ImageRef::parse(image)?;
             image_mut(spec).clone_from(image);
         }
-        self.shared.apply(spec)
+        self.shared.apply(spec)?;
+        self.shared.apply_default_order(&before, spec);
+        Ok(())
     }
 
     /// Returns whether no option that conflicts with `--rollback` is specified.
     pub fn is_only_rollback(&self) -> bool {
         self.lists == CommonListFlags::default()
+            && self.routes == RouteFlags::default()
             && self.advanced == AdvancedListFlags::default()
             && self.shared.has_no_spec_changes()
             && self.image.is_none()

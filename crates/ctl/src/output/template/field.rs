@@ -56,7 +56,7 @@ const BOOL_FIELDS: &str = "\
 const LIST_FIELDS: &str = "\
     Addresses Aliases Args CapabilityAdd CapabilityDrop Command Configs Constraints DependsOn \
     Env GenericResources Groups Hosts Links Mounts Nameservers NetworksAttachments OnBuild \
-    Platforms Plugins Ports Preferences RepoDigests RepoTags Runs ScaleEvents Search Secrets \
+    Platforms Plugins Ports Preferences RepoDigests RepoTags Routes Runs ScaleEvents Search Secrets \
     Shell Test Ulimits VirtualIPs";
 
 /// Returns the field `name` of `object`, which is the field `parent` of another object.

@@ -36,7 +36,7 @@ impl<'p> PublishedPorts<'p> {
 }
 
 /// Returns the purpose of `port` if the node reports that its daemon listens on it.
-fn daemon_port_purpose(node: &Node, port: &PortConfig) -> Option<&'static str> {
+pub fn daemon_port_purpose(node: &Node, port: &PortConfig) -> Option<&'static str> {
     let description = node.description.as_ref().filter(|_| port.protocol() == Protocol::Tcp)?;
     let listen = description.listen_addr.parse::<SocketAddr>();
     if listen.is_ok_and(|addr| u32::from(addr.port()) == port.published) {

@@ -180,7 +180,13 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
     rotate::restore(writer, &manifest.secrets)?;
     rotate::restore(writer, &manifest.configs)?;
     rotate::check_references(&view, &manifest.services)?;
-    write_services(writer, manifest.services.iter().map(|s| (s.clone(), "")).collect(), true)?;
+    // Routes refer to secrets by name, and an update of the data renames the replaced version.
+    let rename = |old: &Secret| {
+        Some((old.name().to_owned(), view.get::<Secret>(&old.id)?.name().to_owned()))
+    };
+    let names: VersionNames = manifest.secrets.iter().filter_map(rename).collect();
+    let services = manifest.services.iter().map(|s| (with_route_secrets(s.clone(), &names), ""));
+    write_services(writer, services.collect(), true)?;
     let mut revisions = view.by_name::<Stack>(stack).into_iter().flat_map(|s| &s.revisions);
     let restored = revisions.find(|revision| revision.number == number);
     service::canary::skip_for_rollback(writer.tx, &view, stack)?;
@@ -207,6 +213,17 @@ fn with_versions(mut service: Service, secrets: &VersionNames, configs: &Version
         container.secrets.iter_mut().for_each(|secret| rename(&mut secret.secret_name, secrets));
         container.configs.iter_mut().for_each(|config| rename(&mut config.config_name, configs));
     }
+    with_route_secrets(service, secrets)
+}
+
+/// Replaces the names of the secrets that a service's routes use.
+fn with_route_secrets(mut service: Service, names: &VersionNames) -> Service {
+    let routes = service.spec.iter_mut().flat_map(|spec| &mut spec.routes);
+    for name in routes.flat_map(HttpRoute::secret_names_mut) {
+        if let Some(version) = names.get(name.as_str()) {
+            name.clone_from(version);
+        }
+    }
     service
 }
 
@@ -224,12 +241,17 @@ fn write_services(
         }
     }
     let mut applier = ServiceApplier::new(writer.context);
-    let mut locations = Vec::new();
+    let mut locations: Vec<&str> = Vec::new();
     for (service, location) in services {
         let service = Service { id: writer.new_id(), ..service };
         writer.services.push(applier.apply(writer.tx, service).map_err(|e| e.at(location))?);
         locations.push(location);
     }
+    let locate = |id: &str| {
+        let position = writer.services.iter().position(|service| service.id == id);
+        position.and_then(|index| locations.get(index)).map_or("", |text| *text).to_owned()
+    };
+    crate::control::route::admit(writer.context.client.as_ref(), writer.tx, &locate)?;
     // Ports and addresses are checked last, so that two services can swap them.
     let mut applied = writer.services.iter().zip(locations).filter(|(s, _)| s.action.is_some());
     applied.try_for_each(|(service, location)| {

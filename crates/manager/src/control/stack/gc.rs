@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use swarm_api::object::Stored;
-use swarm_api::{Config, ContainerSpec, Secret, Service, ServiceSpec, StackManifest, Task};
+use swarm_api::{Config, ContainerSpec, Secret, Service, StackManifest, Task};
 use swarm_raft_store::View;
 
 use super::writer::StackWriter;
@@ -57,11 +57,15 @@ pub fn references<'a>(view: &'a View, stack: Option<&'a str>) -> impl Iterator<I
         service.spec.iter().chain(&service.previous_spec).chain(history)
     });
     let tasks = view.all::<Task>().filter(|task| !task.is_terminal()).filter_map(Task::container);
-    let containers = specs.filter_map(ServiceSpec::container).chain(tasks);
+    let spec_files = specs.flat_map(move |spec| {
+        let mounted = spec.container().into_iter().flat_map(ContainerSpec::file_ids);
+        mounted.chain(in_use::route_secrets(view, &spec.routes))
+    });
     let credentials =
         in_use::follow_secrets(view).filter_map(|(name, _)| view.by_name::<Secret>(name));
     manifests()
         .flat_map(StackManifest::file_ids)
-        .chain(containers.flat_map(ContainerSpec::file_ids))
+        .chain(spec_files)
+        .chain(tasks.flat_map(ContainerSpec::file_ids))
         .chain(credentials.map(Secret::id))
 }

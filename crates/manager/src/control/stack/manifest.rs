@@ -8,6 +8,7 @@ use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::file::StackFile;
+use crate::control::in_use;
 use crate::control::operator::ownership::{members, stack_name};
 use crate::control::service::canonical::without_empty_sections;
 
@@ -20,8 +21,10 @@ pub fn capture<'a>(
     let mut services: Vec<&Service> = members(view, stack).collect();
     services.sort_by_key(|service| service.name());
     let containers = services.iter().copied().filter_map(|s| s.spec.as_ref()?.container());
+    let specs = services.iter().copied().filter_map(|service| service.spec.as_ref());
+    let routed = specs.flat_map(|spec| in_use::route_secrets(view, &spec.routes));
     let files: BTreeSet<&str> =
-        containers.flat_map(ContainerSpec::file_ids).chain(declared_files).collect();
+        containers.flat_map(ContainerSpec::file_ids).chain(routed).chain(declared_files).collect();
     let attachments = services.iter().flat_map(|service| service.networks());
     let networks: BTreeSet<&str> = attachments.map(|a| a.target.as_str()).collect();
     StackManifest {

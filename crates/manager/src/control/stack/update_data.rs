@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use swarm_api::feature_gate::DATA_VERSIONS;
 use swarm_api::object::Stored;
 use swarm_api::{
-    AppliedService, ChangeAction, ContainerSpec, Service, ServiceSpec, Stack, UpdateDataResponse,
+    AppliedService, ChangeAction, ContainerSpec, HttpRoute, Secret, Service, ServiceSpec, Stack,
+    UpdateDataResponse,
 };
 use swarm_raft_store::{Transaction, View};
 
@@ -16,6 +17,7 @@ use super::versions::replaced_name;
 use super::writer::StackWriter;
 use super::{gc, manifest};
 use crate::control::context::ControlContext;
+use crate::control::in_use;
 use crate::control::operator::check_readable;
 use crate::control::operator::ownership::{members, stack_name};
 use crate::control::secret_config;
@@ -111,7 +113,8 @@ fn replace<T: StackFile>(
         take_name(tx, new, &versions)?;
     }
     let mut applier = ServiceApplier::new(context);
-    let apply = |service: &&Service| applier.apply(tx, retarget::<T>(service, &stale, &id, &name));
+    let apply =
+        |service: &&Service| applier.apply(tx, retarget::<T>(before, service, &stale, &id, &name));
     let services: Vec<AppliedService> = users.iter().map(apply).collect::<Result<_, _>>()?;
     if created || !services.is_empty() {
         let stacks = users.iter().map(|service| stack_name(*service));
@@ -133,7 +136,9 @@ fn is_deployed<T: StackFile>(view: &View, file: &T) -> bool {
 fn users<'v>(view: &'v View, ids: &BTreeSet<&str>) -> Vec<&'v Service> {
     let is_user = |service: &&Service| {
         let container = service.spec.as_ref().and_then(ServiceSpec::container);
-        container.into_iter().flat_map(ContainerSpec::file_ids).any(|id| ids.contains(id))
+        let routed = service.spec.iter().flat_map(|spec| in_use::route_secrets(view, &spec.routes));
+        let mounted = container.into_iter().flat_map(ContainerSpec::file_ids);
+        mounted.chain(routed).any(|id| ids.contains(id))
     };
     let mut services: Vec<&Service> = view.all::<Service>().filter(is_user).collect();
     services.sort_by_key(|service| service.name());
@@ -154,6 +159,7 @@ fn take_name<T: StackFile>(tx: &mut Transaction, new: T, versions: &[&T]) -> Res
 
 /// Returns the desired state of `service`, in which the references to `stale` versions point to `id`.
 fn retarget<T: StackFile>(
+    before: &View,
     service: &Service,
     stale: &BTreeSet<&str>,
     id: &str,
@@ -165,6 +171,12 @@ fn retarget<T: StackFile>(
         if stale.contains(reference_id.as_str()) {
             id.clone_into(reference_id);
             name.clone_into(reference_name);
+        }
+    }
+    let routes = spec.iter_mut().flat_map(|spec| &mut spec.routes);
+    for secret in routes.flat_map(HttpRoute::secret_names_mut) {
+        if before.by_name::<Secret>(secret).is_some_and(|old| stale.contains(old.id())) {
+            name.clone_into(secret);
         }
     }
     Service { spec, ..Service::default() }

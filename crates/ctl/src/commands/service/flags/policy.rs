@@ -28,7 +28,7 @@ enum RollbackFailureAction {
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
-enum OrderFlag {
+pub(super) enum OrderFlag {
     StopFirst,
     StartFirst,
 }
@@ -96,9 +96,9 @@ pub struct UpdatePolicyFlags {
     /// Fraction of tasks that may fail in an update, from 0 to 1 (default: 0)
     #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     update_max_failure_ratio: Option<f32>,
-    /// Update order (default: stop-first)
+    /// Update order (default: stop-first, or start-first for a service with routes and no writable mounts)
     #[arg(long, value_enum, value_name = "ORDER")]
-    update_order: Option<OrderFlag>,
+    pub(super) update_order: Option<OrderFlag>,
 }
 
 impl UpdatePolicyFlags {
@@ -138,9 +138,9 @@ pub struct RollbackPolicyFlags {
     /// Fraction of tasks that may fail in a rollback, from 0 to 1 (default: 0)
     #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     rollback_max_failure_ratio: Option<f32>,
-    /// Rollback order (default: stop-first)
+    /// Rollback order (default: as for --update-order)
     #[arg(long, value_enum, value_name = "ORDER")]
-    rollback_order: Option<OrderFlag>,
+    pub(super) rollback_order: Option<OrderFlag>,
 }
 
 impl RollbackPolicyFlags {

@@ -1,0 +1,105 @@
+//! Admission of HTTP routes. It inspects the writes of a transaction, so it applies to every RPC, and to the final state: a
+//! deployment can move a route from one service to another. See docs/adr/0081.
+
+mod ports;
+mod references;
+
+use swarm_api::object::Stored;
+use swarm_api::route::{RouteIndex, effective_routes};
+use swarm_api::{ApiClient, Cluster, HttpSettings, Network, Service};
+use swarm_raft_store::Transaction;
+
+use super::operator::ownership::stack_name;
+use crate::error::ApiError;
+use crate::route_state;
+
+/// Maximum number of conflicts in one error.
+const MAX_REPORTED_CONFLICTS: usize = 10;
+
+/// Returns the source position of the service with the given ID, or an empty string.
+pub type Locate<'a> = &'a dyn Fn(&str) -> String;
+
+/// Updates the state that is derived from routes, and rejects the transaction if a route cannot be served.
+pub fn admit(
+    client: Option<&ApiClient>,
+    tx: &mut Transaction,
+    locate: Locate<'_>,
+) -> Result<(), ApiError> {
+    references::check_changed_secrets(tx)?;
+    if tx.changes::<Service>().next().is_none() && previous_settings(tx).is_none() {
+        return Ok(());
+    }
+    derive_state(tx)?;
+    let tx = &*tx;
+    let changed: Vec<(Option<&Service>, &Service)> = tx
+        .changes::<Service>()
+        .filter_map(|(before, after)| Some((before, after?)))
+        .filter(|(before, after)| has_new_routes(*before, after))
+        .collect();
+    check_ingress_network(tx, &changed)?;
+    check_conflicts(tx, &changed, locate)?;
+    references::check(client, tx.view(), &changed, locate)?;
+    ports::check(tx, previous_settings(tx).is_some(), locate)
+}
+
+/// Returns the HTTP settings before the transaction, if it changes them.
+fn previous_settings(tx: &Transaction) -> Option<HttpSettings> {
+    let (before, after) = tx.changes::<Cluster>().next()?;
+    let before = before?.http_settings();
+    (before != after?.http_settings()).then_some(before)
+}
+
+fn has_new_routes(before: Option<&Service>, after: &Service) -> bool {
+    let is_same = |before: &Service| {
+        effective_routes(before) == effective_routes(after)
+            && stack_name(before) == stack_name(after)
+    };
+    !effective_routes(after).is_empty() && !before.is_some_and(is_same)
+}
+
+fn derive_state(tx: &mut Transaction) -> Result<(), ApiError> {
+    let services: Vec<&Service> = tx.view().all().collect();
+    let targets = route_state::update_auth_targets(&services);
+    targets.into_iter().try_for_each(|service| tx.update(service))?;
+    let attach = |(before, after): (Option<&Service>, Option<&Service>)| {
+        let mut after = after.filter(|after| after.is_proxied())?.clone();
+        route_state::replace_unattached_tasks(before?, &mut after).then_some(after)
+    };
+    let attached: Vec<Service> = tx.changes::<Service>().filter_map(attach).collect();
+    Ok(attached.into_iter().try_for_each(|service| tx.update(service))?)
+}
+
+fn check_ingress_network(
+    tx: &Transaction,
+    changed: &[(Option<&Service>, &Service)],
+) -> Result<(), ApiError> {
+    match changed.first().filter(|_| !tx.view().all::<Network>().any(Network::is_ingress)) {
+        None => Ok(()),
+        Some((_, service)) => Err(ApiError::Conflict(format!(
+            "service {} has routes, but no ingress network is present: create one with 'swarmctl \
+             network create --ingress ingress'",
+            service.name()
+        ))),
+    }
+}
+
+fn check_conflicts(
+    tx: &Transaction,
+    changed: &[(Option<&Service>, &Service)],
+    locate: Locate<'_>,
+) -> Result<(), ApiError> {
+    if changed.is_empty() {
+        return Ok(());
+    }
+    let index = RouteIndex::new(tx.view().all::<Service>());
+    let (mut pairs, mut messages) = (Vec::new(), Vec::new());
+    let conflicts = changed.iter().filter_map(|(_, service)| index.find_conflict(service));
+    for conflict in conflicts.take(MAX_REPORTED_CONFLICTS) {
+        let (id, other_id) = (&conflict.route.0.id, &conflict.other.0.id);
+        if !pairs.contains(&(other_id, id)) {
+            pairs.push((id, other_id));
+            messages.push(ApiError::Conflict(conflict.to_string()).at(&locate(id)).to_string());
+        }
+    }
+    if messages.is_empty() { Ok(()) } else { Err(ApiError::Conflict(messages.join("\n"))) }
+}
