@@ -1,0 +1,69 @@
+//! Lookup of middleware by name. In Traefik, all services share one namespace. Here, a service that an operator has defined
+//! provides middleware only to its own stack.
+
+use std::collections::BTreeMap;
+
+use swarm_api::{Service, stack};
+
+use super::labels::{Exposure, Labels, Name, Options};
+
+/// A middleware and the service whose labels define it.
+pub struct Definition<'a> {
+    pub service: &'a Service,
+    pub options: Options<'a>,
+}
+
+/// The middleware that the labels of all services define.
+#[derive(Default)]
+pub struct Definitions<'a>(BTreeMap<Name, Vec<Definition<'a>>>);
+
+/// Returns whether the labels of `service` can affect the routes of other services.
+pub fn defines_middleware(service: &Service) -> bool {
+    Labels::of(service).is_some_and(|labels| !labels.middlewares.is_empty())
+}
+
+impl<'a> Definitions<'a> {
+    /// Indexes `services`, which must include the current version of each service that is translated.
+    pub fn new(services: impl Iterator<Item = &'a Service>) -> Self {
+        let mut definitions = Self::default();
+        for service in services {
+            let labels = Labels::of(service).filter(|labels| labels.exposure == Exposure::Enabled);
+            for (name, options) in labels.into_iter().flat_map(|labels| labels.middlewares) {
+                definitions.0.entry(name).or_default().push(Definition { service, options });
+            }
+        }
+        definitions
+    }
+
+    /// Looks up `name` in the labels of `user`, of its stack, and of the services that only admins have defined, in this order.
+    pub(super) fn find(&self, user: &Service, name: &Name) -> Result<&Definition<'a>, String> {
+        let distance = |owner: &Service| {
+            if owner.id == user.id {
+                Some(0)
+            } else if stack_of(owner) == stack_of(user) {
+                Some(1)
+            } else {
+                owner.dns_scope.is_none().then_some(2)
+            }
+        };
+        let all = self.0.get(name).map(Vec::as_slice).unwrap_or_default();
+        let least = all.iter().filter_map(|definition| distance(definition.service)).min();
+        let mut nearest = all.iter().filter(|d| least.is_some() && distance(d.service) == least);
+        let name = &name.name;
+        let first = nearest.next().ok_or_else(|| {
+            format!("middleware {name} is not defined in this stack or by an admin's service")
+        })?;
+        match nearest.find(|other| !other.options.is_equivalent(&first.options)) {
+            None => Ok(first),
+            Some(other) => Err(format!(
+                "services {} and {} define middleware {name} differently",
+                first.service.spec_name(),
+                other.service.spec_name()
+            )),
+        }
+    }
+}
+
+fn stack_of(service: &Service) -> &str {
+    stack::namespace(service.spec.as_ref().and_then(|spec| spec.annotations.as_ref()))
+}

@@ -1,0 +1,292 @@
+//! Translation of a list of Traefik middleware to the fixed sequence of steps of a route.
+
+use std::time::Duration;
+
+use swarm_api::route::middleware::{check_header_name, parse_network};
+use swarm_api::{
+    HttpBasicAuth, HttpForwardAuth, HttpMiddleware, HttpRateLimit, HttpRedirect, Service, duration,
+    time,
+};
+
+use super::definitions::Definitions;
+use super::headers::{security_headers, single_line};
+use super::labels::{Name, Options, Protocol, unsupported};
+
+/// Maximum number of middleware of a router, including the members of chains. It also ends cycles.
+const MAX_STEPS: usize = 32;
+/// Unsupported kinds without which a route exposes nothing more. Every other unsupported kind disables the route.
+const OPTIONAL_KINDS: [&str; 7] =
+    ["circuitbreaker", "contenttype", "errors", "grpcweb", "inflightconn", "inflightreq", "retry"];
+/// Unsupported options of ForwardAuth that do not affect its decision.
+const OPTIONAL_AUTH_OPTIONS: [&str; 5] = [
+    "addauthcookiestoresponse",
+    "authsigninurl",
+    "maxresponsebodysize",
+    "preservelocationheader",
+    "tls.insecureskipverify",
+];
+
+/// The middleware of one router.
+pub struct Steps<'d, 'a> {
+    definitions: &'d Definitions<'a>,
+    protocol: Protocol,
+    count: usize,
+    pub spec: HttpMiddleware,
+    pub warnings: Vec<String>,
+    /// Why the router must be disabled.
+    pub failure: Option<String>,
+}
+
+impl<'d, 'a> Steps<'d, 'a> {
+    pub fn new(definitions: &'d Definitions<'a>, protocol: Protocol) -> Self {
+        let spec = HttpMiddleware::default();
+        Self { definitions, protocol, count: 0, spec, warnings: Vec::new(), failure: None }
+    }
+
+    /// Appends the middleware to which a label of `user` refers.
+    pub fn add(&mut self, user: &Service, reference: &str) {
+        if self.failure.is_none() {
+            self.failure = self.try_add(user, reference).err();
+        }
+    }
+
+    fn try_add(&mut self, user: &Service, reference: &str) -> Result<(), String> {
+        self.count += 1;
+        if self.count > MAX_STEPS {
+            return Err(format!("a chain is cyclic or has more than {MAX_STEPS} middleware"));
+        }
+        let name = Name::from_reference(self.protocol, reference)
+            .ok_or_else(|| format!("middleware {reference} is not defined by labels"))?;
+        let definitions = self.definitions;
+        let definition = definitions.find(user, &name)?;
+        let mut rest = definition.options.clone();
+        let (kind, key) = rest.kind().unwrap_or_default();
+        let mut options = rest.take_group(&kind);
+        if rest.kind().is_some() {
+            return Err(format!("middleware {reference} has more than one type"));
+        }
+        match (self.protocol, kind.as_str()) {
+            (_, "ipallowlist" | "ipwhitelist") => self.allow_list(&mut options)?,
+            (_, kind) if OPTIONAL_KINDS.contains(&kind) => {}
+            (Protocol::Tcp, _) => return Err(unsupported(key)),
+            (_, "chain") => {
+                let members = options.list("middlewares");
+                options.expect_empty()?;
+                members.iter().try_for_each(|member| self.try_add(definition.service, member))?;
+            }
+            (_, "addprefix") => self.add_prefix(&mut options)?,
+            (_, "basicauth") => self.basic_auth(&mut options)?,
+            (_, "buffering") => self.body_limit(&mut options)?,
+            (_, "compress") => self.spec.compress |= options.is_enabled()?,
+            (_, "forwardauth") => self.forward_auth(&mut options)?,
+            (_, "headers") => self.headers(&mut options)?,
+            (_, "ratelimit") => self.rate_limit(&mut options)?,
+            (_, "redirectregex") => self.redirect_regex(&mut options)?,
+            (_, "redirectscheme") => self.redirect_scheme(&mut options)?,
+            (_, "stripprefix") => self.strip_prefix(&mut options)?,
+            _ => return Err(unsupported(key)),
+        }
+        self.warnings.extend(options.warnings());
+        Ok(())
+    }
+
+    /// Fails if the path has been changed, because the proxy runs `kind` on the original path.
+    fn expect_original_path(&self, kind: &str) -> Result<(), String> {
+        if self.spec.strip_prefixes.is_empty() && self.spec.add_prefix.is_empty() {
+            return Ok(());
+        }
+        Err(format!("{kind} cannot follow a middleware that changes the path"))
+    }
+
+    fn allow_list(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        let parse = |texts: &[String]| -> Result<Vec<_>, String> {
+            texts.iter().map(|text| parse_network(text)).collect()
+        };
+        let mut networks = parse(&options.list("sourcerange"))?;
+        self.warnings.extend(options.take_group("rejectstatuscode").warnings());
+        options.expect_empty()?;
+        if !self.spec.allow.is_empty() {
+            // Two networks are either disjoint or nested.
+            let earlier = parse(&self.spec.allow)?;
+            let inner = networks.iter().filter(|n| earlier.iter().any(|e| e.contains(*n)));
+            let outer = earlier.iter().filter(|e| networks.iter().any(|n| n.contains(*e)));
+            let mut both: Vec<_> = inner.chain(outer).copied().collect();
+            both.sort();
+            both.dedup();
+            networks = both;
+        }
+        if networks.is_empty() {
+            return Err("the IP allow lists allow no address".to_owned());
+        }
+        self.spec.allow = networks.iter().map(ToString::to_string).collect();
+        Ok(())
+    }
+
+    fn basic_auth(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        let auth = HttpBasicAuth {
+            secret: String::new(),
+            users: options.list("users"),
+            realm: options.text("realm").unwrap_or("traefik").to_owned(),
+            remove_header: options.flag("removeheader")?,
+            user_header: options.text("headerfield").unwrap_or_default().to_owned(),
+        };
+        options.expect_empty()?;
+        set_once(&mut self.spec.basic_auth, auth, "BasicAuth")
+    }
+
+    fn forward_auth(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        self.expect_original_path("ForwardAuth")?;
+        let auth = HttpForwardAuth {
+            address: options.text("address").unwrap_or_default().to_owned(),
+            response_headers: options.list("authresponseheaders"),
+            ..Default::default()
+        };
+        // The cluster's trusted proxies decide which forwarding headers are kept.
+        options.flag("trustforwardheader")?;
+        for option in OPTIONAL_AUTH_OPTIONS {
+            self.warnings.extend(options.take_group(option).warnings());
+        }
+        options.expect_empty()?;
+        // The proxy changes request headers after authentication, which replaces these.
+        let headers = &mut self.spec.request_headers;
+        headers
+            .retain(|name, _| !auth.response_headers.iter().any(|h| h.eq_ignore_ascii_case(name)));
+        if let Some(name) = headers.keys().find(|name| !name.starts_with("x-forwarded-")) {
+            return Err(format!("ForwardAuth cannot follow a middleware that changes {name}"));
+        }
+        set_once(&mut self.spec.forward_auth, auth, "ForwardAuth")
+    }
+
+    fn rate_limit(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        let period = options.parse("period", "a duration such as 1m", |text| {
+            text.parse().map(Duration::from_secs).ok().or_else(|| duration::parse(text).ok())
+        })?;
+        let limit = HttpRateLimit {
+            requests: options.number("average")?.unwrap_or(0),
+            period: period.filter(|period| !period.is_zero()).map(time::to_proto),
+            burst: options.number::<u32>("burst")?.unwrap_or(1).max(1),
+        };
+        if limit.requests > 0 {
+            let result = set_once(&mut self.spec.rate_limit, limit, "RateLimit");
+            self.warnings.extend(result.err().map(|error| format!("{error}: the first applies")));
+        }
+        Ok(())
+    }
+
+    fn body_limit(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        let limits =
+            [self.spec.max_body_bytes, options.number("maxrequestbodybytes")?.unwrap_or(0)];
+        self.spec.max_body_bytes = limits.into_iter().filter(|limit| *limit > 0).min().unwrap_or(0);
+        Ok(())
+    }
+
+    fn strip_prefix(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        self.expect_original_path("StripPrefix")?;
+        self.spec.strip_prefixes = options.list("prefixes");
+        // An empty path is sent as a slash in either case.
+        options.flag("forceslash").map(drop)
+    }
+
+    fn add_prefix(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        let prefix = options.text("prefix").unwrap_or_default().trim_end_matches('/');
+        self.spec.add_prefix.insert_str(0, prefix);
+        options.expect_empty()
+    }
+
+    fn headers(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        options.take_group("allowedhosts").expect_empty()?;
+        let request = self.custom_headers(&options.take_group("customrequestheaders"));
+        self.spec.request_headers.extend(request);
+        let mut response = security_headers(options)?;
+        response.extend(self.custom_headers(&options.take_group("customresponseheaders")));
+        // A response passes through the middleware in reverse order.
+        response.append(&mut self.spec.response_headers);
+        self.spec.response_headers = response;
+        let is_temporary = options.flag("ssltemporaryredirect")?;
+        if options.flag("sslredirect")? || is_temporary {
+            self.spec.redirects.push(scheme_redirect("http", "https", None, !is_temporary));
+        }
+        Ok(())
+    }
+
+    fn custom_headers(&mut self, options: &Options<'_>) -> Vec<(String, String)> {
+        let mut headers = Vec::new();
+        for (name, label) in options.iter() {
+            match check_header_name(name) {
+                Ok(()) => headers.push((name.to_owned(), single_line(label.value))),
+                Err(reason) => self.warnings.push(format!("{}: {reason}", unsupported(label.key))),
+            }
+        }
+        headers
+    }
+
+    fn redirect_scheme(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        let schemes = options.parse("scheme", "http or https", |scheme| match scheme {
+            "https" => Some(("http", "https", 443)),
+            "http" => Some(("https", "http", 80)),
+            _ => None,
+        })?;
+        let (from, to, default_port) = schemes.ok_or("RedirectScheme requires a scheme")?;
+        let port = options.number::<u16>("port")?.filter(|port| *port != default_port);
+        self.spec.redirects.push(scheme_redirect(from, to, port, options.flag("permanent")?));
+        Ok(())
+    }
+
+    fn redirect_regex(&mut self, options: &mut Options<'_>) -> Result<(), String> {
+        self.expect_original_path("RedirectRegex")?;
+        let pattern = options.text("regex").unwrap_or_default();
+        let replacement = options.text("replacement").unwrap_or_default();
+        // Traefik replaces only the match, and keeps the rest of the URL.
+        let is_whole = pattern.starts_with('^')
+            && ["$", ".*", "(.*)", "(.+)"].iter().any(|end| pattern.ends_with(end));
+        let (pattern, location) = match is_whole {
+            true => (pattern.to_owned(), replacement.to_owned()),
+            false => (
+                format!("^(.*?)(?:{pattern})(?P<url_rest>.*)$"),
+                format!("${{1}}{}${{url_rest}}", shift_groups(replacement)),
+            ),
+        };
+        let permanent = options.flag("permanent")?;
+        self.spec.redirects.push(HttpRedirect { pattern, location, permanent });
+        Ok(())
+    }
+}
+
+/// Sets a step that a route has at most once.
+fn set_once<T: PartialEq>(step: &mut Option<T>, value: T, kind: &str) -> Result<(), String> {
+    if step.as_ref().is_some_and(|earlier| *earlier != value) {
+        return Err(format!("a router can have only one {kind} middleware"));
+    }
+    *step = Some(value);
+    Ok(())
+}
+
+fn scheme_redirect(from: &str, to: &str, port: Option<u16>, permanent: bool) -> HttpRedirect {
+    let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+    HttpRedirect {
+        pattern: format!(r"^{from}://([^/]+?)(?::\d+)?(/.*)$"),
+        location: format!("{to}://${{1}}{port}${{2}}"),
+        permanent,
+    }
+}
+
+/// Increments the numbers in the references `$1` and `${1}`, for a pattern that has gained a first group.
+fn shift_groups(replacement: &str) -> String {
+    let shift = |part: &str| {
+        let (name, rest) = match part.strip_prefix('{') {
+            Some(braced) => braced.split_once('}')?,
+            None => {
+                let end = part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+                part.split_at(end.unwrap_or(part.len()))
+            }
+        };
+        Some(format!("{{{}}}{rest}", u32::from(name.parse::<u16>().ok()?) + 1))
+    };
+    let shift_all = |text: &str| {
+        let parts = text.split('$').enumerate();
+        let parts = parts.map(|(i, part)| shift(part).filter(|_| i > 0).unwrap_or(part.to_owned()));
+        parts.collect::<Vec<_>>().join("$")
+    };
+    // `$$` is a literal dollar sign.
+    replacement.split("$$").map(shift_all).collect::<Vec<_>>().join("$$")
+}
