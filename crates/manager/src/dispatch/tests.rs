@@ -23,6 +23,7 @@ mod sessions;
 mod status_reports;
 mod streaming;
 mod volumes;
+mod waking;
 
 /// A running dispatcher that stops when dropped.
 struct TestDispatcher {
