@@ -28,6 +28,7 @@ const PROTO_FILES: &[&str] = &[
     "usage.proto",
     "notification.proto",
     "certificate.proto",
+    "route.proto",
     "volume.proto",
     "volume_control.proto",
 ];

@@ -29,6 +29,7 @@ use crate::commands::node::NodeCommand;
 use crate::commands::notification::NotificationCommand;
 use crate::commands::plugin::PluginCommand;
 use crate::commands::registry::RegistryCommand;
+use crate::commands::route::RouteCommand;
 use crate::commands::secret::SecretCommand;
 use crate::commands::service::ServiceCommand;
 use crate::commands::stack::StackCommand;
@@ -72,6 +73,9 @@ enum Command {
     /// Manage stacks
     #[command(subcommand)]
     Stack(StackCommand),
+    /// Show the HTTP routes of services
+    #[command(subcommand, after_help = crate::commands::route::SYNTAX)]
+    Route(RouteCommand),
     /// Manage networks
     #[command(subcommand)]
     Network(NetworkCommand),
@@ -226,6 +230,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Plugin(command) => command.run(client).await,
         Command::Volume(command) => command.run(client).await,
         Command::BackupTarget(command) => command.run(client).await,
+        Command::Route(command) => command.run(client).await,
         Command::Notification(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
         // Handled in `run`, because these commands do not always require a daemon.

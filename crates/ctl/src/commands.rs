@@ -20,6 +20,7 @@ pub mod node;
 pub mod notification;
 pub mod plugin;
 pub mod registry;
+pub mod route;
 pub mod secret;
 pub mod service;
 pub mod stack;

@@ -152,6 +152,7 @@ control! {
     test_notification_target(TestNotificationTargetRequest) -> TestNotificationTargetResponse =
         notification::test;
 
+    list_routes(ListRoutesRequest) -> ListRoutesResponse = route::status::list;
     list_certificates(ListCertificatesRequest) -> ListCertificatesResponse = certificate::list;
     renew_route_certificate(RenewRouteCertificateRequest) -> RenewRouteCertificateResponse =
         certificate::renew;

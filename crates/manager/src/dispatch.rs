@@ -55,6 +55,7 @@ use register::Heartbeat;
 use session::{Session, Sessions};
 use status::Report;
 
+pub(crate) use self::http::backends as http_backends;
 pub use assignments::{AssignmentKey, node_assignments};
 #[cfg(test)]
 pub(crate) use endpoint::service_endpoints;

@@ -2,8 +2,10 @@
 
 use std::fmt;
 
-use super::{PATH_MATCHES, PROTOCOLS, SCHEMES, name_of};
-use crate::generated::{BackendProtocol, HttpMiddleware, HttpRoute, PathMatch, RouteScheme};
+use super::{DEFAULT_HTTP_PORT, DEFAULT_HTTPS_PORT, PATH_MATCHES, PROTOCOLS, SCHEMES, name_of};
+use crate::generated::{
+    BackendProtocol, HttpMiddleware, HttpRoute, HttpSettings, PathMatch, RouteScheme, RouteState,
+};
 
 impl HttpRoute {
     /// Returns the host and path, such as `shop.example.com/api`. The host is `*` if the route matches every host.
@@ -14,6 +16,18 @@ impl HttpRoute {
             host if host.parse::<std::net::Ipv6Addr>().is_ok() => format!("[{host}]{path}"),
             host => format!("{host}{path}"),
         }
+    }
+
+    /// Returns the URL at which clients reach the route.
+    pub fn url(&self, settings: &HttpSettings) -> String {
+        let [http_port, https_port] = settings.ports();
+        let (scheme, port, default_port) = match self.uses_https_port() {
+            true => ("https", https_port, DEFAULT_HTTPS_PORT),
+            false => ("http", http_port, DEFAULT_HTTP_PORT),
+        };
+        let host = Self { host: self.host.clone(), ..Self::default() }.name();
+        let port = if port == default_port { String::new() } else { format!(":{port}") };
+        format!("{scheme}://{host}{port}{}", self.path)
     }
 
     /// Returns the names of the configured middleware.
@@ -62,5 +76,18 @@ impl fmt::Display for HttpRoute {
             write!(f, ",priority={}", self.priority)?;
         }
         Ok(())
+    }
+}
+
+impl RouteState {
+    /// Returns the name for display.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::NoEndpoints => "no endpoints",
+            Self::Sleeping => "sleeping",
+            Self::Maintenance => "maintenance",
+            Self::Disabled => "disabled",
+        }
     }
 }

@@ -5,6 +5,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("init", &["swarmctl init --advertise-addr 192.0.2.10", "swarmctl init root@192.0.2.10"]),
     ("join", &["swarmctl join --token SWMTKN-1-... 192.0.2.10:2377"]),
     ("join-token", &["swarmctl join-token worker", "swarmctl join-token --rotate manager"]),
+    ("route inspect", &["swarmctl route inspect --pretty shop.example.com/api"]),
     ("doctor", &["swarmctl doctor"]),
     ("support-bundle", &["swarmctl support-bundle", "swarmctl support-bundle -o w1.tar.gz w1"]),
     ("explain", &["swarmctl explain web", "swarmctl explain web.2"]),
@@ -24,6 +25,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         "service create",
         &[
             "swarmctl service create --name web --replicas 3 --publish 8080:80 nginx",
+            "swarmctl service create --name shop --route shop.example.com:80 nginx",
             "swarmctl service create --name db --network backend --secret db_password postgres",
         ],
     ),

@@ -9,7 +9,7 @@ use super::examples::EXAMPLES;
 
 /// Help headings and the space-separated top-level commands under each, in display order.
 pub const GROUPS: [(&str, &str); 8] = [
-    ("Service Commands", "stack service network secret config volume backup-target"),
+    ("Service Commands", "stack service route network secret config volume backup-target"),
     (
         "Cluster Commands",
         "init join join-token leave update node cluster notification plugin rebalance",

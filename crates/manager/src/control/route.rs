@@ -3,6 +3,7 @@
 
 mod ports;
 mod references;
+pub(crate) mod status;
 pub(crate) mod traefik;
 
 use swarm_api::object::Stored;

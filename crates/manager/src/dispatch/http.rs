@@ -12,6 +12,7 @@ use swarm_api::{
 use swarm_raft_store::View;
 
 use self::service::Resolver;
+pub(crate) use self::service::backends;
 use super::assignments::{AssignmentKey, Scope, to_assignment};
 use super::endpoint::ingress_network;
 

@@ -39,6 +39,7 @@ impl Manager {
             health::findings(&view, now),
             auto_update::findings(&view),
             crate::canary::findings(&view),
+            crate::control::route::status::findings(&view, now),
             notify::findings(&view),
         ]
         .concat()

@@ -26,7 +26,7 @@ pub struct HttpFlags {
     /// Create routes from the Traefik labels of services (default: false)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
-    traefik_labels: Option<bool>,
+    pub(super) traefik_labels: Option<bool>,
 }
 
 impl HttpFlags {

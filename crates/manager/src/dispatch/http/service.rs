@@ -72,7 +72,7 @@ fn add_secret_users(view: &View, auth: &mut HttpBasicAuth) {
 }
 
 /// Returns the ready tasks in the ingress network, ordered by ID.
-fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
+pub(crate) fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
     let Some(ingress) = ingress_network(view) else { return Vec::new() };
     let backend = |task: &Task| {
         let attachment = task.networks.iter().find(|a| a.network_id == ingress.id)?;

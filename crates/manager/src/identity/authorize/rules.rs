@@ -72,7 +72,7 @@ const RULES: &[Rule] = &[
 const READ_METHODS: &str = "\
     GetCluster ListNodes GetNode ListServices GetService ListTasks GetTask ExplainPlacement \
     GetCanary ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig \
-    ListStackQuotas ListStacks GetStack DiffStack ListVolumes";
+    ListStackQuotas ListStacks GetStack DiffStack ListRoutes ListVolumes";
 /// RPCs that also require object-level authorization; see `control::operator`.
 const DEPLOY_METHODS: &str = "\
     CreateService UpdateService RemoveService BatchUpdateServices ConnectTask DisconnectTask \

@@ -1,0 +1,74 @@
+//! `swarmctl route`: shows the HTTP routes of all services.
+
+mod inspect;
+mod ls;
+
+use anyhow::Result;
+use clap::Subcommand;
+use swarm_api::{LabelWarning, ListRoutesRequest, RouteStatus};
+
+use crate::client::{Client, call};
+use crate::commands::service::print_warnings;
+
+/// Description of the route syntax, which follows the help of `swarmctl route`.
+pub const SYNTAX: &str = "\
+Routes are set with 'service create --route', 'service update --route-add' or x-http in a Compose file:
+  [http://]HOST[/PATH][:PORT][,KEY=VALUE...]
+
+HOST is a DNS name, a wildcard such as *.example.com, or * for every host. PORT is the container port (default: 80).
+Without http://, the route is served over HTTPS, and HTTP requests are redirected.
+
+Keys:
+  Matching:     host, path, path-match, header, priority, scheme
+  Backend:      port, protocol, response-timeout, idle-timeout, sticky-cookie
+  Certificate:  certificate, certificate-secret, key-secret
+  Access:       allow, rate-limit, rate-limit-burst, max-body, maintenance, forward-auth, forward-auth-header,
+                basic-auth-secret, basic-auth-user, basic-auth-realm, basic-auth-remove-header, basic-auth-user-header
+  Rewriting:    redirect, redirect-pattern, redirect-permanent, strip-prefix, add-prefix, request-header,
+                response-header, compress";
+
+/// Subcommands of `swarmctl route`.
+#[derive(Subcommand, Debug)]
+pub enum RouteCommand {
+    /// Show the settings, endpoints and certificates of routes
+    Inspect(inspect::InspectFlags),
+    /// List routes
+    #[command(alias = "list")]
+    Ls(ls::LsFlags),
+}
+
+impl RouteCommand {
+    /// Runs the subcommand.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        match self {
+            Self::Inspect(flags) => flags.run(client).await,
+            Self::Ls(flags) => flags.run(client).await,
+        }
+    }
+}
+
+/// Prints the warnings about the Traefik labels of all services.
+pub async fn print_label_warnings(client: &Client) -> Result<()> {
+    let warnings = call!(client, list_routes, ListRoutesRequest::default())?.label_warnings;
+    let describe = |w: &LabelWarning| format!("service {}: {}", w.service_name, w.message);
+    print_warnings(&warnings.iter().map(describe).collect::<Vec<_>>());
+    Ok(())
+}
+
+/// Returns the issuer and state of the route's certificate, or an empty string if it needs none.
+fn describe_certificate(status: &RouteStatus) -> String {
+    match &status.certificate {
+        None => String::new(),
+        Some(c) if c.not_after.is_none() => c.state().label().to_owned(),
+        Some(c) => format!("{} ({})", c.state().label(), c.issuer().label()),
+    }
+}
+
+/// Returns the problems of a route and the warnings about the labels of its service.
+fn warnings(status: &RouteStatus, label_warnings: &[LabelWarning]) -> Vec<String> {
+    let of_service = label_warnings.iter().filter(|w| w.service_name == status.service_name);
+    let failure = status.certificate.iter().filter(|certificate| !certificate.error.is_empty());
+    let failure = failure.map(|certificate| format!("certificate: {}", certificate.error));
+    let own = status.warnings.iter().cloned().chain(failure);
+    own.chain(of_service.map(|warning| warning.message.clone())).collect()
+}

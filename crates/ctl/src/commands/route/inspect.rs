@@ -1,0 +1,117 @@
+//! `swarmctl route inspect`.
+
+use anyhow::{Result, anyhow};
+use clap::Args;
+use swarm_api::{
+    CertificateStatus, ListRoutesRequest, ListRoutesResponse, RouteEndpoint, RouteStatus, route,
+};
+use swarm_docker_types::spec::route::Route;
+use swarm_docker_types::time::rfc3339;
+use swarm_docker_types::wire::Mirror;
+
+use super::{describe_certificate, warnings};
+use crate::client::{Client, call};
+use crate::output::record::Record;
+use crate::view::inspect::PrettyFlags;
+
+/// Options for `route inspect`.
+#[derive(Args, Debug)]
+pub struct InspectFlags {
+    #[command(flatten)]
+    pretty: PrettyFlags,
+    /// Routes as HOST/PATH, or a host or service name for all of its routes
+    #[arg(value_name = "ROUTE", required = true)]
+    routes: Vec<String>,
+}
+
+impl InspectFlags {
+    /// Prints detailed information on each selected route.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let response = call!(client, list_routes, ListRoutesRequest { include_endpoints: true })?;
+        let (mut selected, mut errors) = (Vec::new(), Vec::new());
+        for reference in &self.routes {
+            let found = select(&response.routes, reference);
+            if found.is_empty() {
+                errors.push(anyhow!("no such route: {reference}"));
+            }
+            selected.extend(found);
+        }
+        let to_json = |status: &&RouteStatus| to_record(status, &response);
+        self.pretty.print(&selected, errors, to_json, |status| format_route(status, &response))
+    }
+}
+
+/// Returns the routes with the host `reference`, or else those that it selects, or else those of the service with this name.
+fn select<'a>(routes: &'a [RouteStatus], reference: &str) -> Vec<&'a RouteStatus> {
+    let host = route::canonical_host(reference).ok().filter(|_| !reference.is_empty());
+    let selector = route::parse_selector(reference).ok();
+    let criteria: [&dyn Fn(&RouteStatus) -> bool; 3] = [
+        &|status| status.route.iter().any(|route| host.as_ref() == Some(&route.host)),
+        &|status| status.route.iter().any(|route| selector.as_ref().is_some_and(|s| s(route))),
+        &|status| status.service_name == reference || status.service_id == reference,
+    ];
+    let mut matches = criteria.iter().map(|is_match| {
+        routes.iter().filter(|status| is_match(status)).collect::<Vec<&RouteStatus>>()
+    });
+    matches.find(|found| !found.is_empty()).unwrap_or_default()
+}
+
+fn url(status: &RouteStatus, response: &ListRoutesResponse) -> String {
+    let settings = response.settings.clone().unwrap_or_default();
+    status.route.as_ref().map(|route| route.url(&settings)).unwrap_or_default()
+}
+
+fn to_record(status: &RouteStatus, response: &ListRoutesResponse) -> Record {
+    let route = status.route.clone().unwrap_or_default();
+    let endpoint = |endpoint: &RouteEndpoint| {
+        Record::new()
+            .set("TaskID", &endpoint.task_id)
+            .set("Task", &endpoint.task_name)
+            .set("Node", &endpoint.node_name)
+            .set("Address", format!("{}:{}", endpoint.address, route.port))
+            .set("Canary", endpoint.canary)
+    };
+    let certificate = |certificate: &CertificateStatus| {
+        Record::new()
+            .set("State", certificate.state().label())
+            .set("Issuer", certificate.issuer().label())
+            .set("NotAfter", rfc3339(certificate.not_after.as_ref()))
+            .set("Error", &certificate.error)
+    };
+    Record::new()
+        .set("Name", route.name())
+        .set("URL", url(status, response))
+        .set("Service", &status.service_name)
+        .set("ServiceID", &status.service_id)
+        .set("Stack", &status.stack)
+        .set("Source", if status.from_labels { "labels" } else { "spec" })
+        .set("Spec", Route::from_api(&route))
+        .set("State", status.state().label())
+        .set("Endpoints", status.endpoints.iter().map(endpoint).collect::<Vec<_>>())
+        .set("Certificate", status.certificate.as_ref().map(certificate))
+        .set("Warnings", warnings(status, &response.label_warnings))
+}
+
+fn format_route(status: &RouteStatus, response: &ListRoutesResponse) -> String {
+    let route = status.route.clone().unwrap_or_default();
+    let source = if status.from_labels { " (Traefik labels)" } else { "" };
+    let expiry = status.certificate.as_ref().and_then(|c| c.not_after.as_ref());
+    let mut fields = vec![
+        ("Route", route.to_string()),
+        ("URL", url(status, response)),
+        ("Service", format!("{}{source}", status.service_name)),
+        ("State", status.state().label().to_owned()),
+        ("Middleware", route.middleware_names().join(", ")),
+        ("Certificate", describe_certificate(status)),
+        (" Expires", rfc3339(expiry)),
+    ];
+    fields.extend(status.endpoints.iter().map(|e| {
+        let canary = if e.canary { ", canary" } else { "" };
+        let task = format!("{} on {}{canary}", e.task_name, e.node_name);
+        ("Endpoint", format!("{}:{} ({task})", e.address, route.port))
+    }));
+    fields.extend(warnings(status, &response.label_warnings).into_iter().map(|w| ("Warning", w)));
+    fields.retain(|(_, value)| !value.is_empty());
+    let line = |(label, value): &(&str, String)| format!("{:<16}{value}\n", format!("{label}:"));
+    fields.iter().map(line).collect()
+}

@@ -1,0 +1,73 @@
+//! `swarmctl route ls`.
+
+use anyhow::Result;
+use clap::Args;
+use swarm_api::route::{PROTOCOLS, SCHEMES, name_of};
+use swarm_api::{ListRoutesRequest, ListRoutesResponse, RouteStatus};
+
+use super::{describe_certificate, warnings};
+use crate::client::{Client, call};
+use crate::commands::service::print_warnings;
+use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
+
+const COLUMNS: &[Column] = &[
+    ("ROUTE", "Route"),
+    ("SERVICE", "Service"),
+    ("STATE", "State"),
+    ("ENDPOINTS", "Endpoints"),
+    ("CERTIFICATE", "Certificate"),
+    ("MIDDLEWARE", "Middleware"),
+];
+
+/// Options for `route ls`.
+#[derive(Args, Debug)]
+pub struct LsFlags {
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl LsFlags {
+    /// Lists the routes. The default table is followed by the warnings.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let response = call!(client, list_routes, ListRoutesRequest::default())?;
+        let rows = response.routes.iter().map(|status| row(status, &response)).collect();
+        Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)?;
+        if self.list.table.is_default_table() && !self.list.quiet {
+            print_warnings(&all_warnings(&response));
+        }
+        Ok(())
+    }
+}
+
+fn all_warnings(response: &ListRoutesResponse) -> Vec<String> {
+    let mut all = Vec::new();
+    for status in &response.routes {
+        let name = status.route.as_ref().map(|route| route.name()).unwrap_or_default();
+        all.extend(warnings(status, &[]).iter().map(|warning| format!("route {name}: {warning}")));
+    }
+    let labels = response.label_warnings.iter();
+    all.extend(labels.map(|w| format!("service {}: {}", w.service_name, w.message)));
+    all.dedup();
+    all
+}
+
+fn row(status: &RouteStatus, response: &ListRoutesResponse) -> Record {
+    let route = status.route.clone().unwrap_or_default();
+    Record::new()
+        .set("Name", route.name())
+        .set("Route", route.to_string())
+        .set("Host", &route.host)
+        .set("Path", &route.path)
+        .set("Port", route.port.to_string())
+        .set("Protocol", name_of(&PROTOCOLS, &route.protocol()))
+        .set("Scheme", name_of(&SCHEMES, &route.scheme()))
+        .set("Service", &status.service_name)
+        .set("Stack", &status.stack)
+        .set("Source", if status.from_labels { "labels" } else { "spec" })
+        .set("State", status.state().label())
+        .set("Endpoints", status.endpoint_count.to_string())
+        .set("Certificate", describe_certificate(status))
+        .set("Middleware", route.middleware_names().join(","))
+        .set("Warnings", warnings(status, &response.label_warnings).join("; "))
+}

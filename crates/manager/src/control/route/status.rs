@@ -1,0 +1,176 @@
+//! Status of routes, for `ListRoutes`, `doctor` and the warnings about a service.
+
+use std::cell::OnceCell;
+
+use swarm_api::object::Stored;
+use swarm_api::route::{AuthResolver, effective_routes, redact_route};
+use swarm_api::{
+    Certificate, Cluster, Finding, HttpBackend, HttpRoute, LabelWarning, ListRoutesRequest,
+    ListRoutesResponse, Node, RouteEndpoint, RouteState, RouteStatus, Service, Task, certificate,
+};
+use swarm_raft_store::View;
+
+use crate::control::context::ControlContext;
+use crate::control::operator::ownership::stack_name;
+use crate::dispatch::http_backends;
+use crate::error::ApiError;
+
+/// Maximum number of findings about routes.
+const MAX_FINDINGS: usize = 20;
+const NO_PROXY: &str = "no node matches the HTTP constraints, so no route is served";
+
+/// Computes the status of routes in one view.
+struct Inspector<'a> {
+    view: &'a View,
+    /// Built on first use, because it indexes all services.
+    resolver: OnceCell<AuthResolver<'a>>,
+}
+
+impl<'a> Inspector<'a> {
+    fn new(view: &'a View) -> Self {
+        Self { view, resolver: OnceCell::new() }
+    }
+
+    /// Returns why forward authentication denies every request of `route`, if it does.
+    fn auth_problem(&self, service: &Service, route: &HttpRoute) -> Option<String> {
+        let address = &route.forward_auth()?.address;
+        let resolver = self.resolver.get_or_init(|| AuthResolver::new(self.view.all::<Service>()));
+        let error = resolver.resolve(service, address).err()?;
+        Some(format!("forward auth denies all requests: {error}"))
+    }
+
+    fn statuses(&self, service: &Service, now: i64, include_endpoints: bool) -> Vec<RouteStatus> {
+        let routes = effective_routes(service);
+        let backends =
+            if routes.is_empty() { Vec::new() } else { http_backends(self.view, service) };
+        let listed = backends.iter().filter(|_| include_endpoints);
+        let endpoints: Vec<_> = listed.filter_map(|backend| self.endpoint(backend)).collect();
+        let status = |route: &HttpRoute| {
+            let disabled = route.disabled_reason().map(str::to_owned);
+            let problem = disabled.or_else(|| self.auth_problem(service, route));
+            let stored = self.view.by_name::<Certificate>(certificate::name(&route.host));
+            let certificate = certificate::is_required(route)
+                .then(|| stored.map(|stored| stored.status(now)).unwrap_or_default());
+            let mut redacted = route.clone();
+            redact_route(&mut redacted);
+            RouteStatus {
+                service_id: service.id.clone(),
+                service_name: service.name().to_owned(),
+                stack: stack_name(service).to_owned(),
+                route: Some(redacted),
+                from_labels: service.spec.as_ref().is_none_or(|spec| spec.routes.is_empty()),
+                state: state(service, route, problem.is_some(), !backends.is_empty()).into(),
+                endpoint_count: backends.len() as u64,
+                endpoints: endpoints.clone(),
+                certificate,
+                warnings: problem.into_iter().collect(),
+            }
+        };
+        routes.iter().map(status).collect()
+    }
+
+    fn endpoint(&self, backend: &HttpBackend) -> Option<RouteEndpoint> {
+        let task = self.view.get::<Task>(&backend.task_id)?;
+        Some(RouteEndpoint {
+            task_id: task.id.clone(),
+            task_name: task.slot_name(),
+            node_name: self.view.get::<Node>(&task.node_id).map_or("", Node::hostname).to_owned(),
+            address: backend.address.clone(),
+            canary: task.canary,
+        })
+    }
+}
+
+fn state(service: &Service, route: &HttpRoute, is_disabled: bool, has_tasks: bool) -> RouteState {
+    let mut redirects = route.middleware.iter().flat_map(|middleware| &middleware.redirects);
+    if is_disabled {
+        RouteState::Disabled
+    } else if route.is_in_maintenance() {
+        RouteState::Maintenance
+    } else if has_tasks || redirects.any(|redirect| redirect.pattern.is_empty()) {
+        RouteState::Ready
+    } else if service.is_sleeping() {
+        RouteState::Sleeping
+    } else {
+        RouteState::NoEndpoints
+    }
+}
+
+fn has_proxy_node(view: &View) -> bool {
+    let settings = view.cluster().map(Cluster::http_settings).unwrap_or_default();
+    settings.constraints.is_empty() || view.all::<Node>().any(|node| settings.selects(node))
+}
+
+fn label_warnings(service: &Service) -> &[String] {
+    service.label_routes.as_ref().map_or(&[], |labels| &labels.warnings)
+}
+
+pub async fn list(
+    context: &ControlContext,
+    request: ListRoutesRequest,
+) -> Result<ListRoutesResponse, ApiError> {
+    let (view, now) = (context.view().await?, context.clock.now_nanos());
+    let inspector = Inspector::new(&view);
+    let mut services: Vec<&Service> = view.all().collect();
+    services.sort_by_key(|service| service.name());
+    let mut response = ListRoutesResponse::default();
+    for service in services {
+        response.routes.extend(inspector.statuses(service, now, request.include_endpoints));
+        response.label_warnings.extend(label_warnings(service).iter().map(|message| {
+            LabelWarning { service_name: service.name().to_owned(), message: message.clone() }
+        }));
+    }
+    if !has_proxy_node(&view) {
+        response.routes.iter_mut().for_each(|status| status.warnings.push(NO_PROXY.to_owned()));
+    }
+    response
+        .routes
+        .sort_by_cached_key(|s| s.route.as_ref().map(|r| (r.host.clone(), r.path.clone())));
+    response.settings = view.cluster().map(Cluster::http_settings);
+    Ok(response)
+}
+
+/// Returns the warnings about the routes and Traefik labels of a service that was just written.
+pub fn warnings(view: &View, service: &Service) -> Vec<String> {
+    let (inspector, routes) = (Inspector::new(view), effective_routes(service));
+    let unresolved = routes.iter().filter_map(|route| {
+        Some(format!("route {}: {}", route.name(), inspector.auth_problem(service, route)?))
+    });
+    let unserved = (!routes.is_empty() && !has_proxy_node(view)).then(|| NO_PROXY.to_owned());
+    let all = label_warnings(service).iter().cloned().chain(unresolved).chain(unserved);
+    all.map(|warning| format!("service {}: {warning}", service.name())).collect()
+}
+
+/// Reports the routes that cannot serve requests.
+pub fn findings(view: &View, now: i64) -> Vec<Finding> {
+    let inspector = Inspector::new(view);
+    let statuses =
+        view.all::<Service>().flat_map(|service| inspector.statuses(service, now, false));
+    let mut findings: Vec<Finding> = statuses.filter_map(finding).take(MAX_FINDINGS).collect();
+    if !has_proxy_node(view) && view.all::<Service>().any(Service::is_proxied) {
+        findings.push(Finding {
+            subject: "HTTP ingress".into(),
+            problem: NO_PROXY.into(),
+            remedy: "label a node, or change 'swarmctl update --http-constraint'".into(),
+        });
+    }
+    findings
+}
+
+fn finding(status: RouteStatus) -> Option<Finding> {
+    let name = &status.service_name;
+    let (problem, remedy) = match status.state() {
+        RouteState::NoEndpoints => (
+            format!("service {name} has no ready task, so requests receive status 503"),
+            format!(
+                "check 'swarmctl service ps {name}', scale the service up, or remove the route"
+            ),
+        ),
+        RouteState::Disabled => (
+            format!("disabled: {}", status.warnings.join("; ")),
+            format!("correct the middleware of service {name}"),
+        ),
+        RouteState::Ready | RouteState::Sleeping | RouteState::Maintenance => return None,
+    };
+    Some(Finding { subject: format!("route {}", status.route.as_ref()?.name()), problem, remedy })
+}
