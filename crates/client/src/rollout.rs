@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::volume::claim::find_mount;
-use swarm_api::{Filters, ListServicesRequest, Service, Task, Volume};
+use swarm_api::{Filters, GetCanaryRequest, ListServicesRequest, Service, Task, Volume};
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 
@@ -26,6 +26,8 @@ pub use progress::{Progress, Slot, Status, WaitTarget};
 const TICK_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout of the request that confirms the end of a monitor period.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between requests for the comparison of a canary release, and their timeout.
+const CANARY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without progress after which the default wait is aborted. Image pulls and volume moves are considered progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -59,6 +61,8 @@ pub struct Rollout {
     tracker: Tracker,
     /// Highest version of the service's current tasks.
     task_version: u64,
+    /// Time of the last request for the comparison of a canary release.
+    canary_polled_at: Option<Instant>,
 }
 
 /// Follows the rollouts of several services until each has converged or failed.
@@ -82,7 +86,13 @@ impl Waiter {
         let watcher = Client { on_retry: None, retry_timeout: RETRY_TIMEOUT, ..client.clone() };
         let to_rollout = |target| {
             let tracker = Tracker::new(&target);
-            Rollout { target, progress: Progress::default(), tracker, task_version: 0 }
+            Rollout {
+                target,
+                progress: Progress::default(),
+                tracker,
+                task_version: 0,
+                canary_polled_at: None,
+            }
         };
         Self {
             client,
@@ -114,6 +124,7 @@ impl Waiter {
             // A stale cache must not be mistaken for stable tasks.
             if self.check_connection()? && self.is_stability_confirmed().await {
                 self.evaluate();
+                self.poll_canaries().await;
                 return Ok(true);
             }
         }
@@ -212,12 +223,36 @@ impl Waiter {
             if progress.status == Status::Done && held.contains(id) {
                 progress.status = Status::InProgress;
             }
-            if deadline::has_active_volume_operation(&entry.progress, &progress) {
+            // The managers limit the duration of a canary step.
+            let is_measuring = service.canary.is_some() && !progress.status.is_final();
+            if is_measuring || deadline::has_active_volume_operation(&entry.progress, &progress) {
                 self.progressed_at = Instant::now();
             }
+            progress.canary = entry.progress.canary.take().filter(|_| is_measuring);
             entry.progress = progress;
         }
         self.fail_dependents();
+    }
+
+    /// Refreshes the comparison that is the most outdated. It is not in the store, so the watch does not report it.
+    async fn poll_canaries(&mut self) {
+        let is_due = |entry: &&mut Rollout| {
+            let service = self.cache.services.get(&entry.target.service_id);
+            service.is_some_and(|service| service.canary.is_some())
+                && !entry.progress.status.is_final()
+                && entry.canary_polled_at.is_none_or(|time| time.elapsed() >= CANARY_INTERVAL)
+        };
+        let due = self.rollouts.iter_mut().filter(is_due);
+        let Some(entry) = due.min_by_key(|entry| entry.canary_polled_at) else { return };
+        entry.canary_polled_at = Some(Instant::now());
+        let client = &Client { on_retry: None, ..self.client.clone() };
+        let request = GetCanaryRequest { service: entry.target.service_id.clone() };
+        // The subscription reports the cause of a failure.
+        if let Ok(Ok(response)) =
+            timeout(CANARY_INTERVAL, async { call!(client, get_canary, request) }).await
+        {
+            entry.progress.canary = response.status;
+        }
     }
 
     /// Marks rollouts as failed if they wait for a dependency that has failed.

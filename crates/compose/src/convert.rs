@@ -3,6 +3,7 @@
 mod attachment;
 mod auto_update;
 mod build;
+mod canary;
 mod cgroup;
 mod container;
 mod dependency;

@@ -12,8 +12,9 @@ use crate::view::join_path;
 use crate::{path, render, schema};
 
 /// Keys that are replaced instead of merged, even by null.
-const REPLACED_KEYS: [&str; 6] = [
+const REPLACED_KEYS: [&str; 7] = [
     "services.*.command",
+    "services.*.deploy.update_config.x-canary.steps",
     "services.*.deploy.x-http",
     "services.*.entrypoint",
     "services.*.healthcheck.test",

@@ -1,5 +1,6 @@
 //! Output that several commands share and that depends on cluster objects, such as task tables and rollout progress.
 
+pub mod canary;
 pub mod dry_run;
 pub mod inspect;
 pub mod progress;

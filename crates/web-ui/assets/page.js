@@ -241,6 +241,7 @@ const CONFIRMATIONS = {
     value ? `The service will revert to version ${value}.` : "The service will revert to its previous configuration.",
     "Roll back",
   ],
+  promote: (name) => [`Promote ${name}`, "The remaining steps will be skipped, and the new version will replace all tasks.", "Promote"],
   remove: (name) => [`Remove ${name}`, "The service will be deleted and its tasks stopped. Volumes are preserved.", "Remove"],
   active: (name) => [`Activate ${name}`, "The node will accept new tasks again.", "Activate"],
   pause: (name) => [`Pause ${name}`, "Existing tasks will keep running, but the node will not accept new tasks.", "Pause"],

@@ -1,6 +1,6 @@
 //! Service and node actions of the web UI: parses the form values and formats the results of SDK operations.
 
-use swarm_api::{NodeAvailability, RemoveServiceRequest};
+use swarm_api::{NodeAvailability, PromoteServiceRequest, RemoveServiceRequest};
 use swarm_client::{CallError, Client, call};
 use tonic::Status;
 
@@ -11,6 +11,8 @@ pub enum ServiceAction {
     Restart,
     /// Rolls back to the specified version, or to the previous version if 0.
     Rollback(u64),
+    /// Promotes the canary release of the spec version that the page showed.
+    Promote(u64),
     Remove,
 }
 
@@ -26,6 +28,7 @@ impl ServiceAction {
             "restart" => Ok(Self::Restart),
             "rollback" if value.is_empty() => Ok(Self::Rollback(0)),
             "rollback" => Ok(Self::Rollback(number("a version number")?)),
+            "promote" => Ok(Self::Promote(number("a spec version")?)),
             "remove" => Ok(Self::Remove),
             _ => Err(format!("unknown action \"{name}\"")),
         }
@@ -40,6 +43,11 @@ impl ServiceAction {
             Self::Restart => (client.restart_service(name).await?, format!("Restarting {name}")),
             Self::Rollback(version) => {
                 (client.roll_back_service(name, version).await?, format!("Rolling back {name}"))
+            }
+            Self::Promote(version) => {
+                let (service, spec_version) = (name.to_owned(), Some(version));
+                call!(client, promote_service, PromoteServiceRequest { service, spec_version })?;
+                return Ok(format!("Promoting the new version of {name}"));
             }
             Self::Remove => {
                 call!(client, remove_service, RemoveServiceRequest { service: name.to_owned() })?;

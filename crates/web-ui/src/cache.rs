@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::{RwLock, RwLockReadGuard};
 use swarm_api::object::Stored;
 use swarm_api::{
-    GetClusterRequest, GetUsageRequest, ListStackQuotasRequest, ListVolumesRequest, Node,
-    UsageSeries, Volume, WatchEvent,
+    GetCanaryRequest, GetClusterRequest, GetUsageRequest, ListStackQuotasRequest,
+    ListVolumesRequest, Node, UsageSeries, Volume, WatchEvent,
 };
 use swarm_client::cache::{Selection, Subscription, SyncStatus, Update};
 use swarm_client::{Connection, call};
@@ -25,6 +25,8 @@ use crate::cluster::ClusterState;
 const USAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum interval between requests for the volume statuses.
 const MIN_VOLUME_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval for polling the comparisons of canary releases.
+const CANARY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time to keep syncing after the last subscriber leaves, so that the cache remains warm during page navigation.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time that a page load waits for the initial sync.
@@ -123,6 +125,7 @@ async fn run_sync_loop(shared: Weak<Shared>, connection: Connection) {
             never = cache.sync(connection.clone()) => match never {},
             never = cache.poll(&connection) => match never {},
             never = cache.poll_volumes(&connection) => match never {},
+            never = cache.poll_canaries(&connection) => match never {},
             () = wait_until_idle(&mut subscribers) => {}
         }
         // The cached state will be stale when the next subscriber arrives.
@@ -179,6 +182,30 @@ impl Shared {
             }
             sleep(MIN_VOLUME_INTERVAL).await;
             let _ = timeout(USAGE_INTERVAL, self.volumes_changed.notified()).await;
+        }
+    }
+
+    /// Polls the comparisons of the canary releases in progress.
+    async fn poll_canaries(&self, connection: &Connection) -> Infallible {
+        loop {
+            let ids: Vec<String> = {
+                let cluster = self.cluster.read();
+                let releases = cluster.services.values().filter(|service| service.canary.is_some());
+                releases.map(|service| service.id.clone()).collect()
+            };
+            let mut canaries = BTreeMap::new();
+            for id in ids {
+                let (client, request) =
+                    (connection.client(), GetCanaryRequest { service: id.clone() });
+                let status = async { call!(client, get_canary, request) };
+                if let Ok(Ok(response)) = timeout(USAGE_INTERVAL, status).await {
+                    canaries.extend(response.status.map(|status| (id, status)));
+                }
+            }
+            if self.cluster.read().canaries != canaries {
+                self.update(|cluster| cluster.canaries = canaries);
+            }
+            sleep(CANARY_INTERVAL).await;
         }
     }
 

@@ -25,6 +25,8 @@ pub struct ClusterState {
     pub quotas: BTreeMap<String, StackQuotaStatus>,
     /// Named volumes of all nodes, with the status that the managers compute.
     pub volume_summaries: Vec<VolumeSummary>,
+    /// Comparisons of the canary releases in progress, by service ID.
+    pub canaries: BTreeMap<String, swarm_api::CanaryStatus>,
     /// The cluster's log export setting, as redacted by the managers.
     pub log_export: Option<LogExport>,
 }

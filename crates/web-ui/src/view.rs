@@ -1,6 +1,7 @@
 //! Renders cluster state as HTML fragments that are updated independently. Rendering never blocks or reads the clock:
 //! equal state yields equal HTML, so only changes need to be sent.
 
+mod canary;
 mod diff;
 mod events;
 pub mod format;

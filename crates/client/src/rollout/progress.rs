@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swarm_api::{TaskState, VolumeOperation};
+use swarm_api::{CanaryStatus, TaskState, VolumeOperation};
 
 /// A service to wait for.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,6 +85,8 @@ pub struct Progress {
     pub slots: Vec<Slot>,
     /// Operations in progress that delay the service's tasks, with the names of their volumes.
     pub volume_operations: Vec<(String, VolumeOperation)>,
+    /// Latest comparison of the versions, during a canary release.
+    pub canary: Option<CanaryStatus>,
     /// Messages about events since the previous observation.
     pub messages: Vec<String>,
     /// Convergence status.

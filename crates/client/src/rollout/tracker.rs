@@ -85,6 +85,7 @@ impl Tracker {
             is_job: service.is_job(),
             slots: slots.iter().filter_map(|(key, tasks)| slot_status(*key, tasks)).collect(),
             volume_operations: volumes.iter().copied().filter_map(delaying_operation).collect(),
+            canary: None,
             messages,
             status,
         }
@@ -123,6 +124,13 @@ impl Tracker {
             State::RolledBack => Some(self.update_failed("service rolled back", reason)),
             State::Paused if service.update_state() == UpdateState::RollbackPaused => {
                 Some(self.update_failed("service rollback paused", reason))
+            }
+            State::Paused if service.canary.is_some() => {
+                let name = service.spec_name();
+                let hint = format!(
+                    "run 'swarmctl service promote {name}' or 'swarmctl service rollback {name}'"
+                );
+                Some(self.update_failed("service update paused", &format!("{reason}; {hint}")))
             }
             State::Paused => Some(self.update_failed("service update paused", reason)),
             State::Failed => Some(Status::Failed(reason.clone())),
@@ -173,7 +181,7 @@ impl Tracker {
         messages: &mut Vec<String>,
     ) -> Status {
         let Observation { service, rollout, elapsed, .. } = *observation;
-        if rollout.done < rollout.total || service.is_job() {
+        if rollout.done < rollout.total || service.is_job() || service.canary.is_some() {
             // A restart for a dependency replaces stable tasks without any failure.
             let is_restart = service.dependency_restart_version == Some(service.spec_version);
             if self.stable_since.take().is_some() && !is_restart {

@@ -85,6 +85,7 @@ impl<'a> Converter<'a> {
             self.report_error(entry, view, error);
         }
         self.apply_auto_update(view, &mut spec);
+        self.apply_canary(&deploy, &mut spec);
         StackService { key: entry.key.clone(), spec, build }
     }
 

@@ -393,6 +393,30 @@ pub const DEPLOY_KEYS: &[Key] = &[
     supported("services.*.deploy.update_config.monitor"),
     supported("services.*.deploy.update_config.max_failure_ratio"),
     supported("services.*.deploy.update_config.order"),
+    supported_with_note(
+        "services.*.deploy.update_config.x-canary",
+        "true or a map; see [canary releases](guide/canary.md)",
+    ),
+    supported_with_note(
+        "services.*.deploy.update_config.x-canary.steps",
+        "[10, 25, 50] by default",
+    ),
+    supported_with_note("services.*.deploy.update_config.x-canary.interval", "1m by default"),
+    supported_with_note("services.*.deploy.update_config.x-canary.min_requests", "100 by default"),
+    supported_with_note(
+        "services.*.deploy.update_config.x-canary.max_error_increase",
+        "1% by default",
+    ),
+    supported_with_note(
+        "services.*.deploy.update_config.x-canary.max_latency_increase",
+        "25% by default",
+    ),
+    supported_with_note(
+        "services.*.deploy.update_config.x-canary.latency_floor",
+        "20ms by default",
+    ),
+    supported_with_note("services.*.deploy.update_config.x-canary.timeout", "15m by default"),
+    supported_with_note("services.*.deploy.update_config.x-canary.on_timeout", "pause by default"),
     supported("services.*.deploy.rollback_config"),
     supported("services.*.deploy.rollback_config.parallelism"),
     supported("services.*.deploy.rollback_config.delay"),

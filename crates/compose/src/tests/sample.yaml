@@ -121,6 +121,19 @@ services:
       x-docker-socket: read-only
   cache: {image: i, x-on-node-loss: recreate, volumes: ["cache:/c", "db:/db"]}
   fresh: {image: "i:1.2", x-auto-update: {semver: ^1, interval: 1h}}
+  careful:
+    image: i
+    deploy:
+      update_config:
+        x-canary:
+          steps: [5, 50%]
+          interval: 2m
+          min_requests: 500
+          max_error_increase: 0.5%
+          max_latency_increase: 50%
+          latency_floor: 5ms
+          timeout: 1h
+          on_timeout: rollback
   fresher: {image: "i:1.2", deploy: {x-auto-update: {semver: ^1, interval: 1h}}}
   routed:
     image: i

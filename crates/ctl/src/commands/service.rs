@@ -7,6 +7,7 @@ pub mod image;
 mod inspect;
 pub mod logs;
 mod ls;
+mod promote;
 mod ps;
 mod rm;
 mod rollback;
@@ -39,6 +40,8 @@ pub enum ServiceCommand {
     /// List services
     #[command(alias = "list")]
     Ls(ls::LsFlags),
+    /// Skip the remaining steps of a canary release and roll out the new version
+    Promote(promote::PromoteFlags),
     /// List the tasks of services
     Ps(ps::PsFlags),
     /// Remove services
@@ -63,6 +66,7 @@ impl ServiceCommand {
             Self::Inspect(flags) => flags.run(client).await,
             Self::Logs(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
+            Self::Promote(flags) => flags.run(client).await,
             Self::Ps(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,
             Self::Rollback(flags) => flags.run(client).await,

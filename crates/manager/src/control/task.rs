@@ -79,5 +79,6 @@ fn resolve_ids<T: Stored>(view: &View, references: &[String]) -> Result<Vec<Stri
 
 fn is_up_to_date(view: &View, task: &Task) -> bool {
     let service = view.get::<Service>(&task.service_id);
-    service.is_some_and(|service| service.is_current_task(task))
+    // Docker clients would take the canary tasks for a completed update.
+    !task.canary && service.is_some_and(|service| service.is_current_task(task))
 }

@@ -37,9 +37,11 @@ pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> 
         }
     };
     let columns = [Column::Name, Column::Node, Column::State, Column::Since, Column::Image];
-    let content = PageContent::new("service-page")
-        .with("overview", overview)
-        .with("tasks", task_table(cluster, "Tasks", tasks, &columns));
+    let mut content = PageContent::new("service-page").with("overview", overview);
+    if let Some(section) = super::canary::service_section(cluster, service, permissions) {
+        content.add("canary", section);
+    }
+    content.add("tasks", task_table(cluster, "Tasks", tasks, &columns));
     match volumes::service_section(cluster, service.spec_name()) {
         Some(section) => content.with("volumes", section),
         None => content,
@@ -72,6 +74,7 @@ fn render_properties(service: &Service) -> Markup {
                 div { dt { "Autoscale" } dd { (rule.to_string()) } }
             }
             (auto_update_property(service))
+            (super::canary::property(service))
             div { dt { "Created" } dd { (time_element(created.as_ref())) " ago" } }
         }
     }

@@ -3,6 +3,7 @@
 
 mod auto_update;
 mod autoscale;
+mod canary;
 mod cgroup;
 mod container;
 mod health;
@@ -54,6 +55,8 @@ pub struct SharedFlags {
     restart: policy::RestartFlags,
     #[command(flatten)]
     update: policy::UpdatePolicyFlags,
+    #[command(flatten)]
+    canary: canary::CanaryFlags,
     #[command(flatten)]
     rollback: policy::RollbackPolicyFlags,
     #[command(flatten)]
@@ -141,6 +144,7 @@ impl SharedFlags {
         self.job.apply(spec)?;
         self.lifecycle.apply(spec)?;
         self.auto_update.apply(spec)?;
+        self.canary.apply(spec)?;
         if let Some(rule) = &self.autoscale {
             spec.autoscale = rule.0;
         }

@@ -1,11 +1,13 @@
 //! `swarmctl service inspect`.
 
+use std::collections::HashMap;
+
 use anyhow::Result;
 use clap::Args;
 use swarm_api::object::Stored;
 use swarm_api::{
-    ContainerSpec, LbPolicy, ListNetworksRequest, PublishMode, Resources, Service, TaskSpec,
-    UpdateConfig, UpdateState,
+    CanaryStatus, ContainerSpec, GetCanaryRequest, LbPolicy, ListNetworksRequest, PublishMode,
+    Resources, Service, TaskSpec, UpdateConfig, UpdateState,
 };
 
 use swarm_docker_types::display::{capitalize, mode};
@@ -46,7 +48,13 @@ impl InspectFlags {
         let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
         let networks = swarm_docker_types::attachment::Networks::new(&networks);
         let to_json = |service: &Service| swarm_docker_types::service::service(service, &networks);
-        self.pretty.print(&services, errors, to_json, format_service)
+        let mut canaries = HashMap::new();
+        for service in services.iter().filter(|service| service.canary.is_some()) {
+            let request = GetCanaryRequest { service: service.id.clone() };
+            canaries.extend(call!(client, get_canary, request)?.status.map(|s| (&service.id, s)));
+        }
+        let to_pretty = |service: &Service| format_service(service, canaries.get(&service.id));
+        self.pretty.print(&services, errors, to_json, to_pretty)
     }
 }
 
@@ -66,7 +74,7 @@ impl PrettyOutput {
     }
 }
 
-fn format_service(service: &Service) -> String {
+fn format_service(service: &Service, canary: Option<&CanaryStatus>) -> String {
     let spec = service.spec.clone().unwrap_or_default();
     let mut out = PrettyOutput(Vec::new());
     out.line("ID", &service.id);
@@ -89,6 +97,9 @@ fn format_service(service: &Service) -> String {
         out.line(" State", update_state(status.state()));
         out.line_if_set(" Message", &status.message);
     }
+    for (label, value) in canary.into_iter().flat_map(crate::view::canary::describe) {
+        out.line(label, value);
+    }
     for d in &spec.depends_on {
         let condition =
             if d.ordering_only { "startup order" } else { dependency_condition(d.condition()) };
@@ -98,6 +109,12 @@ fn format_service(service: &Service) -> String {
     let task = spec.task.clone().unwrap_or_default();
     write_placement(&mut out, &task);
     write_update_config(&mut out, "UpdateConfig", spec.update.as_ref());
+    if let Some(config) = &spec.canary {
+        out.0.push("CanaryConfig:".into());
+        out.0.extend(
+            config.describe().map(|(label, value)| format!(" {:<22}{value}", format!("{label}:"))),
+        );
+    }
     write_update_config(&mut out, "RollbackConfig", spec.rollback.as_ref());
     write_container(&mut out, &task.container.clone().unwrap_or_default());
     let resources = task.resources.clone().unwrap_or_default();

@@ -31,7 +31,7 @@ const MAP_FIELDS: &[&str] = &[
 
 /// Fields that are omitted when empty, grouped by zero value.
 const NIL_FIELDS: &str = "\
-    AutoUpdate AutoUpdateStatus \
+    AutoUpdate AutoUpdateStatus Canary \
     Autoscale BindOptions ClusterInfo ClusterVolume ConfigReference ContainerSpec \
     ContainerStatus CredentialSpec DNSConfig Delay Driver EndpointSpec File Global GlobalJob \
     Health Healthcheck IPAMConfig Init JobIteration JobStatus Limits LogDriver ManagerStatus \

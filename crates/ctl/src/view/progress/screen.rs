@@ -9,7 +9,7 @@ use swarm_client::rollout::{Progress, Slot, Status};
 use swarm_docker_types::task::state;
 
 use crate::output::redraw::{StatusLines, bar};
-use crate::view::volume_progress;
+use crate::view::{canary, volume_progress};
 
 /// Maximum number of slots displayed with individual progress bars.
 const MAX_BARS: usize = 20;
@@ -32,6 +32,8 @@ pub struct Screen {
     lines: StatusLines,
     /// Messages already printed, by service name.
     printed_messages: BTreeMap<String, Vec<String>>,
+    /// Step and verdicts of the last printed canary comparison, by service name.
+    printed_canaries: BTreeMap<String, (u32, i32, i32)>,
 }
 
 impl Screen {
@@ -42,6 +44,7 @@ impl Screen {
             is_single_service,
             lines: StatusLines::new(),
             printed_messages: BTreeMap::new(),
+            printed_canaries: BTreeMap::new(),
         }
     }
 
@@ -56,12 +59,37 @@ impl Screen {
             (true, [service]) => detail_lines(service.progress, is_terminal),
             _ => services.iter().map(|s| (s.name.to_owned(), summary_line(s))).collect(),
         };
+        lines.extend(services.iter().flat_map(|service| self.canary_lines(service, is_terminal)));
         // Services that share a volume report the same operation.
         let operations = services.iter().flat_map(|service| &service.progress.volume_operations);
         let operations: BTreeMap<_, _> =
             operations.map(|(name, op)| volume_progress::line(name, op, is_terminal)).collect();
         lines.extend(operations.into_iter().take(MAX_BARS));
         Ok(self.lines.update(&messages, lines)?)
+    }
+
+    /// Returns the comparison of a canary release. The figures change every second, so without a terminal they are printed
+    /// only when a verdict changes.
+    fn canary_lines(
+        &mut self,
+        service: &ServiceView<'_>,
+        is_terminal: bool,
+    ) -> Vec<(String, String)> {
+        let Some(status) = &service.progress.canary else { return Vec::new() };
+        let state = (status.step, status.errors, status.latency);
+        let has_changed =
+            self.printed_canaries.insert(service.name.to_owned(), state) != Some(state);
+        let has_requests = status.canary.is_some_and(|traffic| traffic.requests > 0);
+        if !is_terminal && !(has_changed && has_requests) {
+            return Vec::new();
+        }
+        let prefix =
+            if self.is_single_service { String::new() } else { format!("{}: ", service.name) };
+        let line = |(label, value): (&str, String)| {
+            let label = format!("{}:", label.to_lowercase());
+            (format!("{prefix}{label}{state:?}"), format!("{prefix}{label:<10}{value}"))
+        };
+        canary::describe(status).map(line).into()
     }
 
     /// Returns the messages that have not been printed yet. A finished service retains its final messages, which are

@@ -23,6 +23,9 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
     let reason = service.update_status.as_ref().map(|s| s.reason.clone()).unwrap_or_default();
     let failure = || slots.values().find_map(|tasks| permanent_failure(tasks, &restart));
     let (state, reason) = match service.update_state() {
+        _ if service.canary.as_ref().is_some_and(|canary| canary.promote) => {
+            (State::Progressing, String::new())
+        }
         // During an update, the failure action of the service determines the outcome of a task failure.
         UpdateState::Updating => (State::Progressing, reason),
         UpdateState::RollbackStarted => (State::RollingBack, reason),
