@@ -118,7 +118,9 @@ fn readme_commands_succeed() {
 
 #[test]
 fn services_guide_commands_succeed() {
-    run_page("docs/guide/services.md", &Cluster::with_busybox(1, 1));
+    let cluster = Cluster::with_busybox(1, 1);
+    run_page("docs/guide/services.md", &cluster);
+    run_page("docs/guide/scale-to-zero.md", &cluster);
 }
 
 #[test]

@@ -106,12 +106,14 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
             section.panel { h2 { "Audit log" } div data-load="/panel/audit" data-interval="2" {} }
         },
         View::Stack(name) => html! {
+            div data-load={ "/panel/routes/stack/" (name) } data-interval="5" {}
             section.panel {
                 h2 { "Other objects" }
                 div data-load={ "/panel/stack/" (name) } data-after-change {}
             }
         },
         View::Service(name) => html! {
+            div data-load={ "/panel/routes/service/" (name) } data-interval="5" {}
             div #configuration data-load={ "/panel/service/" (name) } data-after-change {}
             details #settings {
                 summary { "Settings" }

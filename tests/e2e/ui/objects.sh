@@ -10,6 +10,7 @@ services:
     <<: *idle
     deploy: {replicas: 3, resources: {limits: {memory: 64m, cpus: "0.5"}}}
     ports: ["8080:80"]
+    x-http: shop.test/cart:80
     configs: [site]
     secrets: [{source: password, x-env: DB_PASSWORD}]
     post_start: [{command: touch /tmp/ready}]

@@ -47,6 +47,8 @@ PAGES = (
     ("/services", "busybox", ()),
     ("/service/shop_web", "variable DB_PASSWORD", OPERATORS),
     ("/containers", "cache", ADMIN),
+    ("/routes", "shop.test/cart", ()),
+    ("/certificates", "shop.test", ADMIN),
     ("/networks", "shop_default", OPERATORS),
     ("/network/shop_default", "shop_web", ()),
     ("/network/spare", "No service uses this network", ADMIN),

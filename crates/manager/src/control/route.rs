@@ -38,6 +38,7 @@ pub fn admit(
         .filter_map(|(before, after)| Some((before, after?)))
         .filter(|(before, after)| has_new_routes(*before, after))
         .collect();
+    check_autoscaled_services(tx, locate)?;
     check_ingress_network(tx, &changed)?;
     check_conflicts(tx, &changed, locate)?;
     references::check(client, tx.view(), &changed, locate)?;
@@ -69,6 +70,24 @@ fn derive_state(tx: &mut Transaction) -> Result<(), ApiError> {
     };
     let attached: Vec<Service> = tx.changes::<Service>().filter_map(attach).collect();
     Ok(attached.into_iter().try_for_each(|service| tx.update(service))?)
+}
+
+/// Rejects a new or changed spec that is scaled by requests, but cannot receive any.
+fn check_autoscaled_services(tx: &Transaction, locate: Locate<'_>) -> Result<(), ApiError> {
+    for (before, after) in tx.changes::<Service>() {
+        let Some(service) = after else { continue };
+        if service.autoscale().is_some_and(|rule| rule.uses_requests())
+            && effective_routes(service).is_empty()
+            && before.is_none_or(|before| before.spec != service.spec)
+        {
+            let message = format!(
+                "service {}: autoscale with rps or min 0 requires an HTTP route",
+                service.name()
+            );
+            return Err(ApiError::Invalid(message).at(&locate(&service.id)));
+        }
+    }
+    Ok(())
 }
 
 fn check_ingress_network(

@@ -31,6 +31,8 @@ const GROUPS: [(&str, &[Link]); 4] = [
     (
         "Resources",
         &[
+            link("Routes", "/routes", &[]),
+            link("Certificates", "/certificates", &[]),
             link("Networks", "/networks", &["/network/"]),
             link("Volumes", "/volumes", &["/volume/"]),
             Link { is_offered: Permissions::may_operate, ..link("Backups", "/backups", &[]) },

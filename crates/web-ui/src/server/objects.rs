@@ -1,10 +1,11 @@
-//! Pages for networks, volumes, secrets, configs, images, containers and clients, and the doctor and search pages.
+//! Pages for routes, networks, volumes, secrets, configs, images, containers and clients, and the doctor and search pages.
 //!
 //! The session cookie alone loads only a page's frame. The content is a panel, which requires the page key and is requested
 //! from the managers or nodes as the user.
 
 mod api_client;
 mod backup;
+mod certificate;
 mod container;
 mod container_stream;
 mod context;
@@ -15,6 +16,7 @@ mod frame;
 mod image;
 mod network;
 mod notification;
+mod route;
 mod search;
 mod service;
 mod table;
@@ -40,6 +42,10 @@ fn panels() -> Router<Server> {
         .route("/panel/networks", get(network::list))
         .route("/panel/local-networks", get(network::list_local))
         .route("/panel/network/{name}", get(network::details))
+        .route("/panel/routes", get(route::list))
+        .route("/panel/routes/service/{name}", get(route::of_service))
+        .route("/panel/routes/stack/{name}", get(route::of_stack))
+        .route("/panel/certificates", get(certificate::list))
         .route("/panel/volume/{name}", get(volume::details))
         .route("/panel/backups", get(backup::overview))
         .route("/panel/backups/volume/{name}", get(backup::list))
@@ -66,6 +72,7 @@ fn actions() -> Router<Server> {
     Router::new()
         .route("/networks/create", post(network::create))
         .route("/networks/remove", post(network::remove))
+        .route("/certificates/renew", post(certificate::renew))
         .route("/volumes/move", post(volume::move_to))
         .route("/volumes/cancel", post(volume::cancel))
         .route("/volumes/remove", post(volume::remove))

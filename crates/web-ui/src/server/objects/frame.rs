@@ -27,7 +27,9 @@ const fn page(route: &'static str, interval: Option<u32>, hint: &'static str) ->
 }
 
 /// All pages. The main panel of a page is at `/panel` followed by its path.
-pub const PAGES: [Page; 15] = [
+pub const PAGES: [Page; 17] = [
+    page("/routes", Some(5), "Requests and errors are totals for all routes of a service."),
+    page("/certificates", Some(5), "Certificates of HTTPS routes, which all nodes share."),
     page("/networks", Some(5), "Services on the same network reach each other by name."),
     page("/network/{name}", Some(5), ""),
     page("/volume/{name}", Some(2), ""),

@@ -4,8 +4,10 @@ use axum::extract::Query;
 use maud::{Markup, html};
 use serde::Deserialize;
 use swarm_api::object::{Stored, TASK_LABEL};
+use swarm_api::route::effective_routes;
 use swarm_api::{GetClusterRequest, ListStacksRequest, ListVolumesRequest};
 use swarm_client::call;
+use swarm_client::engine::api_path;
 use swarm_docker_types::display::without_digest;
 
 use super::context::{Context, Panel, READ_TIMEOUT};
@@ -96,6 +98,13 @@ fn search_cache(cluster: &ClusterState, matches: &mut Matches) {
         let image = without_digest(container.map_or("", |container| &container.image));
         let row = || [link("service", service.name()), text(&image)];
         matches.add("service", &[service.name(), &image], &service.id, row);
+        for route in effective_routes(service) {
+            let name = route.name();
+            matches.add("route", &[&name], "", || {
+                let url = api_path(&["routes"], &[("q", name.as_str())]);
+                [html! { a href=(url) { (name) } }, link("service", service.name())]
+            });
+        }
     }
     for node in cluster.sorted_nodes() {
         let address = node.status.as_ref().map_or("", |status| &status.addr);
