@@ -1,4 +1,4 @@
-//! Load generator that sends requests at a constant rate, each on a new connection, while a test changes the cluster. It
+//! Load generator that sends requests at a constant rate, while a test changes the cluster. It
 //! uses little CPU because it shares the machine with the cluster.
 
 use std::fmt;
@@ -9,6 +9,7 @@ use std::thread::{park_timeout, scope};
 use std::time::{Duration, Instant};
 
 use crate::container::Container;
+use crate::http::HttpConnection;
 
 /// Number of clients per target, and therefore the maximum number of concurrent requests to it.
 const CLIENTS_PER_TARGET: u32 = 4;
@@ -59,9 +60,30 @@ impl fmt::Display for LoadReport {
     }
 }
 
-/// Runs `work` while sending `per_second` requests per second, spread across `targets`.
+/// Runs `work` while sending `per_second` requests per second, spread across `targets`, each on a new connection.
 pub fn under_load<T>(
     targets: &[Target<'_>],
+    per_second: u32,
+    work: impl FnOnce() -> T,
+) -> (LoadReport, T) {
+    run_load(targets, None, per_second, work)
+}
+
+/// Like [`under_load`], for the route `http://HOST/` on port 80 of each address. Half of the clients use keep-alive.
+pub fn under_route_load<T>(
+    addresses: &[String],
+    host: &str,
+    per_second: u32,
+    work: impl FnOnce() -> T,
+) -> (LoadReport, T) {
+    let to = |address: &String| SocketAddr::new(address.parse().expect("invalid address"), 80);
+    let targets: Vec<_> = addresses.iter().map(|a| Target { from: None, to: to(a) }).collect();
+    run_load(&targets, Some(host), per_second, work)
+}
+
+fn run_load<T>(
+    targets: &[Target<'_>],
+    host: Option<&str>,
     per_second: u32,
     work: impl FnOnce() -> T,
 ) -> (LoadReport, T) {
@@ -71,7 +93,15 @@ pub fn under_load<T>(
     let client = |target: &Target<'_>, number: u32| {
         // Stagger the clients' start times.
         let first_request_at = start + interval * number / client_count;
-        let run = || run_client(target.to, (start, first_request_at), interval, &stop);
+        let keep_alive = number < client_count / 2;
+        let run = || {
+            let mut idle = None;
+            let send = || match host {
+                Some(host) => send_routed(target.to, host, keep_alive, &mut idle),
+                None => send_request(target.to),
+            };
+            run_client(target.to, send, (start, first_request_at), interval, &stop)
+        };
         target.from.map_or_else(run, |container| container.in_netns(run))
     };
     scope(|scope| {
@@ -95,6 +125,7 @@ pub fn under_load<T>(
 
 fn run_client(
     to: SocketAddr,
+    mut send: impl FnMut() -> io::Result<()>,
     (start, first_request_at): (Instant, Instant),
     interval: Duration,
     stop: &AtomicBool,
@@ -107,7 +138,7 @@ fn run_client(
             continue;
         }
         next_request_at = (next_request_at + interval).max(now - MAX_LAG);
-        match send_request(to) {
+        match send() {
             Ok(()) => report.latencies.push(now.elapsed()),
             Err(error) => {
                 let (offset, elapsed) = (now - start, now.elapsed());
@@ -127,5 +158,31 @@ fn send_request(to: SocketAddr) -> io::Result<()> {
     match response.split(|byte| *byte == b' ').nth(1) {
         Some(b"200") => Ok(()),
         _ => Err(io::Error::other(String::from_utf8_lossy(&response).into_owned())),
+    }
+}
+
+/// Like a browser, repeats the request only if the server has closed the idle connection without a response.
+fn send_routed(
+    to: SocketAddr,
+    host: &str,
+    keep_alive: bool,
+    idle: &mut Option<HttpConnection>,
+) -> io::Result<()> {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
+    let is_reused = idle.is_some();
+    let mut connection = idle.take().map_or_else(|| HttpConnection::open(to), Ok)?;
+    let response = match connection.get(&format!("{host}/"), &[]) {
+        Err(e)
+            if is_reused
+                && matches!(e.kind(), BrokenPipe | ConnectionAborted | ConnectionReset) =>
+        {
+            return send_routed(to, host, keep_alive, idle);
+        }
+        response => response?,
+    };
+    *idle = Some(connection).filter(|_| keep_alive);
+    match response.status {
+        200 => Ok(()),
+        _ => Err(io::Error::other(format!("{response:?}"))),
     }
 }

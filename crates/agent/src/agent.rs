@@ -104,7 +104,6 @@ impl Agent {
     /// Starts the agent from the node's on-disk and kernel state. The session is established when a manager is reachable.
     pub async fn start(config: AgentConfig) -> Result<Self, AgentError> {
         let (cancel, tracker) = (CancellationToken::new(), TaskTracker::new());
-        let node_id = config.credentials.identity().node_id.clone();
         let (assignments_sender, assignments) = watch::channel(None::<Arc<Assignments>>);
         let (session_sender, session) = watch::channel(SessionState::default());
         let (lease_expiry, fatal_error) = (watch::Sender::new(None), watch::Sender::new(None));
@@ -129,15 +128,14 @@ impl Agent {
         let orphans = Orphans::find(&config.engine, &networks, &task_ids).await;
         actors.spawn("orphan-cleanup", orphans.remove(config.engine.clone(), networks.clone()));
         config.attachments.set_agent(AgentHandle::new(&session, &assignments, &networks));
-        actors.spawn("attachments", config.attachments.run(cancel.child_token()));
+        actors.spawn("attachments", config.attachments.clone().run(cancel.child_token()));
         actors.spawn("networks", networks.clone().run(assignments.clone(), cache));
         actors.spawn("path monitor", path_monitor.clone().run(cancel.child_token()));
         actors.spawn("volumes", volumes.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
         actors.spawn_http_proxy(&doctor, &cancel);
-        let usage =
-            actors.spawn_monitors(config.engine, config.state_dir, node_id, &session, &cancel);
+        let usage = actors.spawn_monitors(&config, &session, &cancel);
         let session_config = SessionConfig {
             credentials: config.credentials,
             managers: config.managers,
@@ -203,6 +201,11 @@ impl Agent {
     /// Returns the node's HTTP proxy.
     pub fn http_proxy(&self) -> &HttpProxy {
         &self.doctor.http_proxy
+    }
+
+    /// Describes the state of the HTTP proxy for a support bundle, without keys or credentials.
+    pub fn describe_http_proxy(&self) -> String {
+        self.http_proxy().describe(&self.assignments.borrow().clone().unwrap_or_default())
     }
 
     /// Returns the monitor that probes connectivity to other nodes.
@@ -364,18 +367,18 @@ impl ActorSupervisor<'_> {
     /// Spawns the usage sampler and the log publisher.
     fn spawn_monitors(
         &self,
-        engine: Engine,
-        state_dir: PathBuf,
-        node_id: String,
+        config: &AgentConfig,
         session: &watch::Receiver<SessionState>,
         cancel: &CancellationToken,
     ) -> UsageFeed {
-        let (meter, usage) = UsageSampler::new(engine.clone(), state_dir);
+        let (meter, usage) = UsageSampler::new(config.engine.clone(), config.state_dir.clone());
         self.spawn("usage-sampler", meter.run(cancel.child_token()));
-        self.spawn(
-            "log publisher",
-            logs::run(engine, node_id, session.clone(), cancel.child_token()),
-        );
+        let node_logs = logs::NodeLogs {
+            engine: config.engine.clone(),
+            node_id: config.credentials.identity().node_id.clone(),
+            access_log_dir: config.http_proxy.log_dir.clone(),
+        };
+        self.spawn("log publisher", logs::run(node_logs, session.clone(), cancel.child_token()));
         usage
     }
 

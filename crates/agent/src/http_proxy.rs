@@ -112,6 +112,21 @@ impl HttpProxy {
         spawn_blocking(read).await.ok().flatten().unwrap_or_default()
     }
 
+    /// Describes the processes, and the hosts and backends that they serve.
+    pub(crate) fn describe(&self, assignments: &Assignments) -> String {
+        let (state, config) = (self.shared.state.borrow().clone(), &assignments.http);
+        let mut lines = vec![format!("{state:#?}"), format!("{:#?}", config.settings)];
+        for service in config.services.values() {
+            let routes = service.routes.iter().map(|r| format!("{}{}:{}", r.host, r.path, r.port));
+            let routes: Vec<String> = routes.collect();
+            let (name, backends, split) =
+                (&service.service_name, &service.backends, &service.split);
+            lines.push(format!("service {name}: {routes:?}, {backends:?}, split {split:?}"));
+        }
+        lines.extend(config.certificates.values().map(|c| format!("certificate {:?}", c.hosts)));
+        lines.join("\n") + "\n"
+    }
+
     /// Returns the traffic since the previous call.
     pub(crate) async fn take_traffic(&self) -> Vec<HttpTraffic> {
         if self.shared.state.borrow().report.process_count == 0 {

@@ -1,7 +1,10 @@
 //! Publishes container logs to the managers. Listens for log subscriptions and responds to each with the log lines of
-//! the matching local tasks.
+//! the matching local tasks, or with the access log of the HTTP proxy.
+
+mod access_log;
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -40,10 +43,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// time, the subscriber receives a read error.
 const CONTAINER_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Publishes the logs of node `node_id` over the current session until canceled.
+/// The logs of one node.
+#[derive(Clone)]
+pub struct NodeLogs {
+    pub engine: Engine,
+    pub node_id: String,
+    /// Directory of the HTTP proxy's access log.
+    pub access_log_dir: PathBuf,
+}
+
+/// Publishes the node's logs over the current session until canceled.
 pub async fn run(
-    engine: Engine,
-    node_id: String,
+    logs: NodeLogs,
     mut session: watch::Receiver<SessionState>,
     cancel: CancellationToken,
 ) {
@@ -51,7 +62,7 @@ pub async fn run(
     loop {
         let listening = async {
             match &connection {
-                Some(connection) => listen(&engine, &node_id, connection.channel.clone()).await,
+                Some(connection) => listen(&logs, connection.channel.clone()).await,
                 None => std::future::pending().await,
             }
         };
@@ -73,7 +84,7 @@ pub async fn run(
 }
 
 /// Receives log subscriptions and runs a publisher for each until the stream closes.
-async fn listen(engine: &Engine, node_id: &str, channel: Channel) -> Result<(), Status> {
+async fn listen(logs: &NodeLogs, channel: Channel) -> Result<(), Status> {
     let mut client = LogBrokerClient::new(channel);
     let request = ListenSubscriptionsRequest {};
     let mut stream = client.listen_subscriptions(request).await?.into_inner();
@@ -92,9 +103,9 @@ async fn listen(engine: &Engine, node_id: &str, channel: Channel) -> Result<(), 
         let token = parent_token.child_token();
         active_subscriptions.insert(message.id.clone(), token.clone());
         active_subscriptions.retain(|_, token| !token.is_cancelled());
-        let (engine, node_id, client) = (engine.clone(), node_id.to_owned(), client.clone());
+        let (logs, client) = (logs.clone(), client.clone());
         tracker.spawn(async move {
-            let publishing = publish(engine, node_id, client, message);
+            let publishing = publish(logs, client, message);
             let result = token.run_until_cancelled(publishing).await;
             if let Some(Err(status)) = result {
                 tracing::debug!(reason = %status.message(), "failed to publish logs");
@@ -107,16 +118,19 @@ async fn listen(engine: &Engine, node_id: &str, channel: Channel) -> Result<(), 
 
 /// Serves a subscription by sending the log lines of all its tasks, followed by `done`.
 async fn publish(
-    engine: Engine,
-    node_id: String,
+    NodeLogs { engine, node_id, access_log_dir }: NodeLogs,
     mut client: LogBrokerClient<Channel>,
     subscription: SubscriptionMessage,
 ) -> Result<(), Status> {
     let (sender, receiver) = mpsc::channel(QUEUE_SIZE);
     let reading = async move {
         let options = subscription.options.clone().unwrap_or_default();
+        if options.access_log {
+            access_log::send(access_log_dir, &node_id, &subscription, &sender).await;
+        }
+        let task_ids = if options.access_log { &[][..] } else { &subscription.task_ids[..] };
         let containers = engine.list();
-        let readers = subscription.task_ids.iter().map(|task_id| {
+        let readers = task_ids.iter().map(|task_id| {
             let existing = find_container(task_id, &containers);
             let (engine, node_id, options, sender) = (&engine, &node_id, &options, &sender);
             let subscription_id = &subscription.id;

@@ -8,6 +8,7 @@
 //! - [`middleware`], [`access_log`]: the processing of a request between its route and its task.
 //! - [`upstream`]: load balancing, retries and the connections to tasks.
 //! - [`process`]: the confined process; [`supervisor`]: the daemon's side; [`protocol`]: the messages between them.
+//! - [`log_reader`]: the daemon's reader of the access log.
 //! - [`worker`]: the threads that serve connections.
 //! - [`body`], [`client`], [`response`]: types that all stages of a request use.
 #![forbid(unsafe_code)]
@@ -20,6 +21,7 @@ pub mod config;
 mod handler;
 mod host_map;
 mod limits;
+pub mod log_reader;
 pub mod metrics;
 pub mod middleware;
 pub mod process;

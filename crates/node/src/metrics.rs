@@ -1,11 +1,12 @@
 //! OpenMetrics (Prometheus) exporter for node metrics and, on managers, cluster metrics. Metrics are collected on each scrape.
 //!
 //! - [`metric`]: the metric type and its text encoding.
-//! - [`node`] and [`cluster`]: metric definitions.
+//! - [`node`], [`http_proxy`] and [`cluster`]: metric definitions.
 //! - [`server`]: the HTTP endpoint and its authentication.
 
 mod cluster;
 mod events;
+mod http_proxy;
 mod metric;
 mod node;
 mod server;
@@ -21,6 +22,7 @@ use swarm_manager::control::metrics::Metrics;
 pub use self::server::check_token;
 
 use self::events::EventCounts;
+use self::http_proxy::ProxyMetrics;
 use self::metric::encode_text;
 use self::node::{NetworkMetrics, NodeMetrics, ProcessUsage};
 use self::server::MetricsServer;
@@ -80,7 +82,12 @@ impl Exporter {
             Some(member) => Some(network_metrics(member).await),
             None => None,
         };
+        let http_proxy = match member {
+            Some(member) => proxy_metrics(member).await,
+            None => ProxyMetrics::default(),
+        };
         Ok(NodeMetrics {
+            http_proxy,
             hostname: host.args.node_name(),
             node_id: identity.as_ref().map(|identity| identity.node_id.clone()).unwrap_or_default(),
             role: identity.map(|identity| identity.role).unwrap_or_default(),
@@ -115,6 +122,14 @@ async fn network_metrics(member: &Member) -> NetworkMetrics {
         open_tunnels,
         dropped_frames: status.dropped,
     }
+}
+
+async fn proxy_metrics(member: &Member) -> ProxyMetrics {
+    let proxy = member.agent().http_proxy();
+    let report = proxy.state().borrow().report.clone();
+    let report =
+        Some(report).filter(|report| report.process_count > 0 || !report.errors.is_empty());
+    ProxyMetrics { report, routes: proxy.metrics().await }
 }
 
 fn count_by_state(containers: &[ContainerState]) -> BTreeMap<&'static str, u64> {

@@ -132,6 +132,9 @@ impl Sources {
             files.add(name, text.map(|text| scrubber.scrub_patterns(&text)));
         }
         state::add_node(&mut files, host, &scrubber);
+        if let Some(member) = &self.member {
+            files.add("http-proxy.txt", Ok(scrubber.scrub(&member.agent().describe_http_proxy())));
+        }
         if let Some(manager) = &self.manager {
             files.add("raft.txt", Ok(state::raft_status(manager)));
         }

@@ -76,7 +76,9 @@ impl Broker {
         let options = request.options.unwrap_or_default();
         let follow = options.follow;
         let commits = self.shared.store.subscribe();
-        let selector = resolve_selector(commits.view(), &request.selector.unwrap_or_default())?;
+        let selector = request.selector.unwrap_or_default();
+        check_selector(commits.view(), &selector, options.access_log)?;
+        let selector = resolve_selector(commits.view(), &selector)?;
         let (sink, messages) = mpsc::channel(BUFFERED_BATCHES);
         let (subscription_id, wakeup) = (id::random_id(), Arc::new(Notify::new()));
         let subscription =
@@ -186,11 +188,22 @@ fn resolve_selector(view: &View, selector: &LogSelector) -> Result<LogSelector, 
         list.dedup();
         list.shrink_to_fit();
     }
-    if ids.service_ids.is_empty() && ids.task_ids.is_empty() {
-        Err(ApiError::Invalid("log selector must specify at least one service or task".into()))
-    } else {
-        Ok(ids)
-    }
+    Ok(ids)
+}
+
+fn check_selector(view: &View, selector: &LogSelector, access_log: bool) -> Result<(), ApiError> {
+    let is_enabled = view.cluster().is_some_and(|cluster| cluster.http_settings().access_log);
+    let problem = match access_log {
+        false if *selector == LogSelector::default() => {
+            "log selector must specify at least one service or task"
+        }
+        true if !selector.task_ids.is_empty() => "access logs are selected by service, not by task",
+        true if !is_enabled => {
+            "access logs are disabled: enable them with 'swarmctl cluster update --http-access-log'"
+        }
+        _ => return Ok(()),
+    };
+    Err(ApiError::Invalid(problem.into()))
 }
 
 /// State of the background task that drives one subscription.

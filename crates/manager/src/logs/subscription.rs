@@ -6,14 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_api::{
-    LogMessage, LogOptions, LogSelector, Node, SubscribeLogsMessage, SubscriptionMessage, Task,
-    TaskState,
+    LogMessage, LogOptions, LogSelector, Node, Service, SubscribeLogsMessage, SubscriptionMessage,
+    Task, TaskState,
 };
 use swarm_raft_store::View;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::listener::Listeners;
+use crate::dispatch::is_proxy_node;
 
 /// Time allowed for a node to open or reopen its listener stream.
 pub const LISTENER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +40,8 @@ struct NodeProgress {
 pub struct Subscription {
     id: String,
     selector: LogSelector,
+    /// For access logs, the names of the selected services.
+    service_names: Vec<String>,
     options: LogOptions,
     sink: mpsc::Sender<SubscribeLogsMessage>,
     nodes: BTreeMap<String, NodeProgress>,
@@ -55,7 +58,7 @@ impl Subscription {
         sink: mpsc::Sender<SubscribeLogsMessage>,
     ) -> Self {
         let (nodes, reported_unscheduled) = (BTreeMap::new(), BTreeSet::new());
-        Self { id, selector, options, sink, nodes, reported_unscheduled }
+        Self { id, selector, service_names: Vec::new(), options, sink, nodes, reported_unscheduled }
     }
 
     /// Returns the sender for the subscriber's messages.
@@ -66,6 +69,10 @@ impl Subscription {
     /// Adds newly selected tasks from `view`. Returns read errors.
     pub fn discover_tasks(&mut self, view: &View, now: Instant) -> Vec<String> {
         let mut read_errors = Vec::new();
+        if self.options.access_log {
+            self.discover_proxies(view, now);
+            return read_errors;
+        }
         for task in selected_tasks(view, &self.selector, self.options.include_replaced) {
             if task.node_id.is_empty() {
                 if !self.options.follow && self.reported_unscheduled.insert(task.id.clone()) {
@@ -86,6 +93,25 @@ impl Subscription {
         read_errors
     }
 
+    /// Adds the nodes that run the HTTP proxy. The ID of a node takes the place of a task ID.
+    fn discover_proxies(&mut self, view: &View, now: Instant) {
+        if self.service_names.is_empty() {
+            // Services cannot be renamed. The ID of one that was just removed matches no record.
+            let name = |id: &String| {
+                view.get::<Service>(id).map_or(id.as_str(), Service::spec_name).to_owned()
+            };
+            self.service_names = self.selector.service_ids.iter().map(name).collect();
+        }
+        let is_new = |node: &&Node| !self.nodes.contains_key(&node.id) && is_proxy_node(view, node);
+        let added: Vec<&Node> = view.all::<Node>().filter(is_new).collect();
+        for node in added {
+            let mut progress = NodeProgress::new(now);
+            progress.service_by_task.insert(node.id.clone(), String::new());
+            progress.unrequested_tasks.insert(node.id.clone());
+            self.nodes.insert(node.id.clone(), progress);
+        }
+    }
+
     /// Returns whether the task has logs or, in follow mode, may produce them later.
     fn is_readable(&self, task: &Task) -> bool {
         has_started(task) || (self.options.follow && !task.is_terminal())
@@ -99,7 +125,8 @@ impl Subscription {
         let stalled = self.sink.capacity() == 0;
         for (node_id, progress) in &mut self.nodes {
             if !progress.unrequested_tasks.is_empty() {
-                let message = progress.build_request(&self.id, &self.options);
+                let mut message = progress.build_request(&self.id, &self.options);
+                message.service_names.clone_from(&self.service_names);
                 if listeners.send(node_id, message) {
                     progress.mark_requested(now);
                 } else if !progress.reported_unavailable

@@ -21,17 +21,44 @@ pub struct Metric {
     help: &'static str,
     kind: MetricType,
     samples: Vec<(Labels, f64)>,
+    histograms: Vec<(Labels, Histogram)>,
+}
+
+/// A sample of a histogram.
+#[derive(Debug)]
+pub struct Histogram {
+    pub sum: f64,
+    /// Upper bounds with their counts, which are not cumulative. The last bound is `f64::MAX`.
+    pub buckets: Vec<(f64, u64)>,
 }
 
 impl Metric {
     /// Creates a gauge without samples.
     pub fn gauge(name: &'static str, help: &'static str) -> Self {
-        Self { name, help, kind: MetricType::Gauge, samples: Vec::new() }
+        Self { name, help, kind: MetricType::Gauge, samples: Vec::new(), histograms: Vec::new() }
     }
 
     /// Creates a counter without samples. `name` must end in `_total`.
     pub fn counter(name: &'static str, help: &'static str) -> Self {
-        Self { name, help, kind: MetricType::Counter, samples: Vec::new() }
+        Self { kind: MetricType::Counter, ..Self::gauge(name, help) }
+    }
+
+    /// Creates a histogram without samples.
+    pub fn histogram(name: &'static str, help: &'static str) -> Self {
+        Self { kind: MetricType::Histogram, ..Self::gauge(name, help) }
+    }
+
+    /// Adds one histogram for each set of label values.
+    pub fn with_histograms<'a, const N: usize>(
+        mut self,
+        names: [&'static str; N],
+        samples: impl IntoIterator<Item = ([&'a str; N], Histogram)>,
+    ) -> Self {
+        for (values, histogram) in samples {
+            let labels = names.into_iter().zip(values.map(str::to_owned)).collect();
+            self.histograms.push((labels, histogram));
+        }
+        self
     }
 
     /// Adds an unlabeled sample.
@@ -76,6 +103,11 @@ impl Metric {
             } else {
                 self.encode_value(&mut family.encode_family(labels)?, *value)?;
             }
+        }
+        for (labels, Histogram { sum, buckets }) in &self.histograms {
+            let count = buckets.iter().fold(0, |total: u64, bucket| total.saturating_add(bucket.1));
+            let mut sample = family.encode_family(labels)?;
+            sample.encode_histogram::<NoLabelSet>(*sum, count, buckets, None)?;
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use swarm_docker_types::node::role;
 use swarm_log_forwarder::DriverStats;
 use tonic::Code;
 
+use super::http_proxy::ProxyMetrics;
 use super::metric::Metric;
 use crate::config::running::ReloadStats;
 use crate::server::rpc_metrics::RpcStats;
@@ -37,6 +38,7 @@ pub struct NodeMetrics {
     /// Log forwarding statistics by driver.
     pub logs: BTreeMap<&'static str, DriverStats>,
     pub reloads: ReloadStats,
+    pub http_proxy: ProxyMetrics,
 }
 
 /// Metrics for the cluster networks on this node.
@@ -93,6 +95,7 @@ impl NodeMetrics {
         let mut metrics = self.host_metrics();
         metrics.extend(self.engine_metrics());
         metrics.extend(self.network_metrics());
+        metrics.extend(self.http_proxy.metrics());
         metrics.extend(self.log_metrics());
         metrics.extend(self.config_metrics());
         metrics.extend(self.rpc_metrics());

@@ -52,7 +52,7 @@ fn names_follow_prometheus_conventions() {
     let types: Vec<(&str, &str)> = types.filter_map(|line| line.split_once(' ')).collect();
     assert_eq!(types.len(), exported_names().len());
     for (name, kind) in types {
-        assert!(["counter", "gauge"].contains(&kind), "{name}");
+        assert!(["counter", "gauge", "histogram"].contains(&kind), "{name}");
         assert!(!name.ends_with("_total"), "{name}");
         assert_eq!(
             kind == "counter",

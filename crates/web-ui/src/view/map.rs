@@ -136,6 +136,9 @@ pub fn state_badges(node: &Node) -> Markup {
         @for block in node.firewall_blocks() {
             strong.danger title=(block.warning()) { (block.summary()) } " "
         }
+        @if let Some(error) = node.http_proxy_error() {
+            strong.danger title=(error) { "HTTP proxy failing" } " "
+        }
     }
 }
 

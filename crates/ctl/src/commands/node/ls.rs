@@ -63,6 +63,10 @@ impl LsFlags {
                 let (name, warning) = (node.trusted_name(), block.warning());
                 output::diagnostic(format_args!("warning: node {name}: {warning}"));
             }
+            if let Some(error) = node.http_proxy_error() {
+                let name = node.trusted_name();
+                output::diagnostic(format_args!("warning: node {name}: HTTP proxy: {error}"));
+            }
         }
         Ok(())
     }
@@ -114,7 +118,8 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Record {
     let clock_remark = if skew.is_empty() { skew.clone() } else { format!("clock {skew}") };
     let firewall: Vec<String> = node.firewall_blocks().iter().map(FirewallBlock::summary).collect();
     let firewall = firewall.join(", ");
-    let remarks: Vec<&str> = [clock_remark.as_str(), &disk_available, &firewall]
+    let proxy = node.http_proxy_error().map_or("", |_| "HTTP proxy failing");
+    let remarks: Vec<&str> = [clock_remark.as_str(), &disk_available, &firewall, proxy]
         .into_iter()
         .filter(|n| !n.is_empty())
         .collect();

@@ -47,7 +47,7 @@ impl NameCache {
     /// Fetches the task of a log line unless it is already cached.
     pub async fn ensure_task(&mut self, client: &Client, context: &LogContext) -> Result<()> {
         let task = context.task_id.clone();
-        if self.tasks_by_id.contains_key(&task) {
+        if self.tasks_by_id.contains_key(&task) || is_access_log(context) {
             return Ok(());
         }
         match call!(client, get_task, GetTaskRequest { task: task.clone() }) {
@@ -87,9 +87,17 @@ impl NameCache {
             Some(host) if !flags.no_resolve => host.as_str(),
             _ => swarm_api::id::short(&context.node_id),
         };
+        if is_access_log(&context) {
+            return format!("{node}    | ");
+        }
         let padding = " ".repeat(self.max_name_width.saturating_sub(task.map_or(0, name_width)));
         format!("{name}@{node}{padding}    | ")
     }
+}
+
+/// Returns whether a line is from the HTTP proxy of a node, whose ID takes the place of the task ID.
+fn is_access_log(context: &LogContext) -> bool {
+    context.task_id == context.node_id
 }
 
 fn name_width(task: &Task) -> usize {
