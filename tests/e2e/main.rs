@@ -46,6 +46,7 @@ mod firewall;
 mod gitops;
 mod host_access;
 mod host_shutdown;
+mod http;
 mod identity;
 mod image_tools;
 mod image_trust;

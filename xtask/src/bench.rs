@@ -50,7 +50,7 @@ const USAGE: &str =
     "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [NAME…] |
        net [NAME…] | dns | logs | api | web-ui | volumes | gitops |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
-       rolling [UPDATES] | flood [SECONDS] | node-add";
+       rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling";
 
 /// Builds the release binaries and returns this project as a system under test.
 fn prepare_swarmd() -> Result<Swarmd> {
@@ -74,7 +74,12 @@ pub fn run(args: &[String]) -> Result<()> {
             setup::clients::fetch()?;
             return example::run_lab_example(command, Report::default());
         }
-        [command] if matches!(command.as_str(), "dns" | "gitops" | "logs" | "web-ui") => {
+        [command]
+            if matches!(
+                command.as_str(),
+                "dns" | "gitops" | "http-rolling" | "logs" | "web-ui"
+            ) =>
+        {
             return example::run_lab_example(command, Report::default());
         }
         [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {

@@ -1,6 +1,7 @@
 //! `swarmctl route`: shows the HTTP routes of all services.
 
 mod inspect;
+mod logs;
 mod ls;
 
 use anyhow::Result;
@@ -32,6 +33,8 @@ Keys:
 pub enum RouteCommand {
     /// Show the settings, endpoints and certificates of routes
     Inspect(inspect::InspectFlags),
+    /// Show the access log of all nodes
+    Logs(logs::LogsFlags),
     /// List routes
     #[command(alias = "list")]
     Ls(ls::LsFlags),
@@ -42,6 +45,7 @@ impl RouteCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Inspect(flags) => flags.run(client).await,
+            Self::Logs(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
         }
     }

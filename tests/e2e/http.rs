@@ -1,0 +1,3 @@
+//! The HTTP ingress.
+
+mod availability;
