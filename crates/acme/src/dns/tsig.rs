@@ -38,7 +38,7 @@ impl Key {
         let data = message_tbs(&*request, &unsigned, &self.name).map_err(io::Error::other)?;
         let mac = hmac::sign(&self.secret, &data).as_ref().to_vec();
         let record = make_tsig_record(self.name.clone(), unsigned.set_mac(mac.clone()));
-        request.set_signature(Box::new(record));
+        request.signature = Some(Box::new(record));
         Ok(mac)
     }
 
