@@ -19,7 +19,7 @@ pub(crate) mod audit;
 mod audit_resource;
 mod backup_target;
 mod canary;
-pub(crate) mod certificate;
+mod certificate;
 mod cluster;
 mod config;
 mod context;

@@ -8,6 +8,7 @@
 mod affected;
 mod assignment_set;
 mod assignments;
+mod certificates;
 mod drain;
 mod endpoint;
 mod feed;
@@ -177,6 +178,11 @@ impl Dispatcher {
     /// Returns the HTTP traffic reported by nodes.
     pub fn traffic(&self) -> TrafficRecords {
         self.shared.traffic.clone()
+    }
+
+    /// Waits until the reachable HTTP proxies serve the stored ACME challenges. Returns whether at least one does.
+    pub(crate) async fn publish_challenges(&self) -> bool {
+        certificates::publish_challenges(&self.shared).await
     }
 
     fn find_session<T>(

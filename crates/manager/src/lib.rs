@@ -13,6 +13,7 @@
 //! - `auto_update` and `notify`: automatic image updates and webhook notifications;
 //! - `autoscale`: scaling by load, and to and from zero;
 //! - `canary`: the comparison of the versions in a canary release;
+//! - `certificate`: certificates of routes, from ACME, secrets or the cluster's CA;
 //! - `usage`: resource usage reporting;
 //! - [`traffic`]: HTTP traffic of services, for autoscaling and canary releases;
 //! - `volume_schedule`: scheduled backups and verifications of volumes;
@@ -36,6 +37,7 @@ pub mod backup;
 mod backup_target;
 mod budget;
 mod canary;
+mod certificate;
 mod changes;
 pub mod error;
 mod feature_gate;

@@ -27,6 +27,8 @@ const MIN_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// Ratio of the pause after a scan to its duration, which bounds the CPU usage in large clusters.
 const IDLE_RATIO: u32 = 50;
+/// Interval between scans without a change, because certificates expire without one.
+const RESCAN_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Queues new incidents until the future is dropped. Does not scan the store while no target exists.
 pub(crate) async fn detect(store: &Store, clock: &Clock) -> Result<Infallible, JoinError> {
@@ -41,13 +43,16 @@ pub(crate) async fn detect(store: &Store, clock: &Clock) -> Result<Infallible, J
             continue;
         }
         let started = Instant::now();
-        let version = view.version();
-        let incidents = tokio::task::spawn_blocking(move || incident::find(&view)).await?;
+        let (version, now) = (view.version(), clock.now_nanos());
+        let incidents = tokio::task::spawn_blocking(move || incident::find(&view, now)).await?;
         let pause = MIN_INTERVAL.max(started.elapsed() * IDLE_RATIO).min(MAX_INTERVAL);
         let result = store_incidents(store, &incidents, version, clock.now_nanos()).await;
         sleep(pause).await;
         match result {
-            Ok(()) => wait_for_change(&mut commits, incident::is_relevant).await,
+            Ok(()) => tokio::select! {
+                () = wait_for_change(&mut commits, incident::is_relevant) => {}
+                () = sleep(RESCAN_INTERVAL) => {}
+            },
             Err(error) => tracing::warn!(%error, "failed to queue notifications; retrying"),
         }
     }

@@ -6,7 +6,7 @@ use aws_lc_rs::hmac;
 use hickory_proto::op::{Header, Message};
 use hickory_proto::rr::rdata::TSIG;
 use hickory_proto::rr::rdata::tsig::{self, TsigError, make_tsig_record, message_tbs};
-use hickory_proto::rr::{Name, Record};
+use hickory_proto::rr::{Name, RData, Record};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, BinEncodable, BinEncoder};
 use swarm_api::TsigAlgorithm;
 
@@ -38,17 +38,22 @@ impl Key {
         let data = message_tbs(&*request, &unsigned, &self.name).map_err(io::Error::other)?;
         let mac = hmac::sign(&self.secret, &data).as_ref().to_vec();
         let record = make_tsig_record(self.name.clone(), unsigned.set_mac(mac.clone()));
-        request.signature = Some(Box::new(record));
+        request.add_additional(record.into_record_of_rdata());
         Ok(mac)
     }
 
     /// Verifies the response to the request with `request_mac`. The MAC covers that of the request, which prevents replays.
     pub fn verify(&self, encoded: &[u8], response: &Message, request_mac: &[u8]) -> io::Result<()> {
-        let signature = response.signature().ok_or_else(|| {
+        // Without its DNSSEC feature, the library treats the signature as an ordinary record.
+        let signature = response.additionals.last().and_then(|record| match &record.data {
+            RData::TSIG(signature) => Some((&record.name, signature)),
+            _ => None,
+        });
+        let (name, signature) = signature.ok_or_else(|| {
             let code = response.metadata.response_code;
             io::Error::other(format!("the response is not signed, and its code is \"{code}\""))
         })?;
-        if let Some(error) = &signature.data.error {
+        if let Some(error) = &signature.error {
             return Err(io::Error::other(match error {
                 TsigError::BadKey => "the server does not know the TSIG key name or algorithm",
                 TsigError::BadSig => "the TSIG secret is incorrect",
@@ -56,8 +61,8 @@ impl Key {
                 _ => "the server rejected the TSIG signature",
             }));
         }
-        let data = signed_data(encoded, signature, request_mac).map_err(io::Error::other)?;
-        hmac::verify(&self.secret, &data, &signature.data.mac)
+        let data = signed_data(encoded, name, signature, request_mac).map_err(io::Error::other)?;
+        hmac::verify(&self.secret, &data, &signature.mac)
             .map_err(|_| io::Error::other("the response has an invalid TSIG signature"))
     }
 }
@@ -65,12 +70,13 @@ impl Key {
 /// Returns the input of a response's MAC: the request's MAC, the response without its last record, and the TSIG fields.
 fn signed_data(
     encoded: &[u8],
-    signature: &Record<TSIG>,
+    key_name: &Name,
+    signature: &TSIG,
     request_mac: &[u8],
 ) -> Result<Vec<u8>, hickory_proto::ProtoError> {
     let mut decoder = BinDecoder::new(encoded);
     let mut header = Header::read(&mut decoder)?;
-    header.metadata.id = signature.data.oid;
+    header.metadata.id = signature.oid;
     header.counts.additionals = header.counts.additionals.saturating_sub(1);
     Message::read_queries(&mut decoder, header.counts.queries.into())?;
     let counts = [header.counts.answers, header.counts.authorities, header.counts.additionals];
@@ -83,7 +89,7 @@ fn signed_data(
     encoder.emit_vec(request_mac)?;
     header.emit(&mut encoder)?;
     encoder.emit_vec(&encoded[HEADER_BYTES..decoder.index()])?;
-    signature.data.emit_tsig_for_mac(&mut encoder, &signature.name)?;
+    signature.emit_tsig_for_mac(&mut encoder, key_name)?;
     Ok(data)
 }
 

@@ -159,6 +159,7 @@ impl ControlContext {
         object_size::check(tx)?;
         canary_routes::check(tx)?;
         operator::check(self.client.as_ref(), tx)?;
+        crate::certificate::check_writes(tx, self.clock.now_nanos())?;
         self.check_growth(tx)
     }
 

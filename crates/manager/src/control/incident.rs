@@ -23,7 +23,7 @@ const CRASH_LOOP_FAILURES: u32 = 3;
 pub type Incidents = BTreeMap<u64, Notification>;
 
 /// Returns the current incidents. Takes time linear in the number of tasks.
-pub fn find(view: &View) -> Incidents {
+pub fn find(view: &View, now: i64) -> Incidents {
     let mut found = Collector::default();
     for node in view.all::<Node>().filter(|node| node.is_down()) {
         let reason = node.status.as_ref().map_or("", |status| &status.message);
@@ -40,6 +40,12 @@ pub fn find(view: &View) -> Incidents {
     view.all::<Volume>().for_each(|volume| found.add_volume(volume));
     view.all::<Stack>().for_each(|stack| found.add_stack(stack));
     view.all::<Service>().for_each(|service| found.add_service(view, service));
+    for certificate in view.all::<Certificate>() {
+        let problem = crate::certificate::problem(certificate, now);
+        if let Some(problem) = problem.filter(|problem| !problem.is_transient) {
+            found.add(EventType::CertificateFailed, certificate, problem.key, problem.message);
+        }
+    }
     found.0
 }
 

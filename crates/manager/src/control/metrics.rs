@@ -42,7 +42,29 @@ pub struct Metrics {
     /// Notification targets without their endpoints.
     pub notification_targets: Vec<NotificationTarget>,
     pub followed: Vec<FollowMetrics>,
+    pub certificates: Vec<CertificateMetrics>,
     pub raft: RaftMetrics,
+}
+
+/// Metrics for one certificate that is in use.
+#[derive(Debug)]
+pub struct CertificateMetrics {
+    pub name: String,
+    pub status: swarm_api::CertificateStatus,
+    /// Number of consecutive failed attempts to obtain the certificate.
+    pub failures: u32,
+}
+
+impl CertificateMetrics {
+    fn collect(view: &View, now: i64) -> Vec<Self> {
+        let used = view.all::<swarm_api::Certificate>().filter(|c| c.unused_since.is_none());
+        let metrics = used.take(MAX_SERVICES).map(|certificate| Self {
+            name: certificate.name().to_owned(),
+            status: certificate.status(now),
+            failures: certificate.failure.as_ref().map_or(0, |failure| failure.attempts),
+        });
+        metrics.collect()
+    }
 }
 
 /// Metrics for one followed stack.
@@ -180,6 +202,7 @@ impl Metrics {
             ]),
             quotas: quota::statuses(view),
             followed: FollowMetrics::collect(view),
+            certificates: CertificateMetrics::collect(view, now),
             notification_targets: view.all().map(super::redact::notification_target).collect(),
             raft,
         }

@@ -21,8 +21,8 @@ pub(super) async fn create(
 ) -> Result<CreateNotificationTargetResponse, ApiError> {
     let mut target = new_target(context.nth_new_id(0), request)?;
     // Incidents that began before the target existed are not sent.
-    let view = context.view().await?;
-    let incidents = tokio::task::spawn_blocking(move || incident::find(&view)).await;
+    let (view, now) = (context.view().await?, context.clock.now_nanos());
+    let incidents = tokio::task::spawn_blocking(move || incident::find(&view, now)).await;
     let incidents = incidents.map_err(|error| ApiError::Internal(error.to_string()))?;
     target.known_incidents = incidents.into_keys().collect();
     let name = target.name();

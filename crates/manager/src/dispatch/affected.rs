@@ -11,7 +11,7 @@ use swarm_raft_store::{Action, Change, View};
 use super::assignments::{Scope, is_self_contained};
 use super::endpoint::{ingress_network, is_ready, is_routable, is_starting, service_networks};
 use super::http::{HttpChanges, is_proxy_node};
-use super::{peer_list, volume};
+use super::{certificates, peer_list, volume};
 use crate::dispatch::lease;
 
 /// Objects and nodes affected by a batch of commits.
@@ -44,6 +44,7 @@ pub(super) struct Affected {
 impl Affected {
     /// Records a change. `view` must include the change.
     pub(super) fn record(&mut self, view: &View, change: &Change) {
+        self.certificates |= certificates::is_changed_by(change);
         if let Some(task) = change.object::<Task>() {
             self.record_task(view, task, change.action, change.old());
         } else if let Some(service) = change.object::<Service>() {

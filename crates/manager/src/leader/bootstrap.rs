@@ -60,7 +60,9 @@ pub async fn ensure_initialized(
                 .into(),
         ));
     };
-    let cluster = new_cluster(seed)?;
+    let mut cluster = new_cluster(seed)?;
+    let added = crate::certificate::add_authority(&mut cluster, clock.now());
+    added.map_err(|error| ApiError::Internal(error.to_string()))?;
     let ingress = new_ingress_network();
     store
         .transact(clock.now_nanos(), |tx| {

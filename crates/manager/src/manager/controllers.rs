@@ -8,6 +8,7 @@ use swarm_raft_store::Store;
 use super::Manager;
 use crate::auto_update::{ImageRegistry, ImageUpdater};
 use crate::canary::CanaryAnalyzer;
+use crate::certificate;
 use crate::job_runner;
 use crate::leader::state::LeaderState;
 use crate::notify::{self, Delivery, WebhookSender};
@@ -42,6 +43,9 @@ impl Manager {
                         () = term_ended.cancelled() => {}
                         never = job_runner::run(&store, &updater) => match never {},
                         never = job_runner::run(&store, &delivery) => match never {},
+                        never = certificate::run(&store, &clock, &services.dispatcher) => {
+                            match never {}
+                        }
                         never = analyzer.run() => match never {},
                         never = sync_stacks(store.clone()) => match never {},
                         Err(error) = notify::detect(&store, &clock) => {

@@ -40,6 +40,7 @@ impl Manager {
             auto_update::findings(&view),
             crate::canary::findings(&view),
             crate::control::route::status::findings(&view, now),
+            crate::certificate::findings(&view, now),
             notify::findings(&view),
         ]
         .concat()

@@ -7,7 +7,7 @@ use swarm_docker_types::node::{availability, role, state};
 use swarm_docker_types::service::update_state;
 use swarm_docker_types::task;
 use swarm_manager::control::metrics::{
-    FollowMetrics, Health, Metrics, ServiceMetrics, VolumeMetrics,
+    CertificateMetrics, FollowMetrics, Health, Metrics, ServiceMetrics, VolumeMetrics,
 };
 
 use super::metric::Metric;
@@ -24,6 +24,7 @@ pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     metrics.extend(quota_metrics(&stats.quotas));
     metrics.extend(notification_metrics(&stats.notification_targets));
     metrics.extend(follow_metrics(&stats.followed));
+    metrics.extend(certificate_metrics(&stats.certificates));
     metrics.extend(raft_metrics(stats));
     metrics
 }
@@ -174,6 +175,26 @@ fn notification_metrics(targets: &[NotificationTarget]) -> Vec<Metric> {
         .with_labels(["target"], samples(|target| target.delivered)),
         Metric::counter("swarm_notifications_dropped_total", "Number of discarded notifications.")
             .with_labels(["target"], samples(|target| target.dropped)),
+    ]
+}
+
+fn certificate_metrics(certificates: &[CertificateMetrics]) -> Vec<Metric> {
+    let expiry = certificates.iter().filter_map(|certificate| {
+        let labels = [certificate.name.as_str(), certificate.status.issuer().label()];
+        Some((labels, certificate.status.not_after?.seconds as f64))
+    });
+    let failures = certificates.iter().map(|c| ([c.name.as_str()], f64::from(c.failures)));
+    vec![
+        Metric::gauge(
+            "swarm_certificate_expiry_timestamp_seconds",
+            "Time at which the certificate that is served for a host expires.",
+        )
+        .with_labels(["host", "issuer"], expiry),
+        Metric::gauge(
+            "swarm_certificate_failures",
+            "Number of consecutive failed attempts to obtain the certificate of a host.",
+        )
+        .with_labels(["host"], failures),
     ]
 }
 

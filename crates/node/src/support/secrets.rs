@@ -75,6 +75,9 @@ impl SecretValues {
             self.add_all([&target.password, &target.access_key_id, &target.secret_access_key]);
         }
         self.add_all(cluster.keys.iter().flat_map(|k| &k.age_keys).map(|key| &key.private_key));
+        for keys in cluster.keys.iter().flat_map(|keys| &keys.certificates) {
+            self.add_all(keys.dns_credentials.values());
+        }
         let Some(spec) = &cluster.spec else { return };
         self.add_options(spec.default_log_driver.iter().flat_map(|log| log.options.values()));
         self.add_all(spec.log_export.iter().flat_map(|export| export.headers.values()));

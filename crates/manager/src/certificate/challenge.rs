@@ -1,0 +1,169 @@
+//! Publishes the responses to ACME challenges on the proxies or in DNS.
+
+use swarm_acme::dns::{self, Action, Cloudflare, Rfc2136};
+use swarm_acme::{AcmeError, Challenge};
+use swarm_api::dns_provider::Kind;
+use swarm_api::{
+    AcmeAccount, AcmeChallenge, AcmeOrder, Certificate, CertificateProblem, ChallengeAssignment,
+    Cluster, DnsChallengeRecord, DnsProvider,
+};
+use swarm_raft_store::{Store, StoreError, Transaction};
+
+use super::{hook, schedule};
+use crate::clock::Clock;
+use crate::dispatch::Dispatcher;
+
+/// The components of the leader that an order uses.
+#[derive(Clone, Copy)]
+pub(super) struct Leader<'a> {
+    pub store: &'a Store,
+    pub clock: &'a Clock,
+    pub dispatcher: &'a Dispatcher,
+}
+
+/// A DNS provider with its credentials.
+#[derive(Clone, PartialEq)]
+pub(super) struct Provider {
+    settings: DnsProvider,
+    secret: String,
+}
+
+/// The cluster's settings for the orders of one host.
+#[derive(Clone, PartialEq)]
+pub(super) struct Settings {
+    pub account: AcmeAccount,
+    pub account_key: Vec<u8>,
+    provider: Option<Provider>,
+}
+
+impl Provider {
+    /// Returns the provider of exactly `domain`.
+    pub fn find(cluster: &Cluster, domain: &str) -> Option<Self> {
+        let settings = cluster.dns_providers().iter().find(|p| p.domain == domain)?.clone();
+        let keys = cluster.keys.as_ref()?.certificates.as_ref()?;
+        Some(Self { settings, secret: keys.dns_credentials.get(domain)?.clone() })
+    }
+
+    fn record(&self, host: &str, challenge: &Challenge) -> DnsChallengeRecord {
+        let name = match self.settings.alias.as_str() {
+            "" => format!("_acme-challenge.{}", host.trim_start_matches("*.")),
+            alias => alias.to_owned(),
+        };
+        let (provider, value) = (self.settings.domain.clone(), challenge.dns_value.clone());
+        DnsChallengeRecord { provider, name, value }
+    }
+}
+
+impl Settings {
+    /// Returns `None` if ACME is disabled.
+    pub fn find(cluster: &Cluster, host: &str) -> Option<Self> {
+        Some(Self {
+            account: cluster.acme_account()?.clone(),
+            account_key: cluster.keys.as_ref()?.certificates.as_ref()?.account_key.clone(),
+            provider: cluster.dns_provider(host).and_then(|p| Provider::find(cluster, &p.domain)),
+        })
+    }
+
+    /// Returns the kind of challenge that authorizes the host.
+    pub fn challenge(&self) -> AcmeChallenge {
+        if self.provider.is_some() { AcmeChallenge::Dns } else { self.account.challenge() }
+    }
+}
+
+impl Leader<'_> {
+    /// Changes a certificate, unless it has been removed.
+    pub async fn update(
+        &self,
+        id: &str,
+        change: impl Fn(&mut Certificate) + Send + Sync,
+    ) -> Result<(), AcmeError> {
+        let write = |tx: &mut Transaction| {
+            let Some(stored) = tx.view().get::<Certificate>(id) else { return Ok(()) };
+            let mut certificate = stored.clone();
+            change(&mut certificate);
+            if certificate == *stored { Ok(()) } else { tx.update(certificate) }
+        };
+        let result: Result<(), StoreError> =
+            self.store.transact(self.clock.now_nanos(), write).await;
+        result.map_err(internal)
+    }
+
+    /// Stores the response to `challenge` in the order, and waits until the ACME server can observe it.
+    pub async fn publish(
+        &self,
+        certificate: &Certificate,
+        settings: &Settings,
+        challenge: &Challenge,
+    ) -> Result<(), AcmeError> {
+        let (id, host, kind) = (certificate.id.as_str(), certificate.host(), settings.challenge());
+        let record = settings.provider.as_ref().map(|provider| provider.record(host, challenge));
+        let response = match record {
+            Some(_) => None,
+            None => Some(proxy_response(certificate, kind, challenge)?),
+        };
+        let store = |certificate: &mut Certificate| {
+            if schedule::uses_acme(certificate) && certificate.order.is_some() {
+                schedule::withdraw_response(certificate);
+                certificate.stale_records.retain(|stale| Some(stale) != record.as_ref());
+                let (response, record) = (response.clone(), record.clone());
+                let with_response =
+                    |order| AcmeOrder { challenge: kind.into(), response, record, ..order };
+                certificate.order = certificate.order.take().map(with_response);
+            }
+        };
+        self.update(id, store).await?;
+        match settings.provider.as_ref().zip(record.as_ref()) {
+            Some((provider, record)) => {
+                self.change_record(id, provider, Action::Present, record).await?;
+                dns::wait_for_record(&provider.settings, record).await
+            }
+            None if self.dispatcher.publish_challenges().await => Ok(()),
+            None => Err(AcmeError::new(CertificateProblem::Proxy, "no node runs the HTTP proxy")),
+        }
+    }
+
+    /// Creates or deletes a record for the certificate `id`.
+    pub async fn change_record(
+        &self,
+        id: &str,
+        provider: &Provider,
+        action: Action,
+        record: &DnsChallengeRecord,
+    ) -> Result<(), AcmeError> {
+        let secret = &provider.secret;
+        match &provider.settings.kind {
+            Some(Kind::Rfc2136(server)) => {
+                Rfc2136::new(server, secret)?.apply(action, record).await
+            }
+            Some(Kind::Cloudflare(_)) => Cloudflare::new(secret).await?.apply(action, record).await,
+            Some(Kind::Hook(settings)) => {
+                let call =
+                    hook::Call { certificate_id: id, service: &settings.service, action, record };
+                hook::run(self.store, self.clock, &call).await
+            }
+            None => Err(AcmeError::new(CertificateProblem::DnsProvider, "unknown DNS provider")),
+        }
+    }
+}
+
+fn proxy_response(
+    certificate: &Certificate,
+    kind: AcmeChallenge,
+    challenge: &Challenge,
+) -> Result<ChallengeAssignment, AcmeError> {
+    let (id, host) = (certificate.id.clone(), certificate.host().to_owned());
+    let mut response = ChallengeAssignment { id, host, ..ChallengeAssignment::default() };
+    if kind == AcmeChallenge::TlsAlpn {
+        let pair = swarm_ca::http::tls_alpn_certificate(&response.host, &challenge.digest);
+        (response.certificate_pem, response.key_pem) = pair.map_err(internal)?;
+    } else {
+        response.token.clone_from(&challenge.token);
+        response.key_authorization.clone_from(&challenge.key_authorization);
+    }
+    Ok(response)
+}
+
+/// Converts a failure of this manager, after which the order can be resumed.
+pub(super) fn internal(error: impl ToString) -> AcmeError {
+    AcmeError::new(CertificateProblem::Server, error.to_string())
+}

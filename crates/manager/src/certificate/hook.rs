@@ -1,0 +1,130 @@
+//! The DNS provider that runs a copy of a service as a job. The job is removed if it succeeds, and otherwise kept for its logs
+//! until the next attempt.
+
+use std::time::Duration;
+
+use swarm_acme::AcmeError;
+use swarm_acme::dns::Action;
+use swarm_api::object::Stored;
+use swarm_api::service_spec::Mode;
+use swarm_api::{
+    Annotations, CertificateProblem, DnsChallengeRecord, ReplicatedJobMode, RestartCondition,
+    RunState, Service, ServiceSpec, Task, duration, id,
+};
+use swarm_raft_store::{Store, StoreError, Transaction, View};
+
+use crate::changes::{affects, wait_for_change};
+use crate::clock::Clock;
+use crate::error::ApiError;
+use crate::reconcile::job;
+
+/// Label of a job that contains the ID of its certificate.
+const CERTIFICATE_LABEL: &str = "swarm.acme.certificate";
+/// Time limit for a job, including the pull of its image.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A change of a record by the hook `service`.
+pub(super) struct Call<'a> {
+    pub certificate_id: &'a str,
+    pub service: &'a str,
+    pub action: Action,
+    pub record: &'a DnsChallengeRecord,
+}
+
+/// Runs the job and waits for its result. Replaces the job that an earlier attempt left behind.
+pub(super) async fn run(store: &Store, clock: &Clock, call: &Call<'_>) -> Result<(), AcmeError> {
+    let failed = |reason: String| {
+        AcmeError::new(CertificateProblem::DnsProvider, format!("hook {}: {reason}", call.service))
+    };
+    let (job_id, now, mut commits) = (id::random_id(), clock.now_nanos(), store.subscribe());
+    let create = store.transact(now, |tx| {
+        remove_job(tx, call.certificate_id)?;
+        let job = new_job(tx.view().resolve::<Service>(call.service)?, &job_id, call, now);
+        Ok::<_, ApiError>(tx.create(job)?)
+    });
+    create.await.map_err(|error| failed(error.to_string()))?;
+    let wait = async {
+        loop {
+            let current = outcome(&store.view(), &job_id);
+            match current {
+                Some(outcome) => return outcome,
+                None => wait_for_change(&mut commits, affects::<Service>).await,
+            }
+        }
+    };
+    let outcome = tokio::time::timeout(TIMEOUT, wait).await;
+    if let Ok(Err(reason)) = outcome {
+        return Err(failed(reason));
+    }
+    let remove = store.transact(clock.now_nanos(), |tx| remove_job(tx, call.certificate_id));
+    remove.await.map_err(|error| failed(error.to_string()))?;
+    let timed_out = |_| failed(format!("the job did not finish in {}", duration::format(TIMEOUT)));
+    outcome.map(drop).map_err(timed_out)
+}
+
+/// Removes the job of a certificate, if it exists.
+pub(super) fn remove_job(tx: &mut Transaction, certificate_id: &str) -> Result<(), StoreError> {
+    let job = tx.view().by_name::<Service>(&job_name(certificate_id));
+    let job = job.filter(|job| job.labels().is_some_and(|l| l.contains_key(CERTIFICATE_LABEL)));
+    job.map(|job| job.id.clone()).map_or(Ok(()), |id| tx.remove::<Service>(&id))
+}
+
+fn job_name(certificate_id: &str) -> String {
+    format!("acme-dns-{}", id::short(certificate_id))
+}
+
+/// Returns a job with the task template of `template`. It belongs to no stack, so that a deployment does not remove it.
+fn new_job(template: &Service, id: &str, call: &Call<'_>, now: i64) -> Service {
+    let mut task = template.task_spec().cloned().unwrap_or_default();
+    task.restart.get_or_insert_default().set_condition(RestartCondition::None);
+    let action = match call.action {
+        Action::Present => "present",
+        Action::Cleanup => "cleanup",
+    };
+    let env = &mut task.container.get_or_insert_default().env;
+    let DnsChallengeRecord { name, value, .. } = call.record;
+    for (key, value) in
+        [("ACME_ACTION", action), ("ACME_RECORD", name.as_str()), ("ACME_VALUE", value.as_str())]
+    {
+        env.retain(|entry| entry.split('=').next() != Some(key));
+        env.push(format!("{key}={value}"));
+    }
+    let labels = [(CERTIFICATE_LABEL.to_owned(), call.certificate_id.to_owned())].into();
+    let mut spec = ServiceSpec {
+        annotations: Some(Annotations { name: job_name(call.certificate_id), labels }),
+        task: Some(task),
+        mode: Some(Mode::ReplicatedJob(ReplicatedJobMode {
+            max_concurrent: 1,
+            total_completions: 1,
+        })),
+        ..ServiceSpec::default()
+    };
+    spec.fill_defaults();
+    let mut service = Service {
+        id: id.to_owned(),
+        spec: Some(spec),
+        registry_auth: template.registry_auth.clone(),
+        image_access: template.image_access.clone(),
+        dns_scope: template.dns_scope.clone(),
+        ..Service::default()
+    };
+    job::start_run(&mut service, now, "");
+    service
+}
+
+/// Returns the result of the job, or `None` while it runs.
+fn outcome(view: &View, job_id: &str) -> Option<Result<(), String>> {
+    let Some(job) = view.get::<Service>(job_id) else {
+        return Some(Err("the job was removed".into()));
+    };
+    let run = job.latest_run()?;
+    match run.state() {
+        RunState::Active => None,
+        RunState::Complete => Some(Ok(())),
+        RunState::Failed | RunState::Replaced => {
+            let task = view.tasks_by_service(job_id).find(|task| task.has_failed());
+            let reason = task.map_or_else(|| run.message.clone(), Task::describe_failure);
+            Some(Err(format!("{reason}; see `swarmctl service logs {}`", job.name())))
+        }
+    }
+}

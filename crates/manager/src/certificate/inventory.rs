@@ -1,0 +1,253 @@
+//! Maintains one certificate object per host, with everything that does not require an ACME server.
+
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime};
+
+use swarm_api::certificate::name;
+use swarm_api::feature_gate::HTTP_ROUTES;
+use swarm_api::object::Stored;
+use swarm_api::route::effective_routes;
+use swarm_api::time::{from_nanos, nanos, to_nanos, unix_nanos};
+use swarm_api::{
+    Annotations, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,
+    RouteCertificate, Secret, Service, id,
+};
+use swarm_ca::CaError;
+use swarm_ca::http::HttpAuthority;
+use swarm_raft_store::{Action, Change, Store, StoreError, Transaction, View};
+
+use super::source::{self, SecretPair};
+use super::{hook, schedule};
+use crate::changes::{affects, wait_for_change};
+use crate::clock::Clock;
+use crate::error::ApiError;
+use crate::feature_gate::is_supported;
+
+/// Time for which an ACME certificate is kept without a route, so that a redeployment does not order it again.
+const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Maximum number of retained certificates. The oldest are removed first.
+const MAX_UNUSED: usize = 1000;
+/// Maximum number of certificates in one transaction.
+const BATCH_SIZE: usize = 32;
+/// Interval between checks for due renewals and removals.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A planned write. It is skipped if the object has changed since.
+enum Write {
+    Put(Box<Certificate>),
+    Remove { id: String, version: u64 },
+}
+
+/// Runs until the future is dropped.
+pub(super) async fn run(store: &Store, clock: &Clock) -> Infallible {
+    let mut commits = store.subscribe();
+    loop {
+        commits.resync();
+        let delay = match pass(store, clock.now()).await {
+            Ok(true) => continue,
+            Ok(false) => CHECK_INTERVAL,
+            Err(error) => {
+                tracing::warn!(%error, "failed to update the certificates of routes");
+                RETRY_DELAY
+            }
+        };
+        tokio::select! {
+            () = tokio::time::sleep(delay) => {}
+            () = wait_for_change(&mut commits, is_relevant) => {}
+        }
+    }
+}
+
+fn is_relevant(change: &Change) -> bool {
+    match (change.object::<Service>(), change.old::<Service>()) {
+        (Some(new), Some(old)) if change.action == Action::Updated => {
+            effective_routes(new) != effective_routes(old)
+        }
+        (Some(service), _) => !effective_routes(service).is_empty(),
+        (None, _) => {
+            affects::<Certificate>(change)
+                || affects::<Secret>(change)
+                || affects::<Cluster>(change)
+        }
+    }
+}
+
+/// Commits one batch of changes. Returns whether there may be more.
+pub(super) async fn pass(store: &Store, now: SystemTime) -> Result<bool, ApiError> {
+    let view = store.view();
+    let Some(cluster) = view.cluster().filter(|_| is_supported(&view, &HTTP_ROUTES)) else {
+        return Ok(false);
+    };
+    let Some(authority) = source::authority(cluster) else {
+        let create = store.transact(unix_nanos(now), |tx| {
+            let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(false) };
+            source::add_authority(&mut cluster, now).map_err(internal)?;
+            tx.update(cluster)?;
+            Ok::<_, ApiError>(true)
+        });
+        return create.await;
+    };
+    let planned = tokio::task::spawn_blocking(move || plan(&view, &authority, now)).await;
+    let writes = planned.map_err(internal)?.map_err(internal)?;
+    if !writes.is_empty() {
+        store.transact(unix_nanos(now), |tx| writes.iter().try_for_each(|w| apply(tx, w))).await?;
+    }
+    Ok(!writes.is_empty())
+}
+
+fn internal(error: impl ToString) -> ApiError {
+    ApiError::Internal(error.to_string())
+}
+
+fn apply(tx: &mut Transaction, write: &Write) -> Result<(), StoreError> {
+    let stored_version = |id: &str| tx.view().get::<Certificate>(id).map(Certificate::version);
+    match write {
+        Write::Put(new) if new.meta.is_none() => tx.create(Certificate::clone(new)),
+        Write::Put(new) if stored_version(&new.id) == Some(new.version()) => {
+            tx.update(Certificate::clone(new))
+        }
+        Write::Remove { id, version } if stored_version(id) == Some(*version) => {
+            hook::remove_job(tx, id)?;
+            tx.remove::<Certificate>(id)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn plan(view: &View, authority: &HttpAuthority, now: SystemTime) -> Result<Vec<Write>, CaError> {
+    let Some(cluster) = view.cluster() else { return Ok(Vec::new()) };
+    let (planner, requested) = (Planner { view, cluster, authority, now }, source::requested(view));
+    let mut writes = Vec::new();
+    for (host, selected) in &requested {
+        let stored = view.by_name::<Certificate>(name(host));
+        let mut certificate = stored.cloned().unwrap_or_else(|| new_certificate(host));
+        planner.update(&mut certificate, *selected)?;
+        if stored != Some(&certificate) {
+            writes.push(Write::Put(Box::new(certificate)));
+        }
+        if writes.len() >= BATCH_SIZE {
+            return Ok(writes);
+        }
+    }
+    let unused = view.all::<Certificate>().filter(|c| !requested.contains_key(c.host()));
+    writes.extend(retire(unused.collect(), unix_nanos(now)).take(BATCH_SIZE - writes.len()));
+    Ok(writes)
+}
+
+fn new_certificate(host: &str) -> Certificate {
+    let annotations = Some(Annotations { name: name(host).into(), ..Annotations::default() });
+    Certificate { id: id::random_id(), annotations, ..Certificate::default() }
+}
+
+/// Returns the writes that mark or remove the certificates without a route.
+fn retire(mut unused: Vec<&Certificate>, now: i64) -> impl Iterator<Item = Write> {
+    let since = move |c: &Certificate| c.unused_since.as_ref().map_or(now, to_nanos);
+    unused.sort_by_key(|certificate| std::cmp::Reverse(since(certificate)));
+    unused.into_iter().enumerate().filter_map(move |(rank, certificate)| {
+        // The backoff of a host that never got a certificate is retained too.
+        let has_acme_state = certificate.issuer() == CertificateIssuer::Acme
+            || certificate.current.iter().any(|c| c.issuer() == CertificateIssuer::Acme)
+            || !certificate.stale_records.is_empty();
+        if !has_acme_state || rank >= MAX_UNUSED || now - since(certificate) >= nanos(RETENTION) {
+            let (id, version) = (certificate.id.clone(), certificate.version());
+            return Some(Write::Remove { id, version });
+        }
+        certificate.unused_since.is_none().then(|| {
+            let mut marked = certificate.clone();
+            marked.unused_since = Some(from_nanos(now));
+            marked.current.take_if(|current| current.issuer() == CertificateIssuer::Secret);
+            schedule::withdraw_response(&mut marked);
+            Write::Put(Box::new(marked))
+        })
+    })
+}
+
+struct Planner<'a> {
+    view: &'a View,
+    cluster: &'a Cluster,
+    authority: &'a HttpAuthority,
+    now: SystemTime,
+}
+
+impl Planner<'_> {
+    /// Updates the certificate of a host whose routes have the setting `selected`.
+    fn update(
+        &self,
+        certificate: &mut Certificate,
+        selected: Option<&RouteCertificate>,
+    ) -> Result<(), CaError> {
+        let (host, now) = (certificate.host().to_owned(), unix_nanos(self.now));
+        let source = selected.cloned().unwrap_or_else(|| source::automatic(self.cluster, &host));
+        let issuer = source.issuer();
+        if issuer != certificate.issuer() {
+            (certificate.failure, certificate.renewal_requested) = (None, false);
+            schedule::end_order(certificate);
+        }
+        let problem = match issuer {
+            CertificateIssuer::Secret => {
+                let loaded = self.load_secret(certificate, &source);
+                loaded.err().map(|message| (CertificateProblem::Secret, message))
+            }
+            CertificateIssuer::Acme => source::acme_obstacle(self.cluster, &host)
+                .map(|message| (CertificateProblem::Settings, message.to_owned())),
+            CertificateIssuer::Auto | CertificateIssuer::Cluster => None,
+        };
+        set_problem(certificate, problem, now);
+        (certificate.source, certificate.unused_since) = (Some(source), None);
+        if needs_cluster_certificate(certificate, selected.is_some(), now) {
+            let issued = self.authority.issue(&host, self.now)?;
+            certificate.current = Some(schedule::with_renewal_time(issued, now));
+            certificate.renewal_requested &= issuer != CertificateIssuer::Cluster;
+        }
+        Ok(())
+    }
+
+    /// Replaces the current certificate if the secrets have changed. It remains in use if they are invalid.
+    fn load_secret(
+        &self,
+        certificate: &mut Certificate,
+        source: &RouteCertificate,
+    ) -> Result<(), String> {
+        let secrets = SecretPair::find(self.view, source)?;
+        if certificate.current.as_ref().is_none_or(|current| current.origin != secrets.origin()) {
+            let loaded = secrets.load()?;
+            secrets.check(&loaded, certificate.host(), unix_nanos(self.now))?;
+            certificate.current = Some(loaded);
+        }
+        Ok(())
+    }
+}
+
+/// Records or clears a problem of the configuration. The failures of orders, which have a retry time, are not cleared.
+fn set_problem(
+    certificate: &mut Certificate,
+    problem: Option<(CertificateProblem, String)>,
+    now: i64,
+) {
+    let Some((problem, message)) = problem else {
+        certificate.failure.take_if(|failure| failure.retry_at.is_none());
+        return;
+    };
+    let failure = schedule::new_failure(problem, &message, now);
+    if certificate.failure.as_ref().is_none_or(|stored| stored.message != failure.message) {
+        certificate.failure = Some(failure);
+        schedule::end_order(certificate);
+    }
+}
+
+/// Returns whether the cluster's CA must issue the certificate, if only until the selected issuer does. A certificate that
+/// clients trust is replaced early only if the routes select the cluster's CA explicitly.
+fn needs_cluster_certificate(certificate: &Certificate, is_explicit: bool, now: i64) -> bool {
+    let Some(current) = &certificate.current else { return true };
+    let is_selected = certificate.issuer() == CertificateIssuer::Cluster;
+    let is_due = |current: &IssuedCertificate| current.renew_at.iter().all(|t| to_nanos(t) <= now);
+    let is_requested = is_selected && certificate.renewal_requested;
+    match current.issuer() {
+        CertificateIssuer::Acme => {
+            is_requested || (is_selected && (is_explicit || current.expiring_at() <= now))
+        }
+        CertificateIssuer::Secret => is_selected,
+        CertificateIssuer::Auto | CertificateIssuer::Cluster => is_requested || is_due(current),
+    }
+}

@@ -1,0 +1,149 @@
+//! Places or resumes the ACME order of one certificate. Each step is stored before the server learns of it.
+
+use std::time::Duration;
+
+use swarm_acme::{AcmeError, Client, Progress, RenewalId};
+use swarm_api::time::from_nanos;
+use swarm_api::{
+    AcmeOrder, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,
+};
+use swarm_ca::http::{covers, new_key, parse_certificate, renewal_id, signing_request};
+use tokio::time::{Instant, sleep};
+
+use super::challenge::{Leader, Settings, internal};
+use super::schedule;
+use crate::changes::{affects, wait_for_change};
+
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Time that the server has for one step, after which the order yields to others and is resumed later.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum number of validations and finalizations. An order requires one of each.
+const MAX_STEPS: u32 = 4;
+
+/// An attempt to complete the order of a certificate.
+pub(super) struct Attempt<'a> {
+    pub leader: Leader<'a>,
+    pub settings: &'a Settings,
+    pub certificate: &'a Certificate,
+}
+
+impl Attempt<'_> {
+    /// Returns the new certificate, or `None` if the settings or the routes changed in the meantime.
+    pub async fn run(&self) -> Result<Option<IssuedCertificate>, AcmeError> {
+        let client = Client::connect(&self.settings.account, &self.settings.account_key).await?;
+        let stored = self.certificate.order.as_ref();
+        let order = match stored.filter(|order| order.account_url == self.settings.account.url) {
+            Some(order) => order.clone(),
+            None => self.place(&client).await?,
+        };
+        // Unlike the placement, the remaining steps can be interrupted at any point.
+        tokio::select! {
+            biased;
+            () = self.wait_until_outdated() => Ok(None),
+            result = self.complete(&client, &order) => result.map(Some),
+        }
+    }
+
+    async fn place(&self, client: &Client) -> Result<AcmeOrder, AcmeError> {
+        let (host, key_pem) = (self.certificate.host(), new_key().map_err(internal)?);
+        let replaces =
+            schedule::issued_by(self.certificate, &self.settings.account).and_then(id_of);
+        let url = client.place_order(host, replaces.as_ref()).await?.url().to_owned();
+        tracing::info!(host, url, "placed an ACME order");
+        let order = AcmeOrder {
+            url,
+            account_url: self.settings.account.url.clone(),
+            created_at: Some(from_nanos(self.leader.clock.now_nanos())),
+            key_pem,
+            challenge: self.settings.challenge().into(),
+            ..AcmeOrder::default()
+        };
+        let store = |certificate: &mut Certificate| {
+            if certificate.issuer() == CertificateIssuer::Acme {
+                schedule::end_order(certificate);
+                certificate.order = Some(order.clone());
+            }
+        };
+        self.leader.update(&self.certificate.id, store).await?;
+        Ok(order)
+    }
+
+    async fn complete(
+        &self,
+        client: &Client,
+        stored: &AcmeOrder,
+    ) -> Result<IssuedCertificate, AcmeError> {
+        let (host, kind) = (self.certificate.host(), self.settings.challenge());
+        let (mut steps, mut step_started, mut interval) = (0, Instant::now(), MIN_POLL_INTERVAL);
+        while steps <= MAX_STEPS {
+            let mut order = client.order(&stored.url).await?;
+            match order.progress(kind).await? {
+                Progress::Issued(chain) => return self.accept(&chain, &stored.key_pem),
+                Progress::Challenge(challenge) => {
+                    self.leader.publish(self.certificate, self.settings, &challenge).await?;
+                    order.validate(kind).await?;
+                }
+                Progress::Ready => {
+                    let request = signing_request(host, &stored.key_pem).map_err(internal)?;
+                    order.finalize(&request).await?;
+                }
+                Progress::Processing(retry_after) => {
+                    let delay = retry_after.unwrap_or_default().max(interval);
+                    if step_started.elapsed() + delay > STEP_TIMEOUT {
+                        let error = internal("the ACME server is still processing the order");
+                        return Err(AcmeError { retry_after, ..error });
+                    }
+                    sleep(delay).await;
+                    interval = (interval * 2).min(MAX_POLL_INTERVAL);
+                    continue;
+                }
+            }
+            (steps, step_started, interval) = (steps + 1, Instant::now(), MIN_POLL_INTERVAL);
+            sleep(interval).await;
+        }
+        Err(internal("the ACME server does not advance the order"))
+    }
+
+    /// Verifies the certificate that the server returned, because it replaces one that works.
+    fn accept(&self, chain: &str, key_pem: &str) -> Result<IssuedCertificate, AcmeError> {
+        let unusable = |reason: String| {
+            let message = format!("the ACME server returned an unusable certificate: {reason}");
+            AcmeError::new(CertificateProblem::Server, message).ending_order()
+        };
+        let parsed = parse_certificate(chain.as_bytes(), key_pem.as_bytes());
+        let parsed = parsed.map_err(|error| unusable(error.to_string()))?;
+        let now = self.leader.clock.now_nanos();
+        if !covers(&parsed, self.certificate.host()) || parsed.expires_at() <= now {
+            return Err(unusable("it has expired or is for another host".into()));
+        }
+        let (issuer, origin) =
+            (CertificateIssuer::Acme, self.settings.account.directory_url.clone());
+        Ok(schedule::with_renewal_time(
+            IssuedCertificate { issuer: issuer.into(), origin, ..parsed },
+            now,
+        ))
+    }
+
+    async fn wait_until_outdated(&self) {
+        let mut commits = self.leader.store.subscribe();
+        while self.is_current() {
+            wait_for_change(&mut commits, |c| affects::<Cluster>(c) || affects::<Certificate>(c))
+                .await;
+        }
+    }
+
+    fn is_current(&self) -> bool {
+        let view = self.leader.store.view();
+        let settings = view.cluster().and_then(|c| Settings::find(c, self.certificate.host()));
+        let stored = view.get::<Certificate>(&self.certificate.id);
+        settings.as_ref() == Some(self.settings)
+            && stored.is_some_and(|stored| schedule::uses_acme(stored) && stored.order.is_some())
+    }
+}
+
+/// Returns the ID by which the ACME server knows a certificate.
+pub(super) fn id_of(certificate: &IssuedCertificate) -> Option<RenewalId> {
+    renewal_id(&certificate.chain_pem)
+        .map(|(authority, serial)| RenewalId::new(&authority, &serial))
+}

@@ -1,0 +1,118 @@
+//! Decides when a certificate is ordered, retried and renewed, and applies the outcome of an order. Pure.
+
+use std::time::Duration;
+
+use swarm_acme::{AcmeError, RenewalWindow};
+use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::{
+    AcmeAccount, Certificate, CertificateFailure, CertificateIssuer, CertificateProblem,
+    IssuedCertificate, id, sanitize,
+};
+
+/// Delay before the first retry, which triples with each attempt. Let's Encrypt allows five failed validations per hour.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(90);
+/// The first delay for failures that do not count against a rate limit.
+const MIN_TRANSIENT_DELAY: Duration = Duration::from_secs(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(6 * 3600);
+/// Delay after a rate limit without Retry-After.
+const RATE_LIMIT_DELAY: Duration = Duration::from_secs(3600);
+/// Upper bound for Retry-After. The longest period of a rate limit of Let's Encrypt is one week.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(8 * 24 * 3600);
+/// Minimum time between two orders that succeed, in case the server's certificates are due immediately.
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of DNS records per certificate that await deletion.
+const MAX_STALE_RECORDS: usize = 16;
+
+/// Returns whether the certificate is in use and selects ACME.
+pub(super) fn uses_acme(certificate: &Certificate) -> bool {
+    certificate.issuer() == CertificateIssuer::Acme && certificate.unused_since.is_none()
+}
+
+/// Returns the current certificate if the server of `account` issued it.
+pub(super) fn issued_by<'a>(
+    certificate: &'a Certificate,
+    account: &AcmeAccount,
+) -> Option<&'a IssuedCertificate> {
+    let current = certificate.current.as_ref()?;
+    (current.issuer() == CertificateIssuer::Acme && current.origin == account.directory_url)
+        .then_some(current)
+}
+
+/// Returns the time at which an order must be placed or resumed.
+pub(super) fn order_due_at(certificate: &Certificate, account: &AcmeAccount) -> i64 {
+    let renew_at = issued_by(certificate, account).and_then(|current| current.renew_at);
+    let is_wanted_now = certificate.renewal_requested || certificate.order.is_some();
+    let retry_at = certificate.failure.as_ref().and_then(|failure| failure.retry_at);
+    let times = [renew_at.filter(|_| !is_wanted_now), retry_at];
+    times.iter().flatten().map(to_nanos).max().unwrap_or(0)
+}
+
+/// Returns a new certificate whose renewal is due after two thirds of its lifetime.
+pub(super) fn with_renewal_time(issued: IssuedCertificate, now: i64) -> IssuedCertificate {
+    let renew_at = issued.expires_at() - issued.lifetime() / 3;
+    let renew_at = Some(from_nanos(renew_at.max(now + nanos(MIN_RENEWAL_INTERVAL))));
+    IssuedCertificate { renew_at, ..issued }
+}
+
+/// Returns the renewal time within the window that the server suggests. It is the same on every leader, and differs between
+/// certificates to spread the load.
+pub(super) fn time_in_window(current: &IssuedCertificate, window: RenewalWindow, now: i64) -> i64 {
+    let length = (window.end - window.start).unsigned_abs().max(1);
+    let offset = (id::stable_hash(&current.serial) % length).cast_signed();
+    let time = (window.start + offset).min(current.expiring_at());
+    let scheduled = current.renew_at.as_ref().map_or(i64::MAX, to_nanos);
+    time.max(scheduled.min(now + nanos(MIN_RENEWAL_INTERVAL)))
+}
+
+/// Stores the result of an order.
+pub(super) fn record_success(certificate: &mut Certificate, issued: IssuedCertificate) {
+    end_order(certificate);
+    certificate.current = Some(issued);
+    certificate.failure = None;
+    certificate.renewal_requested = false;
+}
+
+/// Stores a failed attempt and the time of the next one.
+pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, now: i64) {
+    if error.ends_order {
+        end_order(certificate);
+    }
+    let earlier = certificate.failure.as_ref().map_or(0, |failure| failure.attempts);
+    let is_transient =
+        matches!(error.problem, CertificateProblem::Server | CertificateProblem::Proxy);
+    let first =
+        if is_transient && !error.ends_order { MIN_TRANSIENT_DELAY } else { MIN_RETRY_DELAY };
+    let backoff = first.saturating_mul(3u32.saturating_pow(earlier)).min(MAX_RETRY_DELAY);
+    let requested = match error.retry_after {
+        None if error.problem == CertificateProblem::RateLimited => RATE_LIMIT_DELAY,
+        requested => requested.unwrap_or_default().min(MAX_RETRY_AFTER),
+    };
+    certificate.failure = Some(CertificateFailure {
+        attempts: earlier.saturating_add(1),
+        retry_at: Some(from_nanos(now + nanos(backoff.max(requested)))),
+        ..new_failure(error.problem, &error.message, now)
+    });
+}
+
+/// Returns a failure that is not retried until the configuration changes.
+pub(super) fn new_failure(problem: CertificateProblem, text: &str, now: i64) -> CertificateFailure {
+    let mut message = sanitize::escape_single_line(text).into_owned();
+    sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
+    let failed_at = Some(from_nanos(now));
+    CertificateFailure { problem: problem.into(), message, attempts: 1, failed_at, retry_at: None }
+}
+
+/// Discards the order, if any.
+pub(super) fn end_order(certificate: &mut Certificate) {
+    withdraw_response(certificate);
+    certificate.order = None;
+}
+
+/// Removes the response to the order's challenge, and schedules the deletion of its DNS record.
+pub(super) fn withdraw_response(certificate: &mut Certificate) {
+    let Some(order) = &mut certificate.order else { return };
+    order.response = None;
+    let stale = &mut certificate.stale_records;
+    stale.extend(order.record.take());
+    stale.drain(..stale.len().saturating_sub(MAX_STALE_RECORDS));
+}

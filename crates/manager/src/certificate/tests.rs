@@ -1,0 +1,217 @@
+//! Tests of the inventory, the admission and the schedule of certificates.
+
+use std::time::{Duration, SystemTime};
+
+use swarm_acme::{AcmeError, RenewalWindow};
+use swarm_api::time::{from_nanos, nanos, unix_nanos};
+use swarm_api::*;
+use swarm_ca::http::HttpAuthority;
+use swarm_raft_store::{Store, Transaction};
+
+use super::{check_writes, findings, inventory, schedule, source};
+use crate::dispatch::{AssignmentKey, node_assignments};
+use crate::error::ApiError;
+
+const HOST: &str = "shop.example.com";
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+struct World {
+    store: Store,
+    now: SystemTime,
+}
+
+fn named(name: &str) -> Option<Annotations> {
+    Some(Annotations { name: name.into(), ..Annotations::default() })
+}
+
+fn acme_cluster() -> Cluster {
+    let account = AcmeAccount { directory_url: "https://ca".into(), ..Default::default() };
+    let certificates = Some(CertificateSettings { account: Some(account), ..Default::default() });
+    Cluster { certificates, ..Cluster::default() }
+}
+
+fn from_secret() -> Option<RouteCertificate> {
+    let issuer = CertificateIssuer::Secret.into();
+    Some(RouteCertificate { issuer, secret: "tls".into(), ..Default::default() })
+}
+
+impl World {
+    async fn new(cluster: Cluster) -> Self {
+        let now = SystemTime::UNIX_EPOCH + 20_000 * DAY;
+        let world = Self { store: Store::standalone(), now };
+        let spec = Some(ClusterSpec { annotations: named("default"), ..Default::default() });
+        let cluster = Cluster { id: "c1".into(), spec, ..cluster };
+        let create = world.write(|tx| {
+            tx.create(Node { id: "n1".into(), ..Node::default() })?;
+            Ok(tx.create(cluster.clone())?)
+        });
+        create.await.unwrap();
+        world
+    }
+
+    /// Commits a write that passes the admission, and updates the inventory.
+    async fn write(
+        &self,
+        change: impl Fn(&mut Transaction) -> Result<(), ApiError>,
+    ) -> Result<(), ApiError> {
+        let now = unix_nanos(self.now);
+        self.store.transact(now, |tx| change(tx).and_then(|()| check_writes(tx, now))).await?;
+        while inventory::pass(&self.store, self.now).await? {}
+        Ok(())
+    }
+
+    async fn advance(&mut self, duration: Duration) {
+        self.now += duration;
+        self.write(|_| Ok(())).await.unwrap();
+    }
+
+    async fn add_route(&self, certificate: Option<RouteCertificate>) -> Result<(), ApiError> {
+        let routes = vec![HttpRoute { host: HOST.into(), certificate, ..Default::default() }];
+        let spec = Some(ServiceSpec { annotations: named("web"), routes, ..Default::default() });
+        let service = Service { id: "web".into(), spec, ..Service::default() };
+        self.write(|tx| Ok(tx.create(service.clone())?)).await
+    }
+
+    async fn remove_route(&self) {
+        self.write(|tx| Ok(tx.remove::<Service>("web")?)).await.unwrap();
+    }
+
+    /// Replaces the secret with a certificate for `host`, and returns its serial number.
+    async fn set_secret(&self, host: &str, issued_at: SystemTime) -> Result<String, ApiError> {
+        let authority = HttpAuthority::generate("other", issued_at).unwrap();
+        let issued = authority.issue(host, issued_at).unwrap();
+        let data = format!("{}{}", issued.chain_pem, issued.key_pem).into_bytes();
+        let spec = Some(SecretSpec { annotations: named("tls"), data, ..Default::default() });
+        let secret = Secret { id: id::random_id(), spec, ..Secret::default() };
+        let replace = self.write(|tx| {
+            if let Some(id) = tx.view().by_name::<Secret>("tls").map(|old| old.id.clone()) {
+                tx.remove::<Secret>(&id)?;
+            }
+            Ok(tx.create(secret.clone())?)
+        });
+        replace.await.map(|()| issued.serial)
+    }
+
+    fn certificate(&self) -> Option<Certificate> {
+        self.store.view().by_name::<Certificate>(HOST).cloned()
+    }
+
+    fn current(&self) -> IssuedCertificate {
+        self.certificate().unwrap().current.unwrap()
+    }
+
+    fn is_assigned(&self) -> bool {
+        let assignments = node_assignments(&self.store.view(), "n1");
+        assignments.keys().any(|key| matches!(key, AssignmentKey::Certificate(_)))
+    }
+}
+
+#[tokio::test]
+async fn cluster_ca_issues_renews_and_removes() {
+    let mut world = World::new(Cluster::default()).await;
+    world.add_route(None).await.unwrap();
+    let first = world.current();
+    assert_eq!((first.issuer(), first.names.concat()), (CertificateIssuer::Cluster, HOST.into()));
+    assert!(world.is_assigned());
+    world.advance(50 * DAY).await;
+    assert_eq!(world.current().serial, first.serial);
+    world.advance(11 * DAY).await;
+    assert_ne!(world.current().serial, first.serial);
+    world.remove_route().await;
+    assert_eq!(world.certificate(), None);
+}
+
+#[tokio::test]
+async fn acme_state_survives_redeployment_until_retention_ends() {
+    let mut world = World::new(acme_cluster()).await;
+    world.add_route(None).await.unwrap();
+    let mut certificate = world.certificate().unwrap();
+    let now = unix_nanos(world.now);
+    assert_eq!(certificate.state(now), CertificateState::Pending);
+    let error = AcmeError::new(CertificateProblem::Connection, "timeout");
+    schedule::record_failure(&mut certificate, &error, now);
+    world.write(|tx| Ok(tx.update(certificate.clone())?)).await.unwrap();
+    let [finding] = &findings(&world.store.view(), now)[..] else { panic!("expected one finding") };
+    assert!(finding.problem.contains("timeout") && finding.remedy.contains("next attempt"));
+    world.remove_route().await;
+    assert!(!world.is_assigned() && findings(&world.store.view(), now).is_empty());
+    world.add_route(None).await.unwrap();
+    assert_eq!(world.certificate().unwrap().failure, certificate.failure);
+    world.remove_route().await;
+    world.advance(29 * DAY).await;
+    assert!(world.certificate().is_some());
+    world.advance(DAY).await;
+    assert_eq!(world.certificate(), None);
+}
+
+#[tokio::test]
+async fn secret_is_validated_and_followed() {
+    let mut world = World::new(Cluster::default()).await;
+    for (host, age, expected) in
+        [("other.example.com", DAY, "but not for shop.example.com"), (HOST, 91 * DAY, "expired at")]
+    {
+        world.set_secret(host, world.now - age).await.unwrap();
+        let error = world.add_route(from_secret()).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    world.set_secret("*.example.com", world.now).await.unwrap();
+    world.add_route(from_secret()).await.unwrap();
+    let serial = world.set_secret(HOST, world.now).await.unwrap();
+    assert!(world.set_secret("other.example.com", world.now).await.is_err());
+    assert_eq!(world.current().serial, serial);
+    assert!(!world.current().chain_pem.contains("PRIVATE KEY"));
+    world.advance(80 * DAY).await;
+    let findings = findings(&world.store.view(), unix_nanos(world.now));
+    assert!(findings[0].problem.starts_with("it expires at"), "{findings:?}");
+}
+
+#[tokio::test]
+async fn explicit_acme_requires_account() {
+    let world = World::new(Cluster::default()).await;
+    let source = RouteCertificate { issuer: CertificateIssuer::Acme.into(), ..Default::default() };
+    let error = world.add_route(Some(source)).await.unwrap_err();
+    assert!(error.to_string().contains("ACME is not enabled"), "{error}");
+}
+
+#[test]
+fn only_public_names_select_acme_automatically() {
+    let issuer = |host| source::automatic(&acme_cluster(), host).issuer();
+    assert_eq!(issuer(HOST), CertificateIssuer::Acme);
+    for host in ["", "web", "a.localhost", "a.internal", "192.0.2.1", "*.example.com"] {
+        assert_eq!(issuer(host), CertificateIssuer::Cluster, "{host}");
+    }
+}
+
+#[test]
+fn backoff_grows_and_respects_retry_after() {
+    let record = Some(DnsChallengeRecord::default());
+    let order = Some(AcmeOrder { record, ..Default::default() });
+    let mut certificate = Certificate { order, ..Default::default() };
+    let mut fail = |error: &AcmeError| {
+        schedule::record_failure(&mut certificate, error, 0);
+        let due_at = schedule::order_due_at(&certificate, &AcmeAccount::default());
+        (due_at / 1_000_000_000, certificate.order.is_some(), certificate.stale_records.len())
+    };
+    let limited = AcmeError::new(CertificateProblem::RateLimited, "");
+    let invalid = AcmeError::new(CertificateProblem::Dns, "").ending_order();
+    assert_eq!(fail(&AcmeError::new(CertificateProblem::Server, "")), (5, true, 0));
+    assert_eq!(fail(&limited), (3600, true, 0));
+    assert_eq!(fail(&AcmeError { retry_after: Some(DAY), ..limited }), (86_400, true, 0));
+    assert_eq!(fail(&invalid), (90 * 27, false, 1));
+    assert_eq!((0..100).fold(0, |_, _| fail(&invalid).0), 6 * 3600);
+}
+
+#[test]
+fn renewal_follows_window_within_bounds() {
+    let day = nanos(DAY);
+    let issued = IssuedCertificate { not_after: Some(from_nanos(90 * day)), ..Default::default() };
+    let current = schedule::with_renewal_time(issued, 0);
+    assert_eq!(current.renew_at, Some(from_nanos(60 * day)));
+    let time = |start: i64, end: i64| {
+        let window = RenewalWindow { start: start * day, end: end * day, retry_after: None };
+        schedule::time_in_window(&current, window, 10 * day)
+    };
+    assert!((20 * day..21 * day).contains(&time(20, 21)));
+    assert_eq!(time(1, 2), 10 * day + 60_000_000_000, "a past window should renew promptly");
+    assert_eq!(time(100, 101), 75 * day, "a window must not delay the renewal until the expiry");
+}
