@@ -11,9 +11,11 @@ use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::client::Client;
 use crate::client::target::DaemonTarget;
+use crate::commands::acme::AcmeCommand;
 use crate::commands::api_client::ApiClientCommand;
 use crate::commands::audit::AuditFlags;
 use crate::commands::backup_target::BackupTargetCommand;
+use crate::commands::certificate::CertificateCommand;
 use crate::commands::cluster::{ClusterCommand, ClusterGroupCommand};
 use crate::commands::config::ConfigCommand;
 use crate::commands::container::{ContainerCommand, ContainerGroupCommand};
@@ -117,6 +119,12 @@ enum Command {
     /// Manage the locations that store backups
     #[command(subcommand)]
     BackupTarget(BackupTargetCommand),
+    /// Manage the certificates of routes
+    #[command(subcommand)]
+    Certificate(CertificateCommand),
+    /// Manage automatic certificates from Let's Encrypt or another ACME server
+    #[command(subcommand)]
+    Acme(AcmeCommand),
     /// Manage the webhooks that receive notifications of failures
     #[command(subcommand)]
     Notification(NotificationCommand),
@@ -231,6 +239,8 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Volume(command) => command.run(client).await,
         Command::BackupTarget(command) => command.run(client).await,
         Command::Route(command) => command.run(client).await,
+        Command::Certificate(command) => command.run(client).await,
+        Command::Acme(command) => command.run(client).await,
         Command::Notification(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
         // Handled in `run`, because these commands do not always require a daemon.

@@ -1,8 +1,10 @@
 //! The commands of `swarmctl`: one module per noun, and one file per verb. They parse flags and print results.
 
+pub mod acme;
 pub mod api_client;
 pub mod audit;
 pub mod backup_target;
+pub mod certificate;
 pub mod cluster;
 pub mod config;
 pub mod container;

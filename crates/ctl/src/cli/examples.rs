@@ -6,6 +6,14 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("join", &["swarmctl join --token SWMTKN-1-... 192.0.2.10:2377"]),
     ("join-token", &["swarmctl join-token worker", "swarmctl join-token --rotate manager"]),
     ("route inspect", &["swarmctl route inspect --pretty shop.example.com/api"]),
+    ("acme enable", &["swarmctl acme enable --accept-terms --email ops@example.com"]),
+    (
+        "acme dns set",
+        &[
+            "swarmctl acme dns set --cloudflare --secret-file token.txt example.com",
+            "swarmctl acme dns set --rfc2136 ns1 --tsig-name acme --secret-file - example.com",
+        ],
+    ),
     ("doctor", &["swarmctl doctor"]),
     ("support-bundle", &["swarmctl support-bundle", "swarmctl support-bundle -o w1.tar.gz w1"]),
     ("explain", &["swarmctl explain web", "swarmctl explain web.2"]),

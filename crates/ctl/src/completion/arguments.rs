@@ -84,6 +84,7 @@ fn value_kinds(value_name: &str) -> &'static [Kind] {
     match value_name {
         "BACKUP_TARGET" => &[Kind::BackupTarget],
         "NOTIFICATION_TARGET" => &[Kind::NotificationTarget],
+        "CERTIFICATE" => &[Kind::Certificate],
         "CLIENT" => &[Kind::Client],
         "CONFIG" => &[Kind::Config],
         "CONTAINER" | "CONTAINER|TASK" | "CONTAINER[:NAME]" | "CONTAINER[:ro]" => {

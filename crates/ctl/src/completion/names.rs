@@ -28,6 +28,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_millis(700);
 pub enum Kind {
     BackupTarget,
     NotificationTarget,
+    Certificate,
     Client,
     Config,
     Container,
@@ -74,6 +75,11 @@ fn context_names() -> Result<Vec<String>> {
 
 async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
     Ok(match kind {
+        Kind::Certificate => {
+            let request = swarm_api::ListCertificatesRequest::default();
+            let all = call!(client, list_certificates, request)?.certificates;
+            all.iter().flat_map(|s| &s.certificate).map(|c| c.name().to_owned()).collect()
+        }
         Kind::NotificationTarget => {
             let request = swarm_api::ListNotificationTargetsRequest {};
             let targets = call!(client, list_notification_targets, request)?.targets;

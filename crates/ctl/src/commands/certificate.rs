@@ -1,0 +1,45 @@
+//! `swarmctl certificate`: shows and renews the certificates of routes.
+
+mod inspect;
+mod ls;
+mod renew;
+mod summary;
+
+use anyhow::{Context, Result};
+use clap::Subcommand;
+
+use crate::client::Client;
+use crate::commands::cluster::get_cluster;
+use crate::output;
+
+/// Subcommands of `swarmctl certificate`.
+#[derive(Subcommand, Debug)]
+pub enum CertificateCommand {
+    /// Print the certificate of the cluster's CA for routes, for clients to trust
+    Ca,
+    /// Display detailed information on certificates
+    Inspect(inspect::InspectFlags),
+    /// List the certificates of routes
+    #[command(alias = "list")]
+    Ls(ls::LsFlags),
+    /// Renew certificates now, or retry a failed issuance
+    Renew(renew::RenewFlags),
+}
+
+impl CertificateCommand {
+    /// Runs the subcommand.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        match self {
+            Self::Ca => {
+                let pem = get_cluster(client).await?.certificates.map(|settings| settings.ca_pem);
+                let pem = pem.filter(|pem| !pem.is_empty());
+                let pem = pem
+                    .context("the cluster has no CA for routes until all managers are upgraded")?;
+                Ok(output::multiline(&pem)?)
+            }
+            Self::Inspect(flags) => flags.run(client).await,
+            Self::Ls(flags) => flags.run(client).await,
+            Self::Renew(flags) => flags.run(client).await,
+        }
+    }
+}
