@@ -23,6 +23,7 @@ mod certificate;
 mod cluster;
 mod config;
 mod context;
+mod daemon_port;
 pub(crate) mod diagnose;
 mod dns_provider;
 mod dry_run;
@@ -40,7 +41,8 @@ mod operator;
 mod rebalance;
 mod redact;
 mod registry;
-pub(crate) mod route;
+mod route;
+pub(crate) mod route_status;
 mod secret;
 mod secret_config;
 pub(crate) mod service;
@@ -152,7 +154,7 @@ control! {
     test_notification_target(TestNotificationTargetRequest) -> TestNotificationTargetResponse =
         notification::test;
 
-    list_routes(ListRoutesRequest) -> ListRoutesResponse = route::status::list;
+    list_routes(ListRoutesRequest) -> ListRoutesResponse = route_status::list;
     list_certificates(ListCertificatesRequest) -> ListCertificatesResponse = certificate::list;
     renew_route_certificate(RenewRouteCertificateRequest) -> RenewRouteCertificateResponse =
         certificate::renew;

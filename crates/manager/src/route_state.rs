@@ -1,10 +1,73 @@
 //! State that the managers derive from the routes of all services and store in each service.
 
+mod traefik;
+
 use std::collections::BTreeSet;
 
+use prost::Message;
+use swarm_api::grant::route_grant;
 use swarm_api::object::Stored;
-use swarm_api::route::{AuthResolver, effective_routes};
-use swarm_api::{HttpRoute, Service};
+use swarm_api::route::{
+    AuthResolver, MAX_ROUTE_BYTES_PER_SERVICE, effective_routes, unroutable_reason,
+};
+use swarm_api::{HttpRoute, LabelRoutes, Service};
+
+use self::traefik::{Definitions, defines_middleware};
+
+/// The state of a service before and after a change. `None` means that it does not exist.
+pub(crate) type ServiceChange<'a> = (Option<&'a Service>, Option<&'a Service>);
+
+/// Translates the Traefik labels that `changes` can affect, or those of all `services` if it is `None`. Returns copies of the
+/// services whose [`Service::label_routes`] is outdated, with the correct value.
+pub(crate) fn update_label_routes(
+    services: &[&Service],
+    is_enabled: bool,
+    changes: Option<&[ServiceChange<'_>]>,
+) -> Vec<Service> {
+    let affects_others = |&(old, new): &ServiceChange<'_>| {
+        let is_same = old.zip(new).is_some_and(|(old, new)| {
+            old.labels() == new.labels() && old.dns_scope.is_some() == new.dns_scope.is_some()
+        });
+        !is_same && old.into_iter().chain(new).any(defines_middleware)
+    };
+    let outdated: Vec<&Service> = match changes {
+        Some(_) if !is_enabled => return Vec::new(),
+        Some(changes) if !changes.iter().any(affects_others) => {
+            changes.iter().filter_map(|(_, new)| *new).collect()
+        }
+        _ => services.to_vec(),
+    };
+    let definitions = is_enabled.then(|| Definitions::new(services.iter().copied()));
+    let update = |service: &Service| {
+        let label_routes = definitions.as_ref().and_then(|all| traefik::translate(service, all));
+        let label_routes = label_routes.map(|translated| admissible(service, translated));
+        (label_routes != service.label_routes).then(|| Service { label_routes, ..service.clone() })
+    };
+    outdated.into_iter().filter_map(update).collect()
+}
+
+/// Replaces the routes that `service` may not have with warnings. Labels can precede the setting that activates them, so the
+/// managers could not reject them when they were written.
+fn admissible(service: &Service, mut labels: LabelRoutes) -> LabelRoutes {
+    let bytes: usize = labels.routes.iter().map(Message::encoded_len).sum();
+    let too_large = (bytes > MAX_ROUTE_BYTES_PER_SERVICE).then_some("the routes are too large");
+    let reason = service.spec.as_ref().and_then(unroutable_reason).or(too_large);
+    if let Some(reason) = reason.filter(|_| !labels.routes.is_empty()) {
+        labels.routes.clear();
+        labels.warnings.push(format!("the Traefik labels define no routes: {reason}"));
+    }
+    let granted: Vec<_> = effective_routes(service).iter().filter_map(route_grant).collect();
+    let LabelRoutes { routes, warnings } = &mut labels;
+    routes.retain(|route| {
+        let missing = route_grant(route).filter(|grant| !granted.contains(grant));
+        let missing = missing.filter(|_| service.dns_scope.is_some());
+        warnings.extend(missing.iter().map(|grant| {
+            format!("{grant} is ignored in an operator's service: an admin must add it to the spec")
+        }));
+        missing.is_none()
+    });
+    labels
+}
 
 /// Returns copies of the services whose [`Service::auth_target`] is outdated, with the correct value.
 pub(crate) fn update_auth_targets(services: &[&Service]) -> Vec<Service> {

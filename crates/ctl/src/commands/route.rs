@@ -13,20 +13,21 @@ use crate::commands::service::print_warnings;
 
 /// Description of the route syntax, which follows the help of `swarmctl route`.
 pub const SYNTAX: &str = "\
-Routes are set with 'service create --route', 'service update --route-add' or x-http in a Compose file:
+Routes are set with 'service create --route', 'service update --route-add' or x-http:
   [http://]HOST[/PATH][:PORT][,KEY=VALUE...]
 
-HOST is a DNS name, a wildcard such as *.example.com, or * for every host. PORT is the container port (default: 80).
-Without http://, the route is served over HTTPS, and HTTP requests are redirected.
+HOST is a DNS name, a wildcard such as *.example.com, or * for every host. PORT is the container
+port (default: 80). Without http://, the route is served over HTTPS, and HTTP is redirected.
 
 Keys:
   Matching:     host, path, path-match, header, priority, scheme
   Backend:      port, protocol, response-timeout, idle-timeout, sticky-cookie
   Certificate:  certificate, certificate-secret, key-secret
-  Access:       allow, rate-limit, rate-limit-burst, max-body, maintenance, forward-auth, forward-auth-header,
-                basic-auth-secret, basic-auth-user, basic-auth-realm, basic-auth-remove-header, basic-auth-user-header
-  Rewriting:    redirect, redirect-pattern, redirect-permanent, strip-prefix, add-prefix, request-header,
-                response-header, compress";
+  Access:       allow, rate-limit, rate-limit-burst, max-body, maintenance, forward-auth,
+                forward-auth-header, basic-auth-secret, basic-auth-user, basic-auth-realm,
+                basic-auth-remove-header, basic-auth-user-header
+  Rewriting:    redirect, redirect-pattern, redirect-permanent, strip-prefix, add-prefix,
+                request-header, response-header, compress";
 
 /// Subcommands of `swarmctl route`.
 #[derive(Subcommand, Debug)]

@@ -3,8 +3,6 @@
 
 mod ports;
 mod references;
-pub(crate) mod status;
-pub(crate) mod traefik;
 
 use swarm_api::object::Stored;
 use swarm_api::route::{RouteIndex, effective_routes};
@@ -13,7 +11,7 @@ use swarm_raft_store::Transaction;
 
 use super::operator::ownership::stack_name;
 use crate::error::ApiError;
-use crate::route_state;
+use crate::route_state::{self, ServiceChange};
 
 /// Maximum number of conflicts in one error.
 const MAX_REPORTED_CONFLICTS: usize = 10;
@@ -31,7 +29,8 @@ pub fn admit(
     if tx.changes::<Service>().next().is_none() && previous_settings(tx).is_none() {
         return Ok(());
     }
-    derive_state(tx)?;
+    translate_labels(tx)?;
+    attach_services(tx)?;
     let tx = &*tx;
     let changed: Vec<(Option<&Service>, &Service)> = tx
         .changes::<Service>()
@@ -60,11 +59,21 @@ fn has_new_routes(before: Option<&Service>, after: &Service) -> bool {
     !effective_routes(after).is_empty() && !before.is_some_and(is_same)
 }
 
-fn derive_state(tx: &mut Transaction) -> Result<(), ApiError> {
+fn translate_labels(tx: &mut Transaction) -> Result<(), ApiError> {
+    let is_enabled = tx.view().cluster().is_some_and(|c| c.http_settings().traefik_labels);
+    let is_toggled = previous_settings(tx).is_some_and(|old| old.traefik_labels != is_enabled);
+    let services: Vec<&Service> = tx.view().all().collect();
+    let changes: Vec<ServiceChange<'_>> = tx.changes().collect();
+    let changes_only = (!is_toggled).then_some(changes.as_slice());
+    let translated = route_state::update_label_routes(&services, is_enabled, changes_only);
+    Ok(translated.into_iter().try_for_each(|service| tx.update(service))?)
+}
+
+fn attach_services(tx: &mut Transaction) -> Result<(), ApiError> {
     let services: Vec<&Service> = tx.view().all().collect();
     let targets = route_state::update_auth_targets(&services);
     targets.into_iter().try_for_each(|service| tx.update(service))?;
-    let attach = |(before, after): (Option<&Service>, Option<&Service>)| {
+    let attach = |(before, after): ServiceChange<'_>| {
         let mut after = after.filter(|after| after.is_proxied())?.clone();
         route_state::replace_unattached_tasks(before?, &mut after).then_some(after)
     };

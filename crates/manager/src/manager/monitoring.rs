@@ -39,8 +39,8 @@ impl Manager {
             health::findings(&view, now),
             auto_update::findings(&view),
             crate::canary::findings(&view),
-            crate::control::route::status::findings(&view, now),
             crate::certificate::findings(&view, now),
+            crate::control::route_status::findings(&view, now),
             notify::findings(&view),
         ]
         .concat()

@@ -56,8 +56,8 @@ const BOOL_FIELDS: &str = "\
 const LIST_FIELDS: &str = "\
     Addresses Aliases Args CapabilityAdd CapabilityDrop Command Configs Constraints DependsOn \
     Env GenericResources Groups Hosts Links Mounts Nameservers NetworksAttachments OnBuild \
-    Platforms Plugins Ports Preferences RepoDigests RepoTags Routes Runs ScaleEvents Search Secrets \
-    Shell Test Ulimits VirtualIPs";
+    Platforms Plugins Ports Preferences RepoDigests RepoTags Routes Runs ScaleEvents Search \
+    Secrets Shell Test Ulimits VirtualIPs";
 
 /// Returns the field `name` of `object`, which is the field `parent` of another object.
 pub fn lookup(object: &Value, parent: &str, name: &str, kind: DataKind) -> Result<Value, Cause> {

@@ -6,7 +6,7 @@ use swarm_api::{Cluster, HttpSettings, Node, NodeRole, PortConfig, Protocol, Ser
 use swarm_raft_store::{Transaction, View};
 
 use super::Locate;
-use crate::control::service::ports::daemon_port_purpose;
+use crate::control::daemon_port::daemon_port_purpose;
 use crate::error::ApiError;
 use crate::reconcile::meets_constraints;
 

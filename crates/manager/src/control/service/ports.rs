@@ -7,6 +7,7 @@ use swarm_api::object::Stored;
 use swarm_api::{Node, NodeRole, PortConfig, Protocol, Service, port};
 use swarm_raft_store::View;
 
+use crate::control::daemon_port::daemon_port_purpose;
 use crate::error::ApiError;
 
 /// Index of published ports by number and protocol.
@@ -33,16 +34,6 @@ impl<'p> PublishedPorts<'p> {
             .copied()
             .filter(|other| port::conflicts_on_host(other, port))
     }
-}
-
-/// Returns the purpose of `port` if the node reports that its daemon listens on it.
-pub fn daemon_port_purpose(node: &Node, port: &PortConfig) -> Option<&'static str> {
-    let description = node.description.as_ref().filter(|_| port.protocol() == Protocol::Tcp)?;
-    let listen = description.listen_addr.parse::<SocketAddr>();
-    if listen.is_ok_and(|addr| u32::from(addr.port()) == port.published) {
-        return Some("cluster traffic");
-    }
-    description.client_ports.contains(&port.published).then_some("client connections")
 }
 
 /// Rejects the data path ports and ports used by manager daemons. Ports reported by workers only cause a

@@ -21,7 +21,7 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
     if ports.iter().any(|port| port.target == 0) {
         warnings.push("ports without a target port are not published".to_owned());
     }
-    warnings.extend(crate::control::route::status::warnings(view, service));
+    warnings.extend(crate::control::route_status::warnings(view, service));
     warnings.extend(super::ports::daemon_port_warning(view, service));
     warnings.extend((!ports.is_empty()).then(|| blocked_forwarding(view)).flatten());
     warnings

@@ -1,12 +1,16 @@
 //! Checks that the objects referenced by a previous spec still exist before it is restored. The control API validates
 //! incoming specs.
 
-use swarm_api::{Config, Secret, ServiceSpec, name};
+use swarm_api::{Config, HttpRoute, Secret, ServiceSpec, name};
 
 use crate::reconcile::pass::Pass;
 
 /// Returns a message for the first network, secret or config in `spec` that no longer exists.
 pub(crate) fn find_missing(pass: &Pass<'_>, spec: &ServiceSpec) -> Option<String> {
+    let mut names = spec.routes.iter().flat_map(HttpRoute::secret_names);
+    if let Some(name) = names.find(|name| pass.view.by_name::<Secret>(name).is_none()) {
+        return Some(format!("secret {name} no longer exists"));
+    }
     let task = spec.task.as_ref()?;
     let networks = task.networks.iter().map(|n| n.target.as_str());
     let mut networks = networks.filter(|id| !name::is_predefined_network(id));

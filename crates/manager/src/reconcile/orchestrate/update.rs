@@ -5,6 +5,7 @@
 
 pub(super) mod canary;
 mod outcome;
+mod routes;
 mod slot;
 mod status;
 

@@ -101,7 +101,12 @@ pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
         let message = format!("update paused {reason}; cannot roll back: {missing}");
         return set_status(pass, service, UpdateState::UpdatePaused, &message);
     }
+    let failed = service.clone();
     revision::roll_back_spec(&mut service, previous, from_nanos(pass.now));
+    if let Err(conflict) = super::routes::restore(pass, &failed, &mut service) {
+        let message = format!("update paused {reason}; cannot roll back: {conflict}");
+        return set_status(pass, failed, UpdateState::UpdatePaused, &message);
+    }
     // Do not keep the failed spec as a rollback target.
     service.previous_spec = None;
     service.canary = None;
