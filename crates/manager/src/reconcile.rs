@@ -43,7 +43,6 @@ pub(crate) use rebalance::{Relocation, plan_relocations, relocate};
 pub use runner::{ReconcileError, run, run_with_clock};
 pub(crate) use simulate::simulate;
 pub(crate) use slot::up_to_date::meets_constraints;
-pub(crate) use slot::up_to_date::meets_constraints;
 
 use orchestrate::depends_on;
 use orchestrate::settled::is_settled;

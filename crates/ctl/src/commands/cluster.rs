@@ -45,7 +45,7 @@ pub enum ClusterCommand {
     /// Leave the cluster
     Leave(leave::LeaveFlags),
     /// Update the cluster configuration
-    Update(update::UpdateFlags),
+    Update(Box<update::UpdateFlags>),
     /// Display or rotate the root CA
     Ca(ca::CaFlags),
     /// Run network diagnostics on all nodes and report problems
