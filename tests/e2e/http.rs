@@ -1,3 +1,4 @@
 //! The HTTP ingress.
 
 mod availability;
+mod certificates;

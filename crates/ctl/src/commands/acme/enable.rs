@@ -64,6 +64,8 @@ impl EnableFlags {
             eab_id: self.eab_id.unwrap_or_default(),
             eab_key: read_secret(self.eab_key_file.as_deref()).await?,
         };
+        // The leader waits for the ACME server, which can exceed the timeout of other requests.
+        let client = client.with_repository_timeout();
         let account = call!(client, enable_acme, request)?.account.unwrap_or_default();
         output::line(format!("ACME is enabled with the account {}", account.url))?;
         if !account.terms_url.is_empty() {

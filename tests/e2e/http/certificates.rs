@@ -1,0 +1,222 @@
+//! Certificates of routes from the cluster's CA, from secrets, and from an ACME server with each challenge type.
+
+mod servers;
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use servers::{ADDRESS, SECRET, Servers};
+use support::{Cluster, Outcome, cases, eventually, isolate_network};
+
+const NODES: [&str; 3] = ["m1", "m2", "m3"];
+const HOOK_PORT: u16 = 8080;
+
+struct Fixture {
+    servers: Servers,
+    cluster: Cluster,
+}
+
+impl Fixture {
+    fn start() -> Self {
+        isolate_network();
+        let cluster = Cluster::with_busybox(3, 0);
+        cluster.load_busybox("m2");
+        let servers = Servers::start(&cluster, &cluster.address("m3"));
+        std::fs::write(servers.path("secret"), SECRET).unwrap();
+        cluster.create_web("web", "--constraint node.hostname==m2 --route web.example.com");
+        Self { servers, cluster }
+    }
+
+    /// Runs `swarmctl ARGS` in the directory of the servers.
+    fn ctl(&self, args: &str) -> Outcome {
+        self.cluster.shell("m2", &format!("cd {} && swarmctl {args}", self.servers.path("")))
+    }
+
+    fn add_route(&self, route: &str) -> Outcome {
+        self.ctl(&format!("service update -d --route-add '{route}' web"))
+    }
+
+    fn enable(&self, flags: &str) -> Outcome {
+        let server = format!("--directory https://{ADDRESS}:14000/dir --ca-file pebble.pem");
+        self.ctl(&format!("acme enable --accept-terms --email a@example.com {server} {flags}"))
+    }
+
+    fn field(&self, host: &str, template: &str) -> String {
+        self.ctl(&format!("certificate inspect -f '{template}' '{host}'")).stdout.trim().to_owned()
+    }
+
+    fn wait_state(&self, host: &str, expected: &str) {
+        eventually(&format!("the certificate of {host} is {expected}"), || {
+            match self.field(host, "{{.State}} {{.Issuer}}") == expected {
+                true => Ok(()),
+                false => Err(self.ctl("certificate ls").stdout),
+            }
+        });
+    }
+
+    /// Requests `https://HOST/` from a node, and trusts only the CA in the file `ca`.
+    fn get(&self, node: &str, host: &str, ca: &str) -> Result<(), String> {
+        let mut curl = Command::new("curl");
+        curl.args(["-sSf", "-m", "10", "--noproxy", "*", "--cacert", &self.servers.path(ca)]);
+        curl.args(["--resolve", &format!("{host}:443:{}", self.cluster.address(node))]);
+        let outcome = Outcome::run(curl.arg(format!("https://{host}/")));
+        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+    }
+
+    fn wait_served(&self, host: &str, ca: &str) {
+        for node in NODES {
+            eventually(&format!("{node} serves {host} with {ca}"), || self.get(node, host, ca));
+        }
+    }
+}
+
+#[test]
+fn certificates_are_issued_and_renewed() {
+    cases!(
+        Fixture::start(),
+        [
+            cluster_ca_is_the_default,
+            secret_is_validated_and_followed,
+            http_challenge,
+            renewal_loses_no_request,
+            tls_alpn_challenge,
+            doctor_explains_failure,
+            wildcard_with_dynamic_update,
+            new_leader_resumes_order_with_hook,
+        ]
+    );
+}
+
+fn cluster_ca_is_the_default(f: &Fixture) {
+    f.ctl("certificate ca > cluster.pem").ok();
+    f.wait_served("web.example.com", "cluster.pem");
+    let error = f.add_route("early.example.com,certificate=acme").failure();
+    assert!(error.contains("ACME is not enabled"), "{error}");
+}
+
+fn secret_is_validated_and_followed(f: &Fixture) {
+    for (file, host) in [("a.pem", "own.test"), ("b.pem", "own.test"), ("c.pem", "other.test")] {
+        let own = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
+        let pem = own.cert.pem() + &own.signing_key.serialize_pem();
+        std::fs::write(f.servers.path(file), pem).unwrap();
+    }
+    f.ctl("secret create own a.pem").ok();
+    let error = f.add_route("wrong.test,certificate-secret=own").failure();
+    assert!(error.contains("is valid for own.test, but not for wrong.test"), "{error}");
+    f.add_route("own.test,certificate-secret=own").ok();
+    f.wait_served("own.test", "a.pem");
+    assert!(f.ctl("secret update own c.pem").failure().contains("but not for own.test"));
+    f.ctl("secret update own b.pem").ok();
+    f.wait_served("own.test", "b.pem");
+    assert!(!f.ctl("certificate inspect own.test").ok().contains("PRIVATE KEY"));
+}
+
+fn http_challenge(f: &Fixture) {
+    assert!(f.enable("").failure().contains("externalAccountRequired"));
+    f.enable("--eab-id customer --eab-key-file secret").ok();
+    f.wait_state("web.example.com", "valid acme");
+    f.wait_served("web.example.com", "root.pem");
+    assert_eq!(f.servers.order_count(), 1);
+}
+
+fn renewal_loses_no_request(f: &Fixture) {
+    let (serial, is_done) = (f.field("web.example.com", "{{.Serial}}"), AtomicBool::new(false));
+    let load = || {
+        let nodes = NODES.iter().cycle().take_while(|_| !is_done.load(Ordering::Relaxed));
+        nodes.map(|node| f.get(node, "web.example.com", "root.pem")).collect::<Vec<_>>()
+    };
+    let (renewal, results) = std::thread::scope(|scope| {
+        let clients = [scope.spawn(load), scope.spawn(load)];
+        let renewal = f.ctl("certificate renew web.example.com");
+        is_done.store(true, Ordering::Relaxed);
+        (renewal, clients.map(|client| client.join().unwrap()).concat())
+    });
+    renewal.ok();
+    assert!(!results.is_empty() && results.iter().all(Result::is_ok), "{results:?}");
+    assert_ne!(f.field("web.example.com", "{{.Serial}}"), serial);
+}
+
+fn tls_alpn_challenge(f: &Fixture) {
+    let account = f.ctl("acme inspect -f '{{.Account}}'").ok();
+    assert!(f.enable("--challenge tls-alpn-01").ok().contains(account.trim()));
+    f.add_route("alpn.example.com").ok();
+    f.wait_state("alpn.example.com", "valid acme");
+    f.wait_served("alpn.example.com", "root.pem");
+}
+
+fn doctor_explains_failure(f: &Fixture) {
+    f.add_route("down.example.com").ok();
+    f.wait_state("down.example.com", "failed cluster");
+    f.wait_served("down.example.com", "cluster.pem");
+    let report = f.ctl("doctor");
+    let report = report.stdout + &report.stderr;
+    for part in ["certificate down.example.com", "(connection)", "port 443", "next attempt"] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
+    f.ctl("service update -d --route-rm down.example.com web").ok();
+    f.wait_state("down.example.com", "unused cluster");
+}
+
+fn wildcard_with_dynamic_update(f: &Fixture) {
+    let set = |key: &str| {
+        let flags = format!("--rfc2136 {ADDRESS} --tsig-name {key} --secret-file secret");
+        f.ctl(&format!("acme dns set {flags} apps.example.com")).ok()
+    };
+    let orders = f.servers.order_count();
+    set("unknown");
+    f.add_route("*.apps.example.com").ok();
+    f.wait_state("*.apps.example.com", "failed cluster");
+    assert!(f.field("*.apps.example.com", "{{.Failure.Message}}").contains("TSIG key name"));
+    set("acme");
+    f.wait_state("*.apps.example.com", "valid acme");
+    f.wait_served("any.apps.example.com", "root.pem");
+    f.servers.wait_records_deleted();
+    assert_eq!(f.servers.order_count(), orders + 1, "the retry should resume the order");
+}
+
+fn new_leader_resumes_order_with_hook(f: &Fixture) {
+    let listener = TcpListener::bind((ADDRESS, HOOK_PORT)).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let url = format!("http://{ADDRESS}:{HOOK_PORT}/$ACME_ACTION/$ACME_RECORD/$ACME_VALUE");
+    let flags = "-d --name hook --replicas 0 --stop-signal KILL --constraint node.hostname==m2";
+    f.ctl(&format!("service create {flags} busybox sh -c 'wget -O - {url}'")).ok();
+    f.ctl("acme dns set --hook hook hook.example.com").ok();
+    let orders = f.servers.order_count();
+    f.add_route("hook.example.com").ok();
+    // The order cannot proceed while the hook waits for its response.
+    let (_interrupted, first) = accept_hook(&listener);
+    assert!(first.starts_with("present/_acme-challenge.hook.example.com/"), "{first}");
+    let leader = eventually("there is a leader", || f.cluster.leader("m2"));
+    f.cluster.lab().kill(&leader).unwrap();
+    let survivor = if leader == "m3" { "m1" } else { "m3" };
+    eventually("another manager leads", || match f.cluster.leader(survivor)? {
+        current if current == leader => Err(current),
+        current => Ok(current),
+    });
+    f.cluster.lab().start(&leader).unwrap();
+    let (name, value) = first.trim_start_matches("present/").split_once('/').unwrap();
+    for (action, command) in [("present", "zone-set"), ("cleanup", "zone-unset")] {
+        let (mut stream, call) = accept_hook(&listener);
+        assert_eq!(call, format!("{action}/{name}/{value}"));
+        f.servers.change_record(command, name, value);
+        stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n").unwrap();
+    }
+    f.wait_state("hook.example.com", "valid acme");
+    f.wait_served("hook.example.com", "root.pem");
+    assert_eq!(f.servers.order_count(), orders + 1);
+    eventually("the job is removed", || match f.ctl("service ls").ok() {
+        services if services.contains("acme-dns") => Err(services),
+        _ => Ok(()),
+    });
+}
+
+/// Waits for a request of the hook, and returns its connection and its path without the leading slash.
+fn accept_hook(listener: &TcpListener) -> (TcpStream, String) {
+    let (stream, _) = eventually("the hook runs", || listener.accept().map_err(|e| e.to_string()));
+    let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    let path = head[0].split(' ').nth(1).unwrap()[1..].to_owned();
+    (stream, path)
+}
