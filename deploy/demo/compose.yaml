@@ -1,7 +1,9 @@
-# Demo stack: nginx proxies to three replicas of a small web application that counts visits in
-# Redis. images.sh builds the images locally, so no registry is required.
+# Demo stack: three replicas of a small web application that counts visits in Redis. Every node
+# serves it as demo.test through a route, and on port 8080 through nginx. images.sh builds the
+# images locally, so no registry is required.
 #
 #   swarmctl stack deploy -c deploy/demo/compose.yaml demo
+#   curl -k --resolve demo.test:443:NODE-ADDRESS https://demo.test/
 #   curl http://ANY-NODE:8080/
 
 services:
@@ -33,6 +35,7 @@ services:
 
   web:
     image: demo/web:1
+    x-http: demo.test:8000,scheme=both
     environment:
       TASK_NAME: "{{.Task.Name}}"
       NODE_NAME: "{{.Node.Hostname}}"

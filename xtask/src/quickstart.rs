@@ -15,8 +15,8 @@ use crate::{setup, workspace};
 const MANAGER_COUNT: &str = "3";
 const STACK: &str = "demo";
 const COMPOSE_FILE: &str = "deploy/demo/compose.yaml";
-/// Name and published port of the frontend service.
-const FRONTEND: (&str, u16) = ("demo_nginx", 8080);
+/// Host of the demo's route.
+const ROUTE_HOST: &str = "demo.test";
 const IMAGES: [&str; 3] = ["nginx", "redis", "web"];
 /// Default lab name of `swarmctl`.
 const DEFAULT_LAB: &str = "lab";
@@ -34,16 +34,18 @@ pub fn run() -> Result<()> {
     process::run(&mut lab.command(&["up", "--managers", MANAGER_COUNT]))?;
     load_images(&lab, &target.join("demo"), &bin_dir)?;
     process::run(&mut lab.node_command("m1", &["stack", "deploy", "-c", COMPOSE_FILE, STACK])?)?;
-    let (host, url, page) = fetch_demo_page(&lab)?;
+    let (host, page) = fetch_demo_page(&lab)?;
     println!();
     process::run(
         &mut lab.node_command("m1", &["stack", "ps", "--filter", RUNNING_FILTER, STACK])?,
     )?;
-    println!("\nResponse from {url} on {}, which runs no task of {}:\n", host.name, FRONTEND.0);
+    println!();
+    process::run(&mut lab.node_command("m1", &["route", "ls"])?)?;
+    println!("\nResponse from {ROUTE_HOST} on {}:\n", host.name);
     for line in page.lines() {
         println!("    {line}");
     }
-    print_next_steps(&bin_dir, &name, &url);
+    print_next_steps(&bin_dir, &name, &host.address);
     Ok(())
 }
 
@@ -62,22 +64,15 @@ fn load_images(lab: &Lab, dir: &Path, bin_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Fetches the demo page through a node that runs no frontend task.
-fn fetch_demo_page(lab: &Lab) -> Result<(Host, String, String)> {
-    let (service, port) = FRONTEND;
-    let args = ["service", "ps", "--filter", RUNNING_FILTER, "--format", "{{.Node}}", service];
-    let text = process::capture(&mut lab.node_command("m1", &args)?)?;
-    let task_nodes: Vec<&str> = text.lines().map(str::trim).collect();
-    let mut hosts = lab.hosts()?.into_iter();
-    let host = hosts.find(|host| !task_nodes.contains(&host.name.as_str()));
-    let host = host.with_context(|| format!("every node runs a task of {service}"))?;
-    let url = format!("http://{}:{port}/", host.address);
-    let page =
-        http::fetch(&host.address, port).with_context(|| format!("failed to fetch {url}"))?;
-    Ok((host, url, page))
+/// Fetches the demo page through the route on one of the nodes.
+fn fetch_demo_page(lab: &Lab) -> Result<(Host, String)> {
+    let host = lab.hosts()?.into_iter().next().context("the lab has no nodes")?;
+    let page = http::fetch(&host.address, ROUTE_HOST)
+        .with_context(|| format!("failed to fetch {ROUTE_HOST} from {}", host.address))?;
+    Ok((host, page))
 }
 
-fn print_next_steps(bin_dir: &Path, lab: &str, url: &str) {
+fn print_next_steps(bin_dir: &Path, lab: &str, address: &str) {
     let export =
         if lab == DEFAULT_LAB { String::new() } else { format!("\n  export SWARM_LAB={lab}") };
     println!(
@@ -85,7 +80,8 @@ fn print_next_steps(bin_dir: &Path, lab: &str, url: &str) {
 Next steps:
   export PATH=\"{}:$PATH\"{export}
   eval \"$(swarmctl lab env m1)\"         # connect swarmctl and docker to m1
-  curl {url}       # repeat to reach another task
+  curl -k --resolve {ROUTE_HOST}:443:{address} https://{ROUTE_HOST}/
+  curl http://{address}:8080/       # the same page through nginx and a published port
   swarmctl service scale demo_web=5
   swarmctl service logs demo_web
   swarmctl lab kill m3                  # containers keep running; restart: lab start m3

@@ -9,6 +9,7 @@ mod loading;
 mod merging;
 mod properties;
 mod rendering;
+mod routes;
 mod single_host;
 mod volume_policy;
 

@@ -13,12 +13,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum response size in bytes. All demo pages are smaller.
 const MAX_RESPONSE_SIZE: u64 = 1 << 20;
 
-/// Returns the body of `GET /`, retrying until the timeout expires.
-pub fn fetch(address: &str, port: u16) -> Result<String> {
-    let peer: SocketAddr = format!("{address}:{port}").parse().context("invalid address")?;
+/// Returns the body of `GET /` for `host` on port 80 of `address`, retrying until the timeout expires.
+pub fn fetch(address: &str, host: &str) -> Result<String> {
+    let peer: SocketAddr = format!("{address}:80").parse().context("invalid address")?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        match attempt(peer) {
+        match attempt(peer, host) {
             Ok(body) => return Ok(body),
             Err(error) if Instant::now() > deadline => return Err(error),
             Err(_) => std::thread::sleep(RETRY_DELAY),
@@ -26,10 +26,10 @@ pub fn fetch(address: &str, port: u16) -> Result<String> {
     }
 }
 
-fn attempt(peer: SocketAddr) -> Result<String> {
+fn attempt(peer: SocketAddr, host: &str) -> Result<String> {
     let mut stream = TcpStream::connect_timeout(&peer, ATTEMPT_TIMEOUT)?;
     stream.set_read_timeout(Some(ATTEMPT_TIMEOUT))?;
-    stream.write_all(format!("GET / HTTP/1.0\r\nHost: {peer}\r\n\r\n").as_bytes())?;
+    stream.write_all(format!("GET / HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes())?;
     let mut response = Vec::new();
     match stream.take(MAX_RESPONSE_SIZE).read_to_end(&mut response) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => {

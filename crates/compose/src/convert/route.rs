@@ -148,6 +148,12 @@ fn parse_certificate(view: &View<'_>) -> Parsed<RouteCertificate> {
 }
 
 fn parse_middleware(view: &View<'_>) -> Parsed<HttpMiddleware> {
+    // An incomplete key must not remove a restriction.
+    for (entry, value) in view.entries()? {
+        if entry.node.is_null() && ["allow", "basic_auth", "forward_auth"].contains(&&*entry.key) {
+            return Err(value.error("must not be empty: remove the key to allow all clients"));
+        }
+    }
     let redirects = |list: &View<'_>| -> Parsed<Vec<HttpRedirect>> {
         one_or_more(list)?.iter().map(parse_redirect).collect()
     };

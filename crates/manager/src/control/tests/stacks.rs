@@ -6,6 +6,7 @@ mod data_updates;
 mod edits;
 mod follow;
 mod revisions;
+mod routes;
 mod sops_files;
 mod uploads;
 

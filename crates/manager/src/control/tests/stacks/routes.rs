@@ -1,0 +1,207 @@
+//! Admission of HTTP routes.
+
+use swarm_api::route::{effective_routes, parse};
+
+use super::super::operators::root_and_operator;
+use super::*;
+
+const HASH: &str = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=";
+
+/// Returns a service whose stack is the part of `name` before the underscore.
+fn routed(name: &str, routes: &[&str]) -> ServiceSpec {
+    let stack = name.split_once('_').map(|(stack, _)| stack);
+    ServiceSpec {
+        annotations: stack.map_or_else(|| annotations(name), |stack| labeled(name, stack)),
+        routes: routes.iter().map(|text| parse(text).unwrap()).collect(),
+        ..spec(name)
+    }
+}
+
+fn with_labels(name: &str, labels: &[(&str, &str)]) -> ServiceSpec {
+    let mut spec = routed(name, &[]);
+    let all = labels.iter().chain(&[("enable", "true")]);
+    let all = all.map(|(key, value)| (format!("traefik.{key}"), (*value).to_owned()));
+    spec.annotations.as_mut().unwrap().labels.extend(all);
+    spec
+}
+
+fn with_router(name: &str, rule: &str, middlewares: &str) -> ServiceSpec {
+    let labels = [
+        ("http.routers.r.rule", rule),
+        ("http.services.s.loadbalancer.server.port", "80"),
+        ("http.routers.r.middlewares", middlewares),
+    ];
+    with_labels(name, &labels[..if middlewares.is_empty() { 2 } else { 3 }])
+}
+
+/// Returns the error message, which is empty on success.
+async fn create(context: &ControlContext, spec: ServiceSpec) -> String {
+    create_service(context, spec).await.err().map(|error| error.to_string()).unwrap_or_default()
+}
+
+async fn set_http(context: &ControlContext, http: HttpSettings) -> Result<(), String> {
+    let spec = context.store.view().cluster().unwrap().spec.clone().unwrap();
+    let spec = Some(ClusterSpec { http: Some(http), ..spec });
+    let request = UpdateClusterRequest { spec, ..Default::default() };
+    cluster::update(context, request).await.map(drop).map_err(|error| error.to_string())
+}
+
+fn traefik(traefik_labels: bool) -> HttpSettings {
+    HttpSettings { traefik_labels, ..HttpSettings::default() }
+}
+
+fn routes_of(context: &ControlContext, name: &str) -> Vec<HttpRoute> {
+    effective_routes(&stored::<Service>(context, name)).to_vec()
+}
+
+#[track_caller]
+fn assert_contains(text: &str, expected: &str) {
+    assert!(text.contains(expected), "expected {expected:?} in {text:?}");
+}
+
+#[tokio::test]
+async fn deployment_moves_route_and_conflict_names_both_services() {
+    let context = test_context().await;
+    let stack = |web: &[&str], api: &[&str]| {
+        let services = vec![declare(routed("shop_web", web)), declare(routed("shop_api", api))];
+        shop_with(|stack| stack.services = services)
+    };
+    deploy(&context, stack(&[], &["a.test"])).await.unwrap();
+    deploy(&context, stack(&["a.test"], &[])).await.unwrap();
+    let error = deploy(&context, stack(&["a.test"], &["a.test:81"])).await.unwrap_err();
+    assert_eq!(
+        error,
+        "services.shop_api: route a.test of service shop_api conflicts with route a.test of \
+         service shop_web: both match the same requests"
+    );
+    assert_contains(&create(&context, routed("blog_web", &["a.test/b"])).await, "stack shop");
+    deploy(&context, stack(&["b.test"], &[])).await.unwrap();
+    assert_eq!(create(&context, routed("blog_web", &["a.test/b"])).await, "");
+    assert_contains(&roll_back(&context, 0).await.unwrap_err(), "belongs to stack blog");
+}
+
+#[tokio::test]
+async fn only_the_first_route_replaces_tasks() {
+    let context = test_context().await;
+    deploy(&context, shop("secret", "config")).await.unwrap();
+    let mut versions = vec![stored::<Service>(&context, "shop_web").spec_version];
+    for routes in [&["a.test"][..], &["b.test:81"][..], &[][..]] {
+        edit_web(&context, |spec| spec.routes = routed("web", routes).routes).await;
+        versions.push(stored::<Service>(&context, "shop_web").spec_version);
+    }
+    assert!(versions[0] < versions[1] && versions[1] == versions[3], "{versions:?}");
+}
+
+#[tokio::test]
+async fn proxy_ports_and_published_ports_exclude_each_other() {
+    let context = test_context().await;
+    assert_eq!(create(&context, spec_with_port("old", 443, PublishMode::Host)).await, "");
+    assert_contains(&create(&context, routed("web", &["a.test"])).await, "port 443 of service old");
+    set_http(&context, HttpSettings { https_port: 8443, ..Default::default() }).await.unwrap();
+    assert_eq!(create(&context, routed("web", &["a.test"])).await, "");
+    let error = create(&context, spec_with_port("new", 80, PublishMode::Ingress)).await;
+    assert_contains(&error, "routes of service web");
+    assert_contains(&set_http(&context, HttpSettings::default()).await.unwrap_err(), "service old");
+}
+
+#[tokio::test]
+async fn routes_require_the_ingress_network() {
+    let context = test_context().await;
+    let remove = || network::remove(&context, RemoveNetworkRequest { network: "ingress".into() });
+    let mut job = routed("job", &["a.test"]);
+    job.mode = Some(service_spec::Mode::GlobalJob(GlobalJobMode {}));
+    assert_contains(&create(&context, job).await, "cannot have routes");
+    assert_eq!(create(&context, routed("web", &["a.test"])).await, "");
+    assert_contains(&remove().await.unwrap_err().to_string(), "service web depends on it");
+    service::remove(&context, RemoveServiceRequest { service: "web".into() }).await.unwrap();
+    remove().await.unwrap();
+    assert_contains(&create(&context, routed("web", &["a.test"])).await, "no ingress network");
+}
+
+#[tokio::test]
+async fn route_follows_the_versions_of_its_secret() {
+    let context = test_context().await;
+    let stack = |user: &str| {
+        let mut stack = shop(&format!("{user}:{HASH}"), "config");
+        *web(&mut stack) = routed("shop_web", &["a.test,basic-auth-secret=shop_key"]);
+        stack
+    };
+    let secret_name = || {
+        let routes = routes_of(&context, "shop_web");
+        routes[0].secret_names().collect::<String>()
+    };
+    let user = || stored::<Secret>(&context, &secret_name()).spec.unwrap().data[0];
+    let update = |data: String| {
+        let (secret, data) = ("shop_key".to_owned(), data.into_bytes());
+        secret::update_data(&context, UpdateSecretDataRequest { secret, data, sops: None })
+    };
+    assert_contains(&deploy(&context, stack("")).await.unwrap_err(), "htpasswd format");
+    deploy(&context, stack("a")).await.unwrap();
+    deploy(&context, stack("b")).await.unwrap();
+    assert_eq!(user(), b'b');
+    for name in ["c", "d"] {
+        assert_contains(&update("x".into()).await.unwrap_err().to_string(), "htpasswd format");
+        update(format!("{name}:{HASH}")).await.unwrap();
+    }
+    assert_eq!(user(), b'd');
+    roll_back(&context, 0).await.unwrap();
+    assert_eq!(user(), b'c');
+    let removed = secret::remove(&context, RemoveSecretRequest { secret: secret_name() }).await;
+    assert_contains(&removed.unwrap_err().to_string(), "shop_web");
+}
+
+#[tokio::test]
+async fn operator_routes_stay_within_the_stack() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    create_secret(&root, "foreign").await;
+    assert_eq!(create(&root, routed("db_main", &[])).await, "");
+    assert_eq!(create(&operator, routed("shop_auth", &[])).await, "");
+    for (route, expected) in [
+        ("*", "requires an admin"),
+        ("192.0.2.1", "requires an admin"),
+        ("*.com", "requires an admin"),
+        ("a.test,certificate-secret=foreign", "belongs to no stack"),
+        ("a.test,basic-auth-secret=foreign", "belongs to no stack"),
+        ("a.test,forward-auth=http://db_main:5432", "belongs to another stack"),
+        ("a.test,forward-auth=http://missing", "neither the name of a service"),
+    ] {
+        assert_contains(&create(&operator, routed("shop_web", &[route])).await, expected);
+    }
+    let allowed = routed("shop_web", &["a.test,forward-auth=http://auth:81"]);
+    assert_eq!(create(&operator, allowed).await, "");
+    assert!(stored::<Service>(&root, "shop_auth").needs_ingress_network());
+    for (name, expected) in [("shop_a", ""), ("shop_b", "201 routes")] {
+        let texts: Vec<String> = (0..100).map(|index| format!("a.test/{name}/{index}")).collect();
+        let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
+        assert_contains(&create(&operator, routed(name, &texts)).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn labels_are_translated_atomically_and_follow_shared_middleware() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    assert_eq!(create(&root, with_router("blog_web", "Host(`a.test`)", "auth")).await, "");
+    assert_eq!(create(&root, with_router("wiki_web", "Host(`a.test`)", "")).await, "");
+    assert_eq!(create(&operator, with_router("shop_web", "PathPrefix(`/`)", "")).await, "");
+    assert_contains(&set_http(&root, traefik(true)).await.unwrap_err(), "wiki_web");
+    assert!(routes_of(&root, "blog_web").is_empty());
+    service::remove(&root, RemoveServiceRequest { service: "wiki_web".into() }).await.unwrap();
+    set_http(&root, traefik(true)).await.unwrap();
+    assert!(routes_of(&root, "shop_web").is_empty(), "an operator cannot match every host");
+    let is_disabled = || routes_of(&root, "blog_web")[0].disabled_reason().is_some();
+    assert!(is_disabled());
+    assert_contains(&route_status::findings(&root.store.view(), 0)[0].problem, "disabled");
+
+    let users = format!("ann:{HASH}");
+    let definition = [("http.middlewares.auth.basicauth.users", users.as_str())];
+    assert_eq!(create(&operator, with_labels("shop_auth", &definition)).await, "");
+    assert!(is_disabled(), "an operator's middleware applies only to its stack");
+    assert_eq!(create(&root, with_labels("auth", &definition)).await, "");
+    assert!(!is_disabled());
+    let mut listed = service::list(&operator, ListServicesRequest::default()).await.unwrap();
+    redact::response(&mut listed, operator.client.as_ref());
+    let encoded = prost::Message::encode_to_vec(&listed);
+    assert!(!String::from_utf8_lossy(&encoded).contains(HASH));
+    set_http(&root, traefik(false)).await.unwrap();
+    assert!(routes_of(&root, "blog_web").is_empty());
+}
