@@ -4,6 +4,7 @@
 //! - [`system`]: the system under test, either this project or Docker, in a lab.
 //! - [`measure`]: measurements common to both systems.
 //! - [`containers`]: standalone containers, through the Docker CLI.
+//! - [`http_proxy`]: `bench http-proxy`: the HTTP ingress, compared with other proxies.
 //! - [`images`]: `bench images`: image builds, pushes and pulls.
 //! - [`memory`]: proportional memory usage of processes.
 //! - [`report`]: output formatting.
@@ -23,6 +24,7 @@ mod containers;
 mod example;
 mod fleet;
 mod flood;
+mod http_proxy;
 mod images;
 mod measure;
 mod memory;
@@ -50,6 +52,7 @@ const USAGE: &str =
     "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [NAME…] |
        net [NAME…] | dns | logs | api | web-ui | volumes | gitops |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
+       http-proxy [SECONDS] [CASE…] [PEER…] |
        rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling";
 
 /// Builds the release binaries and returns this project as a system under test.
@@ -65,6 +68,7 @@ pub fn run(args: &[String]) -> Result<()> {
         [] => None,
         [command, names @ ..] if command == "store" => return store::run(names),
         [command, names @ ..] if command == "net" => return net::run(names),
+        [command, names @ ..] if command == "http-proxy" => return http_proxy::run(names),
         [command, size @ ..] if command == "transfer" => return transfer::run(size),
         [command, tasks @ ..] if command == "scheduler" && tasks.len() < 2 => {
             return scheduler::run(tasks);

@@ -60,6 +60,8 @@ usage: cargo xtask COMMAND
   bench api          Measure Docker API memory and list latency
   bench flood [SECONDS]
                      Measure a manager's memory, sessions and latency under a flood
+  bench http-proxy [SECONDS] [CASE…] [PEER…]
+                     Compare the HTTP ingress with Traefik, HAProxy and nginx
   bench node-add     Measure the installation of five hosts over SSH
   bench rolling [UPDATES]
                      Measure the client impact of updates, drains and failures (slow)

@@ -1,6 +1,7 @@
 //! Builds and runs benchmarks that are Cargo examples, and collects the metrics they print.
 
 use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
@@ -20,6 +21,18 @@ pub fn run_lab_example(example: &str, mut report: Report) -> Result<()> {
     })?;
     println!("\n{}", report.table());
     Ok(())
+}
+
+/// Builds the release binaries and the demo images. Returns the directory of the binaries and the nginx image archive.
+pub fn prepare_with_nginx_image() -> Result<(PathBuf, PathBuf)> {
+    setup::run(setup::Purpose::Bench)?;
+    workspace::build_release()?;
+    let target = workspace::metadata()?.target_dir;
+    let (bin_dir, images) = (target.join("release"), target.join("demo"));
+    let mut script = Command::new("deploy/demo/images.sh");
+    script.current_dir(workspace::root()).arg(&images).arg(bin_dir.join("demo-web"));
+    process::run(&mut script)?;
+    Ok((bin_dir, images.join("nginx.tar")))
 }
 
 /// Builds a package's example in release mode and runs it after `prepare` has configured the command. Output lines that

@@ -130,10 +130,36 @@ const CLIENTS: &[(&str, Source)] = &[
     ("weed", Source::Conda("seaweedfs=4.18")),
 ];
 
+/// The proxies and load generators of `bench http-proxy`, with the libraries that a minimal system lacks.
+const PROXY_PEER_PACKAGES: Packages = &[
+    "haproxy",
+    "libopentracing1",
+    "libopentracing-c-wrapper0",
+    "liblua5.3-0",
+    "nginx",
+    "nghttp2-client",
+    "libev4",
+    "libjemalloc2",
+    "libnghttp2-14",
+    "wrk",
+    "libluajit-5.1-2",
+];
+
 /// Fetches missing clients. Fails if a download fails.
 pub fn fetch() -> Result<()> {
+    fetch_missing(CLIENTS.iter().copied())
+}
+
+/// Fetches the programs of `bench http-proxy`. The tests do not need them, except for Traefik.
+pub fn fetch_proxy_peers() -> Result<()> {
+    let traefik = CLIENTS.iter().copied().filter(|(client, _)| *client == "traefik");
+    let tree = Source::Tree { current: PROXY_PEER_PACKAGES, other: None };
+    fetch_missing(traefik.chain([("proxy-peers/usr/bin/wrk", tree)]))
+}
+
+fn fetch_missing(clients: impl Iterator<Item = (&'static str, Source)>) -> Result<()> {
     let dir = workspace::root().join("target/clients");
-    for &(client, source) in CLIENTS {
+    for (client, source) in clients {
         // The distribution's version of such a program may be too old.
         let is_pinned_program = matches!(source, Source::Conda(_));
         if dir.join(client).exists() || (!is_pinned_program && process::is_installed(client)) {

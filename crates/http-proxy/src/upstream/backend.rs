@@ -49,17 +49,6 @@ impl Backend {
         self.pools.iter().filter_map(OnceLock::get).all(|pool| pool.active() == 0)
     }
 
-    /// Waits until the closed backend has no active request.
-    pub async fn drained(&self) {
-        loop {
-            let released = self.endpoint.drained.notified();
-            if self.is_idle() {
-                return;
-            }
-            released.await;
-        }
-    }
-
     /// Adds the active requests and the counts since the previous call to `report`.
     pub fn report(&self, report: &mut HttpTraffic) {
         self.pools.iter().filter_map(OnceLock::get).for_each(|pool| pool.report(report));

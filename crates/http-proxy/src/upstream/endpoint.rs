@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use swarm_api::HttpBackend;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::health::Health;
@@ -23,8 +22,6 @@ pub struct Endpoint {
     pub token: Token,
     /// Recent failures.
     pub health: Health,
-    /// Notified when a worker has ended its last request to the removed task.
-    pub drained: Notify,
     added: Instant,
     startup_period: Duration,
     has_accepted: AtomicBool,
@@ -40,7 +37,6 @@ impl Endpoint {
             version: task.spec_version,
             token: Token::of_task(&task.task_id),
             health: Health::default(),
-            drained: Notify::new(),
             added: Instant::now(),
             startup_period,
             has_accepted: AtomicBool::new(false),

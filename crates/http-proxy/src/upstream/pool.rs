@@ -72,9 +72,6 @@ impl Pool {
         if let Some(outcome) = outcome {
             state.counters.record(outcome);
         }
-        if state.closed && state.active == 0 {
-            self.endpoint.drained.notify_waiters();
-        }
     }
 
     /// Counts a request that stays active.

@@ -100,19 +100,6 @@ impl Upstreams {
         ids.into_iter().collect()
     }
 
-    /// Waits until a task that [`Self::apply`] has removed has no request or tunnel. Returns at once for other tasks.
-    pub async fn drained(&self, task_id: &str) {
-        for backend in self.removed_backends(task_id) {
-            backend.drained().await;
-        }
-    }
-
-    /// Waits until all upgraded connections have ended. They outlive the HTTP connection of their request.
-    pub async fn tunnels_closed(&self) {
-        self.shared.tunnels.close();
-        self.shared.tunnels.wait().await;
-    }
-
     /// Waits for the ID of a service that has waiting requests and no task. It is repeated while requests wait. Cancel safe.
     pub async fn wake_request(&self) -> String {
         // `self` owns the sender, so the channel is never closed.
@@ -145,12 +132,6 @@ impl Upstreams {
             }
         }
         traffic
-    }
-
-    fn removed_backends(&self, task_id: &str) -> Vec<Arc<Backend>> {
-        let state = self.state.lock();
-        let backends = state.removed.iter().map(|(_, backend)| backend);
-        backends.filter(|backend| backend.endpoint.task_id == task_id).cloned().collect()
     }
 
     fn service(&self, state: &mut State, id: &str) -> Arc<Service> {

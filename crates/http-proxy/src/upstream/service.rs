@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use swarm_api::{HttpBackend, HttpServiceAssignment, HttpTraffic};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
 use tokio::time::Instant;
-use tokio_util::task::TaskTracker;
 
 use super::backend::Backend;
 use super::balancer::{Balancer, Rotation};
@@ -30,8 +29,6 @@ const REPLACEMENT_PERIOD: Duration = Duration::from_secs(15);
 
 /// Resources that all services share.
 pub struct Shared {
-    /// The tasks that run upgraded connections.
-    pub tunnels: TaskTracker,
     held: Semaphore,
     wake_requests: mpsc::Sender<String>,
 }
@@ -39,7 +36,7 @@ pub struct Shared {
 impl Shared {
     /// Returns resources that send the IDs of services to wake to `wake_requests`.
     pub fn new(wake_requests: mpsc::Sender<String>) -> Self {
-        Self { tunnels: TaskTracker::new(), held: Semaphore::new(MAX_HELD), wake_requests }
+        Self { held: Semaphore::new(MAX_HELD), wake_requests }
     }
 }
 
@@ -64,8 +61,7 @@ pub struct Service {
     pub changed: Notify,
     /// State of the load balancer.
     pub rotation: Rotation,
-    /// Resources of all services.
-    pub shared: Arc<Shared>,
+    shared: Arc<Shared>,
     id: String,
     held: Semaphore,
     unserved: AtomicU64,

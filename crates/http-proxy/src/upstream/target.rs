@@ -173,8 +173,8 @@ impl Target {
             lease.count_error();
             return Err(Error::InvalidUpgrade);
         };
-        let tunnel = run_upgraded(client, transport, lease, self.stream_timeouts.idle);
-        self.service.shared.tunnels.spawn(tunnel);
+        // Ends with the client's connection, which the server supervises.
+        tokio::spawn(run_upgraded(client, transport, lease, self.stream_timeouts.idle));
         let mut response = response.map(|_| Body::empty());
         response.extensions_mut().clear();
         let headers = response.headers_mut();

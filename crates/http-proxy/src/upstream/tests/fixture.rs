@@ -88,6 +88,10 @@ impl Fixture {
         self.upstreams.take_traffic().into_iter().map(counts).collect()
     }
 
+    pub async fn drained(&self) {
+        wait_until(|| self.upstreams.draining_tasks().is_empty()).await;
+    }
+
     /// Runs `handle` for each connection to a task.
     pub async fn listen<F>(
         &self,

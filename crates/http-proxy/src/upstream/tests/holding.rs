@@ -38,16 +38,18 @@ async fn waiting_is_bounded_and_wake_requests_are_deduplicated() {
     let fixture = Fixture::new();
     fixture.apply(wakeable(&[]));
     let (target, start) = (fixture.target(), Instant::now());
-    let calls = (0..=MAX_HELD_PER_SERVICE).map(|_| call(&target, Method::GET, ""));
+    let mut calls: Vec<_> =
+        (0..MAX_HELD_PER_SERVICE).map(|_| Box::pin(call(&target, Method::GET, ""))).collect();
+    assert!(calls.iter_mut().all(|call| call.now_or_never().is_none()));
+    assert!(matches!(call(&target, Method::GET, "").await, Err(Error::Overloaded)));
+    calls.truncate(3);
     let results = futures::future::join_all(calls).await;
     assert_eq!(start.elapsed().as_secs(), HOLD_TIMEOUT.as_secs());
-    assert_eq!(results.iter().filter(|r| matches!(r, Err(Error::Overloaded))).count(), 1);
-    let unavailable = results.iter().filter(|r| matches!(r, Err(Error::Unavailable)));
-    assert_eq!(unavailable.count(), MAX_HELD_PER_SERVICE);
+    assert!(results.iter().all(|result| matches!(result, Err(Error::Unavailable))));
     let next = || tokio::task::coop::unconstrained(fixture.upstreams.wake_request()).now_or_never();
     let wakes = std::iter::from_fn(next).count() as u128;
     assert_eq!(wakes, HOLD_TIMEOUT.as_millis() / WAKE_INTERVAL.as_millis());
-    assert_eq!(fixture.counts(), [(0, MAX_HELD_PER_SERVICE as u64 + 1, 0)]);
+    assert_eq!(fixture.counts(), [(0, 4, 0)]);
 }
 
 #[tokio::test(start_paused = true)]

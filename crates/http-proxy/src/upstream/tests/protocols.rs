@@ -154,8 +154,7 @@ async fn only_a_requested_and_allowed_upgrade_is_tunneled() {
             client.write_all(b"data").await.unwrap();
             client.shutdown().await.unwrap();
             assert_eq!(read_until(&mut client, "never").await, "early data");
-            fixture.upstreams.tunnels_closed().await;
-            assert!(fixture.upstreams.draining_tasks().is_empty());
+            fixture.drained().await;
         }
     }
 }
