@@ -277,3 +277,32 @@ tests:
               driver: syslog
             exp_annotations:
               summary: Node w1 dropped log lines before delivering them with syslog
+  - name: certificates
+    interval: 1m
+    input_series:
+      - series: swarm_certificate_failures{host="example.com"}
+        values: 1x20
+      - series: swarm_certificate_expiry_timestamp_seconds{host="example.com",issuer="acme"}
+        values: 87000x20
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwarmCertificateFailed
+      - eval_time: 5m
+        alertname: SwarmCertificateExpiring
+      - eval_time: 16m
+        alertname: SwarmCertificateFailed
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              host: example.com
+            exp_annotations:
+              summary: The certificate of example.com cannot be obtained
+              description: "Run 'swarmctl doctor' for the cause and the next attempt."
+      - eval_time: 16m
+        alertname: SwarmCertificateExpiring
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              host: example.com
+            exp_annotations:
+              summary: The certificate of example.com expires within a day

@@ -139,3 +139,20 @@ groups:
           severity: warning
         annotations:
           summary: Node {{ $labels.node }} dropped log lines before delivering them with {{ $labels.driver }}
+
+  - name: swarm-certificates
+    rules:
+      - alert: SwarmCertificateFailed
+        expr: max by (host) (swarm_certificate_failures) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The certificate of {{ $labels.host }} cannot be obtained
+          description: "Run 'swarmctl doctor' for the cause and the next attempt."
+      - alert: SwarmCertificateExpiring
+        expr: max by (host) (swarm_certificate_expiry_timestamp_seconds) - time() < 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: The certificate of {{ $labels.host }} expires within a day

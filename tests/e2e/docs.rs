@@ -121,6 +121,7 @@ fn services_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     run_page("docs/guide/services.md", &cluster);
     run_page("docs/guide/scale-to-zero.md", &cluster);
+    run_page("docs/guide/certificates.md", &cluster);
 }
 
 #[test]

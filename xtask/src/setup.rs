@@ -73,6 +73,7 @@ const REQUIREMENTS: &[Requirement] = &[
     require(Lab, "nftables", Binary("nft"), "network partitions"),
     require(Lab, "util-linux", Binary("nsenter"), "enters namespaces"),
     require(Test, "git", Binary("git"), "Git build contexts and followed stacks"),
+    require(Test, "curl", Binary("curl"), "third-party HTTPS client"),
     require(Test, "procps", Binary("ps"), "process inspection"),
     require(Test, "iptables", Binary("iptables-legacy"), "third-party firewall rules"),
     require(Test, "busybox-static", File("/bin/busybox"), "minimal image"),

@@ -9,6 +9,7 @@ mod affected;
 mod assignment_set;
 mod assignments;
 mod certificates;
+mod challenges;
 mod drain;
 mod endpoint;
 mod feed;
@@ -183,7 +184,7 @@ impl Dispatcher {
 
     /// Waits until the reachable HTTP proxies serve the stored ACME challenges. Returns whether at least one does.
     pub(crate) async fn publish_challenges(&self) -> bool {
-        certificates::publish_challenges(&self.shared).await
+        challenges::publish_challenges(&self.shared).await
     }
 
     fn find_session<T>(

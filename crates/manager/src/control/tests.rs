@@ -10,6 +10,7 @@ use crate::error::ApiError;
 mod api_clients;
 mod attachments;
 mod canary;
+mod certificates;
 mod cluster_registry;
 mod container_attachments;
 mod credentials;

@@ -1,21 +1,12 @@
 //! Certificates and ACME challenge responses for the HTTP proxy.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use futures::future::join_all;
 use swarm_api::assignment::Item;
-use swarm_api::{Assignment, Certificate, CertificateAssignment, ChallengeAssignment, Node};
+use swarm_api::{Assignment, Certificate, CertificateAssignment, ChallengeAssignment};
 use swarm_raft_store::{Action, Change, View};
-use tokio::time::timeout;
 
-use super::Shared;
-use super::assignments::{AssignmentKey, Scope, to_assignment};
-use super::drain::wait_applied;
-use super::http::is_proxy_node;
-
-/// Time after which a node that has not acknowledged a challenge no longer delays its validation.
-const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(30);
+use super::assignments::{AssignmentKey, to_assignment};
 
 /// Adds the assignments of all certificates that are in use.
 pub(super) fn add_assignments(view: &View, assignments: &mut BTreeMap<AssignmentKey, Assignment>) {
@@ -52,19 +43,4 @@ pub(super) fn is_changed_by(change: &Change) -> bool {
     change.object::<Certificate>().is_some_and(|new| {
         change.action != Action::Updated || change.old().map(assigned) != Some(assigned(new))
     })
-}
-
-/// Waits until the reachable proxies serve the stored challenges. Returns whether at least one does.
-pub(super) async fn publish_challenges(shared: &Shared) -> bool {
-    let view = shared.store.view();
-    let proxies = view.all::<Node>().filter(|node| is_proxy_node(&view, node));
-    let waits: Vec<_> = proxies.map(|node| publish_to(shared, node.id.clone())).collect();
-    join_all(waits).await.contains(&true)
-}
-
-async fn publish_to(shared: &Shared, node_id: String) -> bool {
-    let scope = Scope { certificates: true, ..Scope::default() };
-    let is_applied = timeout(ACKNOWLEDGE_TIMEOUT, wait_applied(shared, &node_id, &scope)).await;
-    let is_serving = |node: &Node| !node.is_down() && node.http_proxy_error().is_none();
-    is_applied.is_ok() && shared.store.view().get::<Node>(&node_id).is_some_and(is_serving)
 }

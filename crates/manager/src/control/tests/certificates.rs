@@ -1,0 +1,80 @@
+//! Tests of the handlers for certificates and DNS providers.
+
+use prost::Message;
+use swarm_api::time::{from_nanos, to_nanos};
+
+use super::*;
+
+const SECRET: &str = "hunter2";
+
+async fn add_certificate(context: &ControlContext, problem: CertificateProblem) -> Certificate {
+    let response = ChallengeAssignment { key_pem: SECRET.into(), ..Default::default() };
+    let (key_pem, response) = (SECRET.to_owned(), Some(response));
+    let retry_at = Some(from_nanos(context.clock.now_nanos() + 59_500_000_000));
+    let certificate = Certificate {
+        id: "id1".into(),
+        annotations: annotations("example.com"),
+        current: Some(IssuedCertificate { key_pem: key_pem.clone(), ..Default::default() }),
+        order: Some(AcmeOrder { key_pem, response, ..Default::default() }),
+        failure: Some(CertificateFailure {
+            problem: problem.into(),
+            retry_at,
+            ..Default::default()
+        }),
+        ..Certificate::default()
+    };
+    context.store.transact(0, |tx| tx.create(certificate.clone())).await.unwrap();
+    certificate
+}
+
+async fn set_provider(context: &ControlContext) {
+    let kind = Some(swarm_api::dns_provider::Kind::Cloudflare(CloudflareProvider {}));
+    let provider = Some(DnsProvider { domain: "Example.com".into(), kind, ..Default::default() });
+    let request = SetDnsProviderRequest { provider, secret: SECRET.into() };
+    crate::control::dns_provider::set(context, request).await.unwrap();
+}
+
+async fn renew(context: &ControlContext) -> Result<RenewRouteCertificateResponse, ApiError> {
+    let request = RenewRouteCertificateRequest { certificate: "example.com".into() };
+    crate::control::certificate::renew(context, request).await
+}
+
+fn retry_at(context: &ControlContext) -> Option<i64> {
+    let view = context.store.view();
+    view.get::<Certificate>("id1")?.failure.as_ref()?.retry_at.as_ref().map(to_nanos)
+}
+
+#[tokio::test]
+async fn certificate_keys_are_not_returned() {
+    let context = test_context().await;
+    let stored = add_certificate(&context, CertificateProblem::Dns).await;
+    set_provider(&context).await;
+    let listed = crate::control::certificate::list(&context, ListCertificatesRequest::default())
+        .await
+        .unwrap();
+    let responses = [
+        listed.encode_to_vec(),
+        renew(&context).await.unwrap().encode_to_vec(),
+        redact::object(&stored.into_object(), None).encode_to_vec(),
+        cluster::get(&context, GetClusterRequest {}).await.unwrap().encode_to_vec(),
+    ];
+    for response in responses {
+        let text = String::from_utf8_lossy(&response);
+        assert!(text.contains("example.com") && !text.contains(SECRET), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn only_rate_limit_outlasts_new_settings_and_renewal() {
+    let context = test_context().await;
+    add_certificate(&context, CertificateProblem::DnsProvider).await;
+    set_provider(&context).await;
+    assert_eq!(retry_at(&context), None);
+
+    let context = test_context().await;
+    add_certificate(&context, CertificateProblem::RateLimited).await;
+    set_provider(&context).await;
+    let error = renew(&context).await.unwrap_err().to_string();
+    assert!(error.contains("applies for another 1m"), "{error}");
+    assert!(retry_at(&context).is_some());
+}

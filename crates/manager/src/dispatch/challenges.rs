@@ -1,0 +1,30 @@
+//! Waits until the HTTP proxies serve the responses to ACME challenges.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use swarm_api::Node;
+use tokio::time::timeout;
+
+use super::Shared;
+use super::assignments::Scope;
+use super::drain::wait_applied;
+use super::http::is_proxy_node;
+
+/// Time after which a node that has not acknowledged a challenge no longer delays its validation.
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Waits until the reachable proxies serve the stored challenges. Returns whether at least one does.
+pub(super) async fn publish_challenges(shared: &Shared) -> bool {
+    let view = shared.store.view();
+    let proxies = view.all::<Node>().filter(|node| is_proxy_node(&view, node));
+    let waits: Vec<_> = proxies.map(|node| publish_to(shared, node.id.clone())).collect();
+    join_all(waits).await.contains(&true)
+}
+
+async fn publish_to(shared: &Shared, node_id: String) -> bool {
+    let scope = Scope { certificates: true, ..Scope::default() };
+    let is_applied = timeout(ACKNOWLEDGE_TIMEOUT, wait_applied(shared, &node_id, &scope)).await;
+    let is_serving = |node: &Node| !node.is_down() && node.http_proxy_error().is_none();
+    is_applied.is_ok() && shared.store.view().get::<Node>(&node_id).is_some_and(is_serving)
+}
