@@ -223,7 +223,8 @@ async fn view_page(
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
         View::Service(_) => (&["logs.js", "charts.js"], &["objects.css"]),
         View::Node(_) => (&["charts.js"], &[]),
-        View::Stack(_) | View::Nodes => (&[], &[]),
+        View::Stack(_) => (&[], &["objects.css"]),
+        View::Nodes => (&[], &[]),
         View::Volumes => (&["objects.js"], &["objects.css"]),
         View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
     };
