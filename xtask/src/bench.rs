@@ -53,7 +53,7 @@ const USAGE: &str =
        net [NAME…] | dns | logs | api | web-ui | volumes | gitops |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        http-proxy [SECONDS] [CASE…] [PEER…] |
-       rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling";
+       rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES]";
 
 /// Builds the release binaries and returns this project as a system under test.
 fn prepare_swarmd() -> Result<Swarmd> {
@@ -78,13 +78,11 @@ pub fn run(args: &[String]) -> Result<()> {
             setup::clients::fetch()?;
             return example::run_lab_example(command, Report::default());
         }
-        [command]
-            if matches!(
-                command.as_str(),
-                "dns" | "gitops" | "http-rolling" | "logs" | "web-ui"
-            ) =>
-        {
+        [command] if matches!(command.as_str(), "dns" | "gitops" | "logs" | "web-ui") => {
             return example::run_lab_example(command, Report::default());
+        }
+        [command, updates @ ..] if command == "http-rolling" && updates.len() < 2 => {
+            return rolling::run_routed(updates.first());
         }
         [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {
             return flood::run(seconds);

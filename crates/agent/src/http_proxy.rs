@@ -169,6 +169,8 @@ impl HttpProxy {
         loop {
             let is_shutting_down = self.shared.host_shutdown.is_cancelled();
             let report = self.reconcile(&mut inputs, is_shutting_down).await;
+            let is_assigned =
+                inputs.assignments.borrow().as_ref().is_some_and(|a| a.http.settings.is_some());
             let interval = match &report {
                 report if !report.draining_tasks.is_empty() => DRAIN_INTERVAL,
                 report if !report.errors.is_empty() => RETRY_INTERVAL,
@@ -178,7 +180,7 @@ impl HttpProxy {
                 () = cancel.cancelled() => return,
                 Ok(()) = inputs.assignments.changed() => {}
                 // The proxy may be waiting for the ingress network, or that network may have been replaced.
-                Ok(()) = networks_applied.changed(), if report != Report::default() => {}
+                Ok(()) = networks_applied.changed(), if is_assigned => {}
                 () = self.shared.exited.notified() => {}
                 () = self.shared.host_shutdown.cancelled(), if !is_shutting_down => {}
                 () = sleep(interval) => {}
@@ -195,8 +197,12 @@ impl HttpProxy {
         let reconcile = move || {
             let mut supervisor = shared.supervisor.lock();
             match latest {
-                _ if is_shutting_down => supervisor.reconcile(None),
-                Some(latest) => supervisor.reconcile(desired(&latest, &networks, is_disk_full)),
+                // The node's tasks stop next, and must wait for the requests in progress.
+                latest if is_shutting_down => {
+                    let config = latest.as_ref().map(|latest| &latest.http);
+                    supervisor.retire(config.filter(|config| config.settings.is_some()))
+                }
+                Some(latest) => apply(&mut supervisor, &latest, &networks, is_disk_full),
                 None => supervisor.observe(),
             }
         };
@@ -227,19 +233,29 @@ fn set_if_different<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
     sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
 }
 
-/// Returns the state that the proxy should have, or `None` if this node does not run it.
-fn desired(assignments: &Assignments, networks: &Networks, is_disk_full: bool) -> Option<Desired> {
-    let [http, https] = assignments.proxy_ports()?;
+/// Starts, configures or retires the proxy according to `assignments`. Blocking.
+fn apply(
+    supervisor: &mut ProxySupervisor,
+    assignments: &Assignments,
+    networks: &Networks,
+    is_disk_full: bool,
+) -> Report {
+    let Some([http, https]) = assignments.proxy_ports() else { return supervisor.retire(None) };
     let mut config = assignments.http.clone();
     if let Some(settings) = config.settings.as_mut().filter(|_| is_disk_full) {
         Arc::make_mut(settings).access_log = false;
     }
+    // Read before the namespace, which is normally missing until the networks of the session have been applied.
+    let has_networks = networks.applied().borrow().session_id == assignments.session_id;
     let namespace = networks.ingress_namespace(assignments);
-    Some(Desired {
-        config,
-        ports: [(Scheme::Http, http), (Scheme::Https, https)],
-        namespace: namespace.and_then(|namespace| namespace.as_fd().try_clone_to_owned().ok()),
-    })
+    let namespace = namespace.and_then(|namespace| namespace.as_fd().try_clone_to_owned().ok());
+    let is_missing = has_networks && namespace.is_none();
+    let ports = [(Scheme::Http, http), (Scheme::Https, https)];
+    let mut report = supervisor.reconcile(Desired { config, ports, namespace });
+    if is_missing && report.process_count == 0 {
+        report.errors.push("the ingress network is not available on this node".to_owned());
+    }
+    report
 }
 
 /// Stops the proxy when the node leaves its cluster. The agent must be stopped first.

@@ -26,7 +26,7 @@ use crate::proxy::Proxy;
 /// Time that a replaced process has to complete its requests, streams and tunnels.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The same after SIGTERM, which the init system follows with SIGKILL.
-const TERMINATE_TIMEOUT: Duration = Duration::from_secs(5);
+const TERMINATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the last access log records to be written.
 const LOG_FLUSH_DELAY: Duration = Duration::from_millis(50);
 
@@ -65,7 +65,7 @@ async fn wait_for_exit(control: &Control) -> io::Result<()> {
     };
     let terminated = async {
         terminate.recv().await;
-        control.retire();
+        control.terminate();
         tokio::time::sleep(TERMINATE_TIMEOUT).await;
     };
     tokio::select! {

@@ -118,16 +118,21 @@ impl ProxySupervisor {
         self.report(errors.into_iter().collect())
     }
 
-    /// Makes the processes match `desired`. `None` retires all of them.
-    pub fn reconcile(&mut self, desired: Option<Desired>) -> Report {
+    /// Makes the processes match `desired`.
+    pub fn reconcile(&mut self, desired: Desired) -> Report {
         let mut errors = Vec::new();
-        let result = self.discover().and_then(|()| match desired {
-            Some(desired) => self.run(desired, &mut errors),
-            None => {
-                self.listeners.clear();
-                self.processes.iter_mut().try_for_each(Connection::retire)
-            }
+        let result = self.discover().and_then(|()| self.run(desired, &mut errors));
+        errors.extend(result.err().map(|error| error.to_string()));
+        self.report(errors)
+    }
+
+    /// Closes the ports and retires all processes. They serve their connections with `config`, or else with the one they have.
+    pub fn retire(&mut self, config: Option<&ConfigItems>) -> Report {
+        let result = self.discover().and_then(|()| {
+            self.listeners.clear();
+            self.processes.iter_mut().try_for_each(Connection::retire)
         });
+        let mut errors = config.map(|config| self.configure(config)).unwrap_or_default();
         errors.extend(result.err().map(|error| error.to_string()));
         self.report(errors)
     }
@@ -154,19 +159,23 @@ impl ProxySupervisor {
         if !is_due && self.processes.iter().all(Connection::is_open) {
             return Ok(());
         }
-        let was_active = self.active().is_some();
+        let active = self.active().map(|process| process.socket_path().to_owned());
         self.processes.retain_mut(|p| p.is_open() && p.call(&Request::Status).is_ok());
         self.adopt_all().inspect_err(|_| self.needs_discovery.store(true, Ordering::SeqCst))?;
-        if was_active && self.active().is_none() {
+        if active.is_some_and(|path| !self.is_connected(&path)) {
             tracing::warn!("swarmd-proxy exited unexpectedly");
             self.crash_count += 1;
         }
         Ok(())
     }
 
+    fn is_connected(&self, path: &Path) -> bool {
+        self.processes.iter().any(|process| process.socket_path() == path)
+    }
+
     fn adopt_all(&mut self) -> io::Result<()> {
         for path in socket_dir::list(&self.socket_dir)? {
-            if self.processes.iter().any(|process| process.socket_path() == path) {
+            if self.is_connected(&path) {
                 continue;
             }
             let adopted = Connection::adopt(&path, &self.supervisor, self.wake_socket.as_fd())?;
@@ -184,14 +193,7 @@ impl ProxySupervisor {
     /// Adds the problems that do not prevent the rest from taking effect to `errors`.
     fn run(&mut self, desired: Desired, errors: &mut Vec<String>) -> io::Result<()> {
         // First, because starting a process may be slow.
-        for process in &mut self.processes {
-            // A retiring process may exit at any time.
-            if let Err(error) = process.configure(&desired.config)
-                && !process.status.is_retiring
-            {
-                errors.push(format!("failed to configure swarmd-proxy: {error}"));
-            }
-        }
+        errors.extend(self.configure(&desired.config));
         if let Err(error) = self.start_if_needed(desired.namespace, &desired.config) {
             errors.push(error.to_string());
         }
@@ -206,6 +208,16 @@ impl ProxySupervisor {
         self.processes[..index].iter_mut().try_for_each(Connection::retire)
     }
 
+    /// Sends `config` to all processes, and returns the errors.
+    fn configure(&mut self, config: &ConfigItems) -> Vec<String> {
+        let configure = |process: &mut Connection| {
+            // A retiring process may exit at any time.
+            let error = process.configure(config).err().filter(|_| !process.status.is_retiring)?;
+            Some(format!("failed to configure swarmd-proxy: {error}"))
+        };
+        self.processes.iter_mut().filter_map(configure).collect()
+    }
+
     /// Starts and configures a process, unless the active one runs the installed binary in `namespace`.
     fn start_if_needed(
         &mut self,
@@ -213,10 +225,7 @@ impl ProxySupervisor {
         config: &ConfigItems,
     ) -> io::Result<()> {
         let active = self.active().map(|process| process.status);
-        let Some(namespace) = namespace else {
-            let error = || io::Error::other("the ingress network is not available on this node");
-            return active.map(drop).ok_or_else(error);
-        };
+        let Some(namespace) = namespace else { return Ok(()) };
         let namespace_id = namespace_id(namespace.as_fd())?;
         let is_installed = |id: BinaryId| self.binary_id.is_none_or(|installed| installed == id);
         if active.is_some_and(|s| s.namespace_id == namespace_id && is_installed(s.binary_id)) {
@@ -225,7 +234,8 @@ impl ProxySupervisor {
         *self.namespace.lock() = Some(namespace);
         let path = socket_dir::path(&self.socket_dir, rand::random());
         let started = self.supervisor.start(&path).and_then(|client| {
-            let mut process = Connection::new(client, self.wake_socket.as_fd())?;
+            let connected = Connection::new(client, self.wake_socket.as_fd());
+            let mut process = connected.map_err(startup_error)?;
             process.configure(config).map(|()| process)
         });
         let process = started.inspect_err(|_| discard(&path))?;
@@ -264,6 +274,10 @@ impl ProxySupervisor {
             crash_count: self.crash_count,
         }
     }
+}
+
+fn startup_error(error: io::Error) -> io::Error {
+    io::Error::other(format!("swarmd-proxy failed to start ({error}); see the log for details"))
 }
 
 /// Removes a process that failed before it received a listener.

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use support::{Cluster, HttpConnection, binary, cases, eventually, fetch, under_route_load};
+use support::{Cluster, HttpConnection, binary, cases, eventually, fetch, get, under_route_load};
 
 const NODES: [&str; 2] = ["m1", "w1"];
 const REQUESTS_PER_SECOND: u32 = 100;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Port 80 serves the hostname. Port 81 starts a response and completes it two seconds later. Port 82 accepts an upgrade and
-/// echoes its input.
-const SERVER: &str = r#"mkdir /w; hostname > /w/index.html
+/// Port 80 serves the hostname and the client's address. Port 81 starts a response and completes it two seconds later. Port 82
+/// accepts an upgrade and echoes its input.
+const SERVER: &str = r#"mkdir -p /w/cgi-bin; hostname > /w/index.html
+printf '#!/bin/sh\necho; echo $HTTP_X_REAL_IP' > /w/cgi-bin/client; chmod +x /w/cgi-bin/client
 head='while read -r line && [ ${#line} -gt 1 ]; do :; done'
 echo "$head"'; printf "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 4\r\n\r\nbe"; sleep 2; printf ep' > /slow
 echo "$head"'; printf "HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"; cat' > /echo
@@ -40,6 +41,14 @@ fn wait_served(cluster: &Cluster, port: u16, url: &str) {
 
 fn connect(cluster: &Cluster, node: &str, port: u16) -> io::Result<HttpConnection> {
     HttpConnection::open(SocketAddr::new(cluster.address(node).parse().unwrap(), port))
+}
+
+/// Returns a connection to `w1` whose response has started.
+fn start_slow_request(cluster: &Cluster) -> HttpConnection {
+    let mut slow = connect(cluster, "w1", 80).unwrap();
+    slow.send("slow.test/", &[]).unwrap();
+    slow.stream.get_ref().peek(&mut [0]).unwrap();
+    slow
 }
 
 fn assert_lossless(cluster: &Cluster, work: impl FnOnce()) {
@@ -87,12 +96,14 @@ fn task_and_route_changes_lose_no_requests() {
         wait_served(&cluster, 80, "new.test/");
         run("node update --availability drain --wait w1");
         run("service update -q --replicas 1 web");
-        wait_output(&cluster, "m1", "swarmctl ps -q | wc -l", "1");
+        eventually("one task remains", || match cluster.service_containers("web") {
+            containers if containers.len() == 1 => Ok(()),
+            containers => Err(format!("{containers:?}")),
+        });
+        run("service update -q --force --update-order stop-first web");
     });
     // The task is killed when it is stopped, so only the drain protects a request through another node.
-    let mut slow = connect(&cluster, "w1", 80).unwrap();
-    slow.send("slow.test/", &[]).unwrap();
-    slow.stream.get_ref().peek(&mut [0]).unwrap();
+    let mut slow = start_slow_request(&cluster);
     run("service update -d --replicas 0 web");
     assert_eq!(slow.receive().unwrap().body, "beep");
 }
@@ -126,6 +137,8 @@ fn proxy_lifecycle() {
         Fixture { cluster, bin_dir },
         [
             is_confined,
+            isolates_routed_tasks,
+            reports_the_client_address,
             logs_and_counts_requests,
             survives_loss_of_quorum_and_upgrade,
             is_restarted_with_the_same_sockets,
@@ -145,6 +158,31 @@ fn is_confined(Fixture { cluster, .. }: &Fixture) {
     let host = cluster.address("m1");
     let line = format!("nsenter -t {pid} -n bash -c ': < /dev/tcp/{host}/2377' 2>&1; true");
     assert!(cluster.shell("m1", &line).ok().contains("connect:"), "the proxy has no egress");
+}
+
+/// A task in the ingress network must not bypass the middleware of a route by connecting to its tasks.
+fn isolates_routed_tasks(Fixture { cluster, .. }: &Fixture) {
+    cluster.create_web("other", "--mode global --route http://other.test");
+    cluster.wait_running("m1", "other", NODES.len());
+    wait_served(cluster, 80, "other.test/");
+    let web = cluster.wait_container("web", "m1").address();
+    for node in NODES {
+        let other = cluster.wait_container("other", node);
+        let error = other.in_netns(|| get(&web, 80)).unwrap_err();
+        assert!(error.contains("refused"), "{node}: {error}");
+        assert!(other.resolve("web.").is_err(), "{node}");
+        cluster.lab().run_in_netns(node, || get(&web, 80)).unwrap().unwrap_err();
+        other.in_netns(|| fetch(&cluster.address(node), 80, "web.test/")).unwrap();
+    }
+    cluster.shell("m1", "swarmctl service rm other").ok();
+}
+
+fn reports_the_client_address(Fixture { cluster, .. }: &Fixture) {
+    let (m1, w1) = (cluster.address("m1"), cluster.address("w1"));
+    for (from, to, client) in [("m1", &*w1, &*m1), ("w1", &*m1, &*w1), ("w1", "::1", "::1")] {
+        let body = cluster.lab().run_in_netns(from, || fetch(to, 80, "web.test/cgi-bin/client"));
+        assert_eq!(body.unwrap().unwrap().trim(), client);
+    }
 }
 
 fn logs_and_counts_requests(Fixture { cluster, .. }: &Fixture) {
@@ -191,6 +229,14 @@ fn survives_loss_of_quorum_and_upgrade(Fixture { cluster, bin_dir }: &Fixture) {
 }
 
 fn is_restarted_with_the_same_sockets(Fixture { cluster, .. }: &Fixture) {
+    assert_lossless(cluster, || {
+        let old = proxy_pids(cluster, "w1");
+        let mut slow = start_slow_request(cluster);
+        kill(Pid::from_raw(old[0]), Signal::SIGTERM).unwrap();
+        wait_proxies(cluster, "w1", |pids| pids.iter().any(|pid| !old.contains(pid)));
+        assert_eq!(slow.receive().unwrap().body, "beep");
+        wait_proxies(cluster, "w1", |pids| !pids.contains(&old[0]));
+    });
     let old = proxy_pids(cluster, "w1");
     kill(Pid::from_raw(old[0]), Signal::SIGKILL).unwrap();
     wait_proxies(cluster, "w1", |pids| !pids.contains(&old[0]));

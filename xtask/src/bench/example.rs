@@ -12,12 +12,17 @@ use crate::{process, setup};
 
 /// Runs an example from the end-to-end test package against the release binaries, and prints the report. The example
 /// creates its own labs. Requires root.
-pub fn run_lab_example(example: &str, mut report: Report) -> Result<()> {
+pub fn run_lab_example(example: &str, report: Report) -> Result<()> {
+    run_lab_example_with_args(example, &[], report)
+}
+
+/// Like [`run_lab_example`], with command-line arguments.
+pub fn run_lab_example_with_args(example: &str, args: &[String], mut report: Report) -> Result<()> {
     setup::run(setup::Purpose::Bench)?;
     workspace::build_release()?;
     let bin_dir = workspace::metadata()?.target_dir.join("release");
     measure("swarm-tests", example, &mut report, |command| {
-        command.env("SWARM_BIN_DIR", bin_dir);
+        command.args(args).env("SWARM_BIN_DIR", bin_dir);
     })?;
     println!("\n{}", report.table());
     Ok(())

@@ -14,7 +14,7 @@ pub(super) fn check(report: &Report, assignments: &Assignments) -> Findings {
     findings.count_check("HTTP proxy");
     for error in &report.errors {
         let remedy = "free the port if another program uses it, or change the HTTP ports or \
-                      nodes with 'swarmctl cluster update'; the node retries every second";
+                      nodes with 'swarmctl update'; the node retries every second";
         findings.add(SUBJECT, error.as_str(), remedy);
     }
     for error in &report.config_errors {

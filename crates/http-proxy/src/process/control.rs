@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::sync::Arc;
@@ -34,6 +34,8 @@ pub(super) struct Control {
     /// Duplicates of the listeners, for the next daemon.
     listeners: Mutex<HashMap<Scheme, TcpListener>>,
     wake_socket: Mutex<Option<UnixDatagram>>,
+    /// Duplicate of the connection on which the daemon supervises this process.
+    supervisor: Mutex<Option<UnixStream>>,
 }
 
 impl Control {
@@ -45,6 +47,7 @@ impl Control {
             config: Mutex::default(),
             listeners: Mutex::default(),
             wake_socket: Mutex::default(),
+            supervisor: Mutex::default(),
         }
     }
 
@@ -70,14 +73,34 @@ impl Control {
         }
     }
 
-    pub fn retire(&self) {
+    /// Retires without a request. The daemon observes the closed connection, and starts a successor immediately.
+    pub fn terminate(&self) {
+        self.retire();
+        if let Some(stream) = self.supervisor.lock().take() {
+            // Fails only if the daemon has closed the connection.
+            let _ = stream.shutdown(Shutdown::Both);
+        }
+    }
+
+    fn retire(&self) {
         self.retiring.cancel();
         self.listeners.lock().clear();
     }
 
-    fn serve(&self, mut stream: UnixStream) -> io::Result<()> {
+    fn serve(&self, mut stream: UnixStream) {
+        if let Err(error) = self.serve_requests(&mut stream) {
+            tracing::debug!(%error, "control connection closed");
+        }
+        // A duplicate may keep the connection open.
+        let _ = stream.shutdown(Shutdown::Both);
+    }
+
+    fn serve_requests(&self, stream: &mut UnixStream) -> io::Result<()> {
         loop {
-            let (request, mut fds) = receive_message::<Request>(&mut stream)?;
+            let (request, mut fds) = receive_message::<Request>(stream)?;
+            if matches!(request, Request::SetWakeSocket) {
+                *self.supervisor.lock() = Some(stream.try_clone()?);
+            }
             let listener = match &request {
                 Request::Listener(scheme) => {
                     self.listeners.lock().get(scheme).map(TcpListener::try_clone).transpose()?
@@ -88,7 +111,7 @@ impl Control {
                 error: Some(error.to_string()),
                 ..Response::default()
             });
-            send_message(&mut stream, &response, listener.as_ref().map(AsFd::as_fd).as_slice())?;
+            send_message(stream, &response, listener.as_ref().map(AsFd::as_fd).as_slice())?;
         }
     }
 

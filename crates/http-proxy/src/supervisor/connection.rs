@@ -105,6 +105,9 @@ impl Connection {
 
     /// Returns a duplicate of the process's listener.
     pub fn listener(&mut self, scheme: Scheme) -> io::Result<Option<TcpListener>> {
+        if self.status.is_retiring {
+            return Ok(None);
+        }
         let (_, mut fds) = self.client.call(&Request::Listener(scheme), &[])?;
         let Some(socket) = fds.pop().map(TcpListener::from) else { return Ok(None) };
         self.ports.extend(listener::port(&socket).map(|port| (scheme, port)));
@@ -114,7 +117,12 @@ impl Connection {
     /// Makes the process close its listeners, and exit when its connections have ended.
     pub fn retire(&mut self) -> io::Result<()> {
         if !self.status.is_retiring {
-            self.call(&Request::Retire)?;
+            // A process without connections may exit before it responds.
+            if let Err(error) = self.call(&Request::Retire)
+                && !is_disconnected(&error)
+            {
+                return Err(error);
+            }
             self.status.is_retiring = true;
         }
         Ok(())

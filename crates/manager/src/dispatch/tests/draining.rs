@@ -140,3 +140,26 @@ async fn drain_waits_for_sessionless_node_until_down() {
     leader.await_drained(&a, "ingress").await.unwrap();
     assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn drain_reports_the_requests_of_a_proxy_to_the_task() {
+    let world = world_with_published_port();
+    let leader = start_dispatcher(&world.store);
+    let (a, b) = (leader.open_session("a").await, leader.open_session("b").await);
+    let (mut stream_a, mut stream_b) = (leader.assignments(&a).await, leader.assignments(&b).await);
+    leader.ack_networks_applied(&a, latest_version(&mut stream_a).await).await;
+    let version = latest_version(&mut stream_b).await;
+    for (draining, expected) in [("task", true), ("other", false)] {
+        let (session_id, draining_task_ids) = (b.session_id.clone(), vec![draining.to_owned()]);
+        let report = NetworksAppliedRequest { session_id, version, draining_task_ids };
+        leader.dispatcher.networks_applied(request_from("b", report)).await.unwrap();
+        let request = AwaitDrainedRequest {
+            session_id: a.session_id.clone(),
+            service_id: "web".into(),
+            network_ids: vec!["ingress".into()],
+            task_id: "task".into(),
+        };
+        let response = leader.dispatcher.await_drained(request_from("a", request)).await.unwrap();
+        assert_eq!(response.into_inner().has_requests, expected, "{draining}");
+    }
+}

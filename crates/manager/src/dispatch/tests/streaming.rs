@@ -7,13 +7,14 @@ use proptest::prelude::*;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
 use swarm_api::assignments_message::Type;
-use swarm_api::{Assignment, PeerAssignment, UpdateConfig};
+use swarm_api::{Assignment, HttpRoute, PeerAssignment, UpdateConfig};
 use swarm_raft_store::View;
 
 use super::*;
 use crate::dispatch::affected::Affected;
 use crate::dispatch::assignment_set::AssignmentSet;
 use crate::dispatch::assignments::{Scope, assignments_in_scope};
+use crate::dispatch::http::HttpCache;
 use crate::dispatch::peer_list::PeerList;
 use crate::reconcile::tests::property::{Event, NODES, apply_event, config_with_cases, event};
 use crate::reconcile::tests::{on_network, publish_port, set_update_config};
@@ -197,6 +198,7 @@ async fn slow_agent_converges_with_fewer_messages() {
 struct SimulatedAgents {
     events: Subscription,
     cache: AssignmentCache,
+    http: HttpCache,
     nodes: BTreeMap<&'static str, (AssignmentSet, AssignmentTable)>,
 }
 
@@ -211,7 +213,12 @@ impl SimulatedAgents {
             table.apply(assignment_set.complete_message(all, &mut cache.peers));
             nodes.insert(node, (assignment_set, table));
         }
-        SimulatedAgents { events: world.store.subscribe(), cache, nodes }
+        SimulatedAgents {
+            events: world.store.subscribe(),
+            cache,
+            http: HttpCache::default(),
+            nodes,
+        }
     }
 
     /// Sends the pending changes to each node and checks that its table equals its complete set.
@@ -223,6 +230,8 @@ impl SimulatedAgents {
         }
         let AssignmentCache { endpoints, peers } = &mut self.cache;
         peers.advance(&view);
+        self.http.advance(&view);
+        affected.http = self.http.take_changes();
         for (node, (assignment_set, table)) in &mut self.nodes {
             let mut scope = affected.scope_for(&view, node);
             let is_notified =
@@ -233,6 +242,7 @@ impl SimulatedAgents {
                 scope = Scope::all();
                 desired = assignments_in_scope(&view, endpoints, node, &scope);
             }
+            self.http.add_assignments(node, &scope, &mut desired);
             let messages = assignment_set.incremental_messages(&scope, desired, peers);
             messages.into_iter().for_each(|m| table.apply(m));
             let all = node_assignments(&view, node);
@@ -246,7 +256,8 @@ impl SimulatedAgents {
                 AssignmentTable::from_complete_set(&view, node).peers,
                 "{node}"
             );
-            let cached = assignments_in_scope(&view, endpoints, node, &Scope::all());
+            let mut cached = assignments_in_scope(&view, endpoints, node, &Scope::all());
+            self.http.add_assignments(node, &Scope::all(), &mut cached);
             assert_eq!(cached, all, "{node}: cached endpoints should match");
         }
     }
@@ -259,12 +270,13 @@ fn random_events() -> impl Strategy<Value = Vec<Event>> {
 proptest! {
     #![proptest_config(config_with_cases(32))]
     #[test]
-    fn incremental_updates_match_complete_set(events in random_events()) {
+    fn incremental_updates_match_complete_set(events in random_events(), is_routed: bool) {
         let mut world = World::new(&NODES);
         world.create_network("app", |_| {});
         world.create_service("web", 3, |s| {
             on_network(s, "app");
             publish_port(s, 80, 0);
+            s.routes.extend(is_routed.then(HttpRoute::default));
             set_update_config(s, UpdateConfig { order: 1, parallelism: 1, ..Default::default() });
         });
         let mut agents = SimulatedAgents::new(&world);

@@ -1,0 +1,83 @@
+//! The assignments of the HTTP proxy reach only the nodes that run it, and follow the objects that they refer to.
+
+use std::collections::BTreeSet;
+
+use swarm_api::assignment::Item;
+use swarm_api::{
+    Cluster, HttpBasicAuth, HttpMiddleware, HttpRoute, HttpServiceAssignment, Secret, SecretSpec,
+};
+
+use super::*;
+use crate::dispatch::assignments::Scope;
+use crate::dispatch::http::HttpCache;
+use crate::reconcile::tests::annotations;
+
+/// Advances `cache`, and returns the assignment of `web` for a node.
+fn assigned(cache: &mut HttpCache, world: &World, node: &str) -> Option<HttpServiceAssignment> {
+    cache.advance(&world.store.view());
+    let mut all = std::collections::BTreeMap::new();
+    cache.add_assignments(node, &Scope::all(), &mut all);
+    let service = all.remove(&AssignmentKey::HttpService("web".into()));
+    assert_eq!(all.contains_key(&AssignmentKey::HttpSettings), service.is_some());
+    match service?.item {
+        Some(Item::HttpService(service)) => Some(service),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn only_selected_nodes_receive_routes_and_only_while_one_exists() {
+    let (world, mut cache) = (World::new(&["edge", "other"]), HttpCache::default());
+    world.create_service("web", 1, |_| {});
+    assert_eq!(assigned(&mut cache, &world, "edge"), None);
+    world.update_service("web", |spec| spec.routes = vec![HttpRoute::default()]);
+    assert!(assigned(&mut cache, &world, "other").is_some());
+    assert!(cache.take_changes().all);
+    let cluster_id = world.store.view().cluster().unwrap().id.clone();
+    world.edit::<Cluster>(&cluster_id, |cluster| {
+        let settings = cluster.spec.get_or_insert_default().http.get_or_insert_default();
+        settings.constraints = vec!["node.id==edge".into()];
+    });
+    assert_eq!(assigned(&mut cache, &world, "other"), None);
+    assert!(assigned(&mut cache, &world, "edge").is_some());
+    assert!(cache.take_changes().all);
+    world.update_service("web", |spec| spec.routes.clear());
+    assert_eq!(assigned(&mut cache, &world, "edge"), None);
+    assert!(cache.take_changes().all);
+}
+
+#[test]
+fn backends_exclude_stopping_tasks_and_nodes_that_are_down() {
+    let (mut world, mut cache) = (World::new(&["a", "b", "c"]), HttpCache::default());
+    world.create_service("web", 3, |spec| spec.routes = vec![HttpRoute::default()]);
+    world.converge();
+    let mut backend_count = || assigned(&mut cache, &world, "a").unwrap().backends.len();
+    assert_eq!(backend_count(), 3);
+    let task = world.tasks("web").into_iter().find(|task| task.node_id == "a").unwrap();
+    world.edit::<Task>(&task.id, |task| task.set_desired_state(TaskState::Shutdown));
+    assert_eq!(backend_count(), 2);
+    world.set_node_state("b", NodeState::NodeDown);
+    assert_eq!(backend_count(), 1);
+}
+
+#[test]
+fn users_follow_their_secret() {
+    let (world, mut cache) = (World::new(&["a"]), HttpCache::default());
+    let basic_auth = Some(HttpBasicAuth { secret: "users".into(), ..HttpBasicAuth::default() });
+    let middleware = Some(HttpMiddleware { basic_auth, ..HttpMiddleware::default() });
+    let route = HttpRoute { middleware, ..HttpRoute::default() };
+    world.create_service("web", 1, |spec| spec.routes = vec![route.clone()]);
+    let users = |cache: &mut HttpCache| {
+        let route = assigned(cache, &world, "a").unwrap().routes.remove(0);
+        route.middleware.unwrap().basic_auth.unwrap().users
+    };
+    assert!(users(&mut cache).is_empty());
+    cache.take_changes();
+    let data = b"# comment\nalice:hash\n".to_vec();
+    let spec = Some(SecretSpec { annotations: annotations("users"), data, ..Default::default() });
+    world.create(Secret { id: "secret".into(), spec, ..Secret::default() });
+    assert_eq!(users(&mut cache), ["alice:hash"]);
+    assert_eq!(cache.take_changes().services, BTreeSet::from(["web".to_owned()]));
+    world.remove::<Secret>("secret");
+    assert!(users(&mut cache).is_empty());
+}
