@@ -219,7 +219,7 @@ pub async fn pass_through(
         return;
     }
     let result = match route.target.connect().await {
-        Ok(tunnel) => tunnel.run(stream, &[]).await,
+        Ok(tunnel) => tunnel.run(stream).await,
         Err(error) => Err(std::io::Error::other(error)),
     };
     if let Err(error) = result {

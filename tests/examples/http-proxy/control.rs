@@ -13,7 +13,8 @@ const WAKES: usize = 7;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Measures the time from the start of `swarmctl service update` until all nodes serve a new route.
+/// Measures the time until all nodes serve a new route, from the start of `swarmctl service update`. This includes the start of
+/// the CLI and the commit.
 pub fn measure_route_change(cluster: &Cluster) {
     cluster.create_web("changing", "--route http://changing.bench.test:80");
     let addresses = NODES.map(|node| cluster.address(node));

@@ -28,10 +28,11 @@ impl Backend {
         Self { endpoint: Arc::new(endpoint), pools: PerWorker::default() }
     }
 
-    /// Registers a request. Returns `None` if the backend is closed.
-    pub fn lease(&self) -> Option<Lease> {
+    /// Registers a request to `port`. Returns `None` if the backend is closed.
+    pub fn lease(&self, port: u16) -> Option<Lease> {
         let pool = self.pool(self.pools.local());
-        pool.acquire().then(|| Lease { pool: pool.clone(), outcome: None, waiting_since: None })
+        let lease = || Lease { pool: pool.clone(), port, outcome: None, waiting_since: None };
+        pool.acquire().then(lease)
     }
 
     /// Returns the number of active requests of the current worker.
@@ -63,6 +64,7 @@ impl Backend {
 pub struct Lease {
     /// Pool of the worker that runs the request.
     pub pool: Arc<Pool>,
+    port: u16,
     outcome: Option<Outcome>,
     /// Time since which the task has the complete request and has not responded.
     pub waiting_since: Option<Instant>,
@@ -73,7 +75,7 @@ impl Lease {
     pub fn conclude(&mut self, outcome: Outcome) {
         self.outcome = Some(outcome);
         let health = &self.pool.endpoint.health;
-        if outcome.failed { health.note_failure() } else { health.note_success() }
+        if outcome.failed { health.note_failure(self.port) } else { health.note_success(self.port) }
     }
 
     /// Counts the request as failed, without an effect on the health of the backend.

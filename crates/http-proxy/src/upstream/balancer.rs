@@ -60,8 +60,8 @@ impl Balancer {
     }
 
     /// Chooses the backend for the first attempt of a request. Uses an ejected backend only if its group has no other.
-    pub fn first(&self, rotation: &Rotation, token: Option<Token>) -> Option<&Backend> {
-        if let Some(backend) = token.and_then(|token| self.bound(token)) {
+    pub fn first(&self, rotation: &Rotation, port: u16, token: Option<Token>) -> Option<&Backend> {
+        if let Some(backend) = token.and_then(|token| self.bound(token, port)) {
             return Some(backend);
         }
         if !self.canary.is_empty()
@@ -70,7 +70,7 @@ impl Balancer {
             return pick(&self.canary, rotation.canary.local(), |_| true);
         }
         let cursor = rotation.stable.local();
-        pick(&self.stable, cursor, |backend| !backend.endpoint.health.is_ejected())
+        pick(&self.stable, cursor, |backend| !backend.endpoint.health.is_ejected(port))
             .or_else(|| pick(&self.stable, cursor, |_| true))
     }
 
@@ -78,18 +78,19 @@ impl Balancer {
     pub fn retry(
         &self,
         rotation: &Rotation,
+        port: u16,
         eligible: impl Fn(&Backend) -> bool,
     ) -> Option<&Backend> {
         let cursor = rotation.stable.local();
-        pick(&self.stable, cursor, |b| eligible(b) && !b.endpoint.health.is_ejected())
+        pick(&self.stable, cursor, |b| eligible(b) && !b.endpoint.health.is_ejected(port))
             .or_else(|| pick(&self.canary, rotation.canary.local(), &eligible))
             .or_else(|| pick(&self.stable, cursor, &eligible))
     }
 
     /// Returns the backend of a session. Error responses do not end a session, but a share of zero does.
-    fn bound(&self, token: Token) -> Option<&Backend> {
+    fn bound(&self, token: Token, port: u16) -> Option<&Backend> {
         let stable = self.stable.iter().filter(|_| self.percent < 100);
-        let stable = stable.filter(|backend| !backend.endpoint.health.is_unreachable());
+        let stable = stable.filter(|backend| !backend.endpoint.health.is_unreachable(port));
         let canary = self.canary.iter().filter(|_| self.percent > 0);
         stable.chain(canary).map(|backend| &**backend).find(|b| b.endpoint.token == token)
     }

@@ -1,9 +1,10 @@
 //! The identity and state of a task that all workers share. Requests to a healthy task only read it.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_api::HttpBackend;
 use tokio::time::Instant;
 
@@ -24,8 +25,8 @@ pub struct Endpoint {
     pub health: Health,
     added: Instant,
     startup_period: Duration,
-    has_accepted: AtomicBool,
-    has_spoken_http2: AtomicBool,
+    /// Ports that have accepted a connection.
+    open_ports: Mutex<BTreeSet<u16>>,
 }
 
 impl Endpoint {
@@ -39,38 +40,18 @@ impl Endpoint {
             health: Health::default(),
             added: Instant::now(),
             startup_period,
-            has_accepted: AtomicBool::new(false),
-            has_spoken_http2: AtomicBool::new(false),
+            open_ports: Mutex::default(),
         }
     }
 
-    /// Returns the time since the task was added, if it is in its startup period and has not accepted a connection.
-    pub fn starting_for(&self) -> Option<Duration> {
-        if self.has_accepted.load(Ordering::Relaxed) {
-            return None;
-        }
-        Some(self.added.elapsed()).filter(|age| *age < self.startup_period)
+    /// Returns the time since the task was added, if it is in its startup period and `port` has not accepted a connection.
+    pub fn starting_for(&self, port: u16) -> Option<Duration> {
+        let age = self.added.elapsed();
+        (age < self.startup_period && !self.open_ports.lock().contains(&port)).then_some(age)
     }
 
-    /// Ends the startup period.
-    pub fn note_accepted(&self) {
-        set(&self.has_accepted);
-    }
-
-    /// Notes a response in HTTP/2.
-    pub fn note_http2(&self) {
-        set(&self.has_spoken_http2);
-    }
-
-    /// Returns whether the task has ever responded in HTTP/2.
-    pub fn has_spoken_http2(&self) -> bool {
-        self.has_spoken_http2.load(Ordering::Relaxed)
-    }
-}
-
-/// Writes only once, so that the cache line stays shared between the workers.
-fn set(flag: &AtomicBool) {
-    if !flag.load(Ordering::Relaxed) {
-        flag.store(true, Ordering::Relaxed);
+    /// Ends the startup period of a port.
+    pub fn note_accepted(&self, port: u16) {
+        self.open_ports.lock().insert(port);
     }
 }

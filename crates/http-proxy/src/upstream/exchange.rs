@@ -13,7 +13,7 @@ use super::error::Error;
 use super::outgoing::Outgoing;
 use super::timeouts::Timeouts;
 use super::traffic::{self, Outcome};
-use super::transport::{Channel, Protocol, SendError, Transport};
+use super::transport::{Channel, SendError, Transport};
 use super::upload::{Phase, Progress, Upload};
 use crate::body::BodyError;
 
@@ -85,9 +85,6 @@ fn note_response(
     response: &Response<Incoming>,
     start: Instant,
 ) {
-    if outgoing.protocol == Protocol::Http2 {
-        lease.pool.endpoint.note_http2();
-    }
     // The time that the client takes to send the body is not latency of the task.
     let sent = outgoing.upload.progress().map_or(start, |progress| progress.since);
     let failed = traffic::is_server_error(response.status())

@@ -1,5 +1,6 @@
 //! Passive health of a backend: failures eject it from load balancing for a growing time.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -14,10 +15,12 @@ const MAX_EJECTION: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Recent failures of one backend, shared by all workers. A backend without failures is only read.
+///
+/// Each port has a separate record, so that a route to a broken port does not affect the other routes of the service.
 #[derive(Default)]
 pub struct Health {
     has_failures: AtomicBool,
-    record: Mutex<Record>,
+    records: Mutex<BTreeMap<u16, Record>>,
 }
 
 #[derive(Default)]
@@ -34,76 +37,82 @@ impl Record {
         self.ejected_until.max(self.probed_until).is_some_and(|until| now < until)
     }
 
-    fn eject(&mut self, now: Instant) {
-        // Concurrent requests fail together, and count as one ejection.
-        if self.ejected_until.is_none_or(|until| until <= now) {
+    /// Returns whether a new ejection has started. Concurrent requests fail together, and count as one ejection.
+    fn eject(&mut self, now: Instant) -> bool {
+        let is_new = self.ejected_until.is_none_or(|until| until <= now);
+        if is_new {
             let factor = 2_u32.saturating_pow(self.ejections);
             self.ejected_until = Some(now + MIN_EJECTION.saturating_mul(factor).min(MAX_EJECTION));
             self.ejections = self.ejections.saturating_add(1);
         }
+        is_new
     }
 }
 
 impl Health {
-    /// Returns whether load balancing avoids the backend.
-    pub fn is_ejected(&self) -> bool {
-        self.has_failures() && self.record.lock().is_ejected(Instant::now())
+    /// Returns whether load balancing avoids the port.
+    pub fn is_ejected(&self, port: u16) -> bool {
+        self.existing(port, |record| record.is_ejected(Instant::now())).unwrap_or(false)
     }
 
-    /// Returns whether the backend is ejected because it accepts no connections.
-    pub fn is_unreachable(&self) -> bool {
-        self.has_failures() && {
-            let record = self.record.lock();
-            record.unreachable && record.is_ejected(Instant::now())
-        }
+    /// Returns whether the port is ejected because it accepts no connections.
+    pub fn is_unreachable(&self, port: u16) -> bool {
+        self.existing(port, |record| record.unreachable && record.is_ejected(Instant::now()))
+            .unwrap_or(false)
     }
 
-    /// Notes that the backend receives a request. After an ejection, this request is the probe.
-    pub fn note_attempt(&self) {
-        if self.has_failures() {
-            let mut record = self.record.lock();
+    /// Notes that the port receives a request. After an ejection, this request is the probe.
+    pub fn note_attempt(&self, port: u16) {
+        self.existing(port, |record| {
             if record.ejections > 0 {
                 record.probed_until = Some(Instant::now() + PROBE_INTERVAL);
             }
-        }
+        });
     }
 
     /// Ends an ejection.
-    pub fn note_success(&self) {
-        if self.has_failures() {
-            let mut record = self.record.lock();
-            *record = Record::default();
-            self.has_failures.store(false, Ordering::Relaxed);
+    pub fn note_success(&self, port: u16) {
+        if self.has_failures.load(Ordering::Relaxed) {
+            let mut records = self.records.lock();
+            records.remove(&port);
+            self.has_failures.store(!records.is_empty(), Ordering::Relaxed);
         }
     }
 
     /// Notes a failed request.
-    pub fn note_failure(&self) {
-        let mut record = self.record.lock();
-        self.has_failures.store(true, Ordering::Relaxed);
-        record.failures = record.failures.saturating_add(1);
-        record.unreachable = false;
-        if record.failures >= MAX_FAILURES {
-            record.eject(Instant::now());
+    pub fn note_failure(&self, port: u16) {
+        self.update(port, |record| {
+            record.failures = record.failures.saturating_add(1);
+            record.unreachable = false;
+            if record.failures >= MAX_FAILURES {
+                record.eject(Instant::now());
+            }
+        });
+    }
+
+    /// Notes a failed connection attempt. Returns whether it has started an ejection.
+    pub fn note_unreachable(&self, port: u16) -> bool {
+        self.update(port, |record| {
+            record.unreachable = true;
+            record.eject(Instant::now())
+        })
+    }
+
+    /// Avoids a port that is not listening yet for `pause`, without backoff.
+    pub fn postpone(&self, port: u16, pause: Duration) {
+        self.update(port, |record| record.ejected_until = Some(Instant::now() + pause));
+    }
+
+    fn existing<T>(&self, port: u16, access: impl FnOnce(&mut Record) -> T) -> Option<T> {
+        if !self.has_failures.load(Ordering::Relaxed) {
+            return None;
         }
+        self.records.lock().get_mut(&port).map(access)
     }
 
-    /// Notes a failed connection attempt.
-    pub fn note_unreachable(&self) {
-        let mut record = self.record.lock();
+    fn update<T>(&self, port: u16, change: impl FnOnce(&mut Record) -> T) -> T {
+        let mut records = self.records.lock();
         self.has_failures.store(true, Ordering::Relaxed);
-        record.unreachable = true;
-        record.eject(Instant::now());
-    }
-
-    /// Avoids a backend that is not listening yet for `pause`, without backoff.
-    pub fn postpone(&self, pause: Duration) {
-        let mut record = self.record.lock();
-        self.has_failures.store(true, Ordering::Relaxed);
-        record.ejected_until = Some(Instant::now() + pause);
-    }
-
-    fn has_failures(&self) -> bool {
-        self.has_failures.load(Ordering::Relaxed)
+        change(records.entry(port).or_default())
     }
 }

@@ -34,8 +34,14 @@ pub struct Http1 {
 impl Http1 {
     /// Takes over a new TCP connection.
     pub async fn new(stream: TcpStream) -> io::Result<Self> {
-        let handshake =
-            Builder::new().max_buf_size(MAX_BUFFER_BYTES).handshake(TokioIo::new(stream));
+        let handshake = Builder::new()
+            .max_buf_size(MAX_BUFFER_BYTES)
+            // As in Traefik, because some applications compare header names case-sensitively.
+            .title_case_headers(true)
+            // A proxy must repair these responses (RFC 9112, sections 5.1 and 5.2).
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .handshake(TokioIo::new(stream));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         Ok(Self {
             sender,

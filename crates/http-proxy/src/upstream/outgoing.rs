@@ -1,7 +1,7 @@
 //! A request in the form in which it is sent to a task. See [`crate::client`] for the form in which it arrives.
 
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE,
 };
 use http::request::Parts;
 use http::uri::Scheme;
@@ -37,7 +37,7 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    /// Converts a request. It uses HTTP/2 if the route has `h2c` or if it is a gRPC call, except for an upgrade.
+    /// Converts a request. With `h2c`, it uses HTTP/2, except for an upgrade.
     pub fn new(request: Request<Body>, h2c: bool) -> Result<Self, Error> {
         let (mut parts, body) = request.into_parts();
         if parts.method == Method::CONNECT {
@@ -45,13 +45,16 @@ impl Outgoing {
         }
         let length = declare_length(&mut parts.headers, &body);
         let upgrade = take_upgrade(&mut parts, length);
-        let is_grpc = parts.version == Version::HTTP_2 && is_grpc(&parts.headers);
+        let is_grpc = h2c && is_grpc(&parts.headers);
         let is_small = length.is_some_and(|length| length <= SMALL_BODY_BYTES);
-        let protocol = if upgrade.is_none() && (h2c || is_grpc) {
+        let protocol = if upgrade.is_none() && h2c {
             convert_to_http2(&mut parts, is_grpc).ok_or(Error::InvalidRequest)?;
             Protocol::Http2
         } else {
-            convert_to_http1(&mut parts, length);
+            if length.is_none() {
+                // Without this header, hyper omits the body of a GET request.
+                parts.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+            }
             let strict = is_small && upgrade.is_none();
             Protocol::Http1(if strict { Liveness::Strict } else { Liveness::AllowBackpressure })
         };
@@ -139,22 +142,6 @@ fn is_grpc(headers: &HeaderMap) -> bool {
     let suffix = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let suffix = suffix.and_then(|value| value.strip_prefix(b"application/grpc"));
     suffix.is_some_and(|suffix| matches!(suffix.first(), None | Some(b'+' | b';')))
-}
-
-fn convert_to_http1(parts: &mut Parts, length: Option<u64>) {
-    let headers = &mut parts.headers;
-    if length.is_none() {
-        // Without this header, hyper omits the body of a GET request.
-        headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-    }
-    // HTTP/2 clients send each cookie separately, but HTTP/1.1 allows one line (RFC 9113, section 8.2.3).
-    if parts.version == Version::HTTP_2 && headers.get_all(COOKIE).iter().nth(1).is_some() {
-        let cookies: Vec<_> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
-        let joined = cookies.join(b"; ".as_slice());
-        if let Ok(joined) = HeaderValue::from_bytes(&joined) {
-            headers.insert(COOKIE, joined);
-        }
-    }
 }
 
 fn convert_to_http2(parts: &mut Parts, is_grpc: bool) -> Option<()> {

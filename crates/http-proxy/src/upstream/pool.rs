@@ -180,7 +180,7 @@ impl Pool {
     ) -> io::Result<TcpStream> {
         let address = SocketAddr::new(self.endpoint.address, port);
         let stream = socket::connect(address, liveness, timeout).await?;
-        self.endpoint.note_accepted();
+        self.endpoint.note_accepted(port);
         Ok(stream)
     }
 

@@ -48,15 +48,8 @@ impl Upstreams {
         }
     }
 
-    /// Replaces the backends of all services. A removed task receives no new request after this call. Returns the backends
-    /// that are invalid.
-    pub fn apply(&self, services: &[HttpServiceAssignment]) -> Vec<ConfigError> {
-        let errors = self.update(services);
-        self.retain(services);
-        errors
-    }
-
-    /// The first step of [`Self::apply`]: replaces the backends of `services`.
+    /// Replaces the backends of `services`. A removed task receives no new request after this call. Returns the backends that
+    /// are invalid.
     pub fn update(&self, services: &[HttpServiceAssignment]) -> Vec<ConfigError> {
         let mut errors = Vec::new();
         let mut state = self.state.lock();
@@ -68,7 +61,7 @@ impl Upstreams {
         errors
     }
 
-    /// The second step of [`Self::apply`]: removes the backends of all services except `services`.
+    /// Removes the backends of all services except `services`.
     pub fn retain(&self, services: &[HttpServiceAssignment]) {
         let mut state = self.state.lock();
         let listed: HashSet<_> = services.iter().map(|s| s.service_id.as_str()).collect();
@@ -92,7 +85,7 @@ impl Upstreams {
         Target::new(self.service(&mut self.state.lock(), service_id), route)
     }
 
-    /// Returns the IDs of the tasks that [`Self::apply`] has removed and that still have requests or tunnels.
+    /// Returns the IDs of the tasks that were removed and still have requests or tunnels.
     pub fn draining_tasks(&self) -> Vec<String> {
         let state = self.state.lock();
         let busy = state.removed.iter().filter(|(_, backend)| !backend.is_idle());

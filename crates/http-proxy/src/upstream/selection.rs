@@ -40,6 +40,7 @@ enum Exclusion {
 /// Retry state of one request. A request whose first attempt succeeds allocates nothing.
 pub struct Selection<'a> {
     service: &'a Service,
+    port: u16,
     token: Option<Token>,
     excluded: Vec<(Arc<Endpoint>, Exclusion)>,
     has_alternative: bool,
@@ -50,10 +51,11 @@ pub struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    /// Starts a request that prefers the task with `token`.
-    pub fn new(service: &'a Service, token: Option<Token>) -> Self {
+    /// Starts a request to `port` that prefers the task with `token`.
+    pub fn new(service: &'a Service, port: u16, token: Option<Token>) -> Self {
         Self {
             service,
+            port,
             token,
             excluded: Vec::new(),
             has_alternative: false,
@@ -83,7 +85,7 @@ impl<'a> Selection<'a> {
     ) -> Result<Option<T>, Error> {
         let endpoint = lease.pool.endpoint.clone();
         // Read first, because another request may end the startup period after this attempt was rejected.
-        let age = endpoint.starting_for();
+        let age = endpoint.starting_for(self.port);
         let limit = if self.has_alternative { CONNECT_TIMEOUT } else { LAST_CONNECT_TIMEOUT };
         let timeout = age.map_or(limit, |age| age.max(STARTING_CONNECT_TIMEOUT).min(limit));
         let error = match connect(timeout).await {
@@ -93,11 +95,14 @@ impl<'a> Selection<'a> {
         };
         let exclusion = if let Some(age) = age {
             let pause = (age / 10).clamp(MIN_STARTING_PAUSE, MAX_STARTING_PAUSE);
-            endpoint.health.postpone(pause);
+            endpoint.health.postpone(self.port, pause);
             Exclusion::Starting(pause)
         } else {
-            tracing::debug!(task = %endpoint.task_id, %error, "task is unreachable");
-            endpoint.health.note_unreachable();
+            // The backoff of the ejections limits the rate of this message.
+            if endpoint.health.note_unreachable(self.port) {
+                let (task, port) = (&endpoint.task_id, self.port);
+                tracing::warn!(%task, port, %error, "ejected an unreachable task");
+            }
             lease.count_error();
             self.connect_failures += 1;
             Exclusion::Unreachable
@@ -134,13 +139,13 @@ impl<'a> Selection<'a> {
         let service = self.service;
         let snapshot = service.snapshot.load();
         let backend = if self.excluded.is_empty() {
-            snapshot.balancer.first(&service.rotation, self.token)?
+            snapshot.balancer.first(&service.rotation, self.port, self.token)?
         } else {
-            snapshot.balancer.retry(&service.rotation, |backend| self.is_eligible(backend))?
+            snapshot.balancer.retry(&service.rotation, self.port, |b| self.is_eligible(b))?
         };
         self.has_alternative = snapshot.balancer.count() > self.excluded.len() + 1;
-        backend.endpoint.health.note_attempt();
-        backend.lease()
+        backend.endpoint.health.note_attempt(self.port);
+        backend.lease(self.port)
     }
 
     /// Returns when another selection may succeed.

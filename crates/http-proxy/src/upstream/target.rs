@@ -24,7 +24,7 @@ use super::socket::Liveness;
 use super::sticky::Token;
 use super::timeouts::Timeouts;
 use super::traffic::Outcome;
-use super::transport::{Channel, Key, Protocol, Transport};
+use super::transport::{Channel, Key, Transport};
 use super::tunnel::Tunnel;
 use crate::body::Body;
 use crate::client::ClientInfo;
@@ -97,7 +97,7 @@ impl Target {
 
     /// Opens a TCP connection to a task, for TLS passthrough.
     pub async fn connect(&self) -> Result<Tunnel, Error> {
-        let mut selection = Selection::new(&self.service, None);
+        let mut selection = Selection::new(&self.service, self.port, None);
         loop {
             let mut lease = selection.next_backend().await?;
             let (pool, start) = (lease.pool.clone(), Instant::now());
@@ -117,7 +117,7 @@ impl Target {
         timeouts: &Timeouts,
     ) -> Result<(Response<Incoming>, Transport, Lease), Error> {
         let key = Key { port: self.port, protocol: outgoing.protocol };
-        let mut selection = Selection::new(&self.service, token);
+        let mut selection = Selection::new(&self.service, self.port, token);
         let mut same_backend = None;
         loop {
             let mut lease = match same_backend.take() {
@@ -144,7 +144,8 @@ impl Target {
                 same_backend = Some(lease);
                 continue;
             }
-            if !self.may_be_caused_by_client(outgoing, &lease) {
+            // A task may close the connection of a stalled upload.
+            if !outgoing.upload.is_blocked_by_client() {
                 lease.conclude(Outcome { latency: None, failed: true });
             }
             if !retry {
@@ -152,13 +153,6 @@ impl Target {
             }
             selection.avoid(&lease);
         }
-    }
-
-    /// A task may close the connection of a stalled upload, and a client may send gRPC to a task that has no HTTP/2.
-    fn may_be_caused_by_client(&self, outgoing: &Outgoing, lease: &Lease) -> bool {
-        let is_guess = outgoing.protocol == Protocol::Http2 && !self.h2c;
-        outgoing.upload.is_blocked_by_client()
-            || (is_guess && !lease.pool.endpoint.has_spoken_http2())
     }
 
     fn upgrade(
@@ -201,7 +195,7 @@ async fn run_upgraded(client: OnUpgrade, transport: Transport, lease: Lease, idl
     let sides = tokio::time::timeout(UPGRADE_TIMEOUT, futures::future::join(client, task)).await;
     if let Ok((Ok(client), Some((stream, received)))) = sides
         && let Err(error) =
-            Tunnel::new(stream, received, lease, idle).run(TokioIo::new(client), &[]).await
+            Tunnel::new(stream, received, lease, idle).run(TokioIo::new(client)).await
     {
         tracing::debug!(%error, "upgraded connection failed");
     }

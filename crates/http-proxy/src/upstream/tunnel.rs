@@ -33,14 +33,14 @@ impl Tunnel {
         Self { stream, received, idle_timeout, _lease: lease }
     }
 
-    /// Sends `initial` to the task, and then copies in both directions until both have ended or the idle timeout expires.
+    /// Copies in both directions until both have ended or the idle timeout expires.
     /// The end of one direction is forwarded as a half close.
-    pub async fn run<S>(mut self, mut client: S, initial: &[u8]) -> io::Result<()>
+    pub async fn run<S>(mut self, mut client: S) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let idle_timeout = self.idle_timeout;
-        let mut copy = pin!(self.copy(&mut client, initial));
+        let mut copy = pin!(self.copy(&mut client));
         let mut timer = Timer::default();
         let mut deadline = Instant::now() + idle_timeout;
         let timed_out = |()| Err(io::Error::from(io::ErrorKind::TimedOut));
@@ -57,11 +57,10 @@ impl Tunnel {
         .await
     }
 
-    async fn copy<S>(&mut self, client: &mut S, initial: &[u8]) -> io::Result<()>
+    async fn copy<S>(&mut self, client: &mut S) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        self.stream.write_all(initial).await?;
         client.write_all(&std::mem::take(&mut self.received)).await?;
         client.flush().await?;
         tokio::io::copy_bidirectional(client, &mut self.stream).await?;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{Method, Response, StatusCode};
-use swarm_api::{HttpBackend, HttpMiddleware, HttpServiceAssignment, TrafficSplit};
+use swarm_api::{HttpBackend, HttpMiddleware, HttpRoute, HttpServiceAssignment, TrafficSplit};
 
 use super::fixture::*;
 use crate::body::Body;
@@ -98,17 +98,16 @@ async fn ejects_a_failing_task_but_never_all() {
 async fn ejection_backs_off_and_ends_with_a_success() {
     let health = Health::default();
     for seconds in [1, 2, 4, 8, 16, 30, 30] {
-        health.note_unreachable();
-        health.note_unreachable();
+        assert!(health.note_unreachable(80) && !health.note_unreachable(80));
         tokio::time::sleep(Duration::from_secs(seconds) - Duration::from_millis(10)).await;
-        assert!(health.is_ejected());
+        assert!(health.is_ejected(80));
         tokio::time::sleep(Duration::from_millis(20)).await;
-        assert!(!health.is_ejected());
+        assert!(!health.is_ejected(80));
     }
-    health.note_attempt();
-    assert!(health.is_ejected(), "only one request probes");
-    health.note_success();
-    assert!(!health.is_ejected());
+    health.note_attempt(80);
+    assert!(health.is_ejected(80), "only one request probes");
+    health.note_success(80);
+    assert!(!health.is_ejected(80));
 }
 
 #[tokio::test]
@@ -130,6 +129,9 @@ async fn sticky_cookie_binds_a_client_until_its_task_is_removed() {
     let set = set.unwrap();
     let cookie = set.strip_suffix("; Path=/; HttpOnly; Secure").unwrap();
     assert_eq!((name.as_str(), cookie.len()), ("a", 35));
+    // A route to a port on which nothing listens must not end the session.
+    let broken = fixture.upstreams.target(SERVICE, &HttpRoute::default());
+    assert!(call(&broken, Method::GET, "").await.is_err());
     for _ in 0..3 {
         assert_eq!(visit(cookie).await, ("a".to_owned(), None));
     }

@@ -14,7 +14,9 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use swarm_api::{HttpBackend, HttpMiddleware, HttpRoute, HttpServiceAssignment, HttpTraffic};
+use swarm_api::{
+    BackendProtocol, HttpBackend, HttpMiddleware, HttpRoute, HttpServiceAssignment, HttpTraffic,
+};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -66,11 +68,17 @@ impl Fixture {
     }
 
     pub fn apply(&self, service: HttpServiceAssignment) {
-        assert!(self.upstreams.apply(&[service]).is_empty());
+        assert!(self.upstreams.update(&[service]).is_empty());
     }
 
     pub fn target(&self) -> Target {
         self.target_with(HttpMiddleware::default())
+    }
+
+    pub fn h2c_target(&self) -> Target {
+        let protocol = BackendProtocol::H2c.into();
+        let route = HttpRoute { port: self.port.into(), protocol, ..HttpRoute::default() };
+        self.upstreams.target(SERVICE, &route)
     }
 
     pub fn target_with(&self, middleware: HttpMiddleware) -> Target {

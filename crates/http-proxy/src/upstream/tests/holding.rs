@@ -77,10 +77,10 @@ async fn target_follows_a_service_that_is_removed_and_returns() {
     let target = fixture.target();
     let mut response = pin!(call(&target, Method::GET, ""));
     assert!(futures::poll!(&mut response).is_pending());
-    fixture.upstreams.apply(&[]);
+    fixture.upstreams.retain(&[]);
     assert!(matches!(response.await, Err(Error::Unavailable)));
     fixture.serve_name(&a).await;
     let invalid = HttpBackend { address: "10.0.0.1/24".into(), ..task("b", 1) };
-    assert_eq!(fixture.upstreams.apply(&[service(&[&invalid, &a])]).len(), 1);
+    assert_eq!(fixture.upstreams.update(&[service(&[&invalid, &a])]).len(), 1);
     assert_eq!(get(&target).await, "a");
 }

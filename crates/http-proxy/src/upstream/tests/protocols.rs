@@ -29,7 +29,8 @@ async fn http2_request_is_translated_to_http1() {
     let fixture = Fixture::with(&[&a]);
     let reflect = |mut stream: TcpStream| async move {
         let request = read_until(&mut stream, "0\r\n\r\n").await;
-        stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{request}").as_bytes()).await.unwrap();
+        let response = format!("HTTP/1.0 200 OK\r\nspaced : a\r\nfolded: b\r\n c\r\n\r\n{request}");
+        stream.write_all(response.as_bytes()).await.unwrap();
     };
     fixture.listen(&a, reflect).await;
     let (sender, body) = streaming_body();
@@ -37,13 +38,11 @@ async fn http2_request_is_translated_to_http1() {
     drop(sender);
     let mut request = request(Method::GET, body);
     *request.version_mut() = Version::HTTP_2;
-    for cookie in ["a=1", "b=2"] {
-        request.headers_mut().append("cookie", cookie.parse().unwrap());
-    }
     let response = fixture.target().send(request, &CLIENT).await.unwrap();
     assert_eq!(response.version(), Version::HTTP_11);
-    let expected = "GET /path?q HTTP/1.1\r\nhost: web.test\r\ncookie: a=1; b=2\r\n\
-                    transfer-encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n";
+    assert_eq!(["spaced", "folded"].map(|name| &response.headers()[name]), ["a", "b c"]);
+    let expected = "GET /path?q HTTP/1.1\r\nHost: web.test\r\n\
+                    Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n";
     assert_eq!(text(response).await, expected);
 }
 
@@ -71,7 +70,7 @@ async fn grpc_streams_in_both_directions_and_counts_the_status_in_trailers() {
     let a = task("a", 1);
     let fixture = Fixture::with(&[&a]);
     let connections = fixture.serve(&a, echo).await;
-    let target = fixture.target();
+    let target = fixture.h2c_target();
     let call = async |status: &str| {
         let (sender, body) = streaming_body();
         let mut response = target.send(grpc_request(body), &CLIENT).await.unwrap();
@@ -94,7 +93,7 @@ async fn open_streams_do_not_block_new_calls() {
     let a = task("a", 1);
     let fixture = Fixture::with(&[&a]);
     let connections = fixture.serve(&a, echo).await;
-    let (target, mut open) = (fixture.target(), Vec::new());
+    let (target, mut open) = (fixture.h2c_target(), Vec::new());
     for _ in 0..250 {
         let (sender, body) = streaming_body();
         open.push((sender, target.send(grpc_request(body), &CLIENT).await.unwrap()));
@@ -167,15 +166,15 @@ async fn passthrough_retries_forwards_a_half_close_and_times_out() {
     let (mut client, proxy_side) = tokio::io::duplex(64);
     client.write_all(b"data").await.unwrap();
     client.shutdown().await.unwrap();
-    fixture.target().connect().await.unwrap().run(proxy_side, b"hello ").await.unwrap();
+    fixture.target().connect().await.unwrap().run(proxy_side).await.unwrap();
     let mut reply = String::new();
     client.read_to_string(&mut reply).await.unwrap();
-    assert_eq!((reply.as_str(), fixture.counts()), ("hello data", vec![(1, 2, 1)]));
+    assert_eq!((reply.as_str(), fixture.counts()), ("data", vec![(1, 2, 1)]));
 
     let idle_timeout = Some(swarm_api::time::to_proto(std::time::Duration::from_millis(20)));
     let target =
         fixture.target_with(swarm_api::HttpMiddleware { idle_timeout, ..Default::default() });
     let (_client, proxy_side) = tokio::io::duplex(64);
-    let error = target.connect().await.unwrap().run(proxy_side, b"").await.unwrap_err();
+    let error = target.connect().await.unwrap().run(proxy_side).await.unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
 }

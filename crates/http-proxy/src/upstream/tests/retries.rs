@@ -123,7 +123,7 @@ async fn refused_http2_stream_is_sent_again_with_its_body() {
         }
     };
     fixture.listen(&a, handle).await;
-    let response = fixture.target().send(grpc_request(Body::full("call")), &CLIENT).await;
+    let response = fixture.h2c_target().send(grpc_request(Body::full("call")), &CLIENT).await;
     assert_eq!(text(response.unwrap()).await, "call");
     assert_eq!(fixture.counts(), [(1, 1, 0)]);
 }
@@ -132,16 +132,12 @@ async fn refused_http2_stream_is_sent_again_with_its_body() {
 async fn failures_that_a_client_causes_are_not_counted() {
     let a = task("a", 1);
     let fixture = Fixture::with(&[&a]);
-    let http1_only =
-        |mut stream: TcpStream| async move { drop(read_until(&mut stream, "SM").await) };
-    fixture.listen(&a, http1_only).await;
+    serve_resets(&fixture, &a).await;
     let target = fixture.target();
     let (sender, body) = streaming_body();
     send_data(&sender, "start");
     sender.unbounded_send(Err(BodyError::TooLarge)).unwrap();
     let error = target.send(request(Method::PUT, body), &CLIENT).await.unwrap_err();
     assert_eq!(error.status(), StatusCode::PAYLOAD_TOO_LARGE);
-    let error = target.send(grpc_request(Body::empty()), &CLIENT).await.unwrap_err();
-    assert_eq!(error.status(), StatusCode::BAD_GATEWAY);
     assert!(fixture.counts().is_empty());
 }

@@ -67,9 +67,8 @@ async fn unused_connections_expire() {
     let a = task("a", 1);
     let fixture = Fixture::with(&[&a]);
     let connections = fixture.serve_name(&a).await;
-    let target = fixture.target();
-    get(&target).await;
-    text(target.send(super::protocols::grpc_request(Body::empty()), &CLIENT).await.unwrap()).await;
+    get(&fixture.target()).await;
+    get(&fixture.h2c_target()).await;
     assert_eq!(connections.open(), 2);
     for _ in 0..2 {
         tokio::time::pause();
