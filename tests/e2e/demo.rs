@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use support::{Cluster, Outcome, binary, eventually, get, workspace};
+use support::{Cluster, Outcome, binary, eventually, fetch, get, workspace};
 
 /// Loads the demo images on m1, building them from Debian packages if necessary.
 pub fn load_images(cluster: &Cluster) {
@@ -62,6 +62,16 @@ fn demo_stack_serves_page_and_persists_counter() {
     let web: BTreeSet<String> =
         cluster.service_containers("demo_web").into_iter().map(|c| c.task).collect();
     assert_eq!(serving_tasks, web);
+    for node in ["m1", "m2", "m3"] {
+        let address = cluster.address(node);
+        let page = eventually("the route is served", || fetch(&address, 80, "demo.test/"));
+        assert!(web.contains(&field(&page, "task: ")), "{page}");
+    }
+    let https = format!(
+        "swarmctl certificate ca | curl -fsS --cacert /dev/stdin \
+         --resolve demo.test:443:{address} https://demo.test/"
+    );
+    assert!(visits(&cluster.shell("m2", &https).ok()) > previous_visits);
     let redis_hosts = cluster.task_hosts("m1", "demo_redis");
     let pin_to_node = format!(
         "swarmctl service update -q --force --constraint-add node.hostname=={} demo_redis",

@@ -120,6 +120,7 @@ fn readme_commands_succeed() {
 fn services_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     run_page("docs/guide/services.md", &cluster);
+    run_page("docs/guide/http-routes.md", &cluster);
     run_page("docs/guide/scale-to-zero.md", &cluster);
     run_page("docs/guide/certificates.md", &cluster);
 }

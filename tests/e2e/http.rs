@@ -2,3 +2,4 @@
 
 mod availability;
 mod certificates;
+mod routes;

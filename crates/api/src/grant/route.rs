@@ -29,7 +29,8 @@ pub fn route_grant(route: &HttpRoute) -> Option<Grant> {
         Some(domain) if !domain.contains('.') => "a top-level domain",
         _ => return None,
     };
-    Some(Grant::Setting(format!("route {} for {scope}", route.name())))
+    // A grant does not extend to a higher precedence, which would take requests from the routes of other stacks.
+    Some(Grant::Setting(format!("route {}{} for {scope}", route.name(), route.match_options())))
 }
 
 /// Allows any middleware. The destructuring forces new fields to be classified.

@@ -93,10 +93,9 @@ impl<'a> RouteIndex<'a> {
             return None;
         }
         let share_https = a.uses_https_port() && b.uses_https_port();
-        let share_port = share_https || (a.uses_http_port() && b.uses_http_port());
         let is_passthrough = |r: &HttpRoute| r.protocol() == BackendProtocol::TlsPassthrough;
         let certificates = a.certificate.as_ref().zip(b.certificate.as_ref());
-        if share_port && a.has_same_match(b) {
+        if a.matches_same_requests(b) {
             Some("both match the same requests")
         } else if share_https && (is_passthrough(a) || is_passthrough(b)) {
             Some("a TLS passthrough route receives all HTTPS connections for its host")
@@ -109,6 +108,13 @@ impl<'a> RouteIndex<'a> {
 }
 
 impl HttpRoute {
+    /// Returns whether both routes have the same match on one of the proxy's ports.
+    pub fn matches_same_requests(&self, other: &Self) -> bool {
+        self.has_same_match(other)
+            && ((self.uses_http_port() && other.uses_http_port())
+                || (self.uses_https_port() && other.uses_https_port()))
+    }
+
     /// Returns whether both routes match the same host, path and headers.
     pub fn has_same_match(&self, other: &Self) -> bool {
         (&self.host, &self.path, self.path_match, &self.headers)

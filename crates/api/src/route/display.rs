@@ -18,6 +18,15 @@ impl HttpRoute {
         }
     }
 
+    /// Returns the options that determine the precedence among the routes with the same name, each with a leading comma.
+    pub(crate) fn match_options(&self) -> String {
+        let path_match = (self.path_match() != PathMatch::Prefix)
+            .then(|| format!(",path-match={}", name_of(&PATH_MATCHES, &self.path_match())));
+        let headers = self.headers.iter().map(|(name, value)| format!(",header={name}:{value}"));
+        let priority = (self.priority != 0).then(|| format!(",priority={}", self.priority));
+        path_match.into_iter().chain(headers).chain(priority).collect()
+    }
+
     /// Returns the URL at which clients reach the route.
     pub fn url(&self, settings: &HttpSettings) -> String {
         let [http_port, https_port] = settings.ports();
@@ -59,21 +68,12 @@ impl HttpRoute {
 impl fmt::Display for HttpRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.scheme() == RouteScheme::Http { "http://" } else { "" };
-        write!(f, "{scheme}{}:{}", self.name(), self.port)?;
-        if self.path_match() != PathMatch::Prefix {
-            write!(f, ",path-match={}", name_of(&PATH_MATCHES, &self.path_match()))?;
-        }
-        for (name, value) in &self.headers {
-            write!(f, ",header={name}:{value}")?;
-        }
-        if self.protocol() != BackendProtocol::Http {
-            write!(f, ",protocol={}", name_of(&PROTOCOLS, &self.protocol()))?;
-        }
+        write!(f, "{scheme}{}:{}{}", self.name(), self.port, self.match_options())?;
         if matches!(self.scheme(), RouteScheme::Both | RouteScheme::Https) {
             write!(f, ",scheme={}", name_of(&SCHEMES, &self.scheme()))?;
         }
-        if self.priority != 0 {
-            write!(f, ",priority={}", self.priority)?;
+        if self.protocol() != BackendProtocol::Http {
+            write!(f, ",protocol={}", name_of(&PROTOCOLS, &self.protocol()))?;
         }
         Ok(())
     }

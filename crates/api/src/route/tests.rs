@@ -25,7 +25,7 @@ fn parses_to_canonical_form() {
         ("192.0.2.1/a=b", "192.0.2.1/a=b:80"),
         ("host=a.test,path=/x/,path-match=exact", "a.test/x/:80,path-match=exact"),
         ("a.test:9,header=X-V: 2,protocol=grpc", "a.test:9,header=x-v:2,protocol=h2c"),
-        ("a.test,scheme=both,priority=-1", "a.test:80,scheme=both,priority=-1"),
+        ("a.test,scheme=both,priority=-1", "a.test:80,priority=-1,scheme=both"),
     ] {
         let route = parse(text).unwrap();
         assert_eq!(route.to_string(), expected);

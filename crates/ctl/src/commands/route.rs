@@ -6,7 +6,7 @@ mod ls;
 
 use anyhow::Result;
 use clap::Subcommand;
-use swarm_api::{LabelWarning, ListRoutesRequest, RouteStatus};
+use swarm_api::{LabelWarning, ListRoutesRequest, ListRoutesResponse, RouteStatus};
 
 use crate::client::{Client, call};
 use crate::commands::service::print_warnings;
@@ -55,8 +55,7 @@ impl RouteCommand {
 /// Prints the warnings about the Traefik labels of all services.
 pub async fn print_label_warnings(client: &Client) -> Result<()> {
     let warnings = call!(client, list_routes, ListRoutesRequest::default())?.label_warnings;
-    let describe = |w: &LabelWarning| format!("service {}: {}", w.service_name, w.message);
-    print_warnings(&warnings.iter().map(describe).collect::<Vec<_>>());
+    print_warnings(&warnings.iter().map(describe_label_warning).collect::<Vec<_>>());
     Ok(())
 }
 
@@ -69,11 +68,20 @@ fn describe_certificate(status: &RouteStatus) -> String {
     }
 }
 
-/// Returns the problems of a route and the warnings about the labels of its service.
-fn warnings(status: &RouteStatus, label_warnings: &[LabelWarning]) -> Vec<String> {
-    let of_service = label_warnings.iter().filter(|w| w.service_name == status.service_name);
+/// Returns the problems of a route and its certificate.
+fn own_warnings(status: &RouteStatus) -> impl Iterator<Item = String> {
     let failure = status.certificate.iter().filter(|certificate| !certificate.error.is_empty());
     let failure = failure.map(|certificate| format!("certificate: {}", certificate.error));
-    let own = status.warnings.iter().cloned().chain(failure);
-    own.chain(of_service.map(|warning| warning.message.clone())).collect()
+    status.warnings.iter().cloned().chain(failure)
+}
+
+/// Returns the problems of a route, of the labels of its service, and of the proxies.
+fn warnings(status: &RouteStatus, response: &ListRoutesResponse) -> Vec<String> {
+    let labels = response.label_warnings.iter().filter(|w| w.service_name == status.service_name);
+    let shared = labels.map(|warning| &warning.message).chain(&response.warnings);
+    own_warnings(status).chain(shared.cloned()).collect()
+}
+
+fn describe_label_warning(warning: &LabelWarning) -> String {
+    format!("service {}: {}", warning.service_name, warning.message)
 }

@@ -107,6 +107,8 @@ fn value_kinds(value_name: &str) -> &'static [Kind] {
             Kind::Config,
         ],
         "NODE" => &[Kind::Node],
+        "HOST[/PATH]" => &[Kind::Route],
+        "ROUTE|SERVICE" => &[Kind::Route, Kind::Service],
         "SECRET" => &[Kind::Secret],
         "SERVICE" | "SERVICE=N" | "SERVICE=REPLICAS" => &[Kind::Service],
         "SERVICE|CONTAINER" | "CONTAINER|TASK|SERVICE" => {

@@ -36,6 +36,7 @@ pub enum Kind {
     Image,
     Network,
     Node,
+    Route,
     Secret,
     Service,
     Stack,
@@ -79,6 +80,10 @@ async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
             let request = swarm_api::ListCertificatesRequest::default();
             let all = call!(client, list_certificates, request)?.certificates;
             all.iter().flat_map(|s| &s.certificate).map(|c| c.name().to_owned()).collect()
+        }
+        Kind::Route => {
+            let all = call!(client, list_routes, swarm_api::ListRoutesRequest::default())?.routes;
+            all.iter().flat_map(|status| &status.route).map(swarm_api::HttpRoute::name).collect()
         }
         Kind::NotificationTarget => {
             let request = swarm_api::ListNotificationTargetsRequest {};

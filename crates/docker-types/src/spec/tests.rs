@@ -26,7 +26,12 @@ fn set(spec: &mut Value, pointer: &str, value: Value) {
 /// Returns the location of each extension field, an example value and the zero value.
 fn extension_fields() -> Vec<(&'static str, Value, Value)> {
     let schedule = json!({"Cron": "0 1 * * *", "Concurrency": "replace", "History": 3});
+    let route = json!({
+        "Host": "a.test", "Path": "/", "PathMatch": "exact", "Port": 81, "Protocol": "h2c",
+        "Scheme": "both", "Middleware": {"Allow": ["10.0.0.0/8"], "Maintenance": {}},
+    });
     vec![
+        ("/Routes", json!([route]), json!([])),
         ("/Schedule", schedule, json!({})),
         ("/Autoscale", json!({"Min": 1, "Max": 3, "CPUPercent": 70, "Cooldown": 0}), json!({})),
         ("/DependsOn", json!([{"Service": "db", "Condition": "service_healthy"}]), json!([])),

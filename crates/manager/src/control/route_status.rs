@@ -17,6 +17,8 @@ use crate::error::ApiError;
 
 /// Maximum number of findings about routes.
 const MAX_FINDINGS: usize = 20;
+/// Maximum number of nodes whose proxy errors are reported as warnings.
+const MAX_PROXY_WARNINGS: usize = 5;
 const NO_PROXY: &str = "no node matches the HTTP constraints, so no route is served";
 
 /// Computes the status of routes in one view.
@@ -101,10 +103,26 @@ fn has_proxy_node(view: &View) -> bool {
     settings.constraints.is_empty() || view.all::<Node>().any(|node| settings.selects(node))
 }
 
+/// Returns why some or all nodes do not serve the routes.
+fn proxy_warnings(view: &View) -> Vec<String> {
+    if !has_proxy_node(view) {
+        return vec![NO_PROXY.to_owned()];
+    }
+    let describe = |node: &Node| {
+        Some(format!(
+            "the HTTP proxy of node {} fails: {}",
+            node.hostname(),
+            node.http_proxy_error()?
+        ))
+    };
+    view.all::<Node>().filter_map(describe).take(MAX_PROXY_WARNINGS).collect()
+}
+
 fn label_warnings(service: &Service) -> &[String] {
     service.label_routes.as_ref().map_or(&[], |labels| &labels.warnings)
 }
 
+/// Handles `ListRoutes`.
 pub async fn list(
     context: &ControlContext,
     request: ListRoutesRequest,
@@ -120,8 +138,8 @@ pub async fn list(
             LabelWarning { service_name: service.name().to_owned(), message: message.clone() }
         }));
     }
-    if !has_proxy_node(&view) {
-        response.routes.iter_mut().for_each(|status| status.warnings.push(NO_PROXY.to_owned()));
+    if !response.routes.is_empty() {
+        response.warnings = proxy_warnings(&view);
     }
     response
         .routes
@@ -136,7 +154,7 @@ pub fn warnings(view: &View, service: &Service) -> Vec<String> {
     let unresolved = routes.iter().filter_map(|route| {
         Some(format!("route {}: {}", route.name(), inspector.auth_problem(service, route)?))
     });
-    let unserved = (!routes.is_empty() && !has_proxy_node(view)).then(|| NO_PROXY.to_owned());
+    let unserved = if routes.is_empty() { Vec::new() } else { proxy_warnings(view) };
     let all = label_warnings(service).iter().cloned().chain(unresolved).chain(unserved);
     all.map(|warning| format!("service {}: {warning}", service.name())).collect()
 }

@@ -7,8 +7,8 @@ use clap::Args;
 use futures::future::join;
 use swarm_api::size::format_binary;
 use swarm_api::{
-    Cluster, ClusterSpec, DockerSocket, GetClusterRequest, InfoResponse, LocalState, NodeRole,
-    Userns, docker_socket, userns,
+    Cluster, ClusterSpec, DockerSocket, GetClusterRequest, HttpSettings, InfoResponse, LocalState,
+    NodeRole, Userns, docker_socket, userns,
 };
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::info::Info;
@@ -109,6 +109,33 @@ fn to_json(
         .set("DefaultAddressPools", address_pools(cluster).iter().map(pool).collect::<Vec<_>>())
         .set("DefaultUserns", cluster.map(default_userns))
         .set("DefaultDockerSocket", cluster.map(default_docker_socket))
+        .set("HTTPIngress", cluster.map(|cluster| http_json(&cluster.http_settings())))
+}
+
+fn http_json(settings: &HttpSettings) -> Record {
+    let [http_port, https_port] = settings.ports();
+    Record::new()
+        .set("HTTPPort", http_port)
+        .set("HTTPSPort", https_port)
+        .set("Constraints", &settings.constraints)
+        .set("TrustedProxies", &settings.trusted_proxies)
+        .set("AccessLog", settings.access_log)
+        .set("TraefikLabels", settings.traefik_labels)
+}
+
+/// Formats the settings of the HTTP ingress. Empty lists are omitted.
+fn http_lines(settings: &HttpSettings) -> Vec<String> {
+    let [http_port, https_port] = settings.ports();
+    let fields = [
+        ("Ports", format!("{http_port} (HTTP), {https_port} (HTTPS)")),
+        ("Constraints", settings.constraints.join(", ")),
+        ("Trusted Proxies", settings.trusted_proxies.join(", ")),
+        ("Access Log", settings.access_log.to_string()),
+        ("Traefik Labels", settings.traefik_labels.to_string()),
+    ];
+    let fields = fields.iter().filter(|(_, value)| !value.is_empty());
+    let lines = fields.map(|(label, value)| format!("  {label}: {value}"));
+    std::iter::once(" HTTP Ingress:".to_owned()).chain(lines).collect()
 }
 
 /// Formats host information and the container and image counts.
@@ -151,6 +178,7 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
             lines.push(format!(" Default Docker Socket: {}", default_docker_socket(cluster)));
             let export = cluster.spec.iter().flat_map(|spec| &spec.log_export);
             lines.extend(export.map(|export| format!(" Log Export: {}", export.endpoint)));
+            lines.extend(http_lines(&cluster.http_settings()));
         }
         lines.push(format!(" Node Address: {}", info.addr));
         lines.push(" Manager Addresses:".into());

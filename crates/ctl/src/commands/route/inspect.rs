@@ -20,7 +20,7 @@ pub struct InspectFlags {
     #[command(flatten)]
     pretty: PrettyFlags,
     /// Routes as HOST/PATH, or a host or service name for all of its routes
-    #[arg(value_name = "ROUTE", required = true)]
+    #[arg(value_name = "ROUTE|SERVICE", required = true)]
     routes: Vec<String>,
 }
 
@@ -89,7 +89,7 @@ fn to_record(status: &RouteStatus, response: &ListRoutesResponse) -> Record {
         .set("State", status.state().label())
         .set("Endpoints", status.endpoints.iter().map(endpoint).collect::<Vec<_>>())
         .set("Certificate", status.certificate.as_ref().map(certificate))
-        .set("Warnings", warnings(status, &response.label_warnings))
+        .set("Warnings", warnings(status, response))
 }
 
 fn format_route(status: &RouteStatus, response: &ListRoutesResponse) -> String {
@@ -110,7 +110,7 @@ fn format_route(status: &RouteStatus, response: &ListRoutesResponse) -> String {
         let task = format!("{} on {}{canary}", e.task_name, e.node_name);
         ("Endpoint", format!("{}:{} ({task})", e.address, route.port))
     }));
-    fields.extend(warnings(status, &response.label_warnings).into_iter().map(|w| ("Warning", w)));
+    fields.extend(warnings(status, response).into_iter().map(|w| ("Warning", w)));
     fields.retain(|(_, value)| !value.is_empty());
     let line = |(label, value): &(&str, String)| format!("{:<16}{value}\n", format!("{label}:"));
     fields.iter().map(line).collect()

@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_api::route::{PROTOCOLS, SCHEMES, name_of};
 use swarm_api::{ListRoutesRequest, ListRoutesResponse, RouteStatus};
 
-use super::{describe_certificate, warnings};
+use super::{describe_certificate, describe_label_warning, own_warnings, warnings};
 use crate::client::{Client, call};
 use crate::commands::service::print_warnings;
 use crate::output::listing::{Column, ListFlags, Listing};
@@ -41,13 +41,12 @@ impl LsFlags {
 }
 
 fn all_warnings(response: &ListRoutesResponse) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut all = response.warnings.clone();
     for status in &response.routes {
         let name = status.route.as_ref().map(|route| route.name()).unwrap_or_default();
-        all.extend(warnings(status, &[]).iter().map(|warning| format!("route {name}: {warning}")));
+        all.extend(own_warnings(status).map(|warning| format!("route {name}: {warning}")));
     }
-    let labels = response.label_warnings.iter();
-    all.extend(labels.map(|w| format!("service {}: {}", w.service_name, w.message)));
+    all.extend(response.label_warnings.iter().map(describe_label_warning));
     all.dedup();
     all
 }
@@ -69,5 +68,5 @@ fn row(status: &RouteStatus, response: &ListRoutesResponse) -> Record {
         .set("Endpoints", status.endpoint_count.to_string())
         .set("Certificate", describe_certificate(status))
         .set("Middleware", route.middleware_names().join(","))
-        .set("Warnings", warnings(status, &response.label_warnings).join("; "))
+        .set("Warnings", warnings(status, response).join("; "))
 }

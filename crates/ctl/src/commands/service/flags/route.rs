@@ -40,12 +40,7 @@ impl RouteFlags {
             spec.routes.retain(|route| !is_selected(route));
         }
         let added = parse_routes("--route-add", &self.route_add)?;
-        let replaces = |new: &HttpRoute, old: &HttpRoute| {
-            new.has_same_match(old)
-                && (new.uses_http_port() && old.uses_http_port()
-                    || new.uses_https_port() && old.uses_https_port())
-        };
-        spec.routes.retain(|old| !added.iter().any(|new| replaces(new, old)));
+        spec.routes.retain(|old| !added.iter().any(|new| new.matches_same_requests(old)));
         spec.routes.extend(added);
         self.maintenance.map_or(Ok(()), |is_on| self.set_maintenance(spec, is_on))
     }

@@ -178,6 +178,33 @@ async fn operator_routes_stay_within_the_stack() {
 }
 
 #[tokio::test]
+async fn operator_keeps_a_granted_route_but_cannot_raise_its_precedence() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    let stack = |route: &str| {
+        let services = vec![declare(routed("shop_web", &[route]))];
+        shop_with(|stack| stack.services = services)
+    };
+    deploy(&root, stack("*")).await.unwrap();
+    deploy(&operator, stack("*:81,compress=true")).await.unwrap();
+    for route in ["*/api", "*,priority=1", "*,header=a:b", "*,path-match=exact"] {
+        assert_contains(&deploy(&operator, stack(route)).await.unwrap_err(), "requires an admin");
+    }
+}
+
+#[tokio::test]
+async fn one_of_two_concurrent_stacks_gets_the_host() {
+    let context = test_context().await;
+    let (exact, wildcard) = tokio::join!(
+        create(&context, routed("shop_web", &["A.apps.test./api"])),
+        create(&context, routed("blog_web", &["*.apps.test"])),
+    );
+    assert_ne!(exact.is_empty(), wildcard.is_empty(), "{exact} {wildcard}");
+    for name in ["shop_web", "blog_web"] {
+        assert_contains(&format!("{exact}{wildcard}"), name);
+    }
+}
+
+#[tokio::test]
 async fn labels_are_translated_atomically_and_follow_shared_middleware() {
     let (root, operator) = root_and_operator(&["shop"]).await;
     assert_eq!(create(&root, with_router("blog_web", "Host(`a.test`)", "auth")).await, "");
