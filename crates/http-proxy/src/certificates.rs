@@ -22,12 +22,15 @@ pub const ALPN_HTTP2: &[u8] = b"h2";
 /// ALPN name of the TLS-ALPN-01 challenge (RFC 8737).
 pub const ALPN_ACME: &[u8] = b"acme-tls/1";
 const HTTP_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
+/// Name in the self-signed certificate, which reveals no host to scanners.
+const SELF_SIGNED_NAME: &str = "ingress.invalid";
 
 /// The certificates and challenges of one configuration.
 #[derive(Default)]
 pub struct Certificates {
     by_host: HostMap<Arc<ServerConfig>>,
-    /// A certificate for an IP address. Behind NAT, that address differs from the local address of a connection.
+    /// For clients that send no server name, such as load balancers. Preferably a certificate for an IP address, which behind
+    /// NAT differs from the local address of a connection, and otherwise a self-signed one.
     for_address: Option<Arc<ServerConfig>>,
     tls_challenges: HashMap<String, Arc<ServerConfig>>,
     /// Key authorizations by host and token.
@@ -65,13 +68,15 @@ impl Certificates {
 
 /// Reason why a certificate cannot be used. Never contains a part of the key.
 #[derive(Debug, thiserror::Error)]
-enum LoadError {
+pub enum LoadError {
     #[error("the certificate chain is not in PEM format")]
     Chain,
     #[error("the private key is not an unencrypted key in PEM format")]
     Key,
     #[error(transparent)]
     Tls(#[from] rustls::Error),
+    #[error("failed to generate a certificate: {0}")]
+    Generate(#[from] rcgen::Error),
 }
 
 /// Creates [`Certificates`]. Keeps the session ticket keys and the parsed certificates between configurations.
@@ -80,6 +85,7 @@ pub struct CertificateLoader {
     ticketer: Arc<dyn ProducesTickets>,
     /// The last valid version of each certificate, by ID.
     loaded: HashMap<String, Loaded>,
+    self_signed: Option<Arc<ServerConfig>>,
 }
 
 struct Loaded {
@@ -88,9 +94,14 @@ struct Loaded {
 }
 
 impl CertificateLoader {
-    pub fn new() -> Result<Self, rustls::Error> {
+    pub fn new() -> Result<Self, LoadError> {
         let provider = Arc::new(provider::default_provider());
-        Ok(Self { provider, ticketer: provider::Ticketer::new()?, loaded: HashMap::new() })
+        let ticketer = provider::Ticketer::new()?;
+        let mut loader = Self { provider, ticketer, loaded: HashMap::new(), self_signed: None };
+        let generated = rcgen::generate_simple_self_signed([SELF_SIGNED_NAME.to_owned()])?;
+        let key_pem = generated.signing_key.serialize_pem();
+        loader.self_signed = Some(loader.http_config(&generated.cert.pem(), &key_pem)?);
+        Ok(loader)
     }
 
     /// Loads the certificates and challenges of `config`. An invalid certificate does not replace its previous version.
@@ -112,6 +123,7 @@ impl CertificateLoader {
             }
             self.loaded.insert(assignment.id.clone(), loaded);
         }
+        certificates.for_address = certificates.for_address.or_else(|| self.self_signed.clone());
         for challenge in &config.challenges {
             if let Err(error) = self.add_challenge(challenge, &mut certificates) {
                 let item = format!("challenge for {}", challenge.host);
@@ -133,12 +145,17 @@ impl CertificateLoader {
         if loaded.as_ref().is_some_and(|loaded| loaded.digest == digest) {
             return Ok(());
         }
-        let (chain, key) = parse(&assignment.chain_pem, &assignment.key_pem)?;
+        let config = self.http_config(&assignment.chain_pem, &assignment.key_pem)?;
+        *loaded = Some(Loaded { digest, config });
+        Ok(())
+    }
+
+    fn http_config(&self, chain_pem: &str, key_pem: &str) -> Result<Arc<ServerConfig>, LoadError> {
+        let (chain, key) = parse(chain_pem, key_pem)?;
         let mut config = self.server_config(CertifiedKey::from_der(chain, key, &self.provider)?)?;
         config.alpn_protocols = [ALPN_HTTP2, b"http/1.1", b"http/1.0"].map(<[u8]>::to_vec).into();
         config.ticketer = self.ticketer.clone();
-        *loaded = Some(Loaded { digest, config: Arc::new(config) });
-        Ok(())
+        Ok(Arc::new(config))
     }
 
     fn add_challenge(

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 use http::request::Parts;
@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::access_log::{AccessLog, Entry};
 use crate::body::Body;
 use crate::client::{ClientInfo, Scheme};
+use crate::metrics::{RouteCounters, RouteLabels, RouteMetrics};
 use crate::request::Normalizer;
 use crate::request::host::format_authority;
 use crate::response;
@@ -68,11 +69,13 @@ impl Action {
 pub struct Handler {
     snapshot: ArcSwap<Snapshot>,
     access_log: AccessLog,
+    /// Counters of the requests for which no route was selected.
+    unrouted: RouteCounters,
 }
 
 impl Handler {
     pub fn new(access_log: AccessLog) -> Self {
-        Self { snapshot: ArcSwap::default(), access_log }
+        Self { snapshot: ArcSwap::default(), access_log, unrouted: RouteCounters::default() }
     }
 
     /// Returns the current configuration. It should not be held across an `await`.
@@ -83,6 +86,17 @@ impl Handler {
     /// Replaces the configuration.
     pub fn replace(&self, snapshot: Snapshot) {
         self.snapshot.store(Arc::new(snapshot));
+    }
+
+    /// Returns the totals of the requests without a route, if there were any.
+    pub fn unrouted_metrics(&self) -> Option<RouteMetrics> {
+        self.unrouted.totals(&RouteLabels::default())
+    }
+
+    /// Returns the response to a request that exceeds a limit of the server.
+    pub fn reject(&self, status: StatusCode) -> Response<Body> {
+        self.unrouted.record(status, Duration::ZERO);
+        response::error(status)
     }
 
     /// Returns the response to a request.
@@ -98,15 +112,15 @@ impl Handler {
                         let (auth, target) = (route.auth_target.as_deref(), Some(&route.target));
                         let authorize = move |_, request| send(auth, request, client);
                         let forward = move |request| send(target, request, client);
-                        chain.run(request, client, authorize, forward).await
+                        // Boxed to keep the future small for routes without middleware.
+                        Box::pin(chain.run(request, client, authorize, forward)).await
                     }
                 };
                 (response, Some(route))
             }
         };
-        if let Some(route) = route {
-            route.counters.record(response.status(), start.elapsed());
-        }
+        let counters = route.as_ref().map_or(&self.unrouted, |route| &*route.counters);
+        counters.record(response.status(), start.elapsed());
         match log_entry {
             Some(entry) => entry.finish(response),
             None => response,

@@ -26,6 +26,8 @@ pub struct Limits {
     pub streams: usize,
     /// The share of `streams` that one client can use, unless it is a trusted proxy.
     pub streams_per_client: usize,
+    /// Maximum size of the response data that waits for one client, unless it is a trusted proxy.
+    pub unsent_bytes_per_client: usize,
     /// Maximum number of requests that a connection can cancel before their response in one `check_interval`.
     pub cancellations: u32,
     /// Maximum time for the headers of a request. For the first request, it includes the TLS handshake.
@@ -49,8 +51,9 @@ impl Default for Limits {
         Self {
             connections,
             connections_per_client: (connections / 2).min(4096),
-            streams: 65_536,
-            streams_per_client: 8192,
+            streams: 32_768,
+            streams_per_client: 4096,
+            unsent_bytes_per_client: 128 << 20,
             cancellations: 500,
             header_timeout: Duration::from_secs(15),
             // Longer than the 60 seconds of common load balancers, so that they close idle connections first.

@@ -13,7 +13,7 @@ use crate::worker::PerWorker;
 /// Totals of the routes of one service that have the same host and path, since the proxy first served them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RouteMetrics {
-    /// Name of the service.
+    /// Name of the service. Empty for the requests without a route.
     pub service: String,
     /// Host of the route.
     pub host: String,

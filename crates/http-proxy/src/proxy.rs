@@ -73,9 +73,11 @@ impl Proxy {
         }
     }
 
-    /// Returns the counters of the routes that have received a request.
+    /// Returns the counters of the routes that have received a request, and of the requests without a route.
     pub fn metrics(&self) -> Vec<RouteMetrics> {
-        self.compiler.lock().metrics()
+        let mut metrics = self.compiler.lock().metrics();
+        metrics.extend(self.handler.unrouted_metrics());
+        metrics
     }
 
     /// Returns the services, which report their traffic, wake requests and draining tasks.

@@ -99,6 +99,9 @@ fn normalize_uri(uri: &mut Uri) -> Option<()> {
     }
     let original = uri.path_and_query()?;
     let normalized = match path::normalize(uri.path()).ok()? {
+        Cow::Borrowed(_) if uri.authority().is_none() && original.as_str().starts_with('/') => {
+            return Some(());
+        }
         Cow::Borrowed(_) if original.as_str().starts_with('/') => original.clone(),
         path => match uri.query() {
             Some(query) => PathAndQuery::try_from(format!("{path}?{query}")).ok()?,

@@ -7,7 +7,7 @@ mod handshake;
 mod listener;
 mod protocol;
 mod socket;
-mod streams;
+mod usage;
 mod watchdog;
 
 use std::collections::HashMap;
@@ -45,7 +45,7 @@ impl Server {
             handler,
             limits,
             connections: ConnectionLimit::new(limits.connections, limits.connections_per_client),
-            streams: streams::Streams::default(),
+            usage: Arc::default(),
             workers: runtimes.iter().map(|runtime| (runtime.clone(), TaskTracker::new())).collect(),
             shutdown: CancellationToken::new(),
             is_shutting_down: AtomicBool::new(false),

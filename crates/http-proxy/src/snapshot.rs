@@ -6,7 +6,7 @@ use std::sync::Arc;
 use swarm_api::route::middleware::parse_network;
 use swarm_api::{BackendProtocol, HttpRoute, HttpServiceAssignment, HttpSettings, RouteScheme};
 
-use crate::certificates::{CertificateLoader, Certificates};
+use crate::certificates::{CertificateLoader, Certificates, LoadError};
 use crate::client::Scheme;
 use crate::config::{Config, ConfigError};
 use crate::metrics::{RouteCounters, RouteLabels, RouteMetrics};
@@ -46,7 +46,7 @@ pub struct Compiler {
 }
 
 impl Compiler {
-    pub fn new() -> Result<Self, rustls::Error> {
+    pub fn new() -> Result<Self, LoadError> {
         let certificates = CertificateLoader::new()?;
         Ok(Self { certificates, chains: Chains::default(), counters: BTreeMap::new() })
     }

@@ -4,5 +4,6 @@ mod exhaustion;
 mod forwarding;
 pub(crate) mod harness;
 mod lifecycle;
+mod protocols;
 mod smuggling;
 mod tls;

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::header::FORWARDED;
+use http::header::{FORWARDED, TRAILER};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use ipnet::IpNet;
 
@@ -49,10 +49,12 @@ fn is_spoofable(name: &HeaderName, is_trusted: bool) -> bool {
         return !is_trusted || !name.as_str().bytes().all(is_standard);
     }
     // CGI programs read `Proxy` as their HTTP_PROXY variable. Some frameworks use the other two instead of the request's path.
-    matches!(
+    let is_misused = matches!(
         name.as_str(),
         "proxy" | "x-original-url" | "x_original_url" | "x-rewrite-url" | "x_rewrite_url"
-    )
+    );
+    // Some HTTP/1.1 servers merge trailers into the headers. hyper sends only the trailers that this header declares.
+    is_misused || name == TRAILER
 }
 
 /// The forwarding headers for one connection and host, which are formatted only once.

@@ -83,8 +83,17 @@ fn resolve_segments(path: &str) -> String {
 
 /// Returns whether a server that decodes separators or removes parameters would find a dot segment, as in `/a/..;/b`.
 fn conceals_dot_segment(path: &str) -> bool {
+    if !has_disputed_character(path) {
+        return false;
+    }
     let decoded = path.replace("%2F", "/").replace("%5C", "/").replace("%3B", ";");
     decoded.split('/').any(|segment| matches!(without_parameters(segment), "." | ".."))
+}
+
+/// Returns whether a normalized path contains a character that only some servers treat as a delimiter.
+fn has_disputed_character(path: &str) -> bool {
+    let is_disputed = |rest: &str| matches!(rest.get(..2), Some("2F" | "5C" | "3B"));
+    path.contains(';') || path.split('%').skip(1).any(is_disputed)
 }
 
 fn without_parameters(segment: &str) -> &str {
@@ -94,7 +103,7 @@ fn without_parameters(segment: &str) -> &str {
 /// Returns the other paths that a server may derive from a normalized path, by decoding `%2F` or `%5C` to a slash, and by
 /// removing parameters before or after decoding. Returns nothing for a path without these characters.
 pub fn interpretations(path: &str) -> Vec<String> {
-    if !path.bytes().any(|byte| matches!(byte, b'%' | b';')) {
+    if !has_disputed_character(path) {
         return Vec::new();
     }
     let remove_parameters =

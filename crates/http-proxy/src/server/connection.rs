@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use swarm_budget::Permit;
+use swarm_budget::{Permit, address_key};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
@@ -14,6 +14,7 @@ use super::context::{ConnectionContext, ServerContext};
 use super::handshake::{self, Negotiated};
 use super::protocol;
 use super::socket::{ClientStream, Socket};
+use super::usage::Quota;
 use super::watchdog::{Verdict, Watchdog};
 use crate::client::ClientInfo;
 use crate::handler::pass_through;
@@ -32,7 +33,9 @@ pub async fn run(
     // This fails if the client has already reset the connection.
     let Ok((stream, local_address)) = register(stream) else { return };
     let socket = Socket::new(stream, permit.activity.busy_flag());
-    let context = Arc::new(ConnectionContext { server, socket, peer, is_trusted, local_address });
+    let quota = Quota::new(server.usage.clone(), (!is_trusted).then(|| address_key(peer.address)));
+    let context = ConnectionContext { server, socket, peer, is_trusted, quota, local_address };
+    let context = Arc::new(context);
     let (close, closed) = oneshot::channel();
     let stream = ClientStream::new(context.socket.clone());
     let _task = AbortOnDropHandle::new(tokio::spawn(serve(context.clone(), stream, closed)));
@@ -48,7 +51,6 @@ pub async fn run(
 }
 
 fn register(stream: std::net::TcpStream) -> io::Result<(TcpStream, SocketAddr)> {
-    stream.set_nodelay(true)?;
     let address = stream.local_addr()?;
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     Ok((TcpStream::from_std(stream)?, address))

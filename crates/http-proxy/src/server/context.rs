@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::socket::Socket;
-use super::streams::Streams;
+use super::usage::{Quota, Usage};
 use crate::client::ClientInfo;
 use crate::handler::Handler;
 use crate::limits::Limits;
@@ -20,7 +20,7 @@ pub struct ServerContext {
     pub handler: Arc<Handler>,
     pub limits: Limits,
     pub connections: ConnectionLimit<IpAddr>,
-    pub streams: Streams,
+    pub usage: Arc<Usage>,
     /// The runtime of each worker and the connections on it.
     pub workers: Vec<(Handle, TaskTracker)>,
     pub shutdown: CancellationToken,
@@ -35,5 +35,6 @@ pub struct ConnectionContext {
     /// The other end of the connection and the scheme of the listener.
     pub peer: ClientInfo,
     pub is_trusted: bool,
+    pub quota: Quota,
     pub local_address: SocketAddr,
 }

@@ -21,6 +21,8 @@ const READ_BYTES: usize = 2048;
 const MAX_HELLO_BYTES: usize = 64 * 1024;
 /// TLS record with the fatal alert `unrecognized_name` (RFC 6066, section 3).
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
+const TLS_REQUIRED: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\nThis port requires HTTPS.\n";
 
 /// A byte stream with or without TLS.
 pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -127,7 +129,8 @@ async fn read_hello(stream: &mut ClientStream) -> io::Result<(Accepted, Bytes, u
             Err((error, mut alert)) => {
                 let mut record = Vec::new();
                 alert.write_all(&mut record)?;
-                stream.write_all(&record).await?;
+                let is_http = received.first().is_some_and(u8::is_ascii_uppercase);
+                stream.write_all(if is_http { TLS_REQUIRED } else { &record }).await?;
                 return Err(io::Error::other(error));
             }
         }

@@ -24,6 +24,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Sets the options that accepted sockets inherit.
 pub fn configure(listener: &std::net::TcpListener) -> io::Result<()> {
     listener.set_nonblocking(true)?;
+    sockopt::set_tcp_nodelay(listener, true)?;
     sockopt::set_socket_keepalive(listener, true)?;
     sockopt::set_tcp_keepidle(listener, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(listener, KEEPALIVE_INTERVAL)?;

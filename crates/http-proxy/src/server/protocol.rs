@@ -14,8 +14,8 @@ use super::exchange::HttpConnection;
 use super::handshake::Session;
 use crate::limits::{MAX_HEADER_BYTES, MAX_STREAMS_PER_CONNECTION};
 
-/// Maximum amount of buffered data for each direction of an HTTP/1.1 connection, and for each HTTP/2 response.
-const MAX_BUFFER_BYTES: usize = 128 * 1024;
+/// Amount of buffered data at which an HTTP/2 response stops reading from its task.
+const SEND_BUFFER_BYTES: usize = 32 * 1024;
 /// Flow control windows, which bound the buffered data of HTTP/2 requests.
 const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 1024 * 1024;
@@ -34,7 +34,7 @@ pub async fn serve_http1(
     let mut connection = http1::Builder::new()
         .header_read_timeout(None)
         .max_header_size(MAX_HEADER_BYTES)
-        .max_buf_size(MAX_BUFFER_BYTES)
+        .max_buf_size(MAX_HEADER_BYTES)
         .serve_connection(TokioIo::new(session.transport), service)
         .with_upgrades();
     tokio::select! {
@@ -68,7 +68,7 @@ pub async fn serve_http2(
         // A browser that leaves a page can cancel all of its requests at once.
         .max_pending_accept_reset_streams(MAX_STREAMS_PER_CONNECTION as usize)
         .max_header_list_size(MAX_HEADER_BYTES as u32)
-        .max_send_buf_size(MAX_BUFFER_BYTES)
+        .max_send_buf_size(SEND_BUFFER_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .serve_connection(TokioIo::new(session.transport), service);

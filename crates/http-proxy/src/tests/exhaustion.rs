@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use h2::client::SendRequest;
 use http::{HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::body::Incoming;
-use swarm_api::{HttpMiddleware, HttpRoute};
+use swarm_api::{HttpMaintenance, HttpMiddleware, HttpRoute};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +18,7 @@ use super::harness::{
     within_deadline,
 };
 use crate::limits::{Limits, MAX_HEADER_BYTES};
-use crate::{Body, BodyError, worker};
+use crate::{Body, BodyError, Scheme};
 
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -28,16 +29,10 @@ const END_STREAM_AND_HEADERS: u8 = 5;
 const ENHANCE_YOUR_CALM: u32 = 11;
 /// HPACK encoding of `GET http://a.test/hang`.
 const GET_HANG: &[u8] = b"\x82\x86\x04\x05/hang\x01\x06a.test";
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-fn short_timeouts() -> Limits {
-    let timeout = Duration::from_millis(500);
-    Limits {
-        header_timeout: timeout,
-        idle_timeout: timeout,
-        send_timeout: timeout,
-        check_interval: Duration::from_millis(20),
-        ..Limits::default()
-    }
+fn frequent_checks() -> Limits {
+    Limits { check_interval: Duration::from_millis(20), ..Limits::default() }
 }
 
 /// Starts a backend that responds to all requests except those for `/hang`.
@@ -66,10 +61,13 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
+fn preface() -> Vec<u8> {
+    [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(SETTINGS, 0, 0, &[])].concat()
+}
+
 async fn connect_http2(proxy: &TestProxy) -> TcpStream {
     let mut stream = proxy.connect().await;
-    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
-    stream.write_all(&frame(SETTINGS, 0, 0, &[])).await.unwrap();
+    stream.write_all(&preface()).await.unwrap();
     stream
 }
 
@@ -93,32 +91,41 @@ async fn read_goaway(stream: &mut TcpStream) -> u32 {
 
 #[tokio::test]
 async fn slow_clients_time_out() {
-    let (_backend, proxy) = start(short_timeouts()).await;
-    let (mut reader, mut writer) = proxy.connect().await.into_split();
+    let (header_timeout, limits) = (SHORT_TIMEOUT, frequent_checks());
+    let (_backend, proxy) =
+        start(Limits { header_timeout, idle_timeout: SHORT_TIMEOUT, ..limits }).await;
+    // The clients send before the proxy accepts them, so that the timeouts cannot expire too early.
+    let [http, https] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let send = async |listener: &std::net::TcpListener, data: &[u8]| {
+        let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        stream.write_all(data).await.unwrap();
+        stream
+    };
+    let (mut dripping, mut writer) = send(&http, b"GET / HTTP/1.1\r\nx: ").await.into_split();
+    let mut silent = send(&http, b"").await;
+    let mut handshake = send(&https, &[22, 3, 1, 2, 0, 1]).await;
+    let mut http2 = send(&http, &[preface(), frame(HEADERS, 0, 1, GET_HANG)].concat()).await;
+    let upload = b"POST /hang HTTP/1.1\r\nhost: upload.test\r\ncontent-length: 9\r\n\r\na";
+    let mut upload = send(&http, upload).await;
+    let mut idle = send(&http, b"GET / HTTP/1.1\r\nhost: a.test\r\n\r\n").await;
+    proxy.proxy.serve(http, Scheme::Http).unwrap();
+    proxy.proxy.serve(https, Scheme::Https).unwrap();
     tokio::spawn(async move {
-        writer.write_all(b"GET / HTTP/1.1\r\nx: ").await.unwrap();
         while writer.write_all(b"a").await.is_ok() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     });
-    let mut silent = proxy.connect().await;
-    let mut handshake = TcpStream::connect(proxy.https).await.unwrap();
-    handshake.write_all(&[22, 3, 1, 2, 0, 1]).await.unwrap();
-    let mut http2 = connect_http2(&proxy).await;
-    http2.write_all(&frame(HEADERS, 0, 1, GET_HANG)).await.unwrap();
-    assert_serves_other_client(&proxy).await;
 
-    let upload = "POST /hang HTTP/1.1\r\nhost: upload.test\r\ncontent-length: 9\r\n\r\na";
-    let response = proxy.send_raw(upload).await;
-    assert!(response.starts_with("HTTP/1.1 408"), "{response}");
-    let response = read_until_closed(&mut reader).await;
-    assert!(response.starts_with("HTTP/1.1 408"), "{response}");
+    for response in [read_until_closed(&mut dripping).await, read_until_closed(&mut upload).await] {
+        assert!(response.starts_with("HTTP/1.1 408"), "{response}");
+    }
     assert_eq!(read_until_closed(&mut silent).await, "");
     assert_eq!(read_until_closed(&mut handshake).await, "");
     assert_eq!(read_goaway(&mut http2).await, 0);
     read_until_closed(&mut http2).await;
-    let idle = proxy.send_raw("GET / HTTP/1.1\r\nhost: a.test\r\n\r\n").await;
-    assert_eq!(idle.matches("HTTP/1.1 ").count(), 1, "{idle}");
+    let response = read_until_closed(&mut idle).await;
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    assert_eq!(response.matches("HTTP/1.1 ").count(), 1, "{response}");
 }
 
 #[tokio::test]
@@ -136,11 +143,12 @@ async fn client_that_stops_reading_releases_the_task() {
         })
         .await;
         let config = config([service("a", backend.address, [route("a.test", "/")])]);
-        let proxy = TestProxy::with_limits(&config, short_timeouts());
+        let limits = Limits { send_timeout: SHORT_TIMEOUT, ..frequent_checks() };
+        let proxy = TestProxy::with_limits(&config, limits);
         let stream = proxy.connect().await;
         let mut client =
             if is_http2 { Client::http2(stream).await } else { Client::http1(stream).await };
-        let _unread = client.start(get("a.test", "/")).await.unwrap();
+        let _unread = client.start(get("a.test", "/")).await;
         within_deadline(released.cancelled()).await;
     }
 }
@@ -224,8 +232,7 @@ async fn paced_resets_stop_reaching_the_task() {
 
 #[tokio::test]
 async fn one_client_cannot_use_all_streams() {
-    let streams_per_client = 2 * worker::count();
-    let (backend, proxy) = start(Limits { streams_per_client, ..Limits::default() }).await;
+    let (backend, proxy) = start(Limits { streams_per_client: 2, ..Limits::default() }).await;
     let (mut client, connection) = h2::client::handshake(proxy.connect().await).await.unwrap();
     tokio::spawn(connection);
     let mut responses = Vec::new();
@@ -237,6 +244,41 @@ async fn one_client_cannot_use_all_streams() {
     }
     assert_eq!(within_deadline(responses.pop().unwrap()).await.unwrap().status(), 429);
     assert_serves_other_client(&proxy).await;
+}
+
+#[tokio::test]
+async fn unread_responses_count_towards_the_limits() {
+    // The first limit applies although hyper has taken the whole body.
+    let streams = Limits { streams_per_client: 2, ..Limits::default() };
+    let bytes = Limits { unsent_bytes_per_client: 3 * 4096, ..Limits::default() };
+    for (limits, expected) in [(streams, Some(429)), (bytes, None)] {
+        let maintenance = Some(HttpMaintenance { page: "a".repeat(4096) });
+        let middleware = Some(HttpMiddleware { maintenance, ..HttpMiddleware::default() });
+        let routes = [route("a.test", "/"), HttpRoute { middleware, ..route("page.test", "/") }];
+        let backend = Backend::echo().await;
+        let config = config([service("a", backend.address, routes)]);
+        let proxy = TestProxy::with_limits(&config, limits);
+        let stream = proxy.connect().await;
+        let handshake = h2::client::Builder::new().initial_window_size(1).handshake(stream);
+        let (client, connection): (SendRequest<Bytes>, _) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let start = async || {
+            let request = Request::get("http://page.test/").body(()).unwrap();
+            let mut client = client.clone().ready().await.unwrap();
+            let mut response = client.send_request(request, true).unwrap().0.await.ok()?;
+            response.body_mut().data().await?.ok()?;
+            Some(response)
+        };
+        let mut unread = Vec::new();
+        for _ in 0..3 {
+            unread.push(within_deadline(start()).await.unwrap());
+        }
+        let status = within_deadline(start()).await.map(|response| response.status().as_u16());
+        assert_eq!(status, expected);
+        assert_serves_other_client(&proxy).await;
+        drop(unread);
+        within_deadline(async { while start().await.is_none_or(|r| r.status() != 503) {} }).await;
+    }
 }
 
 #[tokio::test]

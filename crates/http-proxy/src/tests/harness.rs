@@ -127,6 +127,15 @@ pub async fn read_until_closed(stream: &mut (impl AsyncRead + Unpin)) -> String 
     String::from_utf8_lossy(&received).into_owned()
 }
 
+/// Reads up to and including `end`.
+pub async fn read_until(stream: &mut (impl AsyncRead + Unpin), end: &str) -> String {
+    let mut received = String::new();
+    while !received.ends_with(end) {
+        received.push(within_deadline(stream.read_u8()).await.unwrap().into());
+    }
+    received
+}
+
 /// Returns a GET request with a `Host` header.
 pub fn get(host: &str, path: &str) -> Request<Body> {
     Request::get(path).header("host", host).body(Body::empty()).unwrap()

@@ -2,8 +2,12 @@
 
 use bytes::Bytes;
 use http::Request;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpListener;
 
-use super::harness::{Backend, TestProxy, config, get, route, service, within_deadline};
+use super::harness::{
+    Backend, TestProxy, config, get, read_until, route, service, within_deadline,
+};
 
 /// The proxy has no route for this request.
 const SMUGGLED: &str = "GET /smuggled HTTP/1.1\r\nhost: internal\r\n\r\n";
@@ -94,6 +98,20 @@ async fn http2_body_cannot_become_a_request() {
         assert_eq!(response.is_ok(), length.is_none(), "{method} {length:?}");
         assert_not_poisoned(&backend, &proxy).await;
     }
+}
+
+#[tokio::test]
+async fn trailers_cannot_add_headers() {
+    let backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let service = service("a", backend.local_addr().unwrap(), [route("a.test", "/")]);
+    let proxy = TestProxy::start(&config([service]));
+    let mut client = proxy.connect().await;
+    let head = "POST / HTTP/1.1\r\nhost: a.test\r\ntransfer-encoding: chunked\r\ntrailer: x-user";
+    let request = format!("{head}\r\n\r\n1\r\na\r\n0\r\nx-user: admin\r\n\r\n");
+    client.write_all(request.as_bytes()).await.unwrap();
+    let (mut server, _) = within_deadline(backend.accept()).await.unwrap();
+    read_until(&mut server, "\r\n\r\n").await;
+    assert_eq!(read_until(&mut server, "\r\n\r\n").await, "1\r\na\r\n0\r\n\r\n");
 }
 
 #[tokio::test]

@@ -92,6 +92,18 @@ async fn connection_serves_only_the_hosts_of_its_certificate() {
 }
 
 #[tokio::test]
+async fn client_without_server_name_or_tls_gets_a_response() {
+    let (authority, mut config) = (Authority::new(), config([]));
+    config.certificates = vec![authority.issue("a.test")];
+    let proxy = TestProxy::start(&config);
+    let error = tls_error(connect(&proxy, &authority.client(&TLS13, "h2"), "127.0.0.1").await);
+    assert!(matches!(error, rustls::Error::InvalidCertificate(_)), "{error}");
+    let mut stream = TcpStream::connect(proxy.https).await.unwrap();
+    stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+    assert!(read_until_closed(&mut stream).await.ends_with("requires HTTPS.\n"));
+}
+
+#[tokio::test]
 async fn sessions_resume_and_certificates_change_independently() {
     let (authority, backend) = (Authority::new(), Backend::echo().await);
     let mut config = config([service("a", backend.address, [route("", "/")])]);
