@@ -277,6 +277,54 @@ tests:
               driver: syslog
             exp_annotations:
               summary: Node w1 dropped log lines before delivering them with syslog
+  - name: routes
+    interval: 1m
+    input_series:
+      - series: swarm_http_proxy_up{node="w1"}
+        values: 1 0x10
+      - series: swarm_http_proxy_crashes_total{node="w1"}
+        values: 0 0 1x10
+      - series: swarm_http_requests_total{node="w1",service="shop",host="shop.test",path="/",code="2xx"}
+        values: 0+90x20
+      - series: swarm_http_requests_total{node="w2",service="shop",host="shop.test",path="/",code="5xx"}
+        values: 0+10x20
+      - series: swarm_http_requests_total{node="w1",service="quiet",host="quiet.test",path="/",code="5xx"}
+        values: 0+1x20
+      - series: swarm_http_requests_total{node="w1",service="busy",host="busy.test",path="/",code="2xx"}
+        values: 0+1000x20
+      - series: swarm_http_requests_total{node="w1",service="busy",host="busy.test",path="/",code="5xx"}
+        values: 0+10x20
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: SwarmHttpProxyDown
+      - eval_time: 4m
+        alertname: SwarmHttpProxyDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              node: w1
+            exp_annotations:
+              summary: The HTTP proxy on node w1 does not serve its ports
+              description: "Run 'swarmctl doctor' for the cause."
+      - eval_time: 4m
+        alertname: SwarmHttpProxyCrashed
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              node: w1
+            exp_annotations:
+              summary: The HTTP proxy on node w1 exited unexpectedly
+      - eval_time: 12m
+        alertname: SwarmRouteErrors
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              service: shop
+              host: shop.test
+              path: /
+            exp_annotations:
+              summary: 10% of the requests to shop.test/ fail
+              description: "Run 'swarmctl service logs shop' for details."
   - name: certificates
     interval: 1m
     input_series:

@@ -140,6 +140,35 @@ groups:
         annotations:
           summary: Node {{ $labels.node }} dropped log lines before delivering them with {{ $labels.driver }}
 
+  - name: swarm-routes
+    rules:
+      - alert: SwarmHttpProxyDown
+        expr: swarm_http_proxy_up == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: The HTTP proxy on node {{ $labels.node }} does not serve its ports
+          description: "Run 'swarmctl doctor' for the cause."
+      - alert: SwarmHttpProxyCrashed
+        expr: increase(swarm_http_proxy_crashes_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The HTTP proxy on node {{ $labels.node }} exited unexpectedly
+      - alert: SwarmRouteErrors
+        # The second condition ignores single failures of a route with little traffic.
+        expr: |
+          sum by (service, host, path) (rate(swarm_http_requests_total{code="5xx"}[5m]))
+            / sum by (service, host, path) (rate(swarm_http_requests_total[5m])) > 0.05
+          and sum by (service, host, path) (increase(swarm_http_requests_total{code="5xx"}[5m])) >= 10
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.host }}{{ $labels.path }} fail'
+          description: "Run 'swarmctl service logs {{ $labels.service }}' for details."
+
   - name: swarm-certificates
     rules:
       - alert: SwarmCertificateFailed

@@ -1,10 +1,10 @@
 //! Autoscaling of services based on load.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Write;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use support::{Cluster, eventually, eventually_within, fetch};
+use support::{Cluster, HttpConnection, eventually, eventually_within, under_route_load};
 
 #[test]
 fn busy_service_scales_up_and_records_reason() {
@@ -23,65 +23,100 @@ fn busy_service_scales_up_and_records_reason() {
     assert!(output.contains("target 50%"), "{output}");
 }
 
+/// `web` ignores SIGTERM, so its previous task is still stopping when a request wakes it. `echo` accepts an upgrade.
 const STACK: &str = r#"
-x-web: &web
-  image: busybox
-  command: sh -c 'mkdir -p /w; echo ok > /w/index.html; exec httpd -f -p 80 -h /w'
-  stop_signal: SIGKILL
-  deploy: {x-autoscale: {min: 0, max: 3, rps: 100, idle: 2s}}
 services:
   web:
-    <<: *web
-    x-http: http://web.test
+    image: busybox
+    command: sh -c 'mkdir /w; echo VERSION > /w/index.html; exec httpd -f -p 80 -h /w'
+    stop_grace_period: 5s
     healthcheck: {test: [CMD, wget, -qO, /dev/null, "http://127.0.0.1/"], interval: 1h}
-  stream:
-    <<: *web
-    x-http: http://stream.test
-    command: [nc, -lk, -p, "80", -e, sh, -c, 'printf "HTTP/1.0 200 OK\r\n\r\n."; sleep 1000']
+    x-http: http://web.test
+    deploy: {x-autoscale: {min: 0, max: 2, rps: 1, idle: 2s}}
+  echo:
+    image: busybox
+    command: [nc, -ll, -p, "80", -e, sh, -c, 'while read -r line && [ $${#line} -gt 1 ]; do :; done;
+      printf "HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"; cat']
+    stop_signal: SIGKILL
+    stop_grace_period: 1s
+    x-http: http://echo.test
+    deploy:
+      x-autoscale: {min: 0, max: 1, idle: 2s}
+      placement: {constraints: [node.hostname == m2]}
 "#;
+/// Longer than the proxy holds a request.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[test]
-fn idle_service_sleeps_and_wakes_on_request() {
-    let cluster = Cluster::with_busybox(1, 1);
+fn routed_service_sleeps_wakes_and_scales_by_requests() {
+    let cluster = Cluster::with_busybox(3, 0);
+    ["m2", "m3"].iter().for_each(|node| cluster.load_busybox(node));
     let unrouted = "swarmctl service create -d --name x --autoscale min=0,max=1 busybox";
     let error = cluster.shell("m1", unrouted).failure();
     assert!(error.contains("requires an HTTP route"), "{error}");
-    let deploy = format!("swarmctl stack deploy -c - app <<'YAML'{STACK}YAML\n");
-    cluster.shell("m1", &deploy).ok();
-    let replicas = |name: &str| {
-        let list = format!("swarmctl service ls -f name={name} --format '{{{{.Replicas}}}}'");
-        cluster.shell("m1", &list).ok().trim().to_owned()
-    };
-    let wait_sleeping = || {
-        eventually("the service sleeps", || match replicas("app_web") {
-            text if text == "0/0 (sleeping)" => Ok(()),
-            text => Err(text),
-        });
-    };
-    let _stream = eventually("the stream is open", || {
-        open_stream(&cluster.address("w1")).map_err(|error| error.to_string())
-    });
-    wait_sleeping();
-    cluster.shell("m1", &deploy).ok();
-    assert_eq!(replicas("app_web"), "0/0 (sleeping)", "a deployment must not wake the service");
+    deploy(&cluster, "one");
+    let mut websocket = eventually("the WebSocket is open", || open_websocket(&cluster));
+    wait_for_replicas(&cluster, "app_web", "0/0 (sleeping)");
+    assert_eq!(get(&cluster, "m3"), "one");
 
-    assert_eq!(fetch(&cluster.address("w1"), 80, "web.test/").as_deref(), Ok("ok\n"));
-    wait_sleeping();
-    assert_eq!(fetch(&cluster.address("m1"), 80, "web.test/").as_deref(), Ok("ok\n"));
-    assert_eq!(replicas("app_stream"), "1/1", "an open stream must keep the service awake");
-    let output = cluster.shell("m1", "swarmctl service inspect --pretty app_web").ok();
-    assert!(output.contains("no requests for 2s") && output.contains("woken by"), "{output}");
+    wait_for_replicas(&cluster, "app_web", "0/0 (sleeping)");
+    deploy(&cluster, "two");
+    assert_eq!(replicas(&cluster, "app_web"), "0/0 (sleeping)", "a deployment must not wake it");
+    cluster.lab().disconnect("m1").expect("failed to partition node");
+    assert_eq!(get(&cluster, "m2"), "two", "the request must wait for the next leader");
+
+    let addresses = [cluster.address("m2"), cluster.address("m3")];
+    let scale_up = || wait_for_replicas(&cluster, "app_web", "2/2");
+    let (report, ()) = under_route_load(&addresses, "web.test", 10, scale_up);
+    assert!(report.failed.is_empty(), "{:#?}", report.failed);
+    let output = cluster.shell("m2", "swarmctl service inspect --pretty app_web").ok();
+    for reason in ["no requests for 2s", "woken by a request", "target 1 per task"] {
+        assert!(output.contains(reason), "{output}");
+    }
+
+    websocket.stream.get_mut().write_all(b"ping\n").expect("failed to write");
+    assert_eq!(websocket.read_line().expect("the WebSocket must keep its task running"), "ping");
+    drop(websocket);
+    wait_for_replicas(&cluster, "app_echo", "0/0 (sleeping)");
 }
 
-/// Returns a connection whose response has started and never ends.
-fn open_stream(address: &str) -> std::io::Result<TcpStream> {
-    let mut stream = TcpStream::connect((address, 80))?;
-    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-    stream.write_all(b"GET / HTTP/1.1\r\nHost: stream.test\r\n\r\n")?;
-    let mut status = [0; 12];
-    stream.read_exact(&mut status)?;
-    if status.ends_with(b"200") {
-        return Ok(stream);
+fn deploy(cluster: &Cluster, version: &str) {
+    let file = STACK.replace("VERSION", version);
+    cluster.shell("m1", &format!("swarmctl stack deploy -c - app <<'YAML'{file}YAML\n")).ok();
+}
+
+fn replicas(cluster: &Cluster, service: &str) -> String {
+    let filter = format!("name={service}");
+    let list = cluster.ctl("m2", &["service", "ls", "-f", &filter, "--format", "{{.Replicas}}"]);
+    list.stdout.trim().to_owned()
+}
+
+fn wait_for_replicas(cluster: &Cluster, service: &str, expected: &str) {
+    eventually(&format!("{service} has {expected}"), || match replicas(cluster, service) {
+        text if text == expected => Ok(()),
+        text => Err(text),
+    });
+}
+
+fn connect(cluster: &Cluster, node: &str) -> std::io::Result<HttpConnection> {
+    let address = cluster.address(node).parse().expect("the address should be valid");
+    let connection = HttpConnection::open(SocketAddr::new(address, 80))?;
+    connection.stream.get_ref().set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    Ok(connection)
+}
+
+/// Sends one request to `web`, which must succeed, and returns the body.
+fn get(cluster: &Cluster, node: &str) -> String {
+    let response = connect(cluster, node).and_then(|mut server| server.get("web.test/", &[]));
+    let response = response.expect("failed to send request");
+    assert_eq!(response.status, 200, "{response:?}");
+    response.body.trim().to_owned()
+}
+
+fn open_websocket(cluster: &Cluster) -> Result<HttpConnection, String> {
+    let mut connection = connect(cluster, "m3").map_err(|error| error.to_string())?;
+    match connection.get("echo.test/", &["Connection: upgrade", "Upgrade: websocket"]) {
+        Ok(response) if response.status == 101 => Ok(connection),
+        other => Err(format!("{other:?}")),
     }
-    Err(std::io::Error::other(String::from_utf8_lossy(&status).into_owned()))
 }

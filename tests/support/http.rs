@@ -47,6 +47,7 @@ pub struct HttpResponse {
 }
 
 /// An HTTP/1.1 connection for several requests.
+#[derive(Debug)]
 pub struct HttpConnection {
     /// Carries the other protocol after an upgrade.
     pub stream: BufReader<TcpStream>,

@@ -53,7 +53,7 @@ const USAGE: &str =
        net [NAME…] | dns | logs | api | web-ui | volumes | gitops |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        http-proxy [SECONDS] [CASE…] [PEER…] |
-       rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES]";
+       rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling | http-wake [UPDATES]";
 
 /// Builds the release binaries and returns this project as a system under test.
 fn prepare_swarmd() -> Result<Swarmd> {

@@ -1,4 +1,4 @@
-//! Asks the managers to start a service for which the proxy holds requests. The proxy repeats its request while it waits.
+//! Asks the managers to wake a service that has a request, or to keep it awake. The proxy asks again while requests wait.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,9 +20,12 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failure to read the socket.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
+/// Session ID and service ID. A call to a lost leader must not delay the call to its successor.
+type Call = (String, String);
+
 /// Forwards the service IDs that arrive on `requests`. Never returns.
 pub(super) async fn forward(requests: &UnixDatagram, session: watch::Receiver<SessionState>) {
-    let (mut pending, mut calls) = (BTreeSet::<String>::new(), FuturesUnordered::new());
+    let (mut pending, mut calls) = (BTreeSet::<Call>::new(), FuturesUnordered::new());
     let mut buffer = [0; MAX_WAKE_BYTES];
     loop {
         tokio::select! {
@@ -33,24 +36,24 @@ pub(super) async fn forward(requests: &UnixDatagram, session: watch::Receiver<Se
                 };
                 let Some(connection) = session.borrow().connection.clone() else { continue };
                 let service_id = String::from_utf8_lossy(&buffer[..len]).into_owned();
-                if pending.insert(service_id.clone()) {
+                if pending.insert((connection.session_id.clone(), service_id.clone())) {
                     calls.push(wake(connection, service_id));
                 }
             }
-            Some(service_id) = calls.next() => {
-                pending.remove::<String>(&service_id);
+            Some(call) = calls.next() => {
+                pending.remove::<Call>(&call);
             }
         }
     }
 }
 
-/// Returns `service_id` when the call has ended.
-async fn wake(connection: Connection, service_id: String) -> String {
-    let request =
-        WakeServiceRequest { session_id: connection.session_id, service_id: service_id.clone() };
+/// Returns the key of the call when it has ended.
+async fn wake(connection: Connection, service_id: String) -> Call {
+    let request = WakeServiceRequest { session_id: connection.session_id, service_id };
     let mut client = DispatcherClient::new(connection.channel);
-    if let Ok(Err(status)) = timeout(CALL_TIMEOUT, client.wake_service(request)).await {
-        tracing::info!(service = %service_id, error = status.message(), "failed to wake service");
+    if let Ok(Err(status)) = timeout(CALL_TIMEOUT, client.wake_service(request.clone())).await {
+        let service = &request.service_id;
+        tracing::info!(%service, error = status.message(), "failed to wake service");
     }
-    service_id
+    (request.session_id, request.service_id)
 }

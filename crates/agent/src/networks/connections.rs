@@ -15,6 +15,8 @@ use crate::networks::Networks;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Shortest interval between checks for listening sockets. Requests may be waiting, and many servers start within milliseconds.
 const MIN_LISTEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Ratio of the time waited to the interval between checks.
+const POLL_DIVISOR: u32 = 8;
 /// Timeout for a task to start listening. Slower applications need a health check.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for ports that are only exposed by the image, which the task's command often does not serve.
@@ -118,7 +120,7 @@ impl<'a> ConnectionMonitor<'a> {
                 if start.elapsed() > timeout {
                     return false;
                 }
-                std::thread::sleep(start.elapsed().clamp(min_interval, POLL_INTERVAL));
+                std::thread::sleep((start.elapsed() / POLL_DIVISOR).clamp(min_interval, POLL_INTERVAL));
             }
             true
         };

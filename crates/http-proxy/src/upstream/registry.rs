@@ -93,7 +93,7 @@ impl Upstreams {
         ids.into_iter().collect()
     }
 
-    /// Waits for the ID of a service that has waiting requests and no task. It is repeated while requests wait. Cancel safe.
+    /// Waits for the ID of a service that must be woken or kept awake. It is repeated while requests wait. Cancel safe.
     pub async fn wake_request(&self) -> String {
         // `self` owns the sender, so the channel is never closed.
         self.wake_requests.lock().await.recv().await.unwrap_or_default()
@@ -123,6 +123,10 @@ impl Upstreams {
             if report.requests > 0 || report.active > 0 {
                 traffic.push(HttpTraffic { service_id: id.to_owned(), spec_version, ..report });
             }
+        }
+        let busy: HashSet<_> = traffic.iter().map(|entry| entry.service_id.as_str()).collect();
+        for (id, service) in &*services {
+            service.set_reported_idle(!busy.contains(id.as_str()));
         }
         traffic
     }

@@ -143,6 +143,9 @@ impl<'a> Selection<'a> {
         } else {
             snapshot.balancer.retry(&service.rotation, self.port, |b| self.is_eligible(b))?
         };
+        if snapshot.wakeable {
+            service.keep_awake();
+        }
         self.has_alternative = snapshot.balancer.count() > self.excluded.len() + 1;
         backend.endpoint.health.note_attempt(self.port);
         backend.lease(self.port)

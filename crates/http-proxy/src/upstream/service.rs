@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -66,6 +66,8 @@ pub struct Service {
     held: Semaphore,
     unserved: AtomicU64,
     last_wake: Mutex<Option<Instant>>,
+    /// Whether the managers know of no request, so that they may scale the service to zero at any time.
+    is_reported_idle: AtomicBool,
 }
 
 impl Service {
@@ -80,6 +82,7 @@ impl Service {
             held: Semaphore::new(MAX_HELD_PER_SERVICE),
             unserved: AtomicU64::new(0),
             last_wake: Mutex::new(None),
+            is_reported_idle: AtomicBool::new(true),
         }
     }
 
@@ -150,6 +153,21 @@ impl Service {
         {
             *last = Some(Instant::now());
         }
+    }
+
+    /// Announces the first request after a report without traffic. The next report could arrive after the task was stopped.
+    pub fn keep_awake(&self) {
+        if self.is_reported_idle.load(Ordering::Relaxed)
+            && self.is_reported_idle.swap(false, Ordering::Relaxed)
+        {
+            // If the queue is full, the next report includes the request.
+            let _ = self.shared.wake_requests.try_send(self.id.clone());
+        }
+    }
+
+    /// Records whether the latest report omits the service.
+    pub fn set_reported_idle(&self, is_idle: bool) {
+        self.is_reported_idle.store(is_idle, Ordering::Relaxed);
     }
 
     /// Counts a request that no task has received.

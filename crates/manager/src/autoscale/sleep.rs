@@ -15,8 +15,8 @@ use super::event::{commit, ignore_transient};
 use crate::clock::Clock;
 use crate::traffic::{Coverage, TrafficRecords, is_routed};
 
-/// Interval between checks for idle services.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between checks for idle services. Reports do not arrive more often.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of nodes that are recorded when a service is scaled to zero.
 const MAX_RECORDED_NODES: usize = 16;
 

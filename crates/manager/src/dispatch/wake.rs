@@ -1,4 +1,4 @@
-//! Scales a sleeping service up when a proxy holds a request for it (ADR 84).
+//! Wakes a service, or keeps it awake, when a proxy has a request for it (ADR 84).
 
 use swarm_api::{Node, Service};
 

@@ -23,7 +23,7 @@ fn is_metric(token: &&str) -> bool {
 /// Extracts the tokens in `text` that have a metric name prefix.
 fn extract_names(text: &str) -> BTreeSet<String> {
     let tokens = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    tokens.filter(is_metric).map(str::to_owned).collect()
+    tokens.filter(is_metric).map(|name| name.trim_end_matches("_bucket").to_owned()).collect()
 }
 
 #[test]

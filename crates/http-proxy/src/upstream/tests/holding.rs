@@ -33,6 +33,26 @@ async fn request_wakes_the_service_and_waits_until_the_task_listens() {
     assert_eq!(fixture.counts(), [(1, 1, 0)], "a task that is starting has no errors");
 }
 
+#[tokio::test]
+async fn first_request_after_an_empty_report_keeps_the_service_awake() {
+    let (fixture, a) = (Fixture::new(), task("a", 1));
+    fixture.serve_name(&a).await;
+    fixture.apply(wakeable(&[&a]));
+    let target = fixture.target();
+    let is_announced = async || {
+        assert_eq!(get(&target).await, "a");
+        tokio::task::coop::unconstrained(fixture.upstreams.wake_request()).now_or_never().is_some()
+    };
+    assert!(is_announced().await);
+    assert!(!is_announced().await);
+    assert!(!fixture.upstreams.take_traffic().is_empty());
+    assert!(!is_announced().await);
+    while !fixture.upstreams.take_traffic().is_empty() {
+        tokio::task::yield_now().await;
+    }
+    assert!(is_announced().await);
+}
+
 #[tokio::test(start_paused = true)]
 async fn waiting_is_bounded_and_wake_requests_are_deduplicated() {
     let fixture = Fixture::new();

@@ -77,6 +77,15 @@ async fn sleeps_after_the_last_stream_closes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn request_between_the_last_report_and_the_check_keeps_the_service_awake() {
+    let mut leader = Leader::new(|_| {}).await;
+    assert_eq!(leader.run(5, &["a", "b"], 0).await, 1);
+    leader.traffic.mark_active(&leader.service());
+    assert_eq!(leader.run(4, &["a", "b"], 0).await, 1);
+    assert_eq!(leader.run(1, &["a", "b"], 0).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn missing_reports_are_not_idle_time() {
     let mut leader = Leader::new(|_| {}).await;
     assert_eq!(leader.run(20, &[], 0).await, 1);
