@@ -58,7 +58,6 @@ use session::{Session, Sessions};
 use status::Report;
 
 pub(crate) use self::http::backends as http_backends;
-pub(crate) use self::http::is_proxy_node;
 pub use assignments::{AssignmentKey, node_assignments};
 #[cfg(test)]
 pub(crate) use endpoint::service_endpoints;

@@ -41,6 +41,7 @@ mod certificate;
 mod changes;
 pub mod error;
 mod feature_gate;
+mod http_settings;
 pub mod identity;
 mod job_runner;
 mod leader;

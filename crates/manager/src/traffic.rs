@@ -21,6 +21,7 @@ use tokio::time::Instant;
 pub use self::canary_record::{StepId, VersionCounts};
 pub use self::counts::TrafficCounts;
 use self::service_record::ServiceRecord;
+use crate::http_settings::is_proxy_node;
 
 /// Maximum number of entries that are read from one report.
 const MAX_REPORT_ENTRIES: usize = 20_000;
@@ -73,7 +74,7 @@ impl TrafficRecords {
     pub fn add_report(&self, view: &View, report: &TrafficReport<'_>) {
         let now = Instant::now();
         let is_accepted = !report.entries.is_empty()
-            && view.get::<Node>(report.node_id).is_some_and(|node| runs_proxy(view, node));
+            && view.get::<Node>(report.node_id).is_some_and(|node| is_proxy_node(view, node));
         let limit = if is_accepted { MAX_REPORT_ENTRIES } else { 0 };
         let entries = report.entries.iter().take(limit).filter_map(|entry| {
             Some((view.get::<Service>(&entry.service_id).filter(|s| is_routed(s))?, entry))
@@ -147,8 +148,10 @@ impl TrafficRecords {
     /// Returns the interval in which the absence of reported traffic means that there was none, or `None` if a proxy has
     /// not reported yet. Nodes that are down are not considered.
     pub fn coverage(&self, view: &View) -> Option<Coverage> {
-        let proxies: Vec<&Node> =
-            view.all::<Node>().filter(|node| !node.is_down() && runs_proxy(view, node)).collect();
+        let proxies: Vec<&Node> = view
+            .all::<Node>()
+            .filter(|node| !node.is_down() && is_proxy_node(view, node))
+            .collect();
         let records = self.0.lock();
         let reported = proxies.iter().map(|node| Some(records.nodes.get(&node.id)?.reported));
         let reported: Vec<Coverage> = reported.collect::<Option<_>>()?;
@@ -173,9 +176,4 @@ impl Records {
 /// Returns whether the proxies serve routes of the service.
 pub(crate) fn is_routed(service: &Service) -> bool {
     !swarm_api::route::effective_routes(service).is_empty()
-}
-
-fn runs_proxy(view: &View, node: &Node) -> bool {
-    let settings = view.cluster().and_then(|cluster| cluster.spec.as_ref()?.http.as_ref());
-    settings.is_none_or(|settings| settings.selects(node))
 }

@@ -120,7 +120,9 @@ impl<'a> ConnectionMonitor<'a> {
                 if start.elapsed() > timeout {
                     return false;
                 }
-                std::thread::sleep((start.elapsed() / POLL_DIVISOR).clamp(min_interval, POLL_INTERVAL));
+                std::thread::sleep(
+                    (start.elapsed() / POLL_DIVISOR).clamp(min_interval, POLL_INTERVAL),
+                );
             }
             true
         };

@@ -10,9 +10,10 @@ use swarm_raft_store::{Action, Change, View};
 
 use super::assignments::{Scope, is_self_contained};
 use super::endpoint::{ingress_network, is_ready, is_routable, is_starting, service_networks};
-use super::http::{HttpChanges, is_proxy_node};
+use super::http::HttpChanges;
 use super::{certificates, peer_list, volume};
 use crate::dispatch::lease;
+use crate::http_settings::is_proxy_node;
 
 /// Objects and nodes affected by a batch of commits.
 #[derive(Debug, Default)]

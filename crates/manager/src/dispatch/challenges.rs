@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::Shared;
 use super::assignments::Scope;
 use super::drain::wait_applied;
-use super::http::is_proxy_node;
+use crate::http_settings::is_proxy_node;
 
 /// Time after which a node that has not acknowledged a challenge no longer delays its validation.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,24 +6,14 @@ mod service;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::assignment::Item;
-use swarm_api::{
-    Assignment, HttpServiceAssignment, HttpSettings, Network, Node, Secret, Service, Task,
-};
+use swarm_api::{Assignment, HttpServiceAssignment, Network, Node, Secret, Service, Task};
 use swarm_raft_store::View;
 
 use self::service::Resolver;
 pub(crate) use self::service::backends;
 use super::assignments::{AssignmentKey, Scope, to_assignment};
 use super::endpoint::ingress_network;
-
-/// Returns whether the cluster's settings select `node` to run the proxy while a route exists.
-pub(crate) fn is_proxy_node(view: &View, node: &Node) -> bool {
-    cluster_settings(view).is_none_or(|settings| settings.selects(node))
-}
-
-fn cluster_settings(view: &View) -> Option<&HttpSettings> {
-    view.cluster()?.spec.as_ref()?.http.as_ref()
-}
+use crate::http_settings::{cluster_settings, is_proxy_node};
 
 /// Changes to the assignments that the sessions have not been notified of.
 #[derive(Debug, Default)]

@@ -3,10 +3,10 @@
 use swarm_api::{Node, Service};
 
 use super::Shared;
-use super::http::is_proxy_node;
 use super::session::Session;
 use crate::autoscale::sleep;
 use crate::error::ApiError;
+use crate::http_settings::is_proxy_node;
 use crate::traffic::is_routed;
 
 /// Wakes the service unless it has replicas. Returns after the commit, without waiting for the task.

@@ -1,0 +1,14 @@
+//! The cluster's settings for the HTTP ingress.
+
+use swarm_api::{HttpSettings, Node};
+use swarm_raft_store::View;
+
+/// Returns the settings, or `None` if the defaults apply.
+pub(crate) fn cluster_settings(view: &View) -> Option<&HttpSettings> {
+    view.cluster()?.spec.as_ref()?.http.as_ref()
+}
+
+/// Returns whether the settings select `node` to run the proxy while a route exists.
+pub(crate) fn is_proxy_node(view: &View, node: &Node) -> bool {
+    cluster_settings(view).is_none_or(|settings| settings.selects(node))
+}
