@@ -53,7 +53,7 @@ const USAGE: &str =
        net [NAME…] | dns | logs | api | web-ui | volumes | gitops |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        http-proxy [SECONDS] [CASE…] [PEER…] |
-       rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling | http-wake [UPDATES]";
+       rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES] | http-wake";
 
 /// Builds the release binaries and returns this project as a system under test.
 fn prepare_swarmd() -> Result<Swarmd> {
@@ -78,7 +78,9 @@ pub fn run(args: &[String]) -> Result<()> {
             setup::clients::fetch()?;
             return example::run_lab_example(command, Report::default());
         }
-        [command] if matches!(command.as_str(), "dns" | "gitops" | "logs" | "web-ui") => {
+        [command]
+            if matches!(command.as_str(), "dns" | "gitops" | "http-wake" | "logs" | "web-ui") =>
+        {
             return example::run_lab_example(command, Report::default());
         }
         [command, updates @ ..] if command == "http-rolling" && updates.len() < 2 => {

@@ -10,7 +10,7 @@ import sys
 import threading
 from urllib.parse import urlencode
 
-from axe_playwright_python.sync_playwright import Axe
+from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import expect, sync_playwright
 
 # Leader elections, image pulls and node failure detection can be slow on a loaded machine.
@@ -21,6 +21,10 @@ PHONE = {"width": 390, "height": 844}
 MAX_TAB_STOPS = 200
 # Executes a script if rendered without HTML escaping.
 XSS_PAYLOAD = "<img src=x onerror=alert(1)>"
+# Summarizes the results in the page, because transferring all of them takes longer than the checks.
+VIOLATIONS_JS = """async () => (await axe.run({resultTypes: ["violations"], selectors: false, preload: false})).violations
+    .filter((item) => ["serious", "critical"].includes(item.impact))
+    .map((item) => [item.id, item.nodes.slice(0, 3).map((node) => node.html.slice(0, 200))])"""
 # Benchmark parameters: concurrent event streams, and load time samples per page.
 CONCURRENT_STREAMS = 100
 LOAD_SAMPLES = 15
@@ -34,9 +38,9 @@ def check_layout(page, size, scheme):
     """Asserts that there are no serious accessibility violations or horizontal overflow."""
     page.set_viewport_size(size)
     page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
-    violations = Axe().run(page).response["violations"]
-    serious = [item for item in violations if item["impact"] in ("serious", "critical")]
-    summary = [(item["id"], [node["html"][:200] for node in item["nodes"][:3]]) for item in serious]
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(AXE_SCRIPT)
+    summary = page.evaluate(VIOLATIONS_JS)
     assert not summary, f"{page.url}, {scheme}, {size['width']}: {summary}"
     overflows = page.evaluate("document.documentElement.scrollWidth > innerWidth")
     assert not overflows, f"{page.url} is wider than {size['width']}"
