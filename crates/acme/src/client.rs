@@ -111,8 +111,11 @@ impl Client {
     ) -> Result<Order, AcmeError> {
         let replaces = replaces.filter(|_| self.directory.renewal_info.is_some());
         match self.new_order(host, replaces).await {
-            // The server rejects a certificate of another account, and one that an earlier order has replaced.
-            Err(error) if error.ends_order && replaces.is_some() => {
+            // The server rejects a certificate of another account, and one that an earlier order has replaced. The
+            // library rejects an order that does not repeat the field, such as an existing order that the server reuses.
+            Err(error)
+                if replaces.is_some() && (error.ends_order || self.transport.is_accepted()) =>
+            {
                 self.new_order(host, None).await
             }
             result => result,
@@ -157,7 +160,8 @@ async fn fetch_directory(settings: &AcmeAccount) -> Result<(Transport, Directory
     let invalid =
         |reason: &str| AcmeError::server(format!("{url} is not an ACME directory: {reason}"));
     url.parse::<http::Uri>().map_err(|_| invalid("invalid URL"))?;
-    let client = transport::new_client(&settings.ca_pem, true).await.map_err(AcmeError::server)?;
+    let client = transport::new_client(&settings.ca_pem, url.starts_with("https:")).await;
+    let client = client.map_err(AcmeError::server)?;
     let response = transport::send(client.get(url)).await.map_err(AcmeError::server)?;
     if !response.status().is_success() {
         let retry_after = transport::retry_after(response.headers(), jiff::Timestamp::now());

@@ -11,6 +11,8 @@ mod order;
 mod renewal;
 #[cfg(test)]
 mod test_server;
+#[cfg(test)]
+mod tests;
 mod transport;
 
 pub use client::{Client, ExternalAccount, Registration};

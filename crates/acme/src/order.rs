@@ -1,17 +1,25 @@
-//! An order for one host. The next step is derived from the state on the server alone.
+//! An order for one host. The next step is derived from the state on the server, but no step is performed twice: Let's
+//! Encrypt reports a challenge as pending while it validates it, and rejects a second request.
 
 use std::time::Duration;
 
+use http::StatusCode;
 use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, OrderStatus};
 use swarm_api::{AcmeChallenge, CertificateProblem};
 
 use crate::AcmeError;
 use crate::transport::Transport;
 
-/// Snapshot of an order.
+const ORDER_NOT_READY: &str = "urn:ietf:params:acme:error:orderNotReady";
+
+/// An order on the server.
 pub struct Order {
     inner: instant_acme::Order,
     transport: Transport,
+    /// Whether the state in `inner` has been used, and must be fetched again.
+    is_outdated: bool,
+    is_validation_requested: bool,
+    is_finalized: bool,
 }
 
 /// What an order requires next.
@@ -40,7 +48,13 @@ pub struct Challenge {
 
 impl Order {
     pub(crate) fn new(inner: instant_acme::Order, transport: Transport) -> Self {
-        Self { inner, transport }
+        Self {
+            inner,
+            transport,
+            is_outdated: false,
+            is_validation_requested: false,
+            is_finalized: false,
+        }
     }
 
     /// Returns the URL by which the order can be resumed.
@@ -50,11 +64,17 @@ impl Order {
 
     /// Returns the next step if the host is authorized with a challenge of this `kind`.
     pub async fn progress(&mut self, kind: AcmeChallenge) -> Result<Progress, AcmeError> {
+        if std::mem::replace(&mut self.is_outdated, true) {
+            self.inner.refresh().await.map_err(|error| self.transport.error(error))?;
+        }
         let status = self.inner.state().status;
+        let processing = Progress::Processing(self.transport.retry_after());
         match status {
+            OrderStatus::Pending if self.is_validation_requested => Ok(processing),
+            OrderStatus::Ready if self.is_finalized => Ok(processing),
             OrderStatus::Pending => self.pending_challenge(kind).await,
             OrderStatus::Ready => Ok(Progress::Ready),
-            OrderStatus::Processing => Ok(Progress::Processing(self.transport.retry_after())),
+            OrderStatus::Processing => Ok(processing),
             OrderStatus::Valid => {
                 let chain = self.inner.certificate().await;
                 let chain = chain.map_err(|error| self.transport.error(error))?;
@@ -94,13 +114,31 @@ impl Order {
         let mut authorization = authorization.map_err(|error| transport.error(error))?;
         let challenge = authorization.challenge(challenge_type(kind));
         let mut challenge = challenge.ok_or_else(|| not_offered(kind))?;
-        challenge.set_ready().await.map_err(|error| transport.error(error))
+        match challenge.set_ready().await {
+            Ok(()) => {}
+            // An earlier process has requested the validation.
+            Err(_) if transport.status() == Some(StatusCode::CONFLICT) => {}
+            // The server has validated the challenge immediately.
+            Err(instant_acme::Error::Api(document)) if transport.is_accepted() => {
+                return Err(AcmeError::from_challenge(&document));
+            }
+            Err(error) => return Err(transport.error(error)),
+        }
+        self.is_validation_requested = true;
+        Ok(())
     }
 
     /// Requests the certificate for a signing request in DER format.
     pub async fn finalize(&mut self, csr: &[u8]) -> Result<(), AcmeError> {
-        let result = self.inner.finalize_csr(csr).await;
-        result.map_err(|error| self.transport.error(error))
+        match self.inner.finalize_csr(csr).await {
+            Ok(()) => {}
+            // An earlier process has finalized the order. A new order would yield a duplicate certificate.
+            Err(instant_acme::Error::Api(document))
+                if document.r#type.as_deref() == Some(ORDER_NOT_READY) => {}
+            Err(error) => return Err(self.transport.error(error)),
+        }
+        self.is_finalized = true;
+        Ok(())
     }
 
     /// Returns the cause of an invalid order. The error of a challenge is more specific than that of the order.

@@ -1,11 +1,13 @@
 //! HTTP server for unit tests.
 
+use std::fmt::Display;
+
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 /// Starts a server and returns its URL. `respond` maps the head and body of a request to a status, headers and a body.
-pub async fn start(
-    mut respond: impl FnMut(&str, &str) -> (u16, &'static str, String) + Send + 'static,
+pub async fn start<H: Display + Send + 'static>(
+    mut respond: impl FnMut(&str, &str) -> (u16, H, String) + Send + 'static,
 ) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

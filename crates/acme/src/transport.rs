@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
 use jiff::Timestamp;
@@ -58,24 +58,41 @@ pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duratio
     Duration::try_from(time.duration_since(now)).ok()
 }
 
-/// Connection of `instant-acme` to one server. It records Retry-After, which the library's errors omit.
+/// Connection of `instant-acme` to one server. It records the status and Retry-After, which the library's errors omit.
 #[derive(Clone)]
 pub(crate) struct Transport {
     pub client: reqwest::Client,
     directory_url: String,
     /// The validated directory. The library would panic on an invalid URL in a directory that it fetched itself.
     directory: Bytes,
-    retry_after: Arc<Mutex<Option<Duration>>>,
+    last: Arc<Mutex<LastResponse>>,
+}
+
+/// Metadata of the response to the last request. Empty if there was no response.
+#[derive(Default)]
+struct LastResponse {
+    status: Option<StatusCode>,
+    retry_after: Option<Duration>,
 }
 
 impl Transport {
     pub fn new(client: reqwest::Client, directory_url: String, directory: Bytes) -> Self {
-        Self { client, directory_url, directory, retry_after: Arc::default() }
+        Self { client, directory_url, directory, last: Arc::default() }
     }
 
     /// Returns the delay that the last response requested.
     pub fn retry_after(&self) -> Option<Duration> {
-        *self.retry_after.lock()
+        self.last.lock().retry_after
+    }
+
+    /// Returns the status of the last response.
+    pub fn status(&self) -> Option<StatusCode> {
+        self.last.lock().status
+    }
+
+    /// Returns whether the server accepted the last request.
+    pub fn is_accepted(&self) -> bool {
+        self.status().is_some_and(|status| status.is_success())
     }
 
     /// Converts the error of the last request.
@@ -93,9 +110,10 @@ impl Transport {
         }
         let Ok(body) = body.collect().await;
         let request = self.client.request(parts.method, parts.uri.to_string());
-        *self.retry_after.lock() = None;
+        *self.last.lock() = LastResponse::default();
         let mut response = send(request.headers(parts.headers).body(body.to_bytes())).await?;
-        *self.retry_after.lock() = retry_after(response.headers(), Timestamp::now());
+        let retry_after = retry_after(response.headers(), Timestamp::now());
+        *self.last.lock() = LastResponse { status: Some(response.status()), retry_after };
         // The library would overflow on a large value.
         response.headers_mut().remove(RETRY_AFTER);
         let content_type = response.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok());

@@ -68,10 +68,11 @@ pub(super) async fn find_zone(server: &str, name: &Name) -> io::Result<Name> {
     let mut candidate = name.clone();
     while !candidate.is_root() {
         let response = query(server, &candidate, RecordType::SOA).await?;
-        // After a CNAME record, the SOA record can belong to another zone.
+        // After a CNAME record, the SOA record is that of the target's zone.
+        let is_alias = response.answers.iter().any(|r| r.record_type() == RecordType::CNAME);
         let mut records = response.answers.iter().chain(&response.authorities);
         let soa = records.find(|r| r.record_type() == RecordType::SOA && r.name.zone_of(name));
-        if let Some(soa) = soa {
+        if let Some(soa) = soa.filter(|_| !is_alias) {
             return Ok(soa.name.clone());
         }
         candidate = candidate.base_name();

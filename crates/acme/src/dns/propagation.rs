@@ -57,6 +57,14 @@ async fn has_record(server: &str, name: &Name, value: &str) -> io::Result<()> {
     if response.answers.iter().any(|answer| is_match(&answer.data)) {
         return Ok(());
     }
+    let target = response.answers.iter().find_map(|answer| match &answer.data {
+        RData::CNAME(target) => Some(&target.0),
+        _ => None,
+    });
+    if let Some(target) = target {
+        let message = format!("the name is an alias of {target}, which requires --alias");
+        return Err(io::Error::other(message));
+    }
     Err(io::Error::other(match response.metadata.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => "no such record".to_owned(),
         code => format!("the server responded with \"{code}\""),
@@ -100,12 +108,12 @@ fn resolvers(config: &str) -> Vec<String> {
 mod tests {
     use hickory_proto::op::Message;
     use hickory_proto::rr::Record;
-    use hickory_proto::rr::rdata::TXT;
+    use hickory_proto::rr::rdata::{CNAME, TXT};
     use tokio::net::UdpSocket;
 
     use super::*;
 
-    /// Starts a server whose response to each query is the next of `values`.
+    /// Starts a server whose response to each query is the next of `values`. A name is served as a CNAME record.
     async fn serve(values: &'static [&'static str]) -> String {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap().to_string();
@@ -114,7 +122,10 @@ mod tests {
                 let mut buffer = [0; 512];
                 let (length, peer) = socket.recv_from(&mut buffer).await.unwrap();
                 let mut response = Message::from_vec(&buffer[..length]).unwrap().into_response();
-                let data = RData::TXT(TXT::new(vec![(*value).to_owned()]));
+                let data = match value.contains('.') {
+                    true => RData::CNAME(CNAME(parse_name(value).unwrap())),
+                    false => RData::TXT(TXT::new(vec![(*value).to_owned()])),
+                };
                 response.add_answer(Record::from_rdata(response.queries[0].name.clone(), 1, data));
                 socket.send_to(&response.to_vec().unwrap(), peer).await.unwrap();
             }
@@ -132,6 +143,9 @@ mod tests {
         provider.propagation_timeout = Some(Default::default());
         let error = wait_for_record(&provider, &record).await.unwrap_err();
         assert!(error.message.ends_with(&format!("{}: no such record", provider.resolvers[1])));
+        provider.resolvers = vec![serve(&["acme.example.net"]).await];
+        let error = wait_for_record(&provider, &record).await.unwrap_err();
+        assert!(error.message.contains("alias of acme.example.net"), "{error}");
     }
 
     #[test]

@@ -71,7 +71,7 @@ impl Settings {
 }
 
 impl Leader<'_> {
-    /// Changes a certificate, unless it has been removed.
+    /// Changes a certificate, unless it has been removed. Removes a remaining hook job if no record depends on it.
     pub async fn update(
         &self,
         id: &str,
@@ -81,7 +81,13 @@ impl Leader<'_> {
             let Some(stored) = tx.view().get::<Certificate>(id) else { return Ok(()) };
             let mut certificate = stored.clone();
             change(&mut certificate);
-            if certificate == *stored { Ok(()) } else { tx.update(certificate) }
+            if certificate == *stored {
+                return Ok(());
+            }
+            if certificate.order.is_none() && certificate.stale_records.is_empty() {
+                hook::remove_job(tx, id)?;
+            }
+            tx.update(certificate)
         };
         let result: Result<(), StoreError> =
             self.store.transact(self.clock.now_nanos(), write).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_acme::{AcmeError, Client, Progress, RenewalId};
+use swarm_acme::{AcmeError, Client, Order, Progress, RenewalId};
 use swarm_api::time::from_nanos;
 use swarm_api::{
     AcmeOrder, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,
@@ -16,10 +16,10 @@ use crate::changes::{affects, wait_for_change};
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Upper bound for the polling delay that a server requests. Some request a day for an order that completes in seconds.
+const MAX_REQUESTED_INTERVAL: Duration = Duration::from_secs(30);
 /// Time that the server has for one step, after which the order yields to others and is resumed later.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum number of validations and finalizations. An order requires one of each.
-const MAX_STEPS: u32 = 4;
 
 /// An attempt to complete the order of a certificate.
 pub(super) struct Attempt<'a> {
@@ -33,23 +33,26 @@ impl Attempt<'_> {
     pub async fn run(&self) -> Result<Option<IssuedCertificate>, AcmeError> {
         let client = Client::connect(&self.settings.account, &self.settings.account_key).await?;
         let stored = self.certificate.order.as_ref();
-        let order = match stored.filter(|order| order.account_url == self.settings.account.url) {
-            Some(order) => order.clone(),
+        let stored = stored.filter(|order| order.account_url == self.settings.account.url);
+        let (order, key_pem) = match stored {
+            Some(stored) => (client.order(&stored.url).await?, stored.key_pem.clone()),
             None => self.place(&client).await?,
         };
         // Unlike the placement, the remaining steps can be interrupted at any point.
         tokio::select! {
             biased;
             () = self.wait_until_outdated() => Ok(None),
-            result = self.complete(&client, &order) => result.map(Some),
+            result = self.complete(order, &key_pem) => result.map(Some),
         }
     }
 
-    async fn place(&self, client: &Client) -> Result<AcmeOrder, AcmeError> {
+    /// Places and stores an order. Returns it with the key of its certificate.
+    async fn place(&self, client: &Client) -> Result<(Order, String), AcmeError> {
         let (host, key_pem) = (self.certificate.host(), new_key().map_err(internal)?);
         let replaces =
             schedule::issued_by(self.certificate, &self.settings.account).and_then(id_of);
-        let url = client.place_order(host, replaces.as_ref()).await?.url().to_owned();
+        let placed = client.place_order(host, replaces.as_ref()).await?;
+        let url = placed.url().to_owned();
         tracing::info!(host, url, "placed an ACME order");
         let order = AcmeOrder {
             url,
@@ -66,43 +69,41 @@ impl Attempt<'_> {
             }
         };
         self.leader.update(&self.certificate.id, store).await?;
-        Ok(order)
+        Ok((placed, order.key_pem))
     }
 
+    /// Performs the remaining steps. The order requests at most one validation and one finalization.
     async fn complete(
         &self,
-        client: &Client,
-        stored: &AcmeOrder,
+        mut order: Order,
+        key_pem: &str,
     ) -> Result<IssuedCertificate, AcmeError> {
         let (host, kind) = (self.certificate.host(), self.settings.challenge());
-        let (mut steps, mut step_started, mut interval) = (0, Instant::now(), MIN_POLL_INTERVAL);
-        while steps <= MAX_STEPS {
-            let mut order = client.order(&stored.url).await?;
+        let (mut step_started, mut interval) = (Instant::now(), MIN_POLL_INTERVAL);
+        loop {
             match order.progress(kind).await? {
-                Progress::Issued(chain) => return self.accept(&chain, &stored.key_pem),
+                Progress::Issued(chain) => return self.accept(&chain, key_pem),
                 Progress::Challenge(challenge) => {
                     self.leader.publish(self.certificate, self.settings, &challenge).await?;
                     order.validate(kind).await?;
                 }
                 Progress::Ready => {
-                    let request = signing_request(host, &stored.key_pem).map_err(internal)?;
+                    let request = signing_request(host, key_pem).map_err(internal)?;
                     order.finalize(&request).await?;
                 }
-                Progress::Processing(retry_after) => {
-                    let delay = retry_after.unwrap_or_default().max(interval);
-                    if step_started.elapsed() + delay > STEP_TIMEOUT {
-                        let error = internal("the ACME server is still processing the order");
-                        return Err(AcmeError { retry_after, ..error });
-                    }
-                    sleep(delay).await;
+                Progress::Processing(_) if step_started.elapsed() > STEP_TIMEOUT => {
+                    return Err(internal("the ACME server is still processing the order"));
+                }
+                Progress::Processing(requested) => {
+                    let requested = requested.unwrap_or_default();
+                    sleep(requested.clamp(interval, MAX_REQUESTED_INTERVAL)).await;
                     interval = (interval * 2).min(MAX_POLL_INTERVAL);
                     continue;
                 }
             }
-            (steps, step_started, interval) = (steps + 1, Instant::now(), MIN_POLL_INTERVAL);
+            (step_started, interval) = (Instant::now(), MIN_POLL_INTERVAL);
             sleep(interval).await;
         }
-        Err(internal("the ACME server does not advance the order"))
     }
 
     /// Verifies the certificate that the server returned, because it replaces one that works.

@@ -55,12 +55,15 @@ pub(super) fn with_renewal_time(issued: IssuedCertificate, now: i64) -> IssuedCe
 }
 
 /// Returns the renewal time within the window that the server suggests. It is the same on every leader, and differs between
-/// certificates to spread the load.
+/// certificates to spread the load. A time that is already within the window is kept, because a window can move with the clock.
 pub(super) fn time_in_window(current: &IssuedCertificate, window: RenewalWindow, now: i64) -> i64 {
     let length = (window.end - window.start).unsigned_abs().max(1);
     let offset = (id::stable_hash(&current.serial) % length).cast_signed();
     let time = (window.start + offset).min(current.expiring_at());
     let scheduled = current.renew_at.as_ref().map_or(i64::MAX, to_nanos);
+    if (window.start..window.end).contains(&scheduled) {
+        return scheduled;
+    }
     time.max(scheduled.min(now + nanos(MIN_RENEWAL_INTERVAL)))
 }
 

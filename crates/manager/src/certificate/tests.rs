@@ -212,6 +212,7 @@ fn renewal_follows_window_within_bounds() {
         schedule::time_in_window(&current, window, 10 * day)
     };
     assert!((20 * day..21 * day).contains(&time(20, 21)));
+    assert_eq!(time(59, 62), 60 * day, "a time within the window should not move");
     assert_eq!(time(1, 2), 10 * day + 60_000_000_000, "a past window should renew promptly");
     assert_eq!(time(100, 101), 75 * day, "a window must not delay the renewal until the expiry");
 }

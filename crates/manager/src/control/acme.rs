@@ -66,18 +66,23 @@ pub(super) async fn disable(
     commit.await.map(|_| DisableAcmeResponse {})
 }
 
-/// Changes the certificate settings of the cluster, and retries the failed orders, which the change may have corrected.
+/// Changes the certificate settings of the cluster, and retries the failed orders, which the change may have corrected. A
+/// rate limit applies until the cluster uses another server.
 pub(super) fn update_settings(
     tx: &mut Transaction,
     change: impl FnOnce(&mut CertificateSettings, &mut CertificateKeys) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
     require_support(tx.view(), once(&feature_gate::HTTP_ROUTES))?;
     let mut cluster = stored_cluster(tx.view())?.clone();
+    let server = |cluster: &Cluster| cluster.acme_account().map(|a| a.directory_url.clone());
+    let previous_server = server(&cluster);
     let keys = cluster.keys.get_or_insert_default().certificates.get_or_insert_default();
     change(cluster.certificates.get_or_insert_default(), keys)?;
+    let has_other_server = server(&cluster) != previous_server;
     tx.update(cluster)?;
-    let is_retried = |failure: &CertificateFailure| {
-        !matches!(failure.problem(), CertificateProblem::RateLimited | CertificateProblem::Secret)
+    let is_retried = |failure: &CertificateFailure| match failure.problem() {
+        CertificateProblem::RateLimited => has_other_server,
+        problem => problem != CertificateProblem::Secret,
     };
     let failed =
         tx.view().all::<Certificate>().filter(|c| c.failure.as_ref().is_some_and(is_retried));

@@ -77,4 +77,14 @@ async fn only_rate_limit_outlasts_new_settings_and_renewal() {
     let error = renew(&context).await.unwrap_err().to_string();
     assert!(error.contains("applies for another 1m"), "{error}");
     assert!(retry_at(&context).is_some());
+
+    let account = AcmeAccount { directory_url: "https://other".into(), ..Default::default() };
+    let switch = context.write(|tx| {
+        crate::control::acme::update_settings(tx, |settings, _| {
+            settings.account = Some(account.clone());
+            Ok(())
+        })
+    });
+    switch.await.unwrap();
+    assert_eq!(retry_at(&context), None, "the limit of the previous server should not apply");
 }

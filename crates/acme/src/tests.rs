@@ -1,0 +1,137 @@
+//! Tests of the client against scripted responses, for the behavior of public CAs that Pebble does not have.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use swarm_api::{AcmeAccount, AcmeChallenge, CertificateProblem};
+
+use crate::{Client, Order, Progress, RenewalId, test_server};
+
+const HOST: &str = "example.com";
+const KIND: AcmeChallenge = AcmeChallenge::Http;
+const HEADERS: &str = "Content-Type: application/json\r\nReplay-Nonce: n\r\nRetry-After: 7\r\n";
+
+/// The expected path of a request, and the status and body of its response. `URL` in the body is replaced by the server's.
+type Exchange = (&'static str, u16, Value);
+
+/// Returns a client of a server that expects exactly the requests in `script`.
+async fn connect(script: Vec<Exchange>) -> Client {
+    let mut script = VecDeque::from(script);
+    let url = test_server::start(move |head, _| {
+        let path = head.split(' ').nth(1).unwrap();
+        let (status, body) = match path {
+            "/nonce" | "/account" => (200, json!({})),
+            "/directory" => (200, directory()),
+            _ => {
+                let (expected, status, body) = script.pop_front().expect("unexpected request");
+                assert_eq!(path, expected);
+                (status, body)
+            }
+        };
+        let host = head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
+        let headers = format!("{HEADERS}Location: http://{host}/order\r\n");
+        (status, headers, body.to_string().replace("URL", &format!("http://{host}")))
+    });
+    let url = url.await;
+    let settings = AcmeAccount { directory_url: format!("{url}/directory"), ..Default::default() };
+    let registration = Client::register(&settings, None).await.unwrap();
+    Client::connect(&registration.account, &registration.key).await.unwrap()
+}
+
+fn directory() -> Value {
+    json!({
+        "newNonce": "URL/nonce",
+        "newAccount": "URL/account",
+        "newOrder": "URL/new",
+        "renewalInfo": "URL/renewal",
+    })
+}
+
+fn order(path: &'static str, status: &str) -> Exchange {
+    let order = json!({
+        "status": status,
+        "authorizations": ["URL/authorization"],
+        "finalize": "URL/finalize",
+        "certificate": "URL/certificate",
+    });
+    (path, 200, order)
+}
+
+fn challenge() -> Value {
+    json!({"type": "http-01", "url": "URL/challenge", "token": "t", "status": "pending"})
+}
+
+fn authorization() -> Exchange {
+    let identifier = json!({"type": "dns", "value": HOST});
+    let body = json!({"identifier": identifier, "status": "pending", "challenges": [challenge()]});
+    ("/authorization", 200, body)
+}
+
+fn problem(path: &'static str, status: u16, kind: &str) -> Exchange {
+    (path, status, json!({"type": format!("urn:ietf:params:acme:error:{kind}"), "status": status}))
+}
+
+/// Performs the steps of an order until the certificate is issued, and returns their names.
+async fn complete(mut order: Order) -> String {
+    let mut steps = Vec::new();
+    loop {
+        steps.push(match order.progress(KIND).await.unwrap() {
+            Progress::Challenge(_) => order.validate(KIND).await.map(|()| "validate").unwrap(),
+            Progress::Ready => order.finalize(b"request").await.map(|()| "finalize").unwrap(),
+            Progress::Processing(delay) => {
+                assert_eq!(delay, Some(Duration::from_secs(7)));
+                "wait"
+            }
+            Progress::Issued(_) => return steps.join(" "),
+        });
+    }
+}
+
+#[tokio::test]
+async fn steps_are_not_repeated_while_their_state_is_unchanged() {
+    let accepted = [("/challenge", 200, challenge()), order("/finalize", "processing")];
+    // The responses to a leader that resumes the order while the server is working.
+    let repeated =
+        [problem("/challenge", 409, "conflict"), problem("/finalize", 403, "orderNotReady")];
+    for [validation, finalization] in [accepted, repeated] {
+        let mut script = vec![order("/new", "pending"), authorization(), validation];
+        script.extend([order("/order", "pending"), order("/order", "ready"), finalization]);
+        script.extend([order("/order", "ready"), order("/order", "valid")]);
+        script.push(("/certificate", 200, json!("chain")));
+        let order = connect(script).await.place_order(HOST, None).await.unwrap();
+        assert_eq!(complete(order).await, "validate wait finalize wait");
+    }
+}
+
+#[tokio::test]
+async fn reused_authorization_requires_no_challenge() {
+    let mut script = vec![order("/new", "ready"), order("/finalize", "valid")];
+    script.extend([order("/order", "valid"), ("/certificate", 200, json!("chain"))]);
+    let order = connect(script).await.place_order(HOST, None).await.unwrap();
+    assert_eq!(complete(order).await, "finalize");
+}
+
+#[tokio::test]
+async fn immediate_validation_error_refers_to_the_response() {
+    let mut failed = challenge();
+    failed["error"] = problem("", 403, "unauthorized").2;
+    let script = vec![order("/new", "pending"), authorization(), ("/challenge", 200, failed)];
+    let mut order = connect(script).await.place_order(HOST, None).await.unwrap();
+    let error = order.validate(KIND).await.unwrap_err();
+    assert_eq!((error.problem, error.ends_order), (CertificateProblem::Response, true));
+}
+
+#[tokio::test]
+async fn renewal_is_repeated_without_replaces_unless_rate_limited() {
+    let id = RenewalId::new(b"authority", b"serial");
+    for first in [problem("/new", 409, "alreadyReplaced"), order("/new", "pending")] {
+        let client = connect(vec![first, order("/new", "ready")]).await;
+        let mut order = client.place_order(HOST, Some(&id)).await.unwrap();
+        assert!(matches!(order.progress(KIND).await, Ok(Progress::Ready)));
+    }
+    let client = connect(vec![problem("/new", 429, "rateLimited")]).await;
+    let error = client.place_order(HOST, Some(&id)).await.err().unwrap();
+    assert_eq!(error.problem, CertificateProblem::RateLimited);
+    assert_eq!(error.retry_after, Some(Duration::from_secs(7)));
+}
