@@ -21,7 +21,7 @@ struct Fixture {
 impl Fixture {
     fn start() -> Self {
         isolate_network();
-        let cluster = Cluster::with_busybox(3, 0);
+        let cluster = Cluster::with_flags(3, 0, "--debug");
         cluster.load_busybox("m2");
         let servers = Servers::start(&cluster, &cluster.address("m3"));
         std::fs::write(servers.path("secret"), SECRET).unwrap();
@@ -56,13 +56,14 @@ impl Fixture {
         });
     }
 
-    /// Requests `https://HOST/` from a node, and trusts only the CA in the file `ca`.
-    fn get(&self, node: &str, host: &str, ca: &str) -> Result<(), String> {
+    /// Requests `https://HOST/` from a node, and trusts only the CA in the file `ca`. Returns the response and the certificates.
+    fn get(&self, node: &str, host: &str, ca: &str) -> Result<String, String> {
         let mut curl = Command::new("curl");
         curl.args(["-sSf", "-m", "10", "--noproxy", "*", "--cacert", &self.servers.path(ca)]);
+        curl.args(["-w", "%{certs}"]);
         curl.args(["--resolve", &format!("{host}:443:{}", self.cluster.address(node))]);
         let outcome = Outcome::run(curl.arg(format!("https://{host}/")));
-        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+        if outcome.code == Some(0) { Ok(outcome.stdout) } else { Err(outcome.stderr) }
     }
 
     fn wait_served(&self, host: &str, ca: &str) {
@@ -84,7 +85,8 @@ fn certificates_are_issued_and_renewed() {
             tls_alpn_challenge,
             doctor_explains_failure,
             wildcard_with_dynamic_update,
-            new_leader_resumes_order_with_hook,
+            new_leader_resumes_order_and_backoff,
+            keys_and_credentials_are_not_disclosed,
         ]
     );
 }
@@ -110,7 +112,6 @@ fn secret_is_validated_and_followed(f: &Fixture) {
     assert!(f.ctl("secret update own c.pem").failure().contains("but not for own.test"));
     f.ctl("secret update own b.pem").ok();
     f.wait_served("own.test", "b.pem");
-    assert!(!f.ctl("certificate inspect own.test").ok().contains("PRIVATE KEY"));
 }
 
 fn http_challenge(f: &Fixture) {
@@ -122,20 +123,27 @@ fn http_challenge(f: &Fixture) {
 }
 
 fn renewal_loses_no_request(f: &Fixture) {
-    let (serial, is_done) = (f.field("web.example.com", "{{.Serial}}"), AtomicBool::new(false));
-    let load = || {
-        let nodes = NODES.iter().cycle().take_while(|_| !is_done.load(Ordering::Relaxed));
-        nodes.map(|node| f.get(node, "web.example.com", "root.pem")).collect::<Vec<_>>()
+    const HOST: &str = "web.example.com";
+    let (previous, is_renewed) = (f.get("m1", HOST, "root.pem").unwrap(), AtomicBool::new(false));
+    let load = |node: &str| {
+        while !is_renewed.load(Ordering::Relaxed) {
+            f.get(node, HOST, "root.pem").unwrap();
+        }
+        eventually(&format!("{node} serves the new certificate"), || {
+            let served = f.get(node, HOST, "root.pem").unwrap();
+            if served == previous { Err(served) } else { Ok(()) }
+        });
     };
-    let (renewal, results) = std::thread::scope(|scope| {
-        let clients = [scope.spawn(load), scope.spawn(load)];
-        let renewal = f.ctl("certificate renew web.example.com");
-        is_done.store(true, Ordering::Relaxed);
-        (renewal, clients.map(|client| client.join().unwrap()).concat())
+    let renewal = std::thread::scope(|scope| {
+        for node in NODES {
+            scope.spawn(move || load(node));
+        }
+        let renewal = f.ctl(&format!("certificate renew {HOST}"));
+        is_renewed.store(true, Ordering::Relaxed);
+        renewal
     });
     renewal.ok();
-    assert!(!results.is_empty() && results.iter().all(Result::is_ok), "{results:?}");
-    assert_ne!(f.field("web.example.com", "{{.Serial}}"), serial);
+    assert_eq!(f.servers.order_count(), 2);
 }
 
 fn tls_alpn_challenge(f: &Fixture) {
@@ -160,30 +168,34 @@ fn doctor_explains_failure(f: &Fixture) {
 }
 
 fn wildcard_with_dynamic_update(f: &Fixture) {
-    let set = |key: &str| {
-        let flags = format!("--rfc2136 {ADDRESS} --tsig-name {key} --secret-file secret");
+    let set = |flags: &str| {
+        let flags = format!("--rfc2136 {ADDRESS} --secret-file secret {flags}");
         f.ctl(&format!("acme dns set {flags} apps.example.com")).ok()
     };
     let orders = f.servers.order_count();
-    set("unknown");
+    set("--tsig-name unknown");
     f.add_route("*.apps.example.com").ok();
     f.wait_state("*.apps.example.com", "failed cluster");
     assert!(f.field("*.apps.example.com", "{{.Failure.Message}}").contains("TSIG key name"));
-    set("acme");
+    set("--tsig-name acme --alias delegated.example.com");
     f.wait_state("*.apps.example.com", "valid acme");
     f.wait_served("any.apps.example.com", "root.pem");
     f.servers.wait_records_deleted();
     assert_eq!(f.servers.order_count(), orders + 1, "the retry should resume the order");
 }
 
-fn new_leader_resumes_order_with_hook(f: &Fixture) {
+fn new_leader_resumes_order_and_backoff(f: &Fixture) {
     let listener = TcpListener::bind((ADDRESS, HOOK_PORT)).unwrap();
     listener.set_nonblocking(true).unwrap();
     let url = format!("http://{ADDRESS}:{HOOK_PORT}/$ACME_ACTION/$ACME_RECORD/$ACME_VALUE");
     let flags = "-d --name hook --replicas 0 --stop-signal KILL --constraint node.hostname==m2";
     f.ctl(&format!("service create {flags} busybox sh -c 'wget -O - {url}'")).ok();
     f.ctl("acme dns set --hook hook hook.example.com").ok();
-    let orders = f.servers.order_count();
+    // The server rejects this host without creating an order.
+    f.add_route("bad_name.example.com").ok();
+    f.wait_state("bad_name.example.com", "failed cluster");
+    let backoff = || f.field("bad_name.example.com", "{{.Failure.FailedAt}} {{.Failure.RetryAt}}");
+    let (orders, earlier) = (f.servers.order_count(), backoff());
     f.add_route("hook.example.com").ok();
     // The order cannot proceed while the hook waits for its response.
     let (_interrupted, first) = accept_hook(&listener);
@@ -206,10 +218,40 @@ fn new_leader_resumes_order_with_hook(f: &Fixture) {
     f.wait_state("hook.example.com", "valid acme");
     f.wait_served("hook.example.com", "root.pem");
     assert_eq!(f.servers.order_count(), orders + 1);
+    // The delay can end during a slow test.
+    let (later, (_, retry_at)) = (backoff(), earlier.split_once(' ').unwrap());
+    let second = &retry_at[.."2000-01-01T00:00:00".len()];
+    assert!(later == earlier || later.as_str() >= second, "{earlier} was followed by {later}");
     eventually("the job is removed", || match f.ctl("service ls").ok() {
         services if services.contains("acme-dns") => Err(services),
         _ => Ok(()),
     });
+}
+
+fn keys_and_credentials_are_not_disclosed(f: &Fixture) {
+    let pem = std::fs::read_to_string(f.servers.path("b.pem")).unwrap();
+    let key = pem.lines().skip_while(|line| !line.contains("PRIVATE KEY")).nth(2).unwrap();
+    for (command, expected) in [
+        ("certificate inspect $(swarmctl certificate ls -q | grep -v '*')", "own.test"),
+        ("route inspect own.test", "own.test"),
+        ("acme inspect", "a@example.com"),
+        ("acme dns ls --format json", "rfc2136"),
+        ("audit", "set_dns_provider"),
+        ("support-bundle -o bundle.tar.gz && tar -xzOf bundle.tar.gz", "placed an ACME order"),
+    ] {
+        let output = f.ctl(command).ok();
+        assert!(output.contains(expected), "{command}: {expected} is missing");
+        for secret in [key, SECRET, "BEGIN PRIVATE KEY"] {
+            assert_eq!(output.lines().find(|line| line.contains(secret)), None, "{command}");
+        }
+    }
+    // The directory of the lab contains the state and the log of each node.
+    let files_with = |text: &str| {
+        let mut grep = Command::new("grep");
+        Outcome::run(grep.args(["-rlsF", "-e", text]).arg(f.cluster.lab().dir())).stdout
+    };
+    assert_ne!(files_with("placed an ACME order"), "");
+    assert_eq!(files_with(key) + &files_with(SECRET), "");
 }
 
 /// Waits for a request of the hook, and returns its connection and its path without the leading slash.

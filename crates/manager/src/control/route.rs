@@ -25,7 +25,7 @@ pub fn admit(
     tx: &mut Transaction,
     locate: Locate<'_>,
 ) -> Result<(), ApiError> {
-    references::check_changed_secrets(tx)?;
+    references::check_changed_secrets(client, tx)?;
     if tx.changes::<Service>().next().is_none() && previous_settings(tx).is_none() {
         return Ok(());
     }

@@ -20,7 +20,7 @@ pub struct Servers {
 
 impl Servers {
     /// Starts the servers in the caller's network namespace, and makes them reachable from all hosts. Every name in the zone
-    /// resolves to `target`, except for down.example.com.
+    /// resolves to `target`, except for down.example.com. The challenges of apps.example.com are delegated.
     pub fn start(cluster: &Cluster, target: &str) -> Self {
         Outcome::run(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"])).ok();
         let gateway = cluster.lab().machine_address();
@@ -95,7 +95,7 @@ fn start_knot(dir: &TempDir, target: &str) -> BackgroundProcess {
     let path = dir.path().display();
     let zone = format!(
         "$TTL 60\n@ SOA ns admin 1 60 60 60 60\n@ NS ns\nns A {ADDRESS}\n\
-         down A {ADDRESS}\n* A {target}\n"
+         down A {ADDRESS}\n* A {target}\n_acme-challenge.apps CNAME delegated\n"
     );
     let config = format!(
         "server:\n  rundir: {path}\n  listen: {ADDRESS}@53\n\
@@ -131,6 +131,6 @@ fn start_pebble(dir: &TempDir) -> BackgroundProcess {
     // By default, Pebble delays validations, rejects nonces and reuses authorizations at random.
     pebble.env_clear().env("PEBBLE_VA_NOSLEEP", "1");
     BackgroundProcess::start(
-        pebble.env("PEBBLE_WFE_NONCEREJECT", "0").env("PEBBLE_AUTHZREUSE", "0"),
+        pebble.env("PEBBLE_WFE_NONCEREJECT", "0").env("PEBBLE_AUTHZREUSE", "100"),
     )
 }

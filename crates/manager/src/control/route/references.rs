@@ -80,14 +80,21 @@ fn check_users(secret: &Secret) -> Result<(), ApiError> {
     })
 }
 
-/// Rejects new data for a secret that a route uses for basic authentication, unless the data is valid.
-pub fn check_changed_secrets(tx: &Transaction) -> Result<(), ApiError> {
+/// Rejects new data for a secret of a route if `client` may not change the route's service, or if the route uses it for basic
+/// authentication and it is invalid. Routes refer to secrets by name, so the transaction does not write their services.
+pub fn check_changed_secrets(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
     // An update renames or removes the secret that had the name.
     let replaced = tx.changes::<Secret>().filter_map(|(before, after)| {
         before.map(Secret::name).filter(|name| after.map(Secret::name) != Some(*name))
     });
     for secret in replaced.filter_map(|name| tx.view().by_name::<Secret>(name)) {
-        let mut routes = tx.view().all::<Service>().flat_map(effective_routes);
+        let is_user = |service: &&Service| {
+            let mut names = effective_routes(service).iter().flat_map(HttpRoute::secret_names);
+            names.any(|name| name == secret.name())
+        };
+        let users: Vec<&Service> = tx.view().all::<Service>().filter(is_user).collect();
+        users.iter().try_for_each(|service| check_readable(client, *service))?;
+        let mut routes = users.into_iter().flat_map(effective_routes);
         if let Some(route) = routes.find(|route| users_secret(route) == Some(secret.name())) {
             check_users(secret).map_err(|error| error.at(&format!("route {}", route.name())))?;
         }

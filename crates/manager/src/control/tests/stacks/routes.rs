@@ -151,6 +151,30 @@ async fn route_follows_the_versions_of_its_secret() {
 }
 
 #[tokio::test]
+async fn operator_cannot_replace_the_certificate_of_another_stack() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    let pem = || {
+        let now = root.clock.now();
+        let authority = swarm_ca::http::HttpAuthority::generate("other", now).unwrap();
+        let issued = authority.issue("*.a.test", now).unwrap();
+        issued.chain_pem + &issued.key_pem
+    };
+    let update = async |context: &ControlContext| {
+        let (secret, data) = ("shop_key".to_owned(), pem().into_bytes());
+        secret::update_data(context, UpdateSecretDataRequest { secret, data, sops: None }).await
+    };
+    deploy(&operator, shop(&pem(), "config")).await.unwrap();
+    let route = ["blog.a.test,certificate-secret=shop_key"];
+    assert_eq!(create(&root, routed("blog_web", &route)).await, "");
+    for route in [route[0], "blog.a.test/shop", "*.a.test,certificate-secret=shop_key"] {
+        assert_contains(&create(&operator, routed("shop_new", &[route])).await, "stack blog");
+    }
+    let error = update(&operator).await.unwrap_err().to_string();
+    assert_contains(&error, "service blog_web belongs to stack blog");
+    update(&root).await.unwrap();
+}
+
+#[tokio::test]
 async fn operator_routes_stay_within_the_stack() {
     let (root, operator) = root_and_operator(&["shop"]).await;
     create_secret(&root, "foreign").await;
