@@ -1,5 +1,6 @@
 //! The HTTP ingress.
 
 mod availability;
+mod canary;
 mod certificates;
 mod routes;

@@ -18,6 +18,7 @@ mod isolation;
 mod receiver;
 mod registry;
 mod relay;
+mod release;
 mod s3;
 mod shell;
 mod ssh_hosts;

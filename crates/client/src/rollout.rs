@@ -223,12 +223,13 @@ impl Waiter {
             if progress.status == Status::Done && held.contains(id) {
                 progress.status = Status::InProgress;
             }
+            let release = service.canary.as_ref().filter(|_| !progress.status.is_final());
             // The managers limit the duration of a canary step.
-            let is_measuring = service.canary.is_some() && !progress.status.is_final();
+            let is_measuring = release.is_some_and(|state| state.step_started_at.is_some());
             if is_measuring || deadline::has_active_volume_operation(&entry.progress, &progress) {
                 self.progressed_at = Instant::now();
             }
-            progress.canary = entry.progress.canary.take().filter(|_| is_measuring);
+            progress.canary = entry.progress.canary.take().filter(|_| release.is_some());
             entry.progress = progress;
         }
         self.fail_dependents();

@@ -181,7 +181,9 @@ impl Tracker {
         messages: &mut Vec<String>,
     ) -> Status {
         let Observation { service, rollout, elapsed, .. } = *observation;
-        if rollout.done < rollout.total || service.is_job() || service.canary.is_some() {
+        // A release cannot advance while the service is scaled to zero.
+        let awaits_release = service.canary.is_some() && rollout.total > 0;
+        if rollout.done < rollout.total || service.is_job() || awaits_release {
             // A restart for a dependency replaces stable tasks without any failure.
             let is_restart = service.dependency_restart_version == Some(service.spec_version);
             if self.stable_since.take().is_some() && !is_restart {

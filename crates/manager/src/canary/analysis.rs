@@ -20,6 +20,8 @@ const LATENCY_QUANTILE: f64 = 0.95;
 /// Tolerated increase in the share of slow requests. Without it, a service for which 5% of the requests are much slower than
 /// the rest could never pass.
 const SLOW_SHARE_TOLERANCE: f64 = 0.025;
+/// Error rate of the stable version above which its latency is not compared. Failures are often fast, so a fix would look slow.
+const BROKEN_ERROR_RATE: f64 = 0.5;
 
 /// Returns the figures for display.
 pub(super) fn summary(counts: &TrafficCounts) -> CanaryTraffic {
@@ -62,23 +64,24 @@ pub(super) fn compare(config: &CanaryConfig, nodes: &[VersionCounts]) -> Compari
         canary: sum.canary.saturating_add(&node.canary),
     };
     let total = nodes.iter().fold(VersionCounts::default(), add);
-    let is_enough = |counts: &VersionCounts| {
-        counts.stable.requests.min(counts.canary.requests) >= config.min_requests()
-    };
-    if !is_enough(&total) {
+    let is_enough = |stable: u64, canary: u64| stable.min(canary) >= config.min_requests();
+    if !is_enough(total.stable.requests, total.canary.requests) {
         return Comparison { total, ..Comparison::default() };
     }
     let without_node = nodes.iter().map(|node| VersionCounts {
         stable: total.stable.saturating_sub(&node.stable),
         canary: total.canary.saturating_sub(&node.canary),
     });
-    let subsets: Vec<VersionCounts> = without_node.filter(is_enough).collect();
+    let subsets: Vec<VersionCounts> = without_node.collect();
     let judge = |check: fn(&CanaryConfig, &VersionCounts) -> Check| {
         let overall = check(config, &total);
         let partial: Vec<Check> = subsets.iter().map(|counts| check(config, counts)).collect();
+        // In a small subset, a single bad request would suggest a regression.
+        let is_suspicious =
+            |c: &Check| is_enough(c.stable.trials, c.canary.trials) && c.suggests_regression();
         if overall.proves_regression() || partial.iter().any(Check::proves_regression) {
             CanaryVerdict::Fail
-        } else if overall.excludes_regression() && !partial.iter().any(Check::suggests_regression) {
+        } else if overall.excludes_regression() && !partial.iter().any(is_suspicious) {
             CanaryVerdict::Pass
         } else {
             CanaryVerdict::InsufficientTraffic
@@ -107,6 +110,9 @@ impl Check {
 
     /// A stable request is slow if it exceeds the quantile, and a canary request if it also exceeds the tolerated increase.
     fn latency(config: &CanaryConfig, counts: &VersionCounts) -> Check {
+        if error_rate(&counts.stable).observed() > BROKEN_ERROR_RATE {
+            return Check { tolerance: 1.0, ..Check::default() };
+        }
         let Some(quantile) = latency_quantile(&counts.stable) else { return Check::default() };
         let relative = quantile.mul_f64(f64::from(config.max_latency_increase()) / 100.0);
         let limit = quantile + relative.max(config.tolerated_latency());

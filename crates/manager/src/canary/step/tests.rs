@@ -43,11 +43,21 @@ impl Version {
 
 /// Runs a release with the default settings and returns the verdict of its last step.
 fn release(seed: u64, per_second: u32, stable: Version, canary: Version) -> CanaryVerdict {
+    release_with(seed, per_second, |_| [stable, canary])
+}
+
+/// Like [`release`], with the behavior of the stable and the new version drawn for each report period.
+fn release_with(
+    seed: u64,
+    per_second: u32,
+    versions: impl Fn(&mut Random) -> [Version; 2],
+) -> CanaryVerdict {
     const REPORT_SECS: u32 = 5;
     let (config, mut random) = (CanaryConfig::standard(), Random(seed));
     let mut run_step = |percent: &u32| {
         let mut nodes = vec![VersionCounts::default(); 3];
         let verdict = (1..).find_map(|round: u32| {
+            let [stable, canary] = versions(&mut random);
             for request in 0..(per_second * REPORT_SECS) as usize {
                 let node = &mut nodes[request % 3];
                 match random.uniform() * 100.0 < f64::from(*percent) {
@@ -102,6 +112,29 @@ fn tolerates_latency_below_the_floor_and_existing_outliers() {
 }
 
 #[test]
+fn tolerates_load_spikes_that_slow_down_both_versions() {
+    let under_load = |random: &mut Random| {
+        let mean_ms = if random.uniform() < 0.2 { 400.0 } else { 5.0 };
+        [Version { mean_ms, ..GOOD }; 2]
+    };
+    for seed in 0..20 {
+        assert_eq!(release_with(seed, 50, under_load), Pass, "seed {seed}");
+    }
+}
+
+#[test]
+fn repeated_evaluations_do_not_roll_back_an_increase_at_the_tolerance() {
+    let stable = Version { errors: 0.02, ..GOOD };
+    let canary = Version { errors: 0.03, ..GOOD };
+    assert_always(InsufficientTraffic, 20, stable, canary);
+}
+
+#[test]
+fn promotes_the_fix_of_a_version_that_fails_fast() {
+    assert_always(Pass, 50, Version { errors: 1.0, mean_ms: 0.5, ..GOOD }, GOOD);
+}
+
+#[test]
 fn little_traffic_is_never_a_pass() {
     let flawless = Version { errors: 0.0, ..GOOD };
     assert_always(InsufficientTraffic, 0, flawless, flawless);
@@ -126,6 +159,7 @@ fn node_cannot_hide_regression_that_others_observe() {
     for hostile in [&dilutes, &blames_stable] {
         assert_eq!(verdict(sample(1000, 50), hostile), Fail);
         assert_eq!(verdict(sample(100, 3), hostile), InsufficientTraffic);
+        assert_eq!(verdict(sample(50, 25), hostile), Fail, "below the minimum of requests");
     }
 }
 

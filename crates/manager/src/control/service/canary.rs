@@ -16,7 +16,7 @@ pub(super) fn update_state(before: &Service, service: &mut Service) {
         let starts = service.canary_config().is_some()
             && is_new_version(before.spec.as_ref(), service.spec.as_ref())
             && obstacle(before).is_none()
-            && (service.replicas() != Some(0) || service.is_wakeable());
+            && service.replicas() != Some(0);
         service.canary = starts.then_some(fresh);
         return;
     };
@@ -55,7 +55,10 @@ fn obstacle(stable: &Service) -> Option<String> {
     if http_ports(stable).is_empty() {
         return Some("the previous version had no route".into());
     }
-    if stable.replicas() == Some(0) && !stable.is_wakeable() {
+    if stable.is_sleeping() {
+        return Some("the service is sleeping".into());
+    }
+    if stable.replicas() == Some(0) {
         return Some("the service had no replicas".into());
     }
     let setting = canary::exclusive_setting(stable.spec.as_ref()?)?;

@@ -83,3 +83,15 @@ async fn rejects_routes_that_cannot_be_compared() {
     let error = service::update(&context, update_request(&created, moved)).await.unwrap_err();
     assert!(error.to_string().contains("must listen on the port of the route"), "{error}");
 }
+
+#[tokio::test]
+async fn update_of_a_sleeping_service_warns_and_starts_no_release() {
+    let context = test_context().await;
+    let autoscale = Some(Autoscale { min: 0, max: 1, ..Autoscale::default() });
+    let sleeping = |image| ServiceSpec { autoscale, ..canary_spec(image, 0) };
+    create_service(&context, ServiceSpec { autoscale, ..canary_spec("app:1", 1) }).await.unwrap();
+    assert!(update(&context, sleeping("app:1")).await.0.is_sleeping());
+    let (service, warnings) = update(&context, sleeping("app:2")).await;
+    assert!(service.canary.is_none());
+    assert!(warnings.concat().contains("the service is sleeping"), "{warnings:?}");
+}

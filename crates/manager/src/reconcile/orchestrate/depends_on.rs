@@ -73,6 +73,10 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
     if service.is_sleeping() && dependency.condition() != DependencyCondition::ServiceCompleted {
         return None;
     }
+    // Until the promotion, the name of the service resolves only to the stable version.
+    if service.canary.is_some() {
+        return Some(format!("waiting for the canary release of {name}"));
+    }
     if dependency.restart && has_outdated_tasks(pass, service) {
         return Some(format!("waiting for {name} to be updated"));
     }

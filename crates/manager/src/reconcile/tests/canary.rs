@@ -1,7 +1,7 @@
 //! Tests for the tasks and the traffic split of canary releases. The tests supply the verdicts.
 
 use swarm_api::canary::traffic_split;
-use swarm_api::{CanaryConfig, CanaryState, CanaryTimeoutAction, CanaryVerdict};
+use swarm_api::{CanaryConfig, CanaryState, CanaryTimeoutAction, CanaryVerdict, Dependency};
 use tokio_util::sync::CancellationToken;
 
 use super::updates::{active_images, one_by_one, world_with_service};
@@ -158,4 +158,29 @@ fn simulation_assumes_that_every_step_passes() {
     let cancel = CancellationToken::new();
     assert!(block_on(crate::reconcile::simulate(&world.store, world.now, &cancel)).unwrap());
     assert_eq!(world.release_state(), (0, 3, None));
+}
+
+#[test]
+fn dependent_waits_for_the_promotion() {
+    let mut world = release(1, "app:2");
+    let dependency = Dependency { service: "web".into(), ..Dependency::default() };
+    world.create_service("shop", 1, |spec| spec.depends_on.push(dependency.clone()));
+    world.converge();
+    world.end_step(CanaryVerdict::Pass);
+    assert_eq!(world.running_count("shop"), 0);
+    world.end_step(CanaryVerdict::Pass);
+    assert_eq!(world.running_count("shop"), 1);
+}
+
+#[test]
+fn step_starts_when_the_dependencies_are_met() {
+    let mut world = release(1, "app:2");
+    let has_started =
+        |world: &World| world.get_service("web").canary.unwrap().step_started_at.is_some();
+    let dependency = Dependency { service: "db".into(), ..Dependency::default() };
+    world.edit_spec(|spec| spec.depends_on.push(dependency.clone()));
+    assert_eq!((has_started(&world), world.running_count("web")), (false, 1));
+    world.create_service("db", 1, |_| {});
+    world.converge();
+    assert_eq!((has_started(&world), world.release_state()), (true, (1, 1, Some(10))));
 }

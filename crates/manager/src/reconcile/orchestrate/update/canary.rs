@@ -78,7 +78,10 @@ fn advance_state(pass: &mut Pass<'_>, mut service: Service) {
         }
         None => {}
     }
-    state.step_started_at.get_or_insert(from_nanos(pass.now));
+    // The wait for dependencies does not count toward the timeout of the step.
+    if !depends_on::is_blocked(&service) {
+        state.step_started_at.get_or_insert(from_nanos(pass.now));
+    }
     service.canary = Some(state);
     if service.is_updating() { pass.put_service(service) } else { mark_started(pass, &service) }
 }
