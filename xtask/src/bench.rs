@@ -52,7 +52,7 @@ const USAGE: &str =
     "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [NAME…] |
        net [NAME…] | dns | logs | api | web-ui | volumes | gitops |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
-       http-proxy [SECONDS] [CASE…] [PEER…] |
+       http-proxy [SECONDS] [CASE…] [PEER…] | canary [VERSIONS] |
        rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES] | http-wake";
 
 /// Builds the release binaries and returns this project as a system under test.
@@ -85,6 +85,9 @@ pub fn run(args: &[String]) -> Result<()> {
         }
         [command, updates @ ..] if command == "http-rolling" && updates.len() < 2 => {
             return rolling::run_routed(updates.first());
+        }
+        [command, versions @ ..] if command == "canary" && versions.len() < 2 => {
+            return example::run_lab_example_with_args(command, versions, Report::default());
         }
         [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {
             return flood::run(seconds);

@@ -48,9 +48,8 @@ impl CanaryRecord {
             *self = CanaryRecord { step, ..CanaryRecord::default() };
         }
         // The late reports of a superseded canary version must not make the stable version look worse.
-        let (version, stable) = (entry.spec_version, service.previous_spec_version);
-        let is_stable = version == stable || (1..stable).contains(&version);
-        let is_canary = version == service.spec_version;
+        let is_stable = entry.spec_version <= service.previous_spec_version;
+        let is_canary = entry.spec_version == service.spec_version;
         if step.is_none() || !(is_canary || is_stable) {
             return;
         }

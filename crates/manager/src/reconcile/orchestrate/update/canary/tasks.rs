@@ -26,8 +26,8 @@ fn is_serving(pass: &Pass<'_>, task: &Task) -> bool {
     task.should_run() && task_availability(pass, task) == SlotAvailability::Serving
 }
 
-/// Returns whether there is a version to compare with. A service that has just been scaled up may have no tasks yet, but one whose
-/// tasks cannot run has nothing to lose, and the update is probably the fix.
+/// Returns whether there is a version to compare with. A service that has just been scaled up may have no tasks yet, but one
+/// whose tasks cannot run has nothing to lose, and the update is probably the fix.
 pub fn has_stable_version(pass: &Pass<'_>, service: &Service) -> bool {
     let is_usable = |task: &Task| {
         task.should_run()
