@@ -27,7 +27,7 @@ use crate::metrics::RouteMetrics;
 use crate::protocol::update::ConfigItems;
 use crate::protocol::{Request, Response, namespace_id};
 
-/// How the daemon runs the proxy.
+/// Command line and control sockets of the proxy.
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
     /// The binary and its arguments, except for the control socket.

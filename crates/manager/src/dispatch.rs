@@ -58,10 +58,11 @@ use session::{Session, Sessions};
 use status::Report;
 
 pub(crate) use self::http::backends as http_backends;
-pub use assignments::{AssignmentKey, node_assignments};
+pub use assignments::AssignmentKey;
 #[cfg(test)]
 pub(crate) use endpoint::service_endpoints;
 pub(crate) use status::record_task_statuses;
+pub use stream::node_assignments;
 
 /// Error message for a stale session, which causes the agent to register again.
 const SESSION_INVALID: &str = "session invalid";

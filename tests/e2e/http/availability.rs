@@ -17,10 +17,16 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const SERVER: &str = r#"mkdir -p /w/cgi-bin; hostname > /w/index.html
 printf '#!/bin/sh\necho; echo $HTTP_X_REAL_IP' > /w/cgi-bin/client; chmod +x /w/cgi-bin/client
 head='while read -r line && [ ${#line} -gt 1 ]; do :; done'
-echo "$head"'; printf "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 4\r\n\r\nbe"; sleep 2; printf ep' > /slow
-echo "$head"'; printf "HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"; cat' > /echo
+cat > /slow <<EOF
+$head
+printf 'HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 4\r\n\r\nbe'; sleep 2; printf ep
+EOF
+cat > /echo <<EOF
+$head
+printf 'HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n'; cat
+EOF
 nc -ll -p 81 -e sh /slow & nc -ll -p 82 -e sh /echo &
-exec httpd -f -p 80 -h /w"#;
+exec httpd -f -p ${PORT:-80} -h /w"#;
 
 fn create_web(cluster: &Cluster, flags: &str) {
     let options = format!(
@@ -91,7 +97,7 @@ fn task_and_route_changes_lose_no_requests() {
     create_web(&cluster, "--replicas 2");
     let run = |line: &str| drop(cluster.shell("m1", &format!("swarmctl {line}")).ok());
     assert_lossless(&cluster, || {
-        run("service update -q --force web");
+        run("service update -q --env-add PORT=90 --route-add http://web.test:90 web");
         run("service update -q --route-add http://new.test web");
         wait_served(&cluster, 80, "new.test/");
         run("node update --availability drain --wait w1");

@@ -63,7 +63,12 @@ pub fn service(
         service_id: name.into(),
         service_name: name.into(),
         routes: routes.into_iter().map(with_port).collect(),
-        backends: vec![HttpBackend { task_id, address: address.ip().to_string(), spec_version: 1 }],
+        backends: vec![HttpBackend {
+            task_id,
+            address: address.ip().to_string(),
+            spec_version: 1,
+            ..HttpBackend::default()
+        }],
         ..HttpServiceAssignment::default()
     }
 }

@@ -1,7 +1,7 @@
 //! The identity and state of a task that all workers share. Requests to a healthy task only read it.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,6 +19,8 @@ pub struct Endpoint {
     pub address: IpAddr,
     /// Version of the service spec that the task runs.
     pub version: u64,
+    /// See [`HttpBackend::port_overrides`].
+    pub port_overrides: BTreeMap<u32, u32>,
     /// Value of the sticky cookie.
     pub token: Token,
     /// Recent failures.
@@ -36,12 +38,19 @@ impl Endpoint {
             task_id: task.task_id.clone(),
             address,
             version: task.spec_version,
+            port_overrides: task.port_overrides.clone(),
             token: Token::of_task(&task.task_id),
             health: Health::default(),
             added: Instant::now(),
             startup_period,
             open_ports: Mutex::default(),
         }
+    }
+
+    /// Returns the address at which the task serves the routes with `port`.
+    pub fn socket_address(&self, port: u16) -> SocketAddr {
+        let replacement = self.port_overrides.get(&port.into()).and_then(|p| (*p).try_into().ok());
+        SocketAddr::new(self.address, replacement.unwrap_or(port))
     }
 
     /// Returns the time since the task was added, if it is in its startup period and `port` has not accepted a connection.

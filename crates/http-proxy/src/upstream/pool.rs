@@ -3,7 +3,6 @@
 //! Other threads take the lock only for reports and configuration changes.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -178,7 +177,7 @@ impl Pool {
         liveness: Liveness,
         timeout: Duration,
     ) -> io::Result<TcpStream> {
-        let address = SocketAddr::new(self.endpoint.address, port);
+        let address = self.endpoint.socket_address(port);
         let stream = socket::connect(address, liveness, timeout).await?;
         self.endpoint.note_accepted(port);
         Ok(stream)

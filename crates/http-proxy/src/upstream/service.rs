@@ -108,6 +108,7 @@ impl Service {
                 continue;
             };
             let existing = unused.remove(&(task.task_id.as_str(), address, task.spec_version));
+            let existing = existing.filter(|b| b.endpoint.port_overrides == task.port_overrides);
             let create = || Arc::new(Backend::new(Endpoint::new(task, address, startup_period)));
             backends.push(existing.map_or_else(create, Arc::clone));
         }

@@ -13,7 +13,6 @@ use swarm_api::{CertificateAssignment, ChallengeAssignment, HttpServiceAssignmen
 use swarm_raft_store::View;
 
 use super::endpoint::{EndpointCache, ingress_network};
-use super::http::HttpCache;
 use super::volume;
 
 /// Identifies an assignment. Variants are in dependency order, so a task sorts after all of its dependencies.
@@ -103,15 +102,6 @@ impl Scope {
                 AssignmentKey::HttpSettings => self.http,
             }
     }
-}
-
-/// Returns all assignments of the node.
-pub fn node_assignments(view: &View, node_id: &str) -> BTreeMap<AssignmentKey, Assignment> {
-    let (mut http, scope) = (HttpCache::default(), Scope::all());
-    let mut all = assignments_in_scope(view, &mut EndpointCache::default(), node_id, &scope);
-    http.advance(view);
-    http.add_assignments(node_id, &scope, &mut all);
-    all
 }
 
 /// Returns the node's assignments within `scope`, except for those of the HTTP proxy. Advances the `endpoints` cache to `view`.

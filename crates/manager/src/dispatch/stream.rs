@@ -1,15 +1,18 @@
 //! The session and assignments streams. Each runs in a separate task that reads the latest view when a change affects
 //! the node, so a slow agent receives fewer messages and does not delay other agents.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
-use swarm_api::{AssignmentsMessage, NodeState, SessionMessage};
+use swarm_api::{Assignment, AssignmentsMessage, NodeState, SessionMessage};
+use swarm_raft_store::View;
 use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::assignment_set::AssignmentSet;
-use super::assignments::{Scope, assignments_in_scope};
+use super::assignments::{AssignmentKey, Scope, assignments_in_scope};
+use super::endpoint::EndpointCache;
 use super::http::HttpCache;
 use super::liveness::{RESTART_GRACE, heartbeat_period, update_states};
 use super::register::session_message;
@@ -178,4 +181,13 @@ pub(super) fn latest_http(shared: &Shared) -> MutexGuard<'_, HttpCache> {
     let mut http = shared.http.lock();
     http.advance(&shared.store.view());
     http
+}
+
+/// Returns all assignments of the node.
+pub fn node_assignments(view: &View, node_id: &str) -> BTreeMap<AssignmentKey, Assignment> {
+    let (mut http, scope) = (HttpCache::default(), Scope::all());
+    let mut all = assignments_in_scope(view, &mut EndpointCache::default(), node_id, &scope);
+    http.advance(view);
+    http.add_assignments(node_id, &scope, &mut all);
+    all
 }

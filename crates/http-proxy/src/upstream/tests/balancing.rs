@@ -193,3 +193,14 @@ async fn no_request_fails_during_rolling_updates() {
     tokio::join!(futures::future::join_all((0..8).map(|_| client())), updates);
     assert!(fixture.counts().iter().all(|(_, _, errors)| *errors == 0));
 }
+
+#[tokio::test]
+async fn outdated_task_is_reached_on_its_previous_port() {
+    let a = task("a", 1);
+    let fixture = Fixture::with(&[&a]);
+    fixture.serve_name(&a).await;
+    let port_overrides = [(1, fixture.port.into())].into();
+    fixture.apply(service(&[&HttpBackend { port_overrides, ..a }]));
+    let target = fixture.upstreams.target(SERVICE, &HttpRoute { port: 1, ..HttpRoute::default() });
+    assert_eq!(get(&target).await, "a");
+}

@@ -176,7 +176,7 @@ where
 pub fn task(name: &str, spec_version: u64) -> HttpBackend {
     static NEXT: AtomicU32 = AtomicU32::new(0x7f01_0001);
     let address = Ipv4Addr::from(NEXT.fetch_add(1, Ordering::Relaxed)).to_string();
-    HttpBackend { task_id: name.to_owned(), address, spec_version }
+    HttpBackend { task_id: name.to_owned(), address, spec_version, ..HttpBackend::default() }
 }
 
 pub fn service(tasks: &[&HttpBackend]) -> HttpServiceAssignment {

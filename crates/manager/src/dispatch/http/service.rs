@@ -1,11 +1,13 @@
 //! Computes the routes and backends of one service.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 
 use swarm_api::canary::traffic_split;
 use swarm_api::route::{AuthResolver, effective_routes};
 use swarm_api::{
-    HttpBackend, HttpBasicAuth, HttpForwardAuth, HttpServiceAssignment, Secret, Service, Task,
+    HttpBackend, HttpBasicAuth, HttpForwardAuth, HttpRoute, HttpServiceAssignment, Secret, Service,
+    Task,
 };
 use swarm_raft_store::View;
 
@@ -81,6 +83,7 @@ pub(crate) fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
             task_id: task.id.clone(),
             address: address.to_owned(),
             spec_version: task.spec_version,
+            port_overrides: port_overrides(service, task),
         })
     };
     let ready = view.tasks_by_service(&service.id).filter(|task| is_ready(view, task));
@@ -89,4 +92,28 @@ pub(crate) fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
     let mut backends: Vec<_> = ready.filter_map(backend).collect();
     backends.sort_by(|a, b| a.task_id.cmp(&b.task_id));
     backends
+}
+
+/// Maps the ports that the last update has changed to their previous values, if that update replaces `task`. A port is not
+/// mapped if its routes had different ports, because a route could otherwise expose the port of another.
+fn port_overrides(service: &Service, task: &Task) -> BTreeMap<u32, u32> {
+    let is_replaced = task.spec_version == service.previous_spec_version
+        && task.spec_version != service.spec_version;
+    let Some(previous) = service.previous_spec.as_ref().filter(|_| is_replaced) else {
+        return BTreeMap::new();
+    };
+    let previous_port = |route: &HttpRoute| {
+        let is_same =
+            |old: &&HttpRoute| old.matches_same_requests(route) && old.protocol == route.protocol;
+        previous.routes.iter().find(is_same).map_or(route.port, |old| old.port)
+    };
+    let mut ports = BTreeMap::new();
+    for route in effective_routes(service) {
+        let old = previous_port(route);
+        if *ports.entry(route.port).or_insert(old) != old {
+            ports.insert(route.port, route.port);
+        }
+    }
+    ports.retain(|new, old| *new != *old);
+    ports
 }

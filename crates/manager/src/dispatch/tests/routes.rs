@@ -10,7 +10,7 @@ use swarm_api::{
 use super::*;
 use crate::dispatch::assignments::Scope;
 use crate::dispatch::http::HttpCache;
-use crate::reconcile::tests::annotations;
+use crate::reconcile::tests::{annotations, task_template};
 
 /// Advances `cache`, and returns the assignment of `web` for a node.
 fn assigned(cache: &mut HttpCache, world: &World, node: &str) -> Option<HttpServiceAssignment> {
@@ -80,4 +80,30 @@ fn users_follow_their_secret() {
     assert_eq!(cache.take_changes().services, BTreeSet::from(["web".to_owned()]));
     world.remove::<Secret>("secret");
     assert!(users(&mut cache).is_empty());
+}
+
+#[test]
+fn replaced_tasks_keep_the_previous_port_of_a_route() {
+    let overrides = |old: [u32; 2], new: [u32; 2], image: &str| {
+        let routes = |ports: [u32; 2]| -> Vec<HttpRoute> {
+            let route = |(host, port): (&str, u32)| HttpRoute {
+                host: host.into(),
+                port,
+                ..HttpRoute::default()
+            };
+            ["a.test", "b.test"].into_iter().zip(ports).map(route).collect()
+        };
+        let mut world = World::new(&["a"]);
+        world.create_service("web", 1, |spec| spec.routes = routes(old));
+        world.converge();
+        world.update_service("web", |spec| {
+            spec.routes = routes(new);
+            task_template(spec).container.as_mut().unwrap().image = image.into();
+        });
+        let mut service = assigned(&mut HttpCache::default(), &world, "a").unwrap();
+        Vec::from_iter(service.backends.remove(0).port_overrides)
+    };
+    assert_eq!(overrides([80, 81], [90, 81], "app:2"), [(90, 80)]);
+    assert!(overrides([80, 81], [90, 81], "app:1").is_empty(), "the task is not replaced");
+    assert!(overrides([80, 81], [90, 90], "app:2").is_empty(), "the routes had different ports");
 }
