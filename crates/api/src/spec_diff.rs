@@ -16,6 +16,8 @@ pub const ENV_PREFIX: &str = "task.container.env.";
 /// Maximum length of a reported value, in bytes.
 const MAX_VALUE_BYTES: usize = 512;
 const DURATION_TYPE: &str = ".google.protobuf.Duration";
+/// Messages whose presence has an effect even if all of their fields are unset.
+const FLAG_TYPES: [&str; 1] = [".swarm.v1.HttpMaintenance"];
 
 /// A spec that [`diff`] can compare.
 pub trait Spec: Message + Sized {
@@ -141,6 +143,9 @@ impl Fields {
     }
 
     fn add_value(&mut self, path: String, field: &FieldDescriptorProto, value: Encoded<'_>) {
+        if FLAG_TYPES.contains(&field.type_name()) {
+            self.values.insert(path.clone(), true.to_string());
+        }
         if field.r#type() == Type::Message && field.type_name() != DURATION_TYPE {
             self.add_message(&format!("{path}."), field.type_name(), value.bytes);
         } else {
@@ -234,6 +239,15 @@ mod tests {
         ];
         assert_eq!(lines(&before, &after), expected);
         assert!(lines(&after, &after).is_empty());
+    }
+
+    #[test]
+    fn reports_maintenance_without_a_page() {
+        let [before, after] = ["a.test", "a.test,maintenance=true"].map(|text| ServiceSpec {
+            routes: vec![crate::route::parse(text).unwrap()],
+            ..ServiceSpec::default()
+        });
+        assert_eq!(lines(&before, &after), ["routes[0].middleware.maintenance - true"]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! This table drives key validation and generates `docs/compose.md`. A test verifies that every supported key affects
 //! the converted specs. In a path, `*` matches a user-defined name and `[]` matches list items.
 
+mod deploy;
 mod document;
 mod route;
 mod service;
@@ -188,11 +189,7 @@ static KEYS_BY_PATH: LazyLock<BTreeMap<&'static str, &'static Key>> =
 
 /// Returns all keys in documentation order.
 pub fn keys() -> impl Iterator<Item = &'static Key> {
-    TOP_LEVEL_KEYS
-        .iter()
-        .chain(service::SERVICE_KEYS)
-        .chain(service::DEPLOY_KEYS)
-        .chain(route::KEYS)
+    TOP_LEVEL_KEYS.iter().chain(service::SERVICE_KEYS).chain(deploy::DEPLOY_KEYS).chain(route::KEYS)
 }
 
 /// Looks up a key by its exact path pattern.

@@ -8,7 +8,7 @@
 
 mod apply;
 mod declaration;
-mod diff;
+pub(super) mod diff;
 pub mod drift;
 mod file;
 pub mod follow;

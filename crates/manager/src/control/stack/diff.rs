@@ -24,7 +24,9 @@ pub fn between_manifests(
         let [before, after] = [before, after].map(|spec| {
             let mut service = Service { spec: Some(spec.clone()), ..Service::default() };
             redact_service(&mut service);
-            service.spec.unwrap_or_default()
+            let mut spec = service.spec.unwrap_or_default();
+            spec.annotations.iter_mut().for_each(|a| route::redact_user_labels(&mut a.labels));
+            spec
         });
         fields(&before, &after)
     });

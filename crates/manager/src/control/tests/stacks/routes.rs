@@ -216,6 +216,25 @@ async fn operator_keeps_a_granted_route_but_cannot_raise_its_precedence() {
 }
 
 #[tokio::test]
+async fn stack_diff_hides_password_hashes() {
+    let (_, operator) = root_and_operator(&["shop"]).await;
+    let user = format!("ann:{HASH}");
+    let mut protected =
+        with_labels("shop_web", &[("http.middlewares.a.basicauth.users", user.as_str())]);
+    protected.routes = vec![parse(&format!("a.test,basic-auth-user={user}")).unwrap()];
+    let [before, after] = [routed("shop_web", &[]), protected].map(|spec| StackManifest {
+        services: vec![Service { spec: Some(spec), ..Service::default() }],
+        ..StackManifest::default()
+    });
+    let count_hashes = |client: Option<&ApiClient>| {
+        let changes =
+            crate::control::stack::diff::between_manifests(client, "shop", [&before, &after]);
+        format!("{changes:?}").matches(HASH).count()
+    };
+    assert_eq!([count_hashes(None), count_hashes(operator.client.as_ref())], [2, 0]);
+}
+
+#[tokio::test]
 async fn one_of_two_concurrent_stacks_gets_the_host() {
     let context = test_context().await;
     let (exact, wildcard) = tokio::join!(
