@@ -49,7 +49,8 @@ impl Endpoint {
 
     /// Returns the address at which the task serves the routes with `port`.
     pub fn socket_address(&self, port: u16) -> SocketAddr {
-        let replacement = self.port_overrides.get(&port.into()).and_then(|p| (*p).try_into().ok());
+        let replacement =
+            self.port_overrides.get(&u32::from(port)).and_then(|p| u16::try_from(*p).ok());
         SocketAddr::new(self.address, replacement.unwrap_or(port))
     }
 
