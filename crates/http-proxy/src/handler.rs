@@ -35,7 +35,7 @@ impl Peer {
     }
 }
 
-/// How a request is served.
+/// Decision on how to serve a request.
 struct Plan {
     client: ClientInfo,
     action: Action,

@@ -46,7 +46,7 @@ pub enum Negotiated {
     Challenge,
 }
 
-/// How to continue after a ClientHello.
+/// Next step after a ClientHello.
 enum Selection {
     Terminate(Arc<ServerConfig>),
     Passthrough(Arc<Route>),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::limits::Limits;
 
-/// What a connection is doing.
+/// State of the requests and the socket of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Activity {
     /// Incremented when a request starts or ends, and when the client accepts data.
@@ -51,7 +51,7 @@ impl Activity {
     }
 }
 
-/// What to do with a connection.
+/// Action to take on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Keep,
