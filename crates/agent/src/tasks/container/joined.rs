@@ -121,7 +121,7 @@ fn has_user_namespace(pid: i32) -> bool {
 /// Returns the host access that `joined` would gain if `joining` entered its PID namespace.
 ///
 /// Root in the host's user namespace can open `/proc/PID/root` of the joining processes. Operators may run commands in a
-/// task that has no host access of its own, so they would gain it too.
+/// task that itself has no host access, so they would gain it too.
 fn exposed_access(joining: &Task, joined: &Task, has_user_namespace: bool) -> Option<String> {
     if has_user_namespace || joined.spec.as_deref().and_then(grant::first_host_access).is_some() {
         return None;
