@@ -70,6 +70,13 @@ pub fn redact_service(service: &mut Service) {
     }
 }
 
+/// Returns a spec without any of the credentials that [`redact_service`] may hide.
+pub fn redacted_spec(spec: &ServiceSpec) -> ServiceSpec {
+    let mut service = Service { previous_spec: Some(spec.clone()), ..Service::default() };
+    redact_service(&mut service);
+    service.previous_spec.unwrap_or_default()
+}
+
 /// Redacts the spec of a task.
 pub fn redact_task(task: &mut Task) {
     if let Some(annotations) = &mut task.service_annotations {

@@ -6,13 +6,12 @@ use std::collections::BTreeSet;
 
 use prost::Message;
 use swarm_api::grant::route_grant;
-use swarm_api::object::Stored;
 use swarm_api::route::{
     AuthResolver, MAX_ROUTE_BYTES_PER_SERVICE, effective_routes, unroutable_reason,
 };
-use swarm_api::{HttpRoute, LabelRoutes, Service};
+use swarm_api::{HttpRoute, HttpSettings, LabelRoutes, Service};
 
-use self::traefik::{Definitions, defines_middleware};
+use self::traefik::Translator;
 
 /// The state of a service before and after a change. `None` means that it does not exist.
 pub(crate) type ServiceChange<'a> = (Option<&'a Service>, Option<&'a Service>);
@@ -21,14 +20,16 @@ pub(crate) type ServiceChange<'a> = (Option<&'a Service>, Option<&'a Service>);
 /// services whose [`Service::label_routes`] is outdated, with the correct value.
 pub(crate) fn update_label_routes(
     services: &[&Service],
-    is_enabled: bool,
+    settings: &HttpSettings,
     changes: Option<&[ServiceChange<'_>]>,
 ) -> Vec<Service> {
+    let is_enabled = settings.traefik_labels;
     let affects_others = |&(old, new): &ServiceChange<'_>| {
         let is_same = old.zip(new).is_some_and(|(old, new)| {
-            old.labels() == new.labels() && old.dns_scope.is_some() == new.dns_scope.is_some()
+            old.spec == new.spec && old.dns_scope.is_some() == new.dns_scope.is_some()
         });
-        !is_same && old.into_iter().chain(new).any(defines_middleware)
+        !is_same
+            && old.into_iter().chain(new).any(|service| traefik::affects_others(service, settings))
     };
     let outdated: Vec<&Service> = match changes {
         Some(_) if !is_enabled => return Vec::new(),
@@ -37,13 +38,27 @@ pub(crate) fn update_label_routes(
         }
         _ => services.to_vec(),
     };
-    let definitions = is_enabled.then(|| Definitions::new(services.iter().copied()));
+    let translator = is_enabled.then(|| Translator::new(services, settings));
     let update = |service: &Service| {
-        let label_routes = definitions.as_ref().and_then(|all| traefik::translate(service, all));
+        let label_routes = translator.as_ref().and_then(|translator| translator.translate(service));
         let label_routes = label_routes.map(|translated| admissible(service, translated));
         (label_routes != service.label_routes).then(|| Service { label_routes, ..service.clone() })
     };
     outdated.into_iter().filter_map(update).collect()
+}
+
+/// Returns the Traefik service whose restrictions `changes` remove along with it, while labels still define routes.
+pub(crate) fn lost_restrictions<'a>(
+    services: &[&Service],
+    settings: &HttpSettings,
+    changes: &[ServiceChange<'a>],
+) -> Option<&'a Service> {
+    let restricts = |service: &Service| traefik::restricts_access(service, settings);
+    let mut previous = changes.iter().filter_map(|(old, _)| *old);
+    let lost = previous.find(|old| settings.traefik_labels && restricts(old) == Some(true))?;
+    let has_routes = |s: &&Service| s.label_routes.iter().any(|labels| !labels.routes.is_empty());
+    let has_instance = services.iter().any(|service| restricts(service).is_some());
+    (!has_instance && services.iter().any(has_routes)).then_some(lost)
 }
 
 /// Replaces the routes that `service` may not have with warnings. Labels can precede the setting that activates them, so the
@@ -57,7 +72,7 @@ fn admissible(service: &Service, mut labels: LabelRoutes) -> LabelRoutes {
         labels.warnings.push(format!("the Traefik labels define no routes: {reason}"));
     }
     let granted: Vec<_> = effective_routes(service).iter().filter_map(route_grant).collect();
-    let LabelRoutes { routes, warnings } = &mut labels;
+    let LabelRoutes { routes, warnings, .. } = &mut labels;
     routes.retain(|route| {
         let missing = route_grant(route).filter(|grant| !granted.contains(grant));
         let missing = missing.filter(|_| service.dns_scope.is_some());
@@ -94,10 +109,12 @@ pub(crate) fn update_auth_targets(services: &[&Service]) -> Vec<Service> {
     services.iter().filter_map(update).collect()
 }
 
-/// Starts a new spec version if the tasks of `before` must be replaced to join the ingress network. Returns whether it did.
+/// Starts a new spec version if the tasks of `before` must be replaced to join the ingress network, or to pass their ports
+/// to the ingress or take them back. Returns whether it did.
 pub(crate) fn replace_unattached_tasks(before: &Service, after: &mut Service) -> bool {
     let must_attach = after.needs_ingress_network() && !before.needs_ingress_network();
-    if !must_attach || after.spec_version != before.spec_version {
+    let has_other_ports = after.spec == before.spec && after.ports() != before.ports();
+    if !(must_attach || has_other_ports) || after.spec_version != before.spec_version {
         return false;
     }
     after.spec_version = before.version();

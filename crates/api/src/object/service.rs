@@ -133,9 +133,12 @@ impl Service {
         self.spec.as_ref().map_or(&[], ServiceSpec::networks)
     }
 
-    /// Returns the ports requested in the spec.
+    /// Returns the ports requested in the spec, except those that the HTTP ingress has taken over from Traefik.
     pub fn ports(&self) -> &[PortConfig] {
-        self.spec.as_ref().map_or(&[], ServiceSpec::ports)
+        match self.label_routes.as_ref().and_then(|labels| labels.endpoint.as_ref()) {
+            Some(remaining) => &remaining.ports,
+            None => self.spec.as_ref().map_or(&[], ServiceSpec::ports),
+        }
     }
 
     /// Returns the ports that are unavailable to other services: the ports in the spec and the dynamic ports allocated

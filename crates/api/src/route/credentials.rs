@@ -32,16 +32,17 @@ fn is_user_label(key: &str) -> bool {
     key.starts_with("traefik.") && key.contains("auth.users") && !key.ends_with(".usersfile")
 }
 
-/// Redacts all specs and routes of a service. Labels are redacted only if the managers translate them, because otherwise a
-/// Traefik instance may read them with a viewer's permissions.
+/// Redacts all specs and routes of a service. The current labels are redacted only if the managers translate them, because
+/// otherwise a Traefik instance may read them with a viewer's permissions.
 pub fn redact_routes(service: &mut Service) {
     let is_translated = service.label_routes.is_some();
     service.label_routes.iter_mut().flat_map(|labels| &mut labels.routes).for_each(redact_route);
-    let history = service.history.iter_mut().map(|revision| &mut revision.spec);
-    let specs = [&mut service.spec, &mut service.previous_spec].into_iter().chain(history);
-    for spec in specs.flatten() {
+    let history = service.history.iter_mut().map(|revision| (&mut revision.spec, true));
+    let specs = [(&mut service.spec, is_translated), (&mut service.previous_spec, true)];
+    for (spec, hides_labels) in specs.into_iter().chain(history) {
+        let Some(spec) = spec else { continue };
         spec.routes.iter_mut().for_each(redact_route);
-        if let Some(annotations) = spec.annotations.as_mut().filter(|_| is_translated) {
+        if let Some(annotations) = spec.annotations.as_mut().filter(|_| hides_labels) {
             redact_user_labels(&mut annotations.labels);
         }
     }

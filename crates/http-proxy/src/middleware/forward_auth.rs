@@ -1,5 +1,6 @@
 //! Authentication by another service, with the protocol of Traefik's ForwardAuth.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use http::header::HOST;
@@ -20,11 +21,13 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(20);
 const MAX_DRAIN_FRAMES: usize = 16;
 
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
 const X_FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 
 /// Headers that the authentication service does not receive.
-const OMITTED_HEADERS: [&str; 10] = [
+const OMITTED_HEADERS: [&str; 11] = [
     // The request has no body and is not an upgrade.
     "connection",
     "content-length",
@@ -37,6 +40,7 @@ const OMITTED_HEADERS: [&str; 10] = [
     "x-original-uri",
     "x-original-url",
     "x-forwarded-prefix",
+    "forwarded",
 ];
 
 /// The service that authorizes requests.
@@ -75,12 +79,17 @@ impl ForwardAuth {
 
     /// Asks the service whether to allow the request, and copies the identity headers if so. Otherwise, returns the
     /// response for the client, which is usually a redirect to a login page.
-    pub async fn check<'a, A, AF>(&'a self, head: &mut Parts, send: A) -> Option<Response<Body>>
+    pub async fn check<'a, A, AF>(
+        &'a self,
+        head: &mut Parts,
+        client: IpAddr,
+        send: A,
+    ) -> Option<Response<Body>>
     where
         A: FnOnce(&'a AuthTarget, Request<Body>) -> AF,
         AF: Future<Output = Response<Body>>,
     {
-        let Some(request) = self.request(head) else {
+        let Some(request) = self.request(head, client) else {
             return Some(response::error(StatusCode::BAD_REQUEST));
         };
         let Ok(response) = timeout(RESPONSE_TIMEOUT, send(&self.target, request)).await else {
@@ -105,7 +114,7 @@ impl ForwardAuth {
     }
 
     /// Returns the request for the authentication service.
-    fn request(&self, head: &Parts) -> Option<Request<Body>> {
+    fn request(&self, head: &Parts, client: IpAddr) -> Option<Request<Body>> {
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = self.uri.clone();
         let headers = request.headers_mut();
@@ -118,6 +127,9 @@ impl ForwardAuth {
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         headers.insert(X_FORWARDED_URI, HeaderValue::from_bytes(target.as_bytes()).ok()?);
         headers.insert(X_FORWARDED_METHOD, HeaderValue::from_str(head.method.as_str()).ok()?);
+        // A trusted proxy may pass on its client's values, which would select the policy of another host or network.
+        headers.insert(X_FORWARDED_HOST, head.headers.get(HOST)?.clone());
+        headers.insert(X_FORWARDED_FOR, HeaderValue::try_from(client.to_string()).ok()?);
         headers.insert(HOST, self.host.clone());
         Some(request)
     }

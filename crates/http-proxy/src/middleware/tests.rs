@@ -217,6 +217,9 @@ async fn forward_auth_replaces_forged_headers() {
     {
         request = request.header(name, "forged");
     }
+    for name in ["x-forwarded-host", "x-forwarded-for", "forwarded", "trailer"] {
+        request = request.header(name, "forged");
+    }
     let grant = Response::builder().header("remote-user", "ann").body(Body::empty());
     let exchange = reply(&chain, request, grant.unwrap()).await;
     let (asked, forwarded) = (exchange.authorization.unwrap(), exchange.forwarded.unwrap());
@@ -225,6 +228,9 @@ async fn forward_auth_replaces_forged_headers() {
     let values = names.map(|name| asked.headers[name].to_str().unwrap());
     assert_eq!(values, ["auth:9091", "id=1", "POST", "/app/a?b"]);
     assert!(!asked.headers.contains_key("x-original-url"));
+    let values = ["x-forwarded-host", "x-forwarded-for"].map(|name| &asked.headers[name]);
+    assert_eq!(values, ["shop.test", "192.0.2.1"]);
+    assert!(!asked.headers.contains_key("forwarded") && !forwarded.headers.contains_key("trailer"));
     let identity = forwarded.headers.iter().filter(|(name, _)| name.as_str().starts_with("remote"));
     assert_eq!(identity.map(|(_, value)| value.to_str().unwrap()).collect::<Vec<_>>(), ["ann"]);
 

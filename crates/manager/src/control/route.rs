@@ -60,12 +60,18 @@ fn has_new_routes(before: Option<&Service>, after: &Service) -> bool {
 }
 
 fn translate_labels(tx: &mut Transaction) -> Result<(), ApiError> {
-    let is_enabled = tx.view().cluster().is_some_and(|c| c.http_settings().traefik_labels);
-    let is_toggled = previous_settings(tx).is_some_and(|old| old.traefik_labels != is_enabled);
+    let settings = tx.view().cluster().map(Cluster::http_settings).unwrap_or_default();
     let services: Vec<&Service> = tx.view().all().collect();
     let changes: Vec<ServiceChange<'_>> = tx.changes().collect();
-    let changes_only = (!is_toggled).then_some(changes.as_slice());
-    let translated = route_state::update_label_routes(&services, is_enabled, changes_only);
+    if let Some(traefik) = route_state::lost_restrictions(&services, &settings, &changes) {
+        return Err(ApiError::Conflict(format!(
+            "the middleware, TLS options or constraints in the Traefik flags of service {} protect \
+             the routes of other services: remove these flags first, or scale the service to 0",
+            traefik.name()
+        )));
+    }
+    let changes_only = previous_settings(tx).is_none().then_some(changes.as_slice());
+    let translated = route_state::update_label_routes(&services, &settings, changes_only);
     Ok(translated.into_iter().try_for_each(|service| tx.update(service))?)
 }
 
@@ -74,8 +80,10 @@ fn attach_services(tx: &mut Transaction) -> Result<(), ApiError> {
     let targets = route_state::update_auth_targets(&services);
     targets.into_iter().try_for_each(|service| tx.update(service))?;
     let attach = |(before, after): ServiceChange<'_>| {
-        let mut after = after.filter(|after| after.is_proxied())?.clone();
-        route_state::replace_unattached_tasks(before?, &mut after).then_some(after)
+        let before = before?;
+        let is_affected = |after: &&Service| after.is_proxied() || after.ports() != before.ports();
+        let mut after = after.filter(is_affected)?.clone();
+        route_state::replace_unattached_tasks(before, &mut after).then_some(after)
     };
     let attached: Vec<Service> = tx.changes::<Service>().filter_map(attach).collect();
     Ok(attached.into_iter().try_for_each(|service| tx.update(service))?)

@@ -1,11 +1,14 @@
-//! Translation of Traefik v2 and v3 labels to routes (ADR 85). It is pure, and never exposes more than Traefik would.
+//! Translation of Traefik v2 and v3 labels to routes (ADR 85). It is pure, and rejects the requests whose restrictions it
+//! cannot express.
 
 use std::collections::BTreeSet;
 
-use swarm_api::{LabelRoutes, Service, sanitize};
+use swarm_api::{HttpRoute, HttpSettings, LabelRoutes, Service, sanitize};
 
 mod definitions;
+mod entry_points;
 mod headers;
+mod instance;
 mod labels;
 mod merge;
 mod middleware;
@@ -15,7 +18,8 @@ mod term;
 #[cfg(test)]
 mod tests;
 
-pub use definitions::{Definitions, defines_middleware};
+use definitions::{Definitions, defines_middleware};
+use instance::Instance;
 use labels::{Exposure, Labels};
 use middleware::Steps;
 
@@ -25,47 +29,103 @@ const MAX_ROUTERS: usize = swarm_api::route::MAX_ROUTES_PER_SERVICE;
 const MAX_WARNINGS: usize = 32;
 const MAX_WARNING_BYTES: usize = 400;
 
-/// Returns the routes and warnings for the labels of `service`, or `None` if it has no Traefik labels. The routes are
-/// canonical and do not conflict with each other.
-///
-/// The result depends on `definitions`. Translate all services again after a change to a service for which
-/// [`defines_middleware`] is or was true.
-pub fn translate(service: &Service, definitions: &Definitions<'_>) -> Option<LabelRoutes> {
-    let labels = Labels::of(service)?;
-    let has_routes = service.spec.as_ref().is_some_and(|spec| !spec.routes.is_empty());
-    let ignored = |reason: &str| {
-        let warning = format!("the Traefik labels define no routes: {reason}");
-        Some(LabelRoutes { routes: Vec::new(), warnings: vec![warning] })
-    };
+/// Translates the labels of one service at a time, in the context of all services.
+pub struct Translator<'a> {
+    instance: Option<Instance<'a>>,
+    definitions: Definitions<'a>,
+}
+
+/// Returns whether `service` can affect the routes of other services.
+pub fn affects_others(service: &Service, settings: &HttpSettings) -> bool {
+    defines_middleware(service) || Instance::of(service, settings).is_some()
+}
+
+/// Returns whether `service` runs Traefik, and if so, whether its static configuration restricts access.
+pub fn restricts_access(service: &Service, settings: &HttpSettings) -> Option<bool> {
+    Instance::of(service, settings).map(|instance| instance.restricts_access())
+}
+
+impl<'a> Translator<'a> {
+    /// Indexes `services`, which must include the current version of each service that is translated.
+    pub fn new(services: &[&'a Service], settings: &HttpSettings) -> Self {
+        let instance = Instance::find(services, settings);
+        let labeled = services.iter().filter_map(|service| Some((*service, Labels::of(service)?)));
+        let definitions = Definitions::new(labeled.filter(|(service, labels)| {
+            is_exposed(instance.as_ref(), service, labels) == Ok(true)
+        }));
+        Self { instance, definitions }
+    }
+
+    /// Returns the routes and warnings for `service`, or `None` if it neither has Traefik labels nor runs Traefik. The routes
+    /// are canonical and do not conflict with each other.
+    pub fn translate(&self, service: &Service) -> Option<LabelRoutes> {
+        let instance = self.instance.as_ref().filter(|own| own.service.id == service.id);
+        let mut warnings = BTreeSet::new();
+        let routes = match Labels::of(service) {
+            Some(labels) => self.routes(service, &labels, &mut warnings).unwrap_or_else(|reason| {
+                warnings.insert(format!("the Traefik labels define no routes: {reason}"));
+                Vec::new()
+            }),
+            None => instance.map(|_| Vec::new())?,
+        };
+        let mut warnings = bounded(warnings);
+        warnings.extend(instance.into_iter().flat_map(Instance::warnings));
+        let endpoint = instance.and_then(Instance::remaining_endpoint);
+        Some(LabelRoutes { routes, warnings, endpoint })
+    }
+
+    fn routes(
+        &self,
+        service: &Service,
+        labels: &Labels<'_>,
+        warnings: &mut BTreeSet<String>,
+    ) -> Result<Vec<HttpRoute>, String> {
+        if !is_exposed(self.instance.as_ref(), service, labels)? {
+            return Ok(Vec::new());
+        }
+        let has_routes = service.spec.as_ref().is_some_and(|spec| !spec.routes.is_empty());
+        if has_routes && !labels.routers.is_empty() {
+            return Err("the service has routes in its spec".to_owned());
+        }
+        if labels.routers.len() > MAX_ROUTERS {
+            return Err(format!("at most {MAX_ROUTERS} routers are allowed"));
+        }
+        warnings.extend(labels.unsupported.iter().map(|key| labels::unsupported(key)));
+        if labels.routers.is_empty() && labels.middlewares.is_empty() {
+            warnings.insert("the Traefik labels define no router with a rule".to_owned());
+        }
+        let mut candidates = Vec::new();
+        for name in labels.routers.keys() {
+            candidates.extend(router::translate(self, service, labels, name, warnings));
+        }
+        if labels.routers.is_empty() {
+            // Otherwise, the routers report the middleware that they use.
+            for name in labels.middlewares.keys().take(MAX_ROUTERS) {
+                let mut steps = Steps::new(&self.definitions, name.protocol);
+                steps.add(service, &name.name);
+                warnings.extend(steps.warnings.into_iter().chain(steps.failure));
+            }
+        }
+        merge::merge(candidates, warnings)
+    }
+}
+
+/// Returns whether Traefik reads the labels of `service`. Fails with the reason if they are ignored without asking for it.
+fn is_exposed(
+    instance: Option<&Instance<'_>>,
+    service: &Service,
+    labels: &Labels<'_>,
+) -> Result<bool, String> {
+    let is_default = instance.is_some_and(|instance| instance.exposes_by_default);
     match labels.exposure {
-        Exposure::Disabled => return Some(LabelRoutes::default()),
-        Exposure::Unspecified => return ignored("label traefik.enable=true is missing"),
-        Exposure::Enabled if labels.routers.is_empty() => {}
-        Exposure::Enabled if has_routes => return ignored("the service has routes in its spec"),
-        Exposure::Enabled if labels.routers.len() > MAX_ROUTERS => {
-            return ignored(&format!("at most {MAX_ROUTERS} routers are allowed"));
-        }
+        Exposure::Disabled => return Ok(false),
         Exposure::Enabled => {}
-    }
-    let mut warnings = BTreeSet::new();
-    warnings.extend(labels.unsupported.iter().map(|key| labels::unsupported(key)));
-    if labels.routers.is_empty() && labels.middlewares.is_empty() {
-        warnings.insert("the Traefik labels define no router with a rule".to_owned());
-    }
-    let mut candidates = Vec::new();
-    for name in labels.routers.keys() {
-        candidates.extend(router::translate(service, &labels, name, definitions, &mut warnings));
-    }
-    if labels.routers.is_empty() {
-        // Otherwise, the routers report the middleware that they use.
-        for name in labels.middlewares.keys().take(MAX_ROUTERS) {
-            let mut steps = Steps::new(definitions, name.protocol);
-            steps.add(service, &name.name);
-            warnings.extend(steps.warnings.into_iter().chain(steps.failure));
+        Exposure::Unspecified if is_default => {}
+        Exposure::Unspecified | Exposure::Invalid => {
+            return Err("label traefik.enable=true is missing".to_owned());
         }
     }
-    let routes = merge::merge(candidates, &mut warnings);
-    Some(LabelRoutes { routes, warnings: bounded(warnings) })
+    instance.and_then(|instance| instance.exclusion(service)).map_or(Ok(true), Err)
 }
 
 fn bounded(warnings: BTreeSet<String>) -> Vec<String> {

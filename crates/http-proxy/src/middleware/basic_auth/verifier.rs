@@ -49,7 +49,7 @@ pub enum Outcome {
 /// Verifies the passwords of all routes.
 pub struct Verifier {
     cache_key: hmac::Key,
-    /// MACs of valid pairs of a hash and a password. A changed hash invalidates its entries.
+    /// MACs of a client, a hash and its valid password. A changed hash invalidates its entries.
     cache: Arc<Mutex<LruCache<Vec<u8>, ()>>>,
     hasher: RandomState,
     queues: [Queue; QUEUES],
@@ -91,7 +91,9 @@ impl Verifier {
     async fn try_verify(&self, attempt: Attempt<'_>, address: IpAddr) -> Option<bool> {
         let Attempt { entry, is_decoy, password } = attempt;
         let mut mac = hmac::Context::with_key(&self.cache_key);
-        for part in [entry.hash.as_bytes(), b":", password.as_slice()] {
+        // A cached password is accepted without delay. Other clients could otherwise test guesses at that speed.
+        let client = format!("{} ", client_key(address));
+        for part in [client.as_bytes(), entry.hash.as_bytes(), b":", password.as_slice()] {
             mac.update(part);
         }
         let key = mac.sign().as_ref().to_vec();
@@ -145,7 +147,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn cached_credentials_need_no_thread() {
+    async fn cached_credentials_need_no_thread_for_the_same_client() {
         let entries = htpasswd::parse(["ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="]).unwrap();
         let verifier = Verifier::default();
         let verify = |password: &str, is_decoy| {
@@ -158,5 +160,8 @@ mod tests {
         verifier.threads.forget_permits(usize::MAX);
         assert_eq!(verify("password", false).await, Outcome::Valid);
         assert_eq!(verify("guess", false).await, Outcome::Overloaded);
+        let password = Zeroizing::new(b"password".to_vec());
+        let attempt = Attempt { entry: &entries[0], is_decoy: false, password };
+        assert_eq!(verifier.verify(attempt, [10, 0, 0, 2].into()).await, Outcome::Overloaded);
     }
 }

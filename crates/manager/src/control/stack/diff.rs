@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
 use swarm_api::spec_diff::{self, ENV_PREFIX, Spec};
-use swarm_api::volume_credentials::{REDACTED, redact_service};
+use swarm_api::volume_credentials::{REDACTED, redacted_spec};
 use swarm_api::*;
 use swarm_raft_store::View;
 
@@ -20,16 +20,8 @@ pub fn between_manifests(
     manifests: [&StackManifest; 2],
 ) -> Vec<ObjectChange> {
     let Some(client) = restricted_client(client) else { return compare(manifests, fields) };
-    let mut changes = compare(manifests, |before, after| {
-        let [before, after] = [before, after].map(|spec| {
-            let mut service = Service { spec: Some(spec.clone()), ..Service::default() };
-            redact_service(&mut service);
-            let mut spec = service.spec.unwrap_or_default();
-            spec.annotations.iter_mut().for_each(|a| route::redact_user_labels(&mut a.labels));
-            spec
-        });
-        fields(&before, &after)
-    });
+    let mut changes =
+        compare(manifests, |before, after| fields(&redacted_spec(before), &redacted_spec(after)));
     if !client.may_change(stack) {
         let fields = changes.iter_mut().flat_map(|change| &mut change.fields);
         for field in fields.filter(|field| is_environment(&field.path)) {

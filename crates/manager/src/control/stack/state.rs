@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use prost::Message;
 use swarm_api::object::Stored;
-use swarm_api::volume_credentials::redact_service;
+use swarm_api::volume_credentials::redacted_spec;
 use swarm_api::{Config, Network, Secret, Service, Stack};
 use swarm_raft_store::View;
 
@@ -28,8 +28,7 @@ fn identify(view: &View, stack: &str) -> String {
     let revision = view.by_name::<Stack>(stack).map_or(0, Stack::latest_revision);
     let mut parts = Vec::new();
     for service in members::<Service>(view, stack) {
-        let mut visible = Service { spec: service.spec.clone(), ..Service::default() };
-        redact_service(&mut visible);
+        let visible = service.spec.as_ref().map(redacted_spec).unwrap_or_default();
         parts.push(hash((&service.id, service.spec_version, visible.encode_to_vec())));
     }
     for network in members::<Network>(view, stack) {

@@ -16,7 +16,7 @@ pub(crate) fn allocate_service(
 ) -> Result<(), String> {
     let Some(mut service) = pass.service(service_id).cloned() else { return Ok(()) };
     let spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
-    let ports = allocate_ports(pass, &service, &spec.ports);
+    let ports = allocate_ports(pass, &service, service.ports());
     let mut network_ids = match spec.mode() {
         EndpointMode::Vip => service_networks(pass, &service)?,
         EndpointMode::Dnsrr => Vec::new(),

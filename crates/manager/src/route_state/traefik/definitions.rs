@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use swarm_api::{Service, stack};
 
-use super::labels::{Exposure, Labels, Name, Options};
+use super::labels::{Labels, Name, Options};
 
 /// A middleware and the service whose labels define it.
 pub struct Definition<'a> {
@@ -23,12 +23,11 @@ pub fn defines_middleware(service: &Service) -> bool {
 }
 
 impl<'a> Definitions<'a> {
-    /// Indexes `services`, which must include the current version of each service that is translated.
-    pub fn new(services: impl Iterator<Item = &'a Service>) -> Self {
+    /// Indexes `services`, the exposed services with their labels.
+    pub fn new(services: impl Iterator<Item = (&'a Service, Labels<'a>)>) -> Self {
         let mut definitions = Self::default();
-        for service in services {
-            let labels = Labels::of(service).filter(|labels| labels.exposure == Exposure::Enabled);
-            for (name, options) in labels.into_iter().flat_map(|labels| labels.middlewares) {
+        for (service, labels) in services {
+            for (name, options) in labels.middlewares {
                 definitions.0.entry(name).or_default().push(Definition { service, options });
             }
         }
@@ -51,7 +50,10 @@ impl<'a> Definitions<'a> {
         let mut nearest = all.iter().filter(|d| least.is_some() && distance(d.service) == least);
         let name = &name.name;
         let first = nearest.next().ok_or_else(|| {
-            format!("middleware {name} is not defined in this stack or by an admin's service")
+            format!(
+                "middleware {name} is not defined: add labels for traefik.http.middlewares.{name} \
+                 to a service of this stack or of an admin"
+            )
         })?;
         match nearest.find(|other| !other.options.is_equivalent(&first.options)) {
             None => Ok(first),

@@ -30,6 +30,7 @@ pub enum Exposure {
     Unspecified,
     Enabled,
     Disabled,
+    Invalid,
 }
 
 /// One label, with its original key.
@@ -56,11 +57,12 @@ pub struct Labels<'a> {
 }
 
 impl Name {
-    /// Parses a reference such as `auth@swarm`. Returns `None` if it refers to a provider other than labels.
-    pub fn from_reference(protocol: Protocol, reference: &str) -> Option<Self> {
+    /// Parses a reference such as `auth@swarm`. Any other provider remains in the name, so that labels can define `auth@file`
+    /// without being confused with `auth`.
+    pub fn from_reference(protocol: Protocol, reference: &str) -> Self {
         let reference = reference.to_ascii_lowercase();
-        let (name, provider) = reference.split_once('@').unwrap_or((reference.as_str(), "swarm"));
-        matches!(provider, "docker" | "swarm").then(|| Self { protocol, name: name.to_owned() })
+        let name = reference.strip_suffix("@swarm").or_else(|| reference.strip_suffix("@docker"));
+        Self { protocol, name: name.unwrap_or(&reference).to_owned() }
     }
 }
 
@@ -83,7 +85,7 @@ impl<'a> Labels<'a> {
             self.exposure = match parse_bool(label.value) {
                 Some(true) => Exposure::Enabled,
                 Some(false) => Exposure::Disabled,
-                None => Exposure::Unspecified,
+                None => Exposure::Invalid,
             };
         } else if self.add_option(key, label).is_none() && !OBSOLETE_KEYS.contains(&key) {
             self.unsupported.push(label.key);
@@ -105,12 +107,20 @@ impl<'a> Labels<'a> {
         };
         let name = Name { protocol, name: parts.next()?.to_owned() };
         let option = parts.next()?.to_owned();
-        group.entry(name).or_default().0.insert(option, label);
+        group.entry(name).or_default().insert(option, label);
         Some(())
     }
 }
 
 impl<'a> Options<'a> {
+    pub fn insert(&mut self, option: String, label: Label<'a>) {
+        self.0.insert(option, label);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns whether both have the same options and values.
     pub fn is_equivalent(&self, other: &Self) -> bool {
         let values = self.0.iter().map(|(option, label)| (option, label.value));

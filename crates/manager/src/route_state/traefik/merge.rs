@@ -16,6 +16,15 @@ pub struct Ports {
     pub https: bool,
 }
 
+impl Ports {
+    pub const NONE: Self = Self { http: false, https: false };
+    pub const BOTH: Self = Self { http: true, https: true };
+
+    pub fn union(self, other: Self) -> Self {
+        Self { http: self.http || other.http, https: self.https || other.https }
+    }
+}
+
 /// A canonical route whose scheme is not decided yet.
 #[derive(Clone)]
 pub struct Candidate {
@@ -23,20 +32,23 @@ pub struct Candidate {
     pub ports: Ports,
     /// Whether the hosts of a disabled route are unknown. It then applies to the hosts of the other routes.
     pub is_unbound: bool,
+    /// Whether the route is disabled, but only stands for the redirect from HTTP to HTTPS.
+    pub is_placeholder: bool,
 }
 
-/// Returns the routes of a service.
-pub fn merge(candidates: Vec<Candidate>, warnings: &mut BTreeSet<String>) -> Vec<HttpRoute> {
-    let routes = bind_hosts(candidates).and_then(|candidates| {
-        let candidates = remove_shadowed(candidates, warnings);
-        let mut routes: Vec<_> = candidates.iter().map(|c| with_scheme(c, &candidates)).collect();
-        route::canonicalize_all(&mut routes).map_err(|error| error.to_string())?;
-        Ok(routes)
-    });
-    routes.unwrap_or_else(|reason| {
-        warnings.insert(format!("the Traefik labels define no routes: {reason}"));
-        Vec::new()
-    })
+/// Returns the routes of a service. Fails if they exceed a limit.
+pub fn merge(
+    mut candidates: Vec<Candidate>,
+    warnings: &mut BTreeSet<String>,
+) -> Result<Vec<HttpRoute>, String> {
+    // Without any route for HTTP, the proxy redirects.
+    if candidates.iter().all(|candidate| candidate.is_placeholder || !candidate.ports.http) {
+        candidates.retain(|candidate| !candidate.is_placeholder);
+    }
+    let candidates = remove_shadowed(bind_hosts(candidates)?, warnings);
+    let mut routes: Vec<_> = candidates.iter().map(|c| with_scheme(c, &candidates)).collect();
+    route::canonicalize_all(&mut routes).map_err(|error| error.to_string())?;
+    Ok(routes)
 }
 
 /// Copies each route with a wildcard or without a host to the hosts on which it outranks another route. Traefik compares
@@ -54,7 +66,7 @@ fn bind_hosts(mut candidates: Vec<Candidate>) -> Result<Vec<Candidate>, String> 
             let is_other = *host != route.host || candidate.is_unbound;
             if is_other && host_matches(&route.host, host) && route.priority >= *lowest {
                 let route = HttpRoute { host: host.clone(), ..route.clone() };
-                copies.push(Candidate { route, ports: candidate.ports, is_unbound: false });
+                copies.push(Candidate { route, is_unbound: false, ..*candidate });
             }
         }
         if candidates.len() + copies.len() > MAX_CANDIDATES {

@@ -33,14 +33,24 @@ pub struct Steps<'d, 'a> {
     count: usize,
     pub spec: HttpMiddleware,
     pub warnings: Vec<String>,
+    /// Whether every HTTP request is redirected to HTTPS.
+    pub redirects_to_https: bool,
     /// Why the router must be disabled.
     pub failure: Option<String>,
 }
 
 impl<'d, 'a> Steps<'d, 'a> {
     pub fn new(definitions: &'d Definitions<'a>, protocol: Protocol) -> Self {
-        let spec = HttpMiddleware::default();
-        Self { definitions, protocol, count: 0, spec, warnings: Vec::new(), failure: None }
+        let (spec, warnings) = (HttpMiddleware::default(), Vec::new());
+        Self {
+            definitions,
+            protocol,
+            count: 0,
+            spec,
+            warnings,
+            redirects_to_https: false,
+            failure: None,
+        }
     }
 
     /// Appends the middleware to which a label of `user` refers.
@@ -55,8 +65,7 @@ impl<'d, 'a> Steps<'d, 'a> {
         if self.count > MAX_STEPS {
             return Err(format!("a chain is cyclic or has more than {MAX_STEPS} middleware"));
         }
-        let name = Name::from_reference(self.protocol, reference)
-            .ok_or_else(|| format!("middleware {reference} is not defined by labels"))?;
+        let name = Name::from_reference(self.protocol, reference);
         let definitions = self.definitions;
         let definition = definitions.find(user, &name)?;
         let mut rest = definition.options.clone();
@@ -131,6 +140,8 @@ impl<'d, 'a> Steps<'d, 'a> {
             user_header: options.text("headerfield").unwrap_or_default().to_owned(),
         };
         options.expect_empty()?;
+        // The proxy changes request headers after authentication, which replaces this one.
+        self.spec.request_headers.remove(&auth.user_header.to_ascii_lowercase());
         set_once(&mut self.spec.basic_auth, auth, "BasicAuth")
     }
 
@@ -228,6 +239,7 @@ impl<'d, 'a> Steps<'d, 'a> {
         })?;
         let (from, to, default_port) = schemes.ok_or("RedirectScheme requires a scheme")?;
         let port = options.number::<u16>("port")?.filter(|port| *port != default_port);
+        self.redirects_to_https |= to == "https";
         self.spec.redirects.push(scheme_redirect(from, to, port, options.flag("permanent")?));
         Ok(())
     }

@@ -4,27 +4,26 @@ use std::collections::BTreeSet;
 
 use swarm_api::{BackendProtocol, HttpMiddleware, HttpRoute, Service, route};
 
-use super::definitions::Definitions;
+use super::Translator;
+use super::entry_points::{self, Binding, Selection};
 use super::labels::{Labels, Name, Options, Protocol, unsupported};
 use super::merge::{Candidate, Ports};
 use super::middleware::Steps;
 use super::rule;
 use super::term::Term;
 
-/// Conventional names of the entry points on ports 80 and 443, without `-` and `_`. Any other entry point may be private.
-const HTTP_ENTRY_POINTS: [&str; 5] = ["web", "http", "insecure", "webinsecure", "webhttp"];
-const HTTPS_ENTRY_POINTS: [&str; 8] =
-    ["websecure", "https", "secure", "websecured", "webhttps", "ssl", "webssl", "tls"];
-const NO_PORTS: Ports = Ports { http: false, https: false };
-const ALL_PORTS: Ports = Ports { http: true, https: true };
+/// Traefik's service without a backend, for routers that redirect or block requests.
+const NO_SERVICE: &str = "noop@internal";
 
 /// The settings of a router that apply to all alternatives of its rule.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Router<'a> {
     rule: &'a str,
-    /// `None` if the router uses all entry points.
-    entry_points: Option<Ports>,
-    has_tls: bool,
+    selection: Selection,
+    /// Whether another router of the service is explicitly for HTTPS.
+    has_tls_sibling: bool,
+    /// Whether the router never forwards an HTTP request.
+    is_redirect: bool,
     template: HttpRoute,
     /// Why the router cannot be served.
     unavailable: Option<String>,
@@ -35,37 +34,79 @@ struct Router<'a> {
 
 /// Returns the routes of the router `name`.
 pub fn translate(
+    translator: &Translator<'_>,
     service: &Service,
     labels: &Labels<'_>,
     name: &Name,
-    definitions: &Definitions<'_>,
     warnings: &mut BTreeSet<String>,
 ) -> Vec<Candidate> {
     let mut options = labels.routers.get(name).cloned().unwrap_or_default();
-    let mut steps = Steps::new(definitions, name.protocol);
-    options.list("middlewares").iter().for_each(|reference| steps.add(service, reference));
-    let mut router = Router { warnings: steps.warnings, ..Default::default() };
-    router.template.middleware = Some(steps.spec);
-    let backend = router.read_service(labels, name.protocol, options.text("service"));
-    router.unavailable = backend.err();
-    let result = router.read_options(name.protocol, &mut options);
-    router.failure = steps.failure.or(result.err());
-
+    let (references, backend) = (options.list("middlewares"), options.text("service"));
+    if let Some(internal) = backend.filter(|b| b.ends_with("@internal") && *b != NO_SERVICE) {
+        warnings
+            .insert(format!("router {} is not served: {internal} is part of Traefik", name.name));
+        return Vec::new();
+    }
+    let mut router = Router::new(labels, name.protocol, backend, options);
+    router.is_redirect = backend == Some(NO_SERVICE) && !references.is_empty();
     let terms = rule::expand(router.rule);
-    let mut candidates = Vec::new();
+    let instance = translator.instance.as_ref();
+    let bindings = match instance.and_then(|instance| instance.entry_points.as_ref()) {
+        Some(entry_points) => entry_points.bind(&router.selection, &mut router.warnings),
+        None => vec![entry_points::bind_by_name(&router.selection, &mut router.warnings)],
+    };
     if terms.is_empty() {
         warnings.insert(format!("router {} is ignored: its rule matches no request", name.name));
     }
-    for term in terms {
-        let (candidate, warning) = router.candidate(term);
-        warnings.extend(warning.map(|warning| format!("router {} {warning}", name.name)));
-        candidates.extend(candidate);
+    let mut candidates = Vec::new();
+    for binding in bindings {
+        let mut steps = Steps::new(&translator.definitions, name.protocol);
+        for reference in binding.middlewares.iter().filter(|_| name.protocol == Protocol::Http) {
+            steps.add(instance.map_or(service, |instance| instance.service), reference);
+        }
+        references.iter().for_each(|reference| steps.add(service, reference));
+        warnings.extend(std::mem::take(&mut steps.warnings));
+        let bound = router.with_steps(steps, binding);
+        for term in &terms {
+            let (candidate, warning) = bound.candidate(term.clone(), binding);
+            warnings.extend(warning.map(|warning| format!("router {} {warning}", name.name)));
+            candidates.extend(candidate);
+        }
     }
     warnings.extend(router.warnings);
     candidates
 }
 
 impl<'a> Router<'a> {
+    fn new(
+        labels: &Labels<'_>,
+        protocol: Protocol,
+        backend: Option<&str>,
+        mut options: Options<'a>,
+    ) -> Self {
+        let has_tls =
+            |other: &Options<'_>| other.clone().take_group("tls").is_enabled() == Ok(true);
+        let has_tls_sibling = labels.routers.values().any(has_tls);
+        let mut router = Self { has_tls_sibling, ..Default::default() };
+        router.unavailable = router.read_service(labels, protocol, backend).err();
+        router.failure = router.read_options(protocol, &mut options).err();
+        if backend == Some(NO_SERVICE) {
+            router.failure.get_or_insert_with(|| format!("{NO_SERVICE} serves no request"));
+        }
+        router
+    }
+
+    fn with_steps(&self, steps: Steps<'_, '_>, binding: Binding<'_>) -> Self {
+        let mut router = self.clone();
+        let sticky_cookie = router.template.middleware.take().unwrap_or_default().sticky_cookie;
+        router.template.middleware = Some(HttpMiddleware { sticky_cookie, ..steps.spec });
+        router.is_redirect |= steps.redirects_to_https;
+        let tls_options = || "the TLS options of its entry point are not supported".to_owned();
+        let tls_failure = binding.has_tls_options.then(tls_options);
+        router.failure = steps.failure.or(router.failure).or(tls_failure);
+        router
+    }
+
     fn read_options(
         &mut self,
         protocol: Protocol,
@@ -77,11 +118,11 @@ impl<'a> Router<'a> {
         }
         // The two syntaxes do not overlap where they are supported.
         options.text("rulesyntax");
-        self.read_entry_points(&options.list("entrypoints"));
+        self.selection.names = options.list("entrypoints");
         let length = i32::try_from(self.rule.len()).unwrap_or(i32::MAX);
         self.template.priority = length;
         let mut tls = options.take_group("tls");
-        self.has_tls = tls.is_enabled()?;
+        self.selection.has_tls = tls.is_enabled()?;
         if let Some(priority) = options.number::<i64>("priority")?.filter(|value| *value != 0) {
             let limit = if priority < 0 { i32::MIN } else { i32::MAX };
             self.template.priority = i32::try_from(priority).unwrap_or(limit);
@@ -109,21 +150,6 @@ impl<'a> Router<'a> {
         Ok(())
     }
 
-    fn read_entry_points(&mut self, names: &[String]) {
-        for name in names {
-            let ports = self.entry_points.get_or_insert(NO_PORTS);
-            let key = name.to_ascii_lowercase().replace(['-', '_'], "");
-            if HTTP_ENTRY_POINTS.contains(&key.as_str()) {
-                ports.http = true;
-            } else if HTTPS_ENTRY_POINTS.contains(&key.as_str()) {
-                ports.https = true;
-            } else {
-                let expected = "expected web, websecure, http or https";
-                self.warnings.push(format!("entry point {name} is not supported: {expected}"));
-            }
-        }
-    }
-
     /// Reads the Traefik service `reference`, or the only one.
     fn read_service(
         &mut self,
@@ -133,8 +159,9 @@ impl<'a> Router<'a> {
     ) -> Result<(), String> {
         let mut defined = labels.services.iter().filter(|(name, _)| name.protocol == protocol);
         let (name, options) = match reference {
-            Some(reference) => Name::from_reference(protocol, reference)
-                .and_then(|name| labels.services.get_key_value(&name))
+            Some(reference) => labels
+                .services
+                .get_key_value(&Name::from_reference(protocol, reference))
                 .ok_or_else(|| format!("the labels of this service do not define {reference}"))?,
             None => match (defined.next(), defined.next()) {
                 (Some(only), None) => only,
@@ -168,16 +195,8 @@ impl<'a> Router<'a> {
         Ok(())
     }
 
-    /// Returns the ports on which Traefik would serve the router.
-    fn ports(&self, is_restricted: bool) -> Ports {
-        // An entry point may enable TLS for all its routers. If that is unknown, restrictions apply to HTTPS as well.
-        let default = Ports { http: true, https: self.has_tls || is_restricted };
-        let ports = self.entry_points.unwrap_or(default);
-        Ports { http: ports.http && !self.has_tls, https: ports.https }
-    }
-
     /// Returns the route for one alternative of the rule, and the rest of a warning if it is not served.
-    fn candidate(&self, term: Term) -> (Option<Candidate>, Option<String>) {
+    fn candidate(&self, term: Term, binding: Binding<'_>) -> (Option<Candidate>, Option<String>) {
         let mut route = HttpRoute {
             host: term.host,
             path: term.path,
@@ -186,26 +205,35 @@ impl<'a> Router<'a> {
             ..self.template.clone()
         };
         let is_restricted = self.failure.is_some() || route.restricts_clients();
-        let ports = self.ports(is_restricted);
-        let is_unbound = term.widened.is_some() && route.host.is_empty();
-        let no_ports = || "it has no supported entry point".to_owned();
+        let has_ports = binding.ports != Ports::NONE;
+        // An open router must not take HTTPS requests from a router that is meant for them.
+        let is_only_router = has_ports && !self.has_tls_sibling && !route.host.is_empty();
+        let ports = match is_restricted || is_only_router {
+            true => binding.ports.union(binding.possible_ports),
+            false => binding.ports,
+        };
+        let (is_widened, is_hostless) = (term.widened.is_some(), route.host.is_empty());
+        let is_unbound = is_widened && is_hostless;
         let problem = self.failure.clone().or_else(|| self.unavailable.clone());
-        let problem = problem.or_else(|| (ports == NO_PORTS).then(no_ports));
+        let problem =
+            problem.or_else(|| (!has_ports).then(|| "it has no supported entry point".into()));
         let problem = problem.or_else(|| term.widened.map(|why| format!("in its rule, {why}")));
         let problem =
             problem.or_else(|| route::canonicalize(&mut route).err().map(|e| e.to_string()));
         let Some(problem) = problem else {
-            return (Some(Candidate { route, ports, is_unbound }), None);
+            return (Some(Candidate { route, ports, is_unbound, is_placeholder: false }), None);
         };
-        // An unknown entry point may be a public one, unless it is for another protocol.
-        let is_tcp = route.protocol() == BackendProtocol::TlsPassthrough;
-        if !is_restricted || (is_tcp && (!ports.https || is_unbound)) {
-            return (None, Some(format!("is not served: {problem}")));
-        }
-        let ports = if ports == NO_PORTS { ALL_PORTS } else { ports };
+        // Traefik never sends these requests to another router, unless the term includes more than the rule.
+        let must_reject = match route.protocol() {
+            BackendProtocol::TlsPassthrough => is_restricted && ports.https && !is_hostless,
+            _ => is_restricted || (has_ports && !is_widened),
+        };
+        let is_placeholder = self.is_redirect && has_ports && !ports.https;
+        let outcome = if must_reject { "is disabled" } else { "is not served" };
+        let disabled = disable(route, &problem).filter(|_| must_reject);
         let candidate =
-            disable(route, &problem).map(|route| Candidate { route, ports, is_unbound });
-        (candidate, Some(format!("is disabled: {problem}")))
+            disabled.map(|route| Candidate { route, ports, is_unbound, is_placeholder });
+        (candidate, (!is_placeholder).then(|| format!("{outcome}: {problem}")))
     }
 }
 

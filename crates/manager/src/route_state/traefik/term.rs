@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 use swarm_api::PathMatch;
 use swarm_api::route::{canonical_host, canonical_path, host_matches};
 
+/// Patterns that accept any subdomain. They become a wildcard, which also accepts several labels.
+const SUBDOMAIN_PATTERNS: [&str; 6] =
+    [".+", ".*", "[^.]+", "[a-z0-9-]+", "[a-zA-Z0-9-]+", "[A-Za-z0-9-]+"];
+
 /// A set of requests that includes all requests of a part of a rule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Term {
@@ -128,17 +132,21 @@ impl Term {
 /// Converts the Traefik v2 patterns `{name:.+}` and `{name:.+}.example.com`.
 fn template_hosts(pattern: &str) -> Option<Vec<String>> {
     let (variable, suffix) = pattern.strip_prefix('{')?.split_once('}')?;
-    let is_any = matches!(variable.split_once(':')?.1, ".+" | ".*");
-    (is_any && (suffix.is_empty() || suffix.starts_with('.'))).then(|| vec![format!("*{suffix}")])
+    let expression = variable.split_once(':').map_or("[^.]+", |(_, expression)| expression);
+    let is_wildcard = match suffix {
+        "" => matches!(expression, ".+" | ".*"),
+        _ => suffix.starts_with('.') && SUBDOMAIN_PATTERNS.contains(&expression),
+    };
+    is_wildcard.then(|| vec![format!("*{suffix}")])
 }
 
 /// Converts the Traefik v3 patterns `.+`, `^.+\.example\.com$`, `^example\.com$` and `^(www\.)?example\.com$`.
 fn regex_hosts(pattern: &str) -> Option<Vec<String>> {
     let unanchored = pattern.strip_prefix('^').unwrap_or(pattern);
-    if let Some(rest) = unanchored.strip_prefix(".+").or_else(|| unanchored.strip_prefix(".*")) {
-        if matches!(rest, "" | "$") {
-            return Some(vec![String::new()]);
-        }
+    if matches!(unanchored.trim_end_matches('$'), ".+" | ".*") {
+        return Some(vec![String::new()]);
+    }
+    if let Some(rest) = SUBDOMAIN_PATTERNS.iter().find_map(|any| unanchored.strip_prefix(*any)) {
         return Some(vec![format!("*.{}", literal_host(rest.strip_prefix(r"\.")?)?)]);
     }
     let rest = pattern.strip_prefix('^')?;

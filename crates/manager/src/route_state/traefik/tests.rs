@@ -5,6 +5,8 @@ use swarm_api::{Annotations, HttpMiddleware, HttpRoute, PathMatch, ServiceSpec, 
 
 use super::*;
 
+mod instance;
+
 const USERS: &str = "ann:$apr1$63JlJ2NH$smE0mnB5h3tDri0zkpWXt1";
 
 /// Returns an exposed service with port 8080. `labels` has one label per line, without the prefix `traefik.http.`.
@@ -28,7 +30,8 @@ fn by_operator(service: Service) -> Service {
 
 fn translate_with(labels: &str, others: &[Service]) -> LabelRoutes {
     let service = service("shop", "web", labels);
-    translate(&service, &Definitions::new(others.iter().chain([&service]))).unwrap()
+    let services: Vec<&Service> = others.iter().chain([&service]).collect();
+    Translator::new(&services, &HttpSettings::default()).translate(&service).unwrap()
 }
 
 fn translate_labels(labels: &str) -> LabelRoutes {
@@ -84,8 +87,9 @@ fn expands_rules() {
         ("HostRegexp(`{name:.+}.a.test`) && Host(`x.a.test`)", &["http x.a.test/"]),
         (r"HostRegexp(`^(www\.)?a\.test$`)", &["http a.test/", "http www.a.test/"]),
         ("HostRegexp(`.+`)", &["http /"]),
+        ("HostRegexp(`{name:[a-z0-9-]+}.a.test`)", &["http *.a.test/"]),
     ] {
-        let result = translate_labels(&format!("routers.r.rule={rule}"));
+        let result = translate_labels(&format!("routers.r.rule={rule}\nrouters.r.entrypoints=web"));
         assert_eq!(describe(&result), expected, "{rule}");
         assert!(result.warnings.is_empty(), "{:?}", result.warnings);
         assert_eq!(result.routes[0].port, 8080);
@@ -106,7 +110,7 @@ fn never_widens_a_rule() {
         "Host(`*.a.test`)",
         "Host(``)",
         r"HostRegexp(`^[a-z]+\.a\.test$`)",
-        "HostRegexp(`{name}.a.test`)",
+        "HostRegexp(`{name:[a-z]+}.a.test`)",
         "Host(`a.test`) Path(`/`)",
         "Host('a.test')",
         &huge,
@@ -128,7 +132,9 @@ fn restricted_requests_do_not_reach_an_open_route() {
         (admin, "routers.r.middlewares=sso@file", &blocked[..]),
         (admin, "routers.r.middlewares=missing", &blocked),
         (admin, "routers.r.middleware=auth", &blocked),
-        (admin, "routers.r.middlewares=auth\nrouters.r.service=api@internal", &blocked),
+        (admin, "routers.r.service=noop@internal", &blocked),
+        (admin, "routers.r.service=other@swarm", &blocked),
+        (admin, "routers.r.middlewares=auth\nrouters.r.service=api@internal", &blocked[..1]),
         ("Host(`a.test`) && PathRegexp(`^/admins?`)", "routers.r.middlewares=auth", &blocked),
         (
             "Host(`a.test`) && Method(`PUT`)",
@@ -152,12 +158,17 @@ fn selects_ports_by_entry_point_and_tls() {
     for (labels, expected) in [
         ("routers.r.entryPoints=web,websecure", &["both a.test/"][..]),
         ("routers.r.tls.certResolver=le", &["redirect a.test/"]),
-        ("routers.r.tls=false", &["http a.test/"]),
+        ("routers.r.tls=false", &["both a.test/"]),
+        (
+            "routers.r.tls=true\nrouters.s.rule=Host(`a.test`)\nrouters.s.entrypoints=web\n\
+             routers.s.service=noop@internal\nrouters.s.middlewares=redirect@file",
+            &["redirect a.test/"],
+        ),
         ("routers.r.entrypoints=internal", &[]),
         ("routers.r.tls.options=mtls@file", &["redirect a.test/ disabled"]),
         ("routers.r.tls=true\nrouters.s.rule=Host(`a.test`)", &["http a.test/", "https a.test/"]),
         ("traefik.enable=false", &[]),
-        ("services.app.loadbalancer.server.scheme=https", &[]),
+        ("services.app.loadbalancer.server.scheme=https", &["both a.test/ disabled"]),
     ] {
         let result =
             translate_labels(&format!("Traefik.HTTP.Routers.R.Rule=Host(`a.test`)\n{labels}"));

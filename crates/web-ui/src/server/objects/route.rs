@@ -192,7 +192,8 @@ mod tests {
             middleware: Some(HttpMiddleware { basic_auth, ..HttpMiddleware::default() }),
             ..HttpRoute::default()
         };
-        let label_routes = Some(LabelRoutes { routes: vec![route], warnings: vec!["<x>".into()] });
+        let label_routes =
+            Some(LabelRoutes { routes: vec![route], warnings: vec!["<x>".into()], endpoint: None });
         let service = Service { label_routes, ..Service::default() };
         let rate = TrafficRate { requests_per_second: 40.0, errors_per_second: 2.0, active: 3 };
         let traffic = Some(BTreeMap::from([(String::new(), rate)]));

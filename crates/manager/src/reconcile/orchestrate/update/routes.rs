@@ -1,8 +1,7 @@
 //! Restores the routes of a service in an automatic rollback, which does not pass through the control API.
 
-use swarm_api::Service;
-use swarm_api::object::Stored;
 use swarm_api::route::RouteIndex;
+use swarm_api::{Cluster, Service};
 
 use crate::reconcile::pass::Pass;
 use crate::route_state;
@@ -15,14 +14,14 @@ pub fn restore(
     restored: &mut Service,
 ) -> Result<(), String> {
     let routes = [failed, &*restored].map(|service| service.spec.as_ref().map(|s| &s.routes));
-    let is_enabled = pass.view.cluster().is_some_and(|c| c.http_settings().traefik_labels);
-    if routes[0] == routes[1] && (!is_enabled || failed.labels() == restored.labels()) {
+    let settings = pass.view.cluster().map(Cluster::http_settings).unwrap_or_default();
+    if routes[0] == routes[1] && !settings.traefik_labels {
         return Ok(());
     }
     let changes = [(Some(failed), Some(&*restored))];
     let mut updated = vec![restored.clone()];
     let services = with_updates(pass, &updated);
-    let translated = route_state::update_label_routes(&services, is_enabled, Some(&changes));
+    let translated = route_state::update_label_routes(&services, &settings, Some(&changes));
     merge(&mut updated, translated);
     let targets = route_state::update_auth_targets(&with_updates(pass, &updated));
     merge(&mut updated, targets);
