@@ -49,9 +49,8 @@ impl Options {
                 options.cases.push(arg);
             } else {
                 let (cases, peers) = (CASES.join(", "), Peer::ALL.map(Peer::name).join(", "));
-                return Err(format!(
-                    "invalid argument {arg:?}: expected seconds, a case ({cases}) or a peer ({peers})"
-                ));
+                let expected = format!("seconds, a case ({cases}) or a peer ({peers})");
+                return Err(format!("invalid argument {arg:?}: expected {expected}"));
             }
         }
         Ok(options)
