@@ -1,4 +1,4 @@
-//! Which requests are sent again, and whose failure is counted.
+//! Retries, and the attribution of failures.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
