@@ -4,3 +4,4 @@ mod availability;
 mod canary;
 mod certificates;
 mod routes;
+mod traefik;
