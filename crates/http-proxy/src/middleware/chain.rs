@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, TRAILER};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Request, Response, StatusCode};
 use ipnet::IpNet;
 use swarm_api::route::middleware::{InvalidMiddleware, parse_network};
@@ -130,10 +130,6 @@ impl Chain {
             }
             if let (true, Some(auth)) = (rejection.is_none(), &steps.forward_auth) {
                 rejection = auth.check(&mut head, client.address, authorize).await;
-            }
-            if steps.basic_auth.is_some() || steps.forward_auth.is_some() {
-                // Some servers merge trailers into the headers. HTTP/1.1 requests carry only those that are declared.
-                head.headers.remove(TRAILER);
             }
             let mut response = match rejection {
                 Some(response) => response,

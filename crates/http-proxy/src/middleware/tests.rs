@@ -217,7 +217,7 @@ async fn forward_auth_replaces_forged_headers() {
     {
         request = request.header(name, "forged");
     }
-    for name in ["x-forwarded-host", "x-forwarded-for", "forwarded", "trailer"] {
+    for name in ["x-forwarded-host", "x-forwarded-for", "forwarded"] {
         request = request.header(name, "forged");
     }
     let grant = Response::builder().header("remote-user", "ann").body(Body::empty());
@@ -230,7 +230,7 @@ async fn forward_auth_replaces_forged_headers() {
     assert!(!asked.headers.contains_key("x-original-url"));
     let values = ["x-forwarded-host", "x-forwarded-for"].map(|name| &asked.headers[name]);
     assert_eq!(values, ["shop.test", "192.0.2.1"]);
-    assert!(!asked.headers.contains_key("forwarded") && !forwarded.headers.contains_key("trailer"));
+    assert!(!asked.headers.contains_key("forwarded"));
     let identity = forwarded.headers.iter().filter(|(name, _)| name.as_str().starts_with("remote"));
     assert_eq!(identity.map(|(_, value)| value.to_str().unwrap()).collect::<Vec<_>>(), ["ann"]);
 
