@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use prost::Message;
 use swarm_api::grant::route_grant;
+use swarm_api::object::Stored;
 use swarm_api::route::{
     AuthResolver, MAX_ROUTE_BYTES_PER_SERVICE, effective_routes, unroutable_reason,
 };
