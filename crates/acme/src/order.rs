@@ -22,7 +22,7 @@ pub struct Order {
     is_finalized: bool,
 }
 
-/// What an order requires next.
+/// The next step of an order.
 pub enum Progress {
     /// The response to the challenge must be published, followed by [`Order::validate`].
     Challenge(Challenge),

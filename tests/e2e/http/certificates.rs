@@ -21,7 +21,7 @@ struct Fixture {
 impl Fixture {
     fn start() -> Self {
         isolate_network();
-        let cluster = Cluster::with_flags(3, 0, "--debug");
+        let cluster = Cluster::with_flags(3, 0, "--debug --metrics-addr 127.0.0.1:9323");
         cluster.load_busybox("m2");
         let servers = Servers::start(&cluster, &cluster.address("m3"));
         std::fs::write(servers.path("secret"), SECRET).unwrap();
@@ -82,8 +82,8 @@ fn certificates_are_issued_and_renewed() {
             secret_is_validated_and_followed,
             http_challenge,
             renewal_loses_no_request,
-            tls_alpn_challenge,
             doctor_explains_failure,
+            tls_alpn_challenge,
             wildcard_with_dynamic_update,
             new_leader_resumes_order_and_backoff,
             keys_and_credentials_are_not_disclosed,
@@ -160,9 +160,19 @@ fn doctor_explains_failure(f: &Fixture) {
     f.wait_served("down.example.com", "cluster.pem");
     let report = f.ctl("doctor");
     let report = report.stdout + &report.stderr;
-    for part in ["certificate down.example.com", "(connection)", "port 443", "next attempt"] {
+    for part in ["certificate down.example.com", "(connection)", "port 80", "next attempt"] {
         assert!(report.contains(part), "{part}: {report}");
     }
+    let leader = eventually("there is a leader", || f.cluster.leader("m2"));
+    let metrics = f.cluster.run_on_host(&leader, "curl -sf --noproxy '*' 127.0.0.1:9323/metrics");
+    let metrics = metrics.ok();
+    for series in [
+        r#"swarm_certificate_failures{host="web.example.com"} 0"#,
+        r#"swarm_certificate_expiry_timestamp_seconds{host="web.example.com",issuer="acme"}"#,
+    ] {
+        assert!(metrics.contains(series), "{series}: {metrics}");
+    }
+    assert!(!metrics.contains(r#"swarm_certificate_failures{host="down.example.com"} 0"#));
     f.ctl("service update -d --route-rm down.example.com web").ok();
     f.wait_state("down.example.com", "unused cluster");
 }

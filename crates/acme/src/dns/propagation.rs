@@ -54,10 +54,10 @@ async fn has_record(server: &str, name: &Name, value: &str) -> io::Result<()> {
     let response = query(server, name, RecordType::TXT).await?;
     let is_match =
         |data: &RData| matches!(data, RData::TXT(txt) if txt.txt_data.concat() == value.as_bytes());
-    if response.answers.iter().any(|answer| is_match(&answer.data)) {
+    if response.answers.iter().any(|record| is_match(&record.data)) {
         return Ok(());
     }
-    let target = response.answers.iter().find_map(|answer| match &answer.data {
+    let target = response.answers.iter().find_map(|record| match &record.data {
         RData::CNAME(target) => Some(&target.0),
         _ => None,
     });
@@ -87,7 +87,7 @@ async fn name_servers(name: &Name) -> io::Result<Vec<String>> {
 async fn name_servers_from(resolver: &str, name: &Name) -> io::Result<Vec<String>> {
     let zone = find_zone(resolver, name).await?;
     let response = query(resolver, &zone, RecordType::NS).await?;
-    let servers = response.answers.iter().filter_map(|answer| match &answer.data {
+    let servers = response.answers.iter().filter_map(|record| match &record.data {
         RData::NS(server) => Some(format!("{}:{DNS_PORT}", server.0.to_ascii())),
         _ => None,
     });

@@ -4,6 +4,7 @@ use std::iter::once;
 use std::time::Duration;
 
 use swarm_acme::{Client, ExternalAccount, Registration};
+use swarm_api::certificate::is_in_domain;
 use swarm_api::*;
 use swarm_raft_store::Transaction;
 
@@ -42,7 +43,7 @@ pub(super) async fn enable(
     let Registration { account, key } = registered.map_err(|error| failed(error.message))?;
     check_size(&account)?;
     let commit = context.write_idempotent(|tx| {
-        update_settings(tx, |settings, keys| {
+        update_settings(tx, None, |settings, keys| {
             (settings.account, keys.account_key) = (Some(account.clone()), key.clone());
             Ok(())
         })
@@ -57,7 +58,7 @@ pub(super) async fn disable(
     _: DisableAcmeRequest,
 ) -> Result<DisableAcmeResponse, ApiError> {
     let commit = context.write_idempotent(|tx| {
-        update_settings(tx, |settings, keys| {
+        update_settings(tx, None, |settings, keys| {
             keys.account_key.clear();
             let account = settings.account.take();
             account.map(drop).ok_or_else(|| ApiError::NotFound("ACME is not enabled".into()))
@@ -66,10 +67,12 @@ pub(super) async fn disable(
     commit.await.map(|_| DisableAcmeResponse {})
 }
 
-/// Changes the certificate settings of the cluster, and retries the failed orders, which the change may have corrected. A
-/// rate limit applies until the cluster uses another server.
+/// Changes the certificate settings of the cluster, and retries the failed orders, which the change may have corrected. If it
+/// affects only one `domain`, other hosts are not retried, because each failed validation counts against a rate limit. A rate
+/// limit applies until the cluster uses another server.
 pub(super) fn update_settings(
     tx: &mut Transaction,
+    domain: Option<&str>,
     change: impl FnOnce(&mut CertificateSettings, &mut CertificateKeys) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
     require_support(tx.view(), once(&feature_gate::HTTP_ROUTES))?;
@@ -84,8 +87,9 @@ pub(super) fn update_settings(
         CertificateProblem::RateLimited => has_other_server,
         problem => problem != CertificateProblem::Secret,
     };
-    let failed =
-        tx.view().all::<Certificate>().filter(|c| c.failure.as_ref().is_some_and(is_retried));
+    let is_affected = |c: &&Certificate| domain.is_none_or(|domain| is_in_domain(c.host(), domain));
+    let affected = tx.view().all::<Certificate>().filter(is_affected);
+    let failed = affected.filter(|c| c.failure.as_ref().is_some_and(is_retried));
     for certificate in failed.take(MAX_RETRIED).cloned().collect::<Vec<_>>() {
         tx.update(Certificate { failure: None, ..certificate })?;
     }

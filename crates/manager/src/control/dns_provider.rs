@@ -34,7 +34,8 @@ pub(super) async fn set(
         if let Some(Kind::Hook(hook)) = &mut provider.kind {
             hook.service = tx.view().resolve::<Service>(&hook.service)?.name().to_owned();
         }
-        update_settings(tx, |settings, keys| {
+        let domain = provider.domain.clone();
+        update_settings(tx, Some(&domain), |settings, keys| {
             let providers = &mut settings.dns_providers;
             providers.retain(|other| other.domain != provider.domain);
             if providers.len() >= MAX_PROVIDERS {
@@ -56,7 +57,7 @@ pub(super) async fn remove(
 ) -> Result<RemoveDnsProviderResponse, ApiError> {
     let domain = canonical_domain(&request.domain).map_err(ApiError::Invalid)?;
     let commit = context.write_idempotent(|tx| {
-        update_settings(tx, |settings, keys| {
+        update_settings(tx, Some(&domain), |settings, keys| {
             settings.dns_providers.retain(|provider| provider.domain != domain);
             let not_found = || ApiError::NotFound(format!("DNS provider {domain} not found"));
             keys.dns_credentials.remove(&domain).map(drop).ok_or_else(not_found)

@@ -27,9 +27,9 @@ async fn add_certificate(context: &ControlContext, problem: CertificateProblem) 
     certificate
 }
 
-async fn set_provider(context: &ControlContext) {
+async fn set_provider(context: &ControlContext, domain: &str) {
     let kind = Some(swarm_api::dns_provider::Kind::Cloudflare(CloudflareProvider {}));
-    let provider = Some(DnsProvider { domain: "Example.com".into(), kind, ..Default::default() });
+    let provider = Some(DnsProvider { domain: domain.into(), kind, ..Default::default() });
     let request = SetDnsProviderRequest { provider, secret: SECRET.into() };
     crate::control::dns_provider::set(context, request).await.unwrap();
 }
@@ -48,7 +48,7 @@ fn retry_at(context: &ControlContext) -> Option<i64> {
 async fn certificate_keys_are_not_returned() {
     let context = test_context().await;
     let stored = add_certificate(&context, CertificateProblem::Dns).await;
-    set_provider(&context).await;
+    set_provider(&context, "Example.com").await;
     let listed = crate::control::certificate::list(&context, ListCertificatesRequest::default())
         .await
         .unwrap();
@@ -68,19 +68,21 @@ async fn certificate_keys_are_not_returned() {
 async fn only_rate_limit_outlasts_new_settings_and_renewal() {
     let context = test_context().await;
     add_certificate(&context, CertificateProblem::DnsProvider).await;
-    set_provider(&context).await;
+    set_provider(&context, "example.org").await;
+    assert!(retry_at(&context).is_some());
+    set_provider(&context, "Example.com").await;
     assert_eq!(retry_at(&context), None);
 
     let context = test_context().await;
     add_certificate(&context, CertificateProblem::RateLimited).await;
-    set_provider(&context).await;
+    set_provider(&context, "Example.com").await;
     let error = renew(&context).await.unwrap_err().to_string();
     assert!(error.contains("applies for another 1m"), "{error}");
     assert!(retry_at(&context).is_some());
 
     let account = AcmeAccount { directory_url: "https://other".into(), ..Default::default() };
     let switch = context.write(|tx| {
-        crate::control::acme::update_settings(tx, |settings, _| {
+        crate::control::acme::update_settings(tx, None, |settings, _| {
             settings.account = Some(account.clone());
             Ok(())
         })
