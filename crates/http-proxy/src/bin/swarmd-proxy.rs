@@ -8,6 +8,8 @@ use tracing_subscriber::EnvFilter;
 
 const USAGE: &str =
     "usage: swarmd-proxy LOG_LEVEL text|json LOG_DIR SOCKET < NETNS (started by swarmd)";
+/// These libraries log warnings about invalid input, with which any client could flood the log.
+const LIBRARY_FILTER: &str = "h2=off,rustls=off";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -18,7 +20,7 @@ fn main() -> ExitCode {
         return ExitCode::from(64);
     };
     let log = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(level))
+        .with_env_filter(EnvFilter::new(format!("{LIBRARY_FILTER},{level}")))
         .with_writer(std::io::stderr)
         // Avoid panicking when a log line cannot be written because the disk is full.
         .log_internal_errors(false);
