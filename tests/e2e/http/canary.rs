@@ -96,6 +96,8 @@ fn pauses_without_traffic_until_promoted(cluster: &Cluster) {
     let doctor = cluster.shell("m1", "swarmctl doctor").stdout;
     assert!(doctor.contains("the canary release is stalled"), "{doctor}");
     wait_versions(cluster, &["v2", "v4"]);
+    let list = run(cluster, "service ls");
+    assert!(list.contains("3/2 (canary 30%, paused)"), "{list}");
     let share = sample(cluster, "w1").iter().filter(|version| *version == "v4").count();
     assert!((25..=35).contains(&share), "{share}%");
     assert_lossless(cluster, || {

@@ -12,7 +12,11 @@ const KEY: &str = "x-canary";
 impl<'a> Converter<'a> {
     /// Sets the canary configuration of `spec`, which must already have its mode, autoscaling rule and task template.
     pub fn apply_canary(&mut self, deploy: &View<'a>, spec: &mut ServiceSpec) {
-        let in_section = |section: &str| deploy.get(section)?.get(KEY);
+        // A key without a value is not treated as absent, for the same reason as a misplaced one.
+        let in_section = |section: &str| {
+            let section = deploy.get(section)?;
+            Some(section.child(KEY, section.node.get(KEY)?))
+        };
         // Unknown extension keys are ignored, which would deploy without the safeguard that the author expects.
         for misplaced in deploy.get(KEY).into_iter().chain(in_section("rollback_config")) {
             self.report.errors.push(misplaced.error("must be a key of deploy.update_config"));
@@ -26,14 +30,14 @@ impl<'a> Converter<'a> {
 fn apply(view: &View<'_>, spec: &mut ServiceSpec) -> Result<(), Diagnostic> {
     spec.canary = match view.node.value {
         Value::Scalar(_) => view.boolean()?.then(CanaryConfig::default),
-        _ => Some(parse_map(view)?),
+        Value::Map(_) => Some(parse_map(view)?),
+        _ => return Err(view.error("must be true, false or a map")),
     };
     spec.canary.iter_mut().for_each(CanaryConfig::fill_defaults);
     canary::validate(spec).map_err(|error| view.error(error))
 }
 
 fn parse_map(view: &View<'_>) -> Result<CanaryConfig, Diagnostic> {
-    view.entries()?;
     let duration = |key: &str| view.get(key).map(|value| value.duration()).transpose();
     let percent =
         |key: &str| view.get(key).map(|value| value.parse_with(canary::parse_percent)).transpose();

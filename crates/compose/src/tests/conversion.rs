@@ -424,6 +424,9 @@ fn validates_deploy_extension_keys() {
         ("x-autoscale: {max: 3, rps: 5, idle: 1m}", "autoscale idle requires min 0"),
         ("x-autoscale: {max: 3, cpu: 70}", "must be from 1% to 1000%, such as 70%, not \"70\""),
         ("mode: global, x-autoscale: {max: 3, cpu: 70%}", "can only be used with replicated mode"),
+        ("update_config: {x-canary: null}", "x-canary: must be true, false or a map"),
+        ("x-canary: true", "must be a key of deploy.update_config"),
+        ("rollback_config: {x-canary: true}", "must be a key of deploy.update_config"),
         ("x-priority: high", "must be an integer from -2147483648 to 2147483647, not \"high\""),
     ] {
         let error = load_deploy_section(deploy).unwrap_err();

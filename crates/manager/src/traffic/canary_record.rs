@@ -50,7 +50,9 @@ impl CanaryRecord {
         // The late reports of a superseded canary version must not make the stable version look worse.
         let is_stable = entry.spec_version <= service.previous_spec_version;
         let is_canary = entry.spec_version == service.spec_version;
-        if step.is_none() || !(is_canary || is_stable) {
+        // Requests from before the first canary task would compare the versions in different periods.
+        let is_split = service.canary.as_ref().is_some_and(|state| state.percent > 0);
+        if step.is_none() || !is_split || !(is_canary || is_stable) {
             return;
         }
         let node = self.by_node.entry(node_id.to_owned()).or_default();

@@ -23,8 +23,12 @@ async fn store() -> Store {
         let routes = vec![HttpRoute::default()];
         let spec = Some(ServiceSpec { routes, ..ServiceSpec::default() });
         let step_started_at = Some(Default::default());
-        let state =
-            swarm_api::CanaryState { spec_version: 100, step_started_at, ..Default::default() };
+        let state = swarm_api::CanaryState {
+            spec_version: 100,
+            percent: 10,
+            step_started_at,
+            ..Default::default()
+        };
         let web = Service { id: "web".into(), spec, spec_version: 100, ..Service::default() };
         tx.create(Service { canary: Some(state), ..web })?;
         tx.create(Service { id: "db".into(), ..Service::default() })?;
@@ -56,6 +60,21 @@ async fn sums_the_reports_of_all_proxies() {
     assert_eq!(records.rates()["web"], expected);
     advance(MIN_RATE_WINDOW).await;
     assert_eq!(records.rates()["web"], TrafficRate::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn canary_step_counts_requests_only_while_they_are_split() {
+    let (store, records) = (store().await, TrafficRecords::default());
+    let step = StepId::of(store.view().get("web").unwrap()).unwrap();
+    report(&records, &store, "a", &[entry("web", 0, 7, 0)]);
+    let result = store.transact::<_, StoreError>(0, |tx| {
+        let mut service = tx.view().get::<Service>("web").unwrap().clone();
+        service.canary.as_mut().unwrap().percent = 0;
+        tx.update(service)
+    });
+    result.await.unwrap();
+    report(&records, &store, "a", &[entry("web", 0, 100, 0)]);
+    assert_eq!(records.canary_counts("web", step)[0].stable.requests, 7);
 }
 
 #[tokio::test(start_paused = true)]

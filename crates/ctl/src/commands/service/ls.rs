@@ -104,6 +104,10 @@ pub fn format_replicas(service: &Service, counts: Option<&ServiceCounts>) -> Str
     if service.is_sleeping() {
         text += " (sleeping)";
     }
+    if let Some(split) = swarm_api::canary::traffic_split(service) {
+        let paused = if service.is_update_paused() { ", paused" } else { "" };
+        text += &format!(" (canary {}%{paused})", split.percent);
+    }
     if service.is_job() {
         text += &format!(" ({}/{} completed)", counts.completed, counts.total_completions);
     }

@@ -29,7 +29,8 @@ fn check_service(old: Option<&Service>, service: &Service) -> Result<(), ApiErro
     // The routes of a service can disappear with a change of the cluster settings. It must remain possible to scale it.
     let had_no_route = old.is_some_and(|old| old.canary_config().is_some()) && old_ports.is_empty();
     let problem = if ports.is_empty() && !had_no_route {
-        "a canary release requires a route that is not a TLS passthrough"
+        "a canary release requires a route that is not a TLS passthrough; add one, or disable \
+         canary releases"
     } else if service.canary.is_some() && !old_ports.is_empty() && ports.is_disjoint(&old_ports) {
         "both versions of a canary release must listen on the port of the route; change the port \
          in an update without a canary release"
