@@ -26,7 +26,6 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let cluster = Cluster::with_flags(1, 0, "--docker-api-tcp 0.0.0.0:2376");
-        cluster.load_busybox("m1");
         let fixture = Self { cluster, home: TempDir::new().unwrap() };
         std::fs::write(fixture.home.path().join("shop.yaml"), STACK.replace("HASH", HASH)).unwrap();
         for (name, flags) in [("viewer", ""), ("operator", "--stack shop")] {
