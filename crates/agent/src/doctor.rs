@@ -5,6 +5,7 @@
 //! - `containers`: DNS names, virtual IPs and task addresses, checked from inside containers.
 //! - `http_proxy`: the ports and the configuration of the HTTP proxy.
 //! - `ports`: published ports, checked from the hosts.
+//! - `routes`: the container ports of HTTP routes.
 //! - `paths`: connectivity between nodes, probed by [`path_monitor`].
 
 mod containers;
@@ -12,6 +13,7 @@ mod http_proxy;
 pub mod path_monitor;
 mod paths;
 mod ports;
+mod routes;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -198,13 +200,14 @@ impl Doctor {
         findings.problems.extend(check_disk_pressure(&self.disk_pressure.borrow()));
         findings.merge(http_proxy::check(&self.http_proxy.state().borrow().report, &assignments));
         let node_id = self.credentials.identity().node_id.clone();
-        let (plugin_errors, containers, ports, paths) = tokio::join!(
+        let (plugin_errors, containers, ports, routes, paths) = tokio::join!(
             self.node_info.plugins.check_health(),
             containers::check(&self.networks, &assignments),
             ports::check(&assignments, &node_id, &self.node_info.data_path_addr),
+            routes::check(&self.networks, &assignments),
             paths::check(&self.path_monitor, &assignments)
         );
-        [containers, ports, paths].into_iter().for_each(|other| findings.merge(other));
+        [containers, ports, routes, paths].into_iter().for_each(|other| findings.merge(other));
         findings.problems.extend(plugin_errors.iter().map(plugin_finding));
         findings
     }

@@ -137,6 +137,13 @@ impl HttpRoute {
         self.middleware.as_ref().is_some_and(|middleware| middleware.maintenance.is_some())
     }
 
+    /// Returns whether the route redirects every request, and therefore needs no task.
+    pub fn always_redirects(&self) -> bool {
+        let mut redirects = self.middleware.iter().flat_map(|middleware| &middleware.redirects);
+        // A request for the location itself is forwarded.
+        redirects.any(|r| r.pattern.is_empty() && !r.location.starts_with('/'))
+    }
+
     /// Returns why the route responds to every request with an error, if it does.
     pub fn disabled_reason(&self) -> Option<&str> {
         Some(self.middleware.as_ref()?.disabled_reason.as_str()).filter(|text| !text.is_empty())

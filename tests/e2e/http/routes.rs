@@ -81,8 +81,11 @@ fn routes_are_managed_by_every_client() {
     );
 
     let tasks = fixture.cluster.running_tasks("m1", "shop_web");
-    fixture.ctl(&format!("--context operator {update} --route-add http://new.test:8080")).ok();
+    let add = "--route-add http://new.test:8080 --route-add http://wrong.test:81";
+    fixture.ctl(&format!("--context operator {update} {add}")).ok();
     fixture.wait_response("new.test/", "first");
+    let report = fixture.ctl("doctor").stdout;
+    assert!(report.contains("listen on port 81 ") && !report.contains("port 8080"), "{report}");
     fixture.ctl("--context operator service rollback -q shop_web").ok();
     fixture.wait_response("new.test/", " 404 ");
     assert_eq!(fixture.cluster.running_tasks("m1", "shop_web"), tasks);

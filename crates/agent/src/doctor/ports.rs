@@ -14,9 +14,9 @@ use super::Findings;
 use crate::assignment::Assignments;
 
 /// Connection timeout.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of concurrent connection attempts.
-const MAX_CONCURRENCY: usize = 64;
+pub(super) const MAX_CONCURRENCY: usize = 64;
 
 /// A published port on a specific node.
 #[derive(Debug, PartialEq, Eq)]

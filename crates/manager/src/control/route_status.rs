@@ -84,12 +84,11 @@ impl<'a> Inspector<'a> {
 }
 
 fn state(service: &Service, route: &HttpRoute, is_disabled: bool, has_tasks: bool) -> RouteState {
-    let mut redirects = route.middleware.iter().flat_map(|middleware| &middleware.redirects);
     if is_disabled {
         RouteState::Disabled
     } else if route.is_in_maintenance() {
         RouteState::Maintenance
-    } else if has_tasks || redirects.any(|redirect| redirect.pattern.is_empty()) {
+    } else if has_tasks || route.always_redirects() {
         RouteState::Ready
     } else if service.is_sleeping() {
         RouteState::Sleeping

@@ -1,0 +1,88 @@
+//! Checks that tasks accept connections on the ports of their routes. It connects from the proxy's network namespace.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{SocketAddr, SocketAddrV4};
+
+use futures::StreamExt;
+use swarm_api::{HttpBackend, HttpServiceAssignment};
+use swarm_overlay_net::kernel::netns::NetNs;
+use tokio::net::TcpSocket;
+use tokio::time::timeout;
+
+use super::Findings;
+use super::ports::{CONNECT_TIMEOUT, MAX_CONCURRENCY};
+use crate::assignment::Assignments;
+use crate::networks::Networks;
+
+/// Maximum number of connection attempts, which bounds the duration of the check.
+const MAX_TARGETS: usize = 256;
+
+pub(super) async fn check(networks: &Networks, assignments: &Assignments) -> Findings {
+    let mut findings = Findings::default();
+    let Some(namespace) = networks.ingress_namespace(assignments) else { return findings };
+    let mut attempts = Vec::new();
+    for service in assignments.http.services.values() {
+        let is_local = |backend: &HttpBackend| assignments.tasks.contains_key(&backend.task_id);
+        for address in targets(service, is_local).into_iter().take(MAX_TARGETS - attempts.len()) {
+            let (name, namespace) = (service.service_name.clone(), namespace.clone());
+            attempts.push(async move { (name, address, connect(&namespace, address).await) });
+        }
+    }
+    let mut attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
+    while let Some((service, address, outcome)) = attempts.next().await {
+        findings.count_check("route ports");
+        if let Err(error) = outcome {
+            let remedy = format!(
+                "check that the tasks listen on port {} on all addresses, or correct the port of \
+                 the route",
+                address.port()
+            );
+            let problem = format!("the HTTP proxy cannot connect to {address}: {error}");
+            findings.add(format!("routes of service {service}"), problem, remedy);
+        }
+    }
+    findings
+}
+
+/// Returns each port to which requests are forwarded, with the address of one task. A task on this node is preferred.
+fn targets(
+    service: &HttpServiceAssignment,
+    is_local: impl Fn(&HttpBackend) -> bool,
+) -> BTreeSet<SocketAddrV4> {
+    let backend = service.backends.iter().min_by_key(|backend| !is_local(backend));
+    let address = backend.and_then(|backend| backend.address.parse().ok());
+    let routes = service.routes.iter().filter(|route| {
+        !route.is_in_maintenance() && !route.always_redirects() && route.disabled_reason().is_none()
+    });
+    routes.filter_map(|r| Some(SocketAddrV4::new(address?, r.port.try_into().ok()?))).collect()
+}
+
+async fn connect(namespace: &NetNs, address: SocketAddrV4) -> io::Result<()> {
+    let socket = namespace.run(TcpSocket::new_v4).await.map_err(io::Error::other)??;
+    let connected = timeout(CONNECT_TIMEOUT, socket.connect(SocketAddr::V4(address))).await;
+    connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selects_forwarded_ports_of_a_local_task() {
+        let routes = ["a.test:81", "b.test:81", "c.test:82,redirect=https://a.test", "d.test:83"];
+        let backend = |id: &str| HttpBackend {
+            task_id: id.into(),
+            address: format!("10.0.0.{id}"),
+            ..HttpBackend::default()
+        };
+        let service = HttpServiceAssignment {
+            routes: routes.map(|text| swarm_api::route::parse(text).unwrap()).into(),
+            backends: vec![backend("1"), backend("2")],
+            ..HttpServiceAssignment::default()
+        };
+        let selected = targets(&service, |backend| backend.task_id == "2");
+        let selected: Vec<String> = selected.iter().map(ToString::to_string).collect();
+        assert_eq!(selected, ["10.0.0.2:81", "10.0.0.2:83"]);
+    }
+}
