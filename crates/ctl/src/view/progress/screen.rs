@@ -80,7 +80,7 @@ impl Screen {
         let has_changed =
             self.printed_canaries.insert(service.name.to_owned(), state) != Some(state);
         let has_requests = status.canary.is_some_and(|traffic| traffic.requests > 0);
-        if !is_terminal && !(has_changed && has_requests) {
+        if !(is_terminal || (has_changed && has_requests)) {
             return Vec::new();
         }
         let prefix =
