@@ -98,7 +98,7 @@ fn task_and_route_changes_lose_no_requests() {
     let run = |line: &str| drop(cluster.shell("m1", &format!("swarmctl {line}")).ok());
     assert_lossless(&cluster, || {
         run("service update -q --env-add PORT=90 --route-add http://web.test:90 web");
-        run("service update -q --route-add http://new.test web");
+        run("service update -q --route-add http://new.test:90 web");
         wait_served(&cluster, 80, "new.test/");
         run("node update --availability drain --wait w1");
         run("service update -q --replicas 1 web");

@@ -13,8 +13,8 @@ pub(super) fn check(report: &Report, assignments: &Assignments) -> Findings {
     }
     findings.count_check("HTTP proxy");
     for error in &report.errors {
-        let remedy = "free the port if another program uses it, or change the HTTP ports or \
-                      nodes with 'swarmctl update'; the node retries every second";
+        let remedy = "if another program uses a port, stop it or change the HTTP ports or nodes \
+                      with 'swarmctl update'; otherwise, check the log of swarmd on that node";
         findings.add(SUBJECT, error.as_str(), remedy);
     }
     for error in &report.config_errors {
