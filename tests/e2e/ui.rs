@@ -307,7 +307,7 @@ fn run_script(
     on_action: impl Fn(&str),
 ) {
     let python = find_tool("browser/bin/python");
-    let browser = find_tool("chromium");
+    let browser = find_tool("chromium-headless-shell");
     let mut test = Command::new(python);
     // `-B` keeps bytecode out of the source tree.
     test.arg("-B").arg(workspace().join("tests/e2e/ui").join(script)).arg(browser);

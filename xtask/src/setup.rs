@@ -84,7 +84,7 @@ const REQUIREMENTS: &[Requirement] = &[
     require(Test, "tmux", Binary("tmux"), "terminal screen capture"),
     require(Test, "zsh", Binary("zsh"), "shell completion"),
     require(Test, "fish", Binary("fish"), "shell completion"),
-    require(Test, "chromium", Binary("chromium"), "web UI"),
+    require(Test, "chromium-headless-shell", Binary("chromium-headless-shell"), "web UI"),
     require(Test, "skopeo", Binary("skopeo"), "third-party registry client"),
     require(Test, "umoci", Binary("umoci"), "OCI layout modification"),
     require(Test, "buildah", Binary("buildah"), "third-party image builder"),
@@ -173,8 +173,8 @@ mod tests {
     fn lab_needs_no_test_packages() {
         let packages = |purpose| requirements(purpose).map(|r| r.package).collect::<Vec<_>>();
         assert!(packages(Lab).contains(&"gcc") && packages(Lab).contains(&"iproute2"));
-        assert!(!packages(Lab).contains(&"chromium"));
-        assert!(packages(Test).contains(&"chromium"));
+        assert!(!packages(Lab).contains(&"chromium-headless-shell"));
+        assert!(packages(Test).contains(&"chromium-headless-shell"));
     }
 
     #[test]

@@ -143,6 +143,7 @@ def check_denied(page, node_id):
         f"/volumes/remove?name=scratch&node={node_id}": {},
         f"/containers/stop?{cache}": {},
         "/images/prune": {"node": node_id},
+        "/certificates/renew?name=shop.test": {},
         "/clients/revoke?name=admin": {},
         "/notifications/create": {"name": "other", "url": "http://localhost", "format": "0"},
     }
@@ -214,6 +215,9 @@ def use_containers_and_clients(page, container_path, directory):
     go(page, "/images")
     act(page, "Prune", "on 3 nodes")
     act(page, "Pull image", "lowercase", {"Image": "Invalid"})
+
+    go(page, "/certificates")
+    act(page, "Renew certificate shop.test", "Requested a new certificate")
 
     go(page, "/clients")
     with page.expect_download() as download:

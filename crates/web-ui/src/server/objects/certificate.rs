@@ -71,7 +71,7 @@ fn state(status: &CertificateStatus) -> Markup {
 /// Renders the state of a route's certificate, with a link to its row.
 pub fn state_link(route: &HttpRoute, status: &CertificateStatus) -> Markup {
     let url = api_path(&["certificates"], &[("q", swarm_api::certificate::name(&route.host))]);
-    html! { (state(status)) " " a href=(url) { (status.issuer().label()) } }
+    html! { a href=(url) { (state(status)) " " (status.issuer().label()) } }
 }
 
 fn last_error(certificate: &Certificate) -> Markup {

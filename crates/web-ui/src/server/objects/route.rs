@@ -18,9 +18,10 @@ use crate::cluster::{ClusterState, stack_name};
 use crate::server::error::HttpError;
 use crate::server::fragment_response;
 
-const HEADERS: [&str; 8] = [
+const HEADERS: [&str; 9] = [
     "Route",
     "Service",
+    "Port",
     "Endpoints",
     "Served as",
     "Certificate",
@@ -123,7 +124,7 @@ fn row(
     service: &Service,
     route: &HttpRoute,
     status: &LiveStatus,
-) -> [Markup; 8] {
+) -> [Markup; 9] {
     let summary = ServiceSummary::new(cluster, service, &[]);
     let has_certificate = swarm_api::certificate::is_required(route);
     let certificate = status.certificates.get(&route.host).filter(|_| has_certificate);
@@ -137,7 +138,8 @@ fn row(
                 br; span.danger { "disabled: " (reason) }
             }
         },
-        html! { (link("service", service.spec_name())) ":" (route.port) },
+        link("service", service.spec_name()),
+        html! { (route.port) },
         html! {
             @if service.is_sleeping() { span.muted { "sleeping" } }
             @else { span.danger[summary.counts.running == 0] { (summary.counts.running) } }
