@@ -127,6 +127,7 @@ fn protected_paths_never_reach_the_open_route(fixture: &Fixture) {
 }
 
 fn deploys_the_same_file_and_hides_credentials(fixture: &Fixture) {
+    fixture.ctl("service update -q --label-add a=b site_app");
     assert!(fixture.ctl(DEPLOY).contains("router billing is disabled"));
     fixture.wait_response("/", &[], "get / http/1.1");
     fixture.ctl("client create --role viewer viewer");
