@@ -71,9 +71,11 @@ impl CanaryConfig {
         self.steps.get(step as usize).or(self.steps.last()).copied().unwrap_or(DEFAULT_STEPS[0])
     }
 
-    /// Returns the number of canary tasks that can serve a step's share without more load per task than before the update.
+    /// Returns the number of canary tasks at which each has no more load than a stable task, up to the replica count. A task
+    /// with more load would be slower even if its version is as good.
     pub fn step_tasks(&self, step: u32, replicas: u64) -> u64 {
-        replicas.saturating_mul(self.step_percent(step).into()).div_ceil(100)
+        let percent = u64::from(self.step_percent(step).min(*STEP_RANGE.end()));
+        replicas.saturating_mul(percent).div_ceil(100 - percent).min(replicas)
     }
 
     /// Returns the minimum duration of a step.

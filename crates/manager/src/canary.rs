@@ -65,6 +65,8 @@ struct Measurement {
     started_at: Instant,
     /// Time at which the new version first received the step's full share.
     full_share_at: Option<Instant>,
+    /// See [`Progress::is_repeated`].
+    is_repeated: bool,
 }
 
 /// Evaluates the releases during one term.
@@ -131,13 +133,18 @@ impl CanaryAnalyzer {
         let (step, now) = (StepId::of(service)?, Instant::now());
         let measurement = self.releases.get_mut(&service.id)?;
         measurement.take_if(|measurement| measurement.step != step);
-        let measurement =
-            measurement.get_or_insert(Measurement { step, started_at: now, full_share_at: None });
+        let fresh = Measurement { step, started_at: now, full_share_at: None, is_repeated: false };
+        let measurement = measurement.get_or_insert(fresh);
         let has_full_share = state.percent >= config.step_percent(state.step);
         measurement.full_share_at = measurement.full_share_at.or(has_full_share.then_some(now));
         let elapsed = now - measurement.full_share_at.unwrap_or(measurement.started_at);
         let comparison = analysis::compare(config, &self.traffic.canary_counts(&service.id, step));
-        let decision = step::decide(config, &comparison, Progress { elapsed, has_full_share });
+        let progress = Progress { elapsed, has_full_share, is_repeated: measurement.is_repeated };
+        let decision = step::decide(config, &comparison, progress);
+        if decision.repeat {
+            *measurement = Measurement { is_repeated: true, ..fresh };
+            self.traffic.reset_canary_counts(&service.id);
+        }
         let [stable, canary] =
             [&comparison.total.stable, &comparison.total.canary].map(analysis::summary);
         let status = CanaryStatus {

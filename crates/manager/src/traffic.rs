@@ -110,6 +110,13 @@ impl TrafficRecords {
         records.services.get(service_id).map(|r| r.canary.counts(step)).unwrap_or_default()
     }
 
+    /// Discards the requests of the current step of the service's canary release.
+    pub fn reset_canary_counts(&self, service_id: &str) {
+        if let Some(record) = self.0.lock().services.get_mut(service_id) {
+            record.canary = canary_record::CanaryRecord::default();
+        }
+    }
+
     /// Returns the current rates by service ID. Services that have had no traffic in this term are omitted.
     pub fn rates(&self) -> BTreeMap<String, TrafficRate> {
         let (records, now) = (self.0.lock(), Instant::now());

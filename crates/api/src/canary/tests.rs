@@ -62,3 +62,10 @@ fn superseded_version_receives_no_requests() {
     service.spec_version = 8;
     assert_eq!(traffic_split(&service), Some(TrafficSplit { spec_version: 7, percent: 0 }));
 }
+
+#[test]
+fn canary_tasks_have_no_more_load_than_stable_tasks() {
+    let config = CanaryConfig { steps: vec![10, 25, 50, 99], ..CanaryConfig::default() };
+    let tasks = |replicas| [0, 1, 2, 3].map(|step| config.step_tasks(step, replicas));
+    assert_eq!([tasks(0), tasks(1), tasks(10)], [[0; 4], [1; 4], [2, 4, 10, 10]]);
+}

@@ -13,6 +13,8 @@ pub(super) struct Progress {
     pub elapsed: Duration,
     /// Whether the new version receives the step's full share.
     pub has_full_share: bool,
+    /// Whether an earlier measurement of this step found a higher latency.
+    pub is_repeated: bool,
 }
 
 /// State of a step, with an explanation.
@@ -20,19 +22,21 @@ pub(super) struct Progress {
 pub(super) struct Decision {
     /// `None` if the step continues.
     pub verdict: Option<CanaryVerdict>,
+    /// Whether the counts must be discarded and the step measured again.
+    pub repeat: bool,
     pub cause: String,
 }
 
-/// Decides whether a step has ended. Errors end it at once. Latency counts only after the interval, so that a short warm-up
-/// is not mistaken for a regression.
+/// Decides whether a step has ended. Errors end it at once. Latency counts only after the interval, and only if a second
+/// measurement confirms it: a warm-up or a stall delays many requests together, which the confidence bounds take for proof.
 pub(super) fn decide(
     config: &CanaryConfig,
     comparison: &Comparison,
     progress: Progress,
 ) -> Decision {
     use CanaryVerdict::{Fail, InsufficientTraffic, Pass};
-    let ended = |verdict, cause: &str| Decision { verdict: Some(verdict), cause: cause.to_owned() };
-    let waiting = |cause: String| Decision { verdict: None, cause };
+    let waiting = |cause: String| Decision { verdict: None, repeat: false, cause };
+    let ended = |verdict, cause: &str| Decision { verdict: Some(verdict), ..waiting(cause.into()) };
     let interval = config.step_interval();
     let deadline = interval + config.step_timeout();
     let left_until = |end: Duration| {
@@ -42,7 +46,10 @@ pub(super) fn decide(
     let (is_due, is_overdue) = (progress.elapsed >= interval, progress.elapsed >= deadline);
     match (comparison.errors, comparison.latency) {
         (Fail, _) => ended(Fail, "the error rate has increased"),
-        (_, Fail) if is_due => ended(Fail, "the latency has increased"),
+        (_, Fail) if is_due && progress.is_repeated => ended(Fail, "the latency has increased"),
+        (_, Fail) if is_due => {
+            Decision { repeat: true, ..waiting("the latency was higher, measuring again".into()) }
+        }
         _ if !progress.has_full_share && is_overdue => {
             ended(InsufficientTraffic, "insufficient traffic, because canary tasks are not running")
         }

@@ -47,8 +47,15 @@ async fn new_leader(store: &Store) -> CanaryAnalyzer {
 impl CanaryAnalyzer {
     /// Reports 1000 requests to the new version, of which `errors` fail.
     fn report(&self, errors: u64) {
+        self.report_with_latency(errors, 0);
+    }
+
+    /// Like [`Self::report`], with the latency bucket of the new version's requests.
+    fn report_with_latency(&self, errors: u64, bucket: usize) {
         let entries = [(1, 9000, 0), (2, 1000, errors)].map(|(spec_version, requests, errors)| {
-            let (service_id, latency_buckets) = ("web".into(), vec![requests]);
+            let mut latency_buckets = vec![0; if spec_version == 2 { bucket } else { 0 }];
+            latency_buckets.push(requests);
+            let service_id = "web".into();
             HttpTraffic {
                 service_id,
                 spec_version,
@@ -96,4 +103,18 @@ async fn paused_release_can_only_fail() {
     assert_eq!(leader.verdict_after(INTERVAL).await, None);
     leader.report(200);
     assert_eq!(leader.verdict_after(Duration::ZERO).await, Some(CanaryVerdict::Fail));
+}
+
+#[tokio::test(start_paused = true)]
+async fn higher_latency_fails_only_in_a_second_measurement() {
+    const SLOW: usize = 30;
+    for (bucket, expected) in [(SLOW, CanaryVerdict::Fail), (0, CanaryVerdict::Pass)] {
+        let store = store(UpdateState::Updating).await;
+        let mut leader = new_leader(&store).await;
+        leader.report_with_latency(0, SLOW);
+        assert_eq!(leader.verdict_after(INTERVAL).await, None);
+        leader.report_with_latency(0, bucket);
+        assert_eq!(leader.verdict_after(Duration::ZERO).await, None);
+        assert_eq!(leader.verdict_after(INTERVAL).await, Some(expected));
+    }
 }

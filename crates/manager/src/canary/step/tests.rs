@@ -43,21 +43,23 @@ impl Version {
 
 /// Runs a release with the default settings and returns the verdict of its last step.
 fn release(seed: u64, per_second: u32, stable: Version, canary: Version) -> CanaryVerdict {
-    release_with(seed, per_second, |_| [stable, canary])
+    release_with(seed, per_second, |_, _| [stable, canary])
 }
 
-/// Like [`release`], with the behavior of the stable and the new version drawn for each report period.
+/// Like [`release`], with the behavior of the stable and the new version chosen for each report period, by its number in the step.
 fn release_with(
     seed: u64,
     per_second: u32,
-    versions: impl Fn(&mut Random) -> [Version; 2],
+    versions: impl Fn(&mut Random, u32) -> [Version; 2],
 ) -> CanaryVerdict {
     const REPORT_SECS: u32 = 5;
     let (config, mut random) = (CanaryConfig::standard(), Random(seed));
     let mut run_step = |percent: &u32| {
-        let mut nodes = vec![VersionCounts::default(); 3];
+        let mut nodes = [VersionCounts::default(); 3];
+        let mut progress =
+            Progress { elapsed: Duration::ZERO, has_full_share: true, is_repeated: false };
         let verdict = (1..).find_map(|round: u32| {
-            let [stable, canary] = versions(&mut random);
+            let [stable, canary] = versions(&mut random, round);
             for request in 0..(per_second * REPORT_SECS) as usize {
                 let node = &mut nodes[request % 3];
                 match random.uniform() * 100.0 < f64::from(*percent) {
@@ -65,9 +67,13 @@ fn release_with(
                     false => stable.serve(&mut random, &mut node.stable),
                 }
             }
-            let elapsed = Duration::from_secs((round * REPORT_SECS).into());
-            let progress = Progress { elapsed, has_full_share: true };
-            decide(&config, &compare(&config, &nodes), progress).verdict
+            progress.elapsed += Duration::from_secs(REPORT_SECS.into());
+            let decision = decide(&config, &compare(&config, &nodes), progress);
+            if decision.repeat {
+                nodes = Default::default();
+                (progress.elapsed, progress.is_repeated) = (Duration::ZERO, true);
+            }
+            decision.verdict
         });
         verdict.unwrap()
     };
@@ -113,13 +119,21 @@ fn tolerates_latency_below_the_floor_and_existing_outliers() {
 
 #[test]
 fn tolerates_load_spikes_that_slow_down_both_versions() {
-    let under_load = |random: &mut Random| {
+    let under_load = |random: &mut Random, _| {
         let mean_ms = if random.uniform() < 0.2 { 400.0 } else { 5.0 };
         [Version { mean_ms, ..GOOD }; 2]
     };
     for seed in 0..20 {
         assert_eq!(release_with(seed, 50, under_load), Pass, "seed {seed}");
     }
+}
+
+#[test]
+fn tolerates_a_slow_start_of_the_canary_tasks() {
+    let warming_up = |_: &mut Random, round: u32| {
+        [GOOD, Version { outliers: if round <= 3 { 1.0 } else { 0.0 }, ..GOOD }]
+    };
+    assert!((0..5).all(|seed| release_with(seed, 100, warming_up) == Pass));
 }
 
 #[test]
@@ -169,7 +183,8 @@ fn pass_requires_interval_and_full_share() {
     let samples = VersionCounts { stable: sample(9000, 0), canary: sample(1000, 0) };
     let comparison = compare(&config, &[samples]);
     let verdict = |seconds, has_full_share| {
-        let progress = Progress { elapsed: Duration::from_secs(seconds), has_full_share };
+        let progress =
+            Progress { elapsed: Duration::from_secs(seconds), has_full_share, is_repeated: false };
         decide(&config, &comparison, progress).verdict
     };
     assert_eq!(

@@ -7,11 +7,11 @@ use tokio_util::sync::CancellationToken;
 use super::updates::{active_images, one_by_one, world_with_service};
 use super::*;
 
-/// Returns a service with steps of 10% and 50% whose update to `image` has not been reconciled yet.
+/// Returns a service with steps of 10% and 30% whose update to `image` has not been reconciled yet.
 fn release(replicas: u64, image: &str) -> World {
     let world = world_with_service(replicas, one_by_one());
     world.update_service("web", |spec| {
-        spec.canary = Some(CanaryConfig { steps: vec![10, 50], ..CanaryConfig::standard() });
+        spec.canary = Some(CanaryConfig { steps: vec![10, 30], ..CanaryConfig::standard() });
     });
     world.set_image("web", image);
     world.edit::<Service>("web", |service| {
@@ -54,9 +54,9 @@ fn adds_tasks_per_step_and_replaces_stable_tasks_after_the_last() {
     assert_eq!(world.release_state(), (4, 1, Some(10)));
     world.edit::<Service>("web", |s| s.canary.as_mut().unwrap().set_verdict(CanaryVerdict::Pass));
     world.run_passes();
-    assert_eq!(world.release_state(), (4, 2, Some(25)), "one task can serve only a quarter");
+    assert_eq!(world.release_state(), (4, 2, Some(20)), "one of five tasks serves a fifth");
     world.converge();
-    assert_eq!(world.release_state(), (4, 2, Some(50)));
+    assert_eq!(world.release_state(), (4, 2, Some(30)));
     let canaries = world.active_ids().split_off(4);
     world.end_step(CanaryVerdict::Pass);
     world.advance_secs(60);
@@ -106,7 +106,7 @@ fn scaling_restarts_and_drains_keep_both_versions() {
     let mut world = release(2, "app:2");
     world.converge();
     world.end_step(CanaryVerdict::Pass);
-    for (replicas, expected) in [(6, (6, 3, Some(50))), (0, (0, 0, Some(0))), (1, (1, 1, Some(50)))]
+    for (replicas, expected) in [(6, (6, 3, Some(30))), (0, (0, 0, Some(0))), (1, (1, 1, Some(30)))]
     {
         world.edit_spec(|spec| assert!(spec.set_replicas(replicas)));
         assert_eq!(world.release_state(), expected);
@@ -114,12 +114,12 @@ fn scaling_restarts_and_drains_keep_both_versions() {
     let stable = world.active_tasks("web").into_iter().find(|task| !task.canary).unwrap();
     world.report_state(&stable.id, TaskState::Failed);
     world.advance_secs(10);
-    assert_eq!(world.release_state(), (1, 1, Some(50)));
+    assert_eq!(world.release_state(), (1, 1, Some(30)));
     for (drained, other) in [("a", "b"), ("b", "a")] {
         world.set_availability(other, NodeAvailability::Active);
         world.set_availability(drained, NodeAvailability::Drain);
         world.advance_secs(10);
-        assert_eq!(world.release_state(), (1, 1, Some(50)));
+        assert_eq!(world.release_state(), (1, 1, Some(30)));
         assert!(world.active_tasks("web").iter().all(|task| task.node_id == other));
     }
 }

@@ -102,8 +102,13 @@ fn end_steps(pass: &mut Pass<'_>, service: Service) {
 /// Scales the canary tasks for the step, and gives them the share that the running ones can serve.
 fn run_step(pass: &mut Pass<'_>, service: &Service, state: &CanaryState, config: &CanaryConfig) {
     let replicas = replicas(service);
-    tasks::scale(pass, service, config.step_tasks(state.step, replicas));
-    let capacity = (tasks::serving_count(pass, service) * 100).checked_div(replicas).unwrap_or(0);
+    let target = config.step_tasks(state.step, replicas);
+    tasks::scale(pass, service, target);
+    let capacity = match tasks::serving_count(pass, service) {
+        0 => 0,
+        serving if serving >= target => 100,
+        serving => serving * 100 / serving.saturating_add(replicas),
+    };
     let step_percent = config.step_percent(state.step);
     let percent = match stored_verdict(state) {
         Some(CanaryVerdict::Fail) => 0,
