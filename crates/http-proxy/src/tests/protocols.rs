@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Incoming;
+use swarm_api::{BackendProtocol, HttpRoute};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -22,14 +23,14 @@ use crate::{Body, BodyError, Scheme};
 async fn bodies_stream_in_both_directions() {
     let echo = |request: Request<Incoming>| async { Response::new(request.into_body().into()) };
     let backend = Backend::start(echo).await;
-    let proxy = TestProxy::start(&config([service("a", backend.address, [route("", "/")])]));
+    let grpc = HttpRoute { protocol: BackendProtocol::H2c.into(), ..route("", "/grpc") };
+    let proxy = TestProxy::start(&config([service("a", backend.address, [route("", "/"), grpc])]));
     for (is_http2, is_grpc) in [(false, false), (true, false), (true, true)] {
         let stream = proxy.connect().await;
         let mut client =
             if is_http2 { Client::http2(stream).await } else { Client::http1(stream).await };
         let (sender, frames) = futures::channel::mpsc::unbounded::<Result<_, BodyError>>();
-        let content_type = if is_grpc { "application/grpc" } else { "text/plain" };
-        let request = Request::post("/").header("host", "a").header("content-type", content_type);
+        let request = Request::post(if is_grpc { "/grpc" } else { "/" }).header("host", "a");
         let request = request.body(Body::boxed(StreamBody::new(frames))).unwrap();
         let mut body = client.start(request).await.unwrap().into_body();
         for message in ["one", "two"] {
@@ -58,7 +59,8 @@ async fn websocket_outlives_the_idle_timeout_and_its_route() {
     let request = format!("GET / HTTP/1.1\r\nhost: a.test\r\n{upgrade}");
     client.write_all(request.as_bytes()).await.unwrap();
     let (mut server, _) = within_deadline(backend.accept()).await.unwrap();
-    assert!(read_until(&mut server, "\r\n\r\n").await.contains("upgrade: websocket"));
+    let request = read_until(&mut server, "\r\n\r\n").await;
+    assert!(request.to_lowercase().contains("upgrade: websocket"), "{request}");
     server.write_all(format!("HTTP/1.1 101 OK\r\n{upgrade}hello").as_bytes()).await.unwrap();
     assert!(read_until(&mut client, "hello").await.starts_with("HTTP/1.1 101"));
 
