@@ -157,6 +157,17 @@ fn redacted_hashes_are_restored() {
 }
 
 #[test]
+fn removed_labels_stay_redacted() {
+    let key = "traefik.http.middlewares.auth.basicauth.users";
+    let mut spec = service("web", &[]).spec.unwrap();
+    spec.annotations.as_mut().unwrap().labels.insert(key.into(), "ann:hash".into());
+    let mut read = Service { previous_spec: Some(spec), ..service("web", &["a.test"]) };
+    redact_routes(&mut read);
+    let labels = read.previous_spec.unwrap().annotations.unwrap().labels;
+    assert_eq!(labels[key], crate::redact::REDACTED);
+}
+
+#[test]
 fn validates_settings() {
     let trusted_proxies = vec!["10.1.2.3/8".into(), "::1".into()];
     let mut settings = HttpSettings { trusted_proxies, ..HttpSettings::default() };

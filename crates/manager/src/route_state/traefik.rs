@@ -23,8 +23,8 @@ use instance::Instance;
 use labels::{Exposure, Labels};
 use middleware::Steps;
 
-/// Maximum number of routers per service.
-const MAX_ROUTERS: usize = swarm_api::route::MAX_ROUTES_PER_SERVICE;
+/// Maximum number of alternatives in all rules of a service. The middleware is validated for each of them.
+const MAX_ALTERNATIVES: usize = swarm_api::route::MAX_ROUTES_PER_SERVICE;
 /// Limits for the warnings, which are stored with the service.
 const MAX_WARNINGS: usize = 32;
 const MAX_WARNING_BYTES: usize = 400;
@@ -87,8 +87,8 @@ impl<'a> Translator<'a> {
         if has_routes && !labels.routers.is_empty() {
             return Err("the service has routes in its spec".to_owned());
         }
-        if labels.routers.len() > MAX_ROUTERS {
-            return Err(format!("at most {MAX_ROUTERS} routers are allowed"));
+        if labels.routers.values().map(router::alternatives).sum::<usize>() > MAX_ALTERNATIVES {
+            return Err(format!("their rules have more than {MAX_ALTERNATIVES} alternatives"));
         }
         warnings.extend(labels.unsupported.iter().map(|key| labels::unsupported(key)));
         if labels.routers.is_empty() && labels.middlewares.is_empty() {
@@ -100,7 +100,7 @@ impl<'a> Translator<'a> {
         }
         if labels.routers.is_empty() {
             // Otherwise, the routers report the middleware that they use.
-            for name in labels.middlewares.keys().take(MAX_ROUTERS) {
+            for name in labels.middlewares.keys().take(MAX_ALTERNATIVES) {
                 let mut steps = Steps::new(&self.definitions, name.protocol);
                 steps.add(service, &name.name);
                 warnings.extend(steps.warnings.into_iter().chain(steps.failure));

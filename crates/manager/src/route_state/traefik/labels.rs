@@ -117,6 +117,10 @@ impl<'a> Options<'a> {
         self.0.insert(option, label);
     }
 
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -14,6 +14,8 @@ use super::labels::{Name, Options, Protocol, unsupported};
 
 /// Maximum number of middleware of a router, including the members of chains. It also ends cycles.
 const MAX_STEPS: usize = 32;
+/// Maximum number of labels of these middleware. With the limit for routers, it bounds the time of a translation.
+const MAX_LABELS: usize = 256;
 /// Unsupported kinds without which a route exposes nothing more. Every other unsupported kind disables the route.
 const OPTIONAL_KINDS: [&str; 7] =
     ["circuitbreaker", "contenttype", "errors", "grpcweb", "inflightconn", "inflightreq", "retry"];
@@ -31,6 +33,7 @@ pub struct Steps<'d, 'a> {
     definitions: &'d Definitions<'a>,
     protocol: Protocol,
     count: usize,
+    label_count: usize,
     pub spec: HttpMiddleware,
     pub warnings: Vec<String>,
     /// Whether every HTTP request is redirected to HTTPS.
@@ -46,6 +49,7 @@ impl<'d, 'a> Steps<'d, 'a> {
             definitions,
             protocol,
             count: 0,
+            label_count: 0,
             spec,
             warnings,
             redirects_to_https: false,
@@ -68,6 +72,10 @@ impl<'d, 'a> Steps<'d, 'a> {
         let name = Name::from_reference(self.protocol, reference);
         let definitions = self.definitions;
         let definition = definitions.find(user, &name)?;
+        self.label_count += definition.options.len();
+        if self.label_count > MAX_LABELS {
+            return Err(format!("its middleware has more than {MAX_LABELS} labels"));
+        }
         let mut rest = definition.options.clone();
         let (kind, key) = rest.kind().unwrap_or_default();
         let mut options = rest.take_group(&kind);

@@ -32,6 +32,11 @@ struct Router<'a> {
     warnings: Vec<String>,
 }
 
+/// Returns the number of alternatives in the rule of a router, which is at least 1.
+pub fn alternatives(options: &Options<'_>) -> usize {
+    rule::expand(options.clone().text("rule").unwrap_or_default()).len().max(1)
+}
+
 /// Returns the routes of the router `name`.
 pub fn translate(
     translator: &Translator<'_>,

@@ -260,6 +260,16 @@ fn unsupported_middleware_is_a_warning_unless_it_restricts_access() {
 }
 
 #[test]
+fn limits_bound_the_work() {
+    let hosts: Vec<String> = (0..60).map(|index| format!("`{index}.test`")).collect();
+    let rule = format!("Host({})", hosts.join(","));
+    let result = translate_labels(&format!("routers.a.rule={rule}\nrouters.b.rule={rule}"));
+    assert!(result.routes.is_empty() && result.warnings[0].contains("100 alternatives"));
+    let labels: Vec<String> = (0..300).map(|index| format!("a.retry.option{index}=1")).collect();
+    assert_eq!(describe(&translate_middleware(&labels.join("\n"))), ["http a.test/ disabled"]);
+}
+
+#[test]
 fn operators_define_middleware_only_for_their_stack() {
     let define = |stack: &str, realm: &str| {
         let labels = format!(
