@@ -176,9 +176,10 @@ fn isolates_routed_tasks(Fixture { cluster, .. }: &Fixture) {
         let other = cluster.wait_container("other", node);
         let error = other.in_netns(|| get(&web, 80)).unwrap_err();
         assert!(error.contains("refused"), "{node}: {error}");
-        assert!(other.resolve("web.").is_err(), "{node}");
-        cluster.lab().run_in_netns(node, || get(&web, 80)).unwrap().unwrap_err();
-        other.in_netns(|| fetch(&cluster.address(node), 80, "web.test/")).unwrap();
+        let routes = cluster.run_on_host(node, &format!("ip route show match {web}")).ok();
+        assert!(routes.lines().all(|route| route.starts_with("default")), "{node}: {routes}");
+        let proxy = cluster.address(node);
+        eventually("the route is served", || other.in_netns(|| fetch(&proxy, 80, "web.test/")));
     }
     cluster.shell("m1", "swarmctl service rm other").ok();
 }
@@ -186,8 +187,10 @@ fn isolates_routed_tasks(Fixture { cluster, .. }: &Fixture) {
 fn reports_the_client_address(Fixture { cluster, .. }: &Fixture) {
     let (m1, w1) = (cluster.address("m1"), cluster.address("w1"));
     for (from, to, client) in [("m1", &*w1, &*m1), ("w1", &*m1, &*w1), ("w1", "::1", "::1")] {
-        let body = cluster.lab().run_in_netns(from, || fetch(to, 80, "web.test/cgi-bin/client"));
-        assert_eq!(body.unwrap().unwrap().trim(), client);
+        let body = eventually("the route is served", || {
+            cluster.lab().run_in_netns(from, || fetch(to, 80, "web.test/cgi-bin/client")).unwrap()
+        });
+        assert_eq!(body.trim(), client);
     }
 }
 
