@@ -25,8 +25,9 @@ use crate::feature_gate::is_supported;
 
 /// Time for which an ACME certificate is kept without a route, so that a redeployment does not order it again.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Maximum number of retained certificates. The oldest are removed first.
-const MAX_UNUSED: usize = 1000;
+/// Maximum number of retained certificates. Hosts that never got one are removed first, because an operator can add
+/// any number of them, and then the oldest.
+pub(super) const MAX_UNUSED: usize = 1000;
 /// Maximum number of certificates in one transaction.
 const BATCH_SIZE: usize = 32;
 /// Interval between checks for due renewals and removals.
@@ -143,11 +144,13 @@ fn new_certificate(host: &str) -> Certificate {
 /// Returns the writes that mark or remove the certificates without a route.
 fn retire(mut unused: Vec<&Certificate>, now: i64) -> impl Iterator<Item = Write> {
     let since = move |c: &Certificate| c.unused_since.as_ref().map_or(now, to_nanos);
-    unused.sort_by_key(|certificate| std::cmp::Reverse(since(certificate)));
+    let is_issued =
+        |c: &Certificate| c.current.iter().any(|issued| issued.issuer() == CertificateIssuer::Acme);
+    unused.sort_by_key(|c| std::cmp::Reverse((is_issued(c), since(c))));
     unused.into_iter().enumerate().filter_map(move |(rank, certificate)| {
         // The backoff of a host that never got a certificate is retained too.
         let has_acme_state = certificate.issuer() == CertificateIssuer::Acme
-            || certificate.current.iter().any(|c| c.issuer() == CertificateIssuer::Acme)
+            || is_issued(certificate)
             || !certificate.stale_records.is_empty();
         if !has_acme_state || rank >= MAX_UNUSED || now - since(certificate) >= nanos(RETENTION) {
             let (id, version) = (certificate.id.clone(), certificate.version());

@@ -145,6 +145,28 @@ async fn acme_state_survives_redeployment_until_retention_ends() {
 }
 
 #[tokio::test]
+async fn hosts_without_certificate_do_not_evict_retained_one() {
+    let world = World::new(acme_cluster()).await;
+    let (issuer, now) = (CertificateIssuer::Acme.into(), unix_nanos(world.now));
+    let unused = |name: &str, since| Certificate {
+        id: id::random_id(),
+        annotations: named(name),
+        source: Some(RouteCertificate { issuer, ..Default::default() }),
+        unused_since: Some(from_nanos(since)),
+        ..Certificate::default()
+    };
+    let current = Some(IssuedCertificate { issuer, ..Default::default() });
+    let create = world.write(|tx| {
+        tx.create(Certificate { current: current.clone(), ..unused(HOST, now - 1) })?;
+        let mut others = (0..inventory::MAX_UNUSED).map(|n| unused(&format!("{n}.test"), now));
+        Ok(others.try_for_each(|other| tx.create(other))?)
+    });
+    create.await.unwrap();
+    assert_eq!(world.store.view().all::<Certificate>().count(), inventory::MAX_UNUSED);
+    assert!(world.certificate().is_some());
+}
+
+#[tokio::test]
 async fn secret_is_validated_and_followed() {
     let mut world = World::new(Cluster::default()).await;
     for (host, age, expected) in
