@@ -13,8 +13,7 @@ const WAKES: usize = 7;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Measures the time until all nodes serve a new route, from the start of `swarmctl service update`. This includes the start of
-/// the CLI and the commit.
+/// Measures the time until all nodes serve a new route. The first metric includes the start of the CLI and the commit.
 pub fn measure_route_change(cluster: &Cluster) {
     cluster.create_web("changing", "--route http://changing.bench.test:80");
     let addresses = NODES.map(|node| cluster.address(node));
@@ -30,11 +29,14 @@ pub fn measure_route_change(cluster: &Cluster) {
                 millis_since(start)
             });
             cluster.ctl("m1", &update).ok();
-            waiter.join().unwrap()
+            let returned = millis_since(start);
+            let live = waiter.join().unwrap();
+            (live, (live - returned).max(0.0))
         })
     };
-    let times: Vec<f64> = (0..ROUTE_CHANGES).map(change).collect();
-    print_metric("route change until live on 3 nodes", "ms", &times);
+    let (total, remaining): (Vec<f64>, Vec<f64>) = (0..ROUTE_CHANGES).map(change).unzip();
+    print_metric("route live on 3 nodes, from the start of the command", "ms", &total);
+    print_metric("route live on 3 nodes, from the end of the command", "ms", &remaining);
 }
 
 /// Measures the response time of a service without tasks. The task starts on another node than that of the proxy.

@@ -3,7 +3,8 @@
 //! http-proxy`. Requires root, the binaries in `SWARM_BIN_DIR`, and the nginx image archive as the first argument.
 //!
 //! Like `swarmd-proxy`, each peer runs in the ingress namespace of m1 with a listener from the namespace of the host, and
-//! has one thread per core. All use the same certificate and the same task as their backend.
+//! has one thread per core. All use the same certificate and the same task as their backend. Its response body has two bytes,
+//! so the results show the cost per request and not per byte. The load generator and the backend share the cores with the proxy.
 
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
