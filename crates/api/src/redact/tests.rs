@@ -8,7 +8,7 @@ const SENSITIVE_KEYWORDS: [&str; 7] =
     ["key", "token", "password", "secret", "unlock", "data", "passphrase"];
 
 /// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public certificates and container output.
-const NON_SECRET_FIELDS: [&str; 16] = [
+const NON_SECRET_FIELDS: [&str; 18] = [
     "BlobChunk.data",
     "FollowSpec.credentials_secret",
     "FollowSpec.webhook_secret",
@@ -18,6 +18,8 @@ const NON_SECRET_FIELDS: [&str; 16] = [
     "NodeDescription.data_path_addr",
     "PeerAssignment.data_path_addr",
     "RemoveSecretRequest.secret",
+    "RouteCertificate.secret",
+    "RouteCertificate.key_secret",
     "SecretReference.secret_id",
     // Encrypted.
     "SnapshotChunk.data",
@@ -71,6 +73,11 @@ fn redacted_fields() -> Vec<(&'static str, String)> {
         WebhookEndpoint.signing_secret,
         IssuedCertificate.key_pem,
         AcmeOrder.key_pem,
+        CertificateAssignment.key_pem,
+        ChallengeAssignment.token,
+        ChallengeAssignment.key_authorization,
+        ChallengeAssignment.key_pem,
+        HttpBasicAuth.secret,
         CertificateKeys.ca_key_pem,
         CertificateKeys.account_key,
         EnableAcmeRequest.eab_key,
