@@ -121,6 +121,21 @@ async fn operator_cannot_gain_rights_by_following() {
 }
 
 #[tokio::test]
+async fn repository_needs_a_grant_to_route_every_host() {
+    let root = test_context().await;
+    let routed = |route: &str| {
+        shop_with(|stack| web(stack).routes = vec![swarm_api::route::parse(route).unwrap()])
+    };
+    follow(&root, repository()).await.unwrap();
+    finish(&begin(&root, "a"), routed("shop.test")).await.unwrap();
+    let error = finish(&begin(&root, "b"), routed("*")).await.unwrap_err();
+    assert!(error.contains("--allow settings"), "{error}");
+    let granted = FollowSpec { grants: vec![GrantKind::Settings.into()], ..repository() };
+    follow(&root, granted).await.unwrap();
+    finish(&begin(&root, "b"), routed("*")).await.unwrap();
+}
+
+#[tokio::test]
 async fn viewer_does_not_see_follow_variables() {
     let mut context = test_context().await;
     let env = [("PASSWORD".to_owned(), "hunter2".to_owned())].into();
