@@ -47,7 +47,12 @@ pub(crate) fn restore_spec(service: &Service, number: u64) -> Result<ServiceSpec
         });
     };
     let mode = service.spec.as_ref().and_then(|s| s.mode);
-    Ok(ServiceSpec { mode, ..spec.clone() })
+    let mut spec = ServiceSpec { mode, ..spec.clone() };
+    // Without a rule, no request would wake the service.
+    if service.is_sleeping() && spec.autoscale.is_none() {
+        spec.set_replicas(1);
+    }
+    Ok(spec)
 }
 
 /// Returns the spec without the fields that change routinely: the mode (replica count) and the force-update counter.
@@ -94,6 +99,13 @@ mod tests {
         let mut service = service_after([spec(2, 3)].into_iter());
         roll_back_spec(&mut service, spec(1, 0), Timestamp::default());
         assert_eq!(service.spec, Some(spec(1, 3)));
+    }
+
+    #[test]
+    fn revision_without_autoscaling_starts_a_sleeping_service() {
+        let autoscale = Some(swarm_api::Autoscale { max: 5, ..Default::default() });
+        let service = service_after([ServiceSpec { autoscale, ..spec_with(1, 0) }].into_iter());
+        assert_eq!(restore_spec(&service, 1), Ok(spec_with(0, 1)));
     }
 
     #[test]

@@ -140,14 +140,15 @@ impl SharedFlags {
     /// Applies the specified options to `spec`.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         self.unsupported.check()?;
+        // Applied first, so that `--replicas` overrides the count.
+        if let Some(rule) = &self.autoscale {
+            rule.apply(spec);
+        }
         self.apply_mode(spec)?;
         self.job.apply(spec)?;
         self.lifecycle.apply(spec)?;
         self.auto_update.apply(spec)?;
         self.canary.apply(spec)?;
-        if let Some(rule) = &self.autoscale {
-            spec.autoscale = rule.0;
-        }
         spec.priority = self.priority.unwrap_or(spec.priority);
         let task = task_mut(spec);
         self.resources.apply(task);
