@@ -227,14 +227,7 @@ impl Manager {
         manager.spawn_storage_tasks(config.storage);
         let revocation = revoke::run(manager.store(), config.credentials.clone());
         manager.spawn_supervised("revocation", manager.until_cancelled(revocation));
-        let forwarder = AuditForwarder {
-            recorder: manager.0.audit_recorder.clone(),
-            store: manager.store(),
-            clock: config.clock.clone(),
-            leader_state: manager.0.leader_state.clone(),
-            peers: new_peers(),
-        };
-        manager.spawn_supervised("audit forwarder", manager.until_cancelled(forwarder.run()));
+        manager.spawn_audit_forwarder(new_peers());
         let limits = log_limits::run(manager.0.replica.clone());
         manager.spawn_supervised("log limits", manager.until_cancelled(limits));
         manager.spawn_address_book_sync(config.address_book);
@@ -244,6 +237,17 @@ impl Manager {
         }
         manager.spawn_joiner(join_status);
         Ok(manager)
+    }
+
+    fn spawn_audit_forwarder(&self, peers: PeerChannels) {
+        let forwarder = AuditForwarder {
+            recorder: self.0.audit_recorder.clone(),
+            store: self.store(),
+            clock: self.0.clock.clone(),
+            leader_state: self.0.leader_state.clone(),
+            peers,
+        };
+        self.spawn_supervised("audit forwarder", self.until_cancelled(forwarder.run()));
     }
 
     /// Keeps the address book in sync with the Raft membership.

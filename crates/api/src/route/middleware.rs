@@ -51,7 +51,7 @@ const PROTECTED_HEADERS: [&str; 10] = [
 pub struct InvalidMiddleware {
     /// Name of the field of [`HttpMiddleware`].
     pub field: &'static str,
-    /// What is wrong, and what is allowed.
+    /// Description of the problem and of the allowed values.
     pub reason: String,
 }
 
