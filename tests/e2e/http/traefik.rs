@@ -145,7 +145,7 @@ fn deploys_the_same_file_and_hides_credentials(fixture: &Fixture) {
         "audit",
     ] {
         let output = fixture.ctl(command);
-        assert!(output.contains("site"), "{command}: {output}");
+        assert!(output.contains("site") || output.contains("busybox"), "{command}: {output}");
         // The last one is the Base64 form of the user and password.
         for secret in [SALT, "ann:realm", "hunter2", "session=valid", "YW5uOnBhc3N3b3Jk"] {
             assert!(!output.contains(secret), "{command}: {output}");

@@ -63,6 +63,10 @@ pub fn translate(
     if terms.is_empty() {
         warnings.insert(format!("router {} is ignored: its rule matches no request", name.name));
     }
+    if bindings.is_empty() {
+        let reason = "with its TLS setting, no entry point on port 80 or 443 sends it requests";
+        warnings.insert(format!("router {} is not served: {reason}", name.name));
+    }
     let mut candidates = Vec::new();
     for binding in bindings {
         let mut steps = Steps::new(&translator.definitions, name.protocol);
@@ -127,7 +131,9 @@ impl<'a> Router<'a> {
         let length = i32::try_from(self.rule.len()).unwrap_or(i32::MAX);
         self.template.priority = length;
         let mut tls = options.take_group("tls");
-        self.selection.has_tls = tls.is_enabled()?;
+        let has_tls = tls.is_enabled();
+        self.selection.has_tls = has_tls != Ok(false);
+        has_tls?;
         if let Some(priority) = options.number::<i64>("priority")?.filter(|value| *value != 0) {
             let limit = if priority < 0 { i32::MIN } else { i32::MAX };
             self.template.priority = i32::try_from(priority).unwrap_or(limit);

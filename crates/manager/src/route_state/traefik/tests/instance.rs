@@ -26,7 +26,9 @@ fn traefik(flags: &str, change: impl FnOnce(&mut ContainerSpec)) -> Service {
 }
 
 fn routes(traefik: Service, labels: &str) -> Vec<String> {
-    describe(&translate_with(&format!("routers.r.rule=Host(`a.test`)\n{labels}"), &[traefik]))
+    let result = translate_with(&format!("routers.r.rule=Host(`a.test`)\n{labels}"), &[traefik]);
+    assert!(!result.routes.is_empty() || !result.warnings.is_empty(), "{labels}");
+    describe(&result)
 }
 
 #[test]
@@ -37,6 +39,12 @@ fn entry_points_select_ports_tls_and_middleware() {
         (String::new(), "routers.r.entrypoints=edge\nrouters.r.tls=true", &["redirect a.test/"]),
         (String::new(), "routers.r.entrypoints=private\nrouters.r.middlewares=auth", &[]),
         (String::new(), "routers.r.entrypoints=web", &[]),
+        (String::new(), "routers.r.entrypoints=edge", &[]),
+        (
+            String::new(),
+            "routers.r.entrypoints=edge\nrouters.r.tls=yes",
+            &["redirect a.test/ disabled"],
+        ),
         (tls.to_owned(), "", &["both a.test/"]),
         (format!("{tls} --entrypoints.edge.asDefault"), "", &["redirect a.test/"]),
         (
