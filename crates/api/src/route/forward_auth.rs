@@ -46,6 +46,12 @@ pub enum AuthError {
          open to all clients"
     )]
     Denied(String),
+    /// The host belongs to a route that an operator of another stack controls.
+    #[error(
+        "the host is a route of service {0}, which an operator of another stack controls: use the \
+         full name of a service instead"
+    )]
+    OperatorHost(String),
 }
 
 /// The parts of an address that select the target.
@@ -81,7 +87,8 @@ impl<'u> Address<'u> {
             .middleware
             .iter()
             .any(|m| !m.add_prefix.is_empty() || !m.strip_prefixes.is_empty());
-        is_http(route) && self.matches_path(route) && !may_escape && !rewrites
+        let forwards = !route.always_redirects() && !route.is_in_maintenance();
+        is_http(route) && self.matches_path(route) && forwards && !may_escape && !rewrites
     }
 }
 
@@ -128,7 +135,7 @@ impl<'a> AuthResolver<'a> {
             Some(named) => {
                 AuthTarget { service: named, port: address.port.unwrap_or(DEFAULT_PORT) }
             }
-            None => self.find_route(&address).ok_or(AuthError::NotFound(address.host.clone()))?,
+            None => self.find_route(service, &address)?,
         };
         let name = || target.service.spec_name().to_owned();
         if let Some(reason) = target.service.spec.as_ref().and_then(unroutable_reason) {
@@ -170,9 +177,9 @@ impl<'a> AuthResolver<'a> {
         }
     }
 
-    fn find_route(&self, address: &Address<'_>) -> Option<AuthTarget<'a>> {
+    fn find_route(&self, user: &Service, address: &Address<'_>) -> Result<AuthTarget<'a>, AuthError> {
         let wildcards = parent_domains(&address.host).map(|domain| format!("*.{domain}"));
-        std::iter::once(address.host.clone()).chain(wildcards).find_map(|host| {
+        let target = std::iter::once(address.host.clone()).chain(wildcards).find_map(|host| {
             let routes = self.by_host.get(host.as_str())?.iter().copied();
             let matching = routes.filter(|(_, route)| address.matches_path(route));
             let (service, route) = matching.max_by_key(|(_, route)| {
@@ -181,6 +188,12 @@ impl<'a> AuthResolver<'a> {
                 (route.priority, is_exact, route.path.len(), has_scheme)
             })?;
             Some(AuthTarget { service, port: route.port })
-        })
+        });
+        let target = target.ok_or_else(|| AuthError::NotFound(address.host.clone()))?;
+        // An operator can claim any unused host, including the name of a service that is about to be redeployed.
+        if target.service.dns_scope.is_some() && stack_of(target.service) != stack_of(user) {
+            return Err(AuthError::OperatorHost(target.service.spec_name().to_owned()));
+        }
+        Ok(target)
     }
 }

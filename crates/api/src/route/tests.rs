@@ -117,9 +117,9 @@ fn forward_auth_stays_within_the_rights_of_the_author() {
             "sso_login",
             &["login.test/api:9091", "login.test/api/admin:9091,allow=10.0.0.0/8"],
         ),
-        scoped(service("evil_login", &[])),
-        scoped(service("team_check", &[])),
-        service("db_main", &[]),
+        scoped(service("evil_login", &["removed_auth", "sso.test"])),
+        scoped(service("team_check", &["check.test:81"])),
+        service("db_main", &["old.test,redirect=https://new.test", "db.test:81,maintenance=true"]),
     ];
     let resolver = AuthResolver::new(services.iter());
     let (admin, operator) = (service("app_web", &[]), scoped(service("team_web", &[])));
@@ -131,6 +131,13 @@ fn forward_auth_stays_within_the_rights_of_the_author() {
         (&operator, "http://sso_login:9091/api/../metrics", None),
         (&operator, "http://sso_login:9091/api/admin", None),
         (&operator, "http://db_main:5432", None),
+        (&operator, "http://db_main/", None),
+        (&operator, "http://db_main:81/", None),
+        (&operator, "https://check.test", Some(("team_check", 81))),
+        (&operator, "https://sso.test", None),
+        (&admin, "https://sso.test", None),
+        (&admin, "http://removed_auth:9091", None),
+        (&admin, "http://team_check:81", Some(("team_check", 81))),
         (&admin, "http://db_main", Some(("db_main", 80))),
         (&admin, "http://check:81", None),
         (&admin, "https://db_main", None),
