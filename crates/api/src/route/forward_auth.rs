@@ -177,7 +177,11 @@ impl<'a> AuthResolver<'a> {
         }
     }
 
-    fn find_route(&self, user: &Service, address: &Address<'_>) -> Result<AuthTarget<'a>, AuthError> {
+    fn find_route(
+        &self,
+        user: &Service,
+        address: &Address<'_>,
+    ) -> Result<AuthTarget<'a>, AuthError> {
         let wildcards = parent_domains(&address.host).map(|domain| format!("*.{domain}"));
         let target = std::iter::once(address.host.clone()).chain(wildcards).find_map(|host| {
             let routes = self.by_host.get(host.as_str())?.iter().copied();

@@ -17,7 +17,7 @@ use super::compress::{Compressor, Preference};
 use super::forward_auth::{AuthTarget, ForwardAuth};
 use super::headers::HeaderChanges;
 use super::rate_limit::{Buckets, RateLimit};
-use super::redirect::Redirects;
+use super::redirect::{MatchThread, Redirects};
 use super::rewrite::Rewrite;
 use crate::body::Body;
 use crate::client::ClientInfo;
@@ -31,6 +31,7 @@ const MAINTENANCE_PAGE: &str = "<!DOCTYPE html>\n<html lang=\"en\">\n<title>Main
 #[derive(Default)]
 pub struct Resources {
     buckets: Buckets,
+    match_thread: MatchThread,
     verifier: Verifier,
     compressor: Compressor,
 }
@@ -124,7 +125,7 @@ impl Chain {
             };
             let (mut head, body) = request.into_parts();
             let preference = steps.compress.then(|| Preference::of(&head));
-            let mut rejection = steps.screen(&self.resources, &head, client);
+            let mut rejection = steps.screen(&self.resources, &head, client).await;
             if let (true, Some(auth)) = (rejection.is_none(), &steps.basic_auth) {
                 rejection = auth.check(&self.resources.verifier, &mut head.headers, client).await;
             }
@@ -150,7 +151,7 @@ impl Steps {
     }
 
     /// Runs the steps that precede authentication. Returns the response of the first one that handles the request.
-    fn screen(
+    async fn screen(
         &self,
         resources: &Resources,
         head: &http::request::Parts,
@@ -161,9 +162,12 @@ impl Steps {
             return Some(response::error(StatusCode::FORBIDDEN));
         }
         let limited = self.rate_limit.and_then(|limit| resources.buckets.check(limit, address));
-        limited
-            .or_else(|| self.maintenance_page.clone().map(maintenance_response))
-            .or_else(|| self.redirects.check(head, client.scheme))
+        if let Some(response) =
+            limited.or_else(|| self.maintenance_page.clone().map(maintenance_response))
+        {
+            return Some(response);
+        }
+        self.redirects.check(&resources.match_thread, head, client.scheme).await
     }
 
     /// Runs the steps that follow authentication, and forwards the request.

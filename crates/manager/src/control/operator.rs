@@ -15,6 +15,7 @@ pub mod dns_scope;
 pub mod ownership;
 pub mod quota;
 mod route;
+mod route_limits;
 mod service;
 pub mod update;
 mod usage;
@@ -29,6 +30,7 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
         let (stacks, protected_volumes) = (OnceCell::new(), OnceCell::new());
         OperatorAuthorizer { client, view: tx.view(), stacks, protected_volumes }
             .check_writes(tx)?;
+        route_limits::check(client, tx)?;
         quota::check(tx)?;
     }
     // These checks also protect admins from names that an operator claimed earlier.

@@ -133,7 +133,7 @@ pub fn is_lingering(view: &View, task: &Task) -> bool {
 }
 
 /// Returns whether a failed update could still trigger an automatic rollback.
-fn may_roll_back(view: &View, service: &Service) -> bool {
+pub fn may_roll_back(view: &View, service: &Service) -> bool {
     if service.canary.is_some() {
         return true;
     }

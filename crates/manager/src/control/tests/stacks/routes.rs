@@ -202,6 +202,30 @@ async fn operator_routes_stay_within_the_stack() {
 }
 
 #[tokio::test]
+async fn operator_cannot_multiply_secrets_and_patterns_with_routes() {
+    let (_, operator) = root_and_operator(&["shop"]).await;
+    let repeated = |name: &str, count: usize, options: &str| {
+        let texts: Vec<String> =
+            (0..count).map(|index| format!("a.test/{name}/{index}{options}")).collect();
+        routed(name, &texts.iter().map(String::as_str).collect::<Vec<_>>())
+    };
+    let users = |count: usize| format!("ann:{HASH}\n").repeat(count).into_bytes();
+    let annotations = labeled("shop_users", "shop");
+    let spec = Some(SecretSpec { annotations, data: users(1), ..Default::default() });
+    crate::control::secret::create(&operator, CreateSecretRequest { spec }).await.unwrap();
+    let protected = repeated("shop_web", 100, ",basic-auth-secret=shop_users");
+    assert_eq!(create(&operator, protected).await, "");
+    let grow = operator.write(|tx| {
+        let mut secret = tx.view().by_name::<Secret>("shop_users").cloned().unwrap();
+        secret.spec.as_mut().unwrap().data = users(1000);
+        Ok(tx.update(secret)?)
+    });
+    assert_contains(&grow.await.err().unwrap().to_string(), "bytes of routes and their secrets");
+    let redirects = repeated("shop_old", 13, &",redirect=/new,redirect-pattern=old".repeat(16));
+    assert_contains(&create(&operator, redirects).await, "208 redirect patterns");
+}
+
+#[tokio::test]
 async fn operator_keeps_a_granted_route_but_cannot_raise_its_precedence() {
     let (root, operator) = root_and_operator(&["shop"]).await;
     let stack = |route: &str| {
