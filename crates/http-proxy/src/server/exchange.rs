@@ -58,7 +58,7 @@ impl HttpConnection {
             self.context.socket.update(|activity| activity.requests += 1);
         } else {
             hop_by_hop::remove(response.headers_mut());
-            // After an unsupported transfer coding, a proxy in front of this one may disagree about where the next request starts.
+            // After an unsupported transfer coding, a load balancer may disagree about where the next request starts.
             let must_close = response.status() == StatusCode::NOT_IMPLEMENTED
                 || server.is_shutting_down.load(Ordering::Relaxed);
             if must_close && !is_http2 {

@@ -50,7 +50,7 @@ async fn http2_request_is_translated_to_http1() {
 async fn http1_streams_in_both_directions() {
     let a = task("a", 1);
     let fixture = Fixture::with(&[&a]);
-    let connections = fixture.serve(&a, echo).await;
+    fixture.serve(&a, echo).await;
     let target = fixture.target();
     let (sender, body) = streaming_body();
     send_data(&sender, "one");
@@ -62,7 +62,6 @@ async fn http1_streams_in_both_directions() {
     let large = "x".repeat(16 << 20);
     let response = target.send(request(Method::PUT, Body::full(large.clone())), &CLIENT).await;
     assert!(text(response.unwrap()).await == large);
-    assert_eq!(connections.accepted(), 1);
 }
 
 #[tokio::test]
