@@ -17,6 +17,11 @@ const KEYS: &str = "expected host, path, path-match, header, port, protocol, sch
     response-header, compress, max-body, response-timeout, idle-timeout or sticky-cookie";
 const REPEATABLE_KEYS: &str = "header allow redirect redirect-pattern redirect-permanent \
     basic-auth-user forward-auth-header strip-prefix request-header response-header";
+/// Keys that have an effect only with another key, and that key.
+const DEPENDENT_KEYS: [(&str, &str); 2] =
+    [("rate-limit-burst", "rate-limit"), ("forward-auth-header", "forward-auth")];
+const FIELD_SYNTAX: &str = "expected KEY=VALUE; repeat the key for several values, or enclose \
+    a field that contains a comma in double quotes";
 
 /// Parses a `--route` value: comma-separated `key=value` fields, of which the first may be in the short syntax instead.
 pub fn parse(text: &str) -> Result<HttpRoute, RouteError> {
@@ -73,8 +78,25 @@ pub fn parse_rate(text: &str) -> Result<(u32, prost_types::Duration), RouteError
     parsed.ok_or_else(|| RouteError::invalid("rate limit", text, reason))
 }
 
+/// Parses the name of a sticky cookie. A boolean is rejected, because `false` would enable the cookie.
+pub fn parse_cookie_name(text: &str) -> Result<String, RouteError> {
+    if is_boolean(text) {
+        let reason = "expected the name of the cookie, such as backend, not a boolean";
+        return Err(RouteError::invalid("sticky cookie", text, reason));
+    }
+    Ok(text.to_owned())
+}
+
+fn is_boolean(text: &str) -> bool {
+    text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false")
+}
+
 fn split_short(text: &str) -> Result<HttpRoute, RouteError> {
     let invalid = |reason: &str| RouteError::invalid("route", text, reason);
+    // `x-http: false` must not result in a route for the host `false`.
+    if is_boolean(text) {
+        return Err(invalid(SYNTAX));
+    }
     let (scheme, rest) = match text.split_once("://") {
         None => (RouteScheme::Redirect, text),
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (RouteScheme::Http, rest),
@@ -123,7 +145,7 @@ fn parse_fields(text: &str) -> Result<HttpRoute, RouteError> {
                 seen.extend(set.filter_map(|(key, is_set)| is_set.then_some(key)));
                 continue;
             }
-            None => return Err(RouteError::invalid("field", field, "expected KEY=VALUE")),
+            None => return Err(RouteError::invalid("field", field, FIELD_SYNTAX)),
         };
         if !seen.insert(key) && !REPEATABLE_KEYS.split(' ').any(|other| other == key) {
             return Err(RouteError::invalid("field", key, "specified more than once"));
@@ -132,6 +154,11 @@ fn parse_fields(text: &str) -> Result<HttpRoute, RouteError> {
             return Err(RouteError::invalid("field", key, "the value is empty"));
         }
         set_field(&mut route, key, value)?;
+    }
+    for (key, required) in DEPENDENT_KEYS {
+        if seen.contains(key) && !seen.contains(required) {
+            return Err(RouteError::invalid("field", key, format!("requires {required}")));
+        }
     }
     match seen.contains("host") {
         true => Ok(route),
@@ -199,7 +226,7 @@ fn set_middleware(m: &mut HttpMiddleware, key: &str, value: &str) -> Result<(), 
         }
         "response-timeout" => m.response_timeout = timeout()?,
         "idle-timeout" => m.idle_timeout = timeout()?,
-        "sticky-cookie" => m.sticky_cookie = text,
+        "sticky-cookie" => m.sticky_cookie = parse_cookie_name(value)?,
         _ => return Err(RouteError::invalid("field", key, KEYS)),
     }
     Ok(())

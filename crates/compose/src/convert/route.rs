@@ -172,7 +172,9 @@ fn parse_middleware(view: &View<'_>) -> Parsed<HttpMiddleware> {
         max_body_bytes: or_default(view, "max_body", View::size)?.unsigned_abs(),
         response_timeout: optional(view, "response_timeout", View::duration)?,
         idle_timeout: optional(view, "idle_timeout", View::duration)?,
-        sticky_cookie: or_default(view, "sticky_cookie", View::string)?,
+        sticky_cookie: or_default(view, "sticky_cookie", |v| {
+            v.parse_with(route::parse_cookie_name)
+        })?,
         disabled_reason: String::new(),
     })
 }

@@ -183,6 +183,10 @@ fn finding(status: RouteStatus) -> Option<Finding> {
                 "check 'swarmctl service ps {name}', scale the service up, or remove the route"
             ),
         ),
+        RouteState::Disabled if status.from_labels => (
+            format!("disabled: {}", status.warnings.join("; ")),
+            format!("correct the Traefik labels of service {name}"),
+        ),
         RouteState::Disabled => (
             format!("disabled: {}", status.warnings.join("; ")),
             format!("correct the middleware of service {name}"),

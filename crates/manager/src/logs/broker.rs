@@ -199,7 +199,7 @@ fn check_selector(view: &View, selector: &LogSelector, access_log: bool) -> Resu
         }
         true if !selector.task_ids.is_empty() => "access logs are selected by service, not by task",
         true if !is_enabled => {
-            "access logs are disabled: enable them with 'swarmctl cluster update --http-access-log'"
+            "access logs are disabled: enable them with 'swarmctl update --http-access-log'"
         }
         _ => return Ok(()),
     };

@@ -28,6 +28,8 @@ const MAX_ALTERNATIVES: usize = swarm_api::route::MAX_ROUTES_PER_SERVICE;
 /// Limits for the warnings, which are stored with the service.
 const MAX_WARNINGS: usize = 32;
 const MAX_WARNING_BYTES: usize = 400;
+const CONTAINER_LABELS: &str =
+    "Traefik labels of containers define no routes: move them to the service (deploy.labels)";
 
 /// Translates the labels of one service at a time, in the context of all services.
 pub struct Translator<'a> {
@@ -66,6 +68,10 @@ impl<'a> Translator<'a> {
                 warnings.insert(format!("the Traefik labels define no routes: {reason}"));
                 Vec::new()
             }),
+            None if has_container_routers(service) => {
+                warnings.insert(CONTAINER_LABELS.to_owned());
+                Vec::new()
+            }
             None => instance.map(|_| Vec::new())?,
         };
         let mut warnings = bounded(warnings);
@@ -126,6 +132,15 @@ fn is_exposed(
         }
     }
     instance.and_then(|instance| instance.exclusion(service)).map_or(Ok(true), Err)
+}
+
+/// Returns whether the containers of a service without routes have the labels of a router, as for Traefik on a single host.
+fn has_container_routers(service: &Service) -> bool {
+    let Some(spec) = service.spec.as_ref().filter(|spec| spec.routes.is_empty()) else {
+        return false;
+    };
+    let mut keys = spec.container().into_iter().flat_map(|container| container.labels.keys());
+    keys.any(|key| key.starts_with("traefik.http.routers."))
 }
 
 fn bounded(warnings: BTreeSet<String>) -> Vec<String> {

@@ -290,3 +290,14 @@ fn operators_define_middleware_only_for_their_stack() {
     assert_eq!(realm(&[admin.clone(), define("other", "admin")]).as_deref(), Some("admin"));
     assert_eq!(realm(&[admin, define("other", "different")]), None);
 }
+
+#[test]
+fn warns_about_routers_in_container_labels() {
+    let mut container = swarm_api::ContainerSpec::default();
+    container.labels.insert("traefik.http.routers.r.rule".into(), "Host(`a.test`)".into());
+    let task = swarm_api::TaskSpec { container: Some(container), ..Default::default() };
+    let spec = ServiceSpec { task: Some(task), ..Default::default() };
+    let service = Service { spec: Some(spec), ..Default::default() };
+    let result = Translator::new(&[&service], &HttpSettings::default()).translate(&service);
+    assert_eq!(result.unwrap().warnings, [CONTAINER_LABELS]);
+}

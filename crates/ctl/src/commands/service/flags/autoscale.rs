@@ -1,6 +1,6 @@
 //! Parser for `--autoscale`.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use swarm_api::service_spec::Mode;
 use swarm_api::time::to_proto;
 use swarm_api::{Autoscale, ServiceSpec};
@@ -33,7 +33,7 @@ pub fn parse(text: &str) -> Result<AutoscaleRule> {
             part.split_once('=').with_context(|| format!("\"{part}\": {EXPECTED_FORMAT}"))?;
         let number = || value.parse().with_context(|| format!("{key}: invalid number \"{value}\""));
         let duration =
-            || swarm_api::duration::parse(value).map(to_proto).with_context(|| key.to_owned());
+            || swarm_api::duration::parse(value).map(to_proto).map_err(|e| anyhow!("{key}: {e}"));
         match key {
             "min" => rule.min = number()?,
             "max" => rule.max = number()?,
@@ -95,9 +95,11 @@ mod tests {
             ("max=3,cpu=70", "invalid value \"70\": expected a percentage"),
             ("max=many,cpu=1%", "invalid number \"many\""),
             ("max=3,cpu=1%,memory=1%", "unknown key \"memory\""),
+            ("min=0,max=1,idle=10", "idle: invalid duration \"10\""),
             ("3", "expected min=2"),
         ] {
-            let error = format!("{:#}", parse(input).unwrap_err());
+            // clap prints only the outermost error.
+            let error = parse(input).unwrap_err().to_string();
             assert!(error.contains(expected), "{input}: {error}");
         }
     }

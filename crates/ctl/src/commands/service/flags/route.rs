@@ -35,7 +35,11 @@ impl RouteFlags {
         for text in &self.route_rm {
             let is_selected = route::parse_selector(text).context("--route-rm")?;
             if !spec.routes.iter().any(&is_selected) {
-                bail!("service {} has no route {text} (see 'swarmctl route ls')", spec.name());
+                let hint = match spec.routes.is_empty() {
+                    true => "in its spec; to remove a route from Traefik labels, use --label-rm",
+                    false => "(see 'swarmctl route ls')",
+                };
+                bail!("service {} has no route {text} {hint}", spec.name());
             }
             spec.routes.retain(|route| !is_selected(route));
         }
