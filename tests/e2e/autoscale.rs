@@ -55,6 +55,11 @@ fn routed_service_sleeps_wakes_and_scales_by_requests() {
     let error = cluster.shell("m1", unrouted).failure();
     assert!(error.contains("requires an HTTP route"), "{error}");
     deploy(&cluster, "one");
+    // A WebSocket that opens during the scale-down ends with the grace period of its task.
+    eventually("the first task is removed", || {
+        let tasks = cluster.ctl("m1", &["service", "ps", "-q", "app_echo"]).ok();
+        if tasks.is_empty() { Ok(()) } else { Err(tasks) }
+    });
     let mut websocket = eventually("the WebSocket is open", || open_websocket(&cluster));
     wait_for_replicas(&cluster, "app_web", "0/0 (sleeping)");
     assert_eq!(get(&cluster, "m3"), "one");

@@ -75,6 +75,10 @@ fn add_secret_users(view: &View, auth: &mut HttpBasicAuth) {
 
 /// Returns the ready tasks in the ingress network, ordered by ID.
 pub(crate) fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
+    // The reconciler removes the tasks one commit later. Requests must wait for the next task from now on.
+    if service.is_sleeping() {
+        return Vec::new();
+    }
     let Some(ingress) = ingress_network(view) else { return Vec::new() };
     let backend = |task: &Task| {
         let attachment = task.networks.iter().find(|a| a.network_id == ingress.id)?;
