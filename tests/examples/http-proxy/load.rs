@@ -33,6 +33,7 @@ pub fn run(
     let (url, before) = (testbed::url(HOST, protocol, port), proxy.cpu_seconds());
     let generator = if protocol.http2 { h2load } else { wrk };
     let [succeeded, failed, p99_micros] = generator(testbed, &url, &format!("{seconds}s"));
+    assert!(succeeded > 0.0, "no request to {url} has succeeded in {seconds} s");
     Sample {
         per_cpu_second: succeeded / (proxy.cpu_seconds() - before),
         per_second: succeeded / f64::from(seconds),

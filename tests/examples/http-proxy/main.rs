@@ -24,6 +24,7 @@ use testbed::Testbed;
 
 /// Number of measurements per proxy. The proxies take turns, so that other load on the machine affects all of them.
 const ROUNDS: usize = 3;
+const WARM_UP_SECONDS: u32 = 2;
 const ROUTED_SERVICES: usize = 20;
 const ROUTES_PER_SERVICE: usize = 50;
 const OURS: &str = "swarm";
@@ -90,7 +91,7 @@ fn compare_throughput(testbed: &Testbed, options: &Options, protocol: Protocol) 
     for round in 0..ROUNDS {
         for ((_, processes, port), (_, samples)) in proxies.iter().zip(&mut results) {
             if round == 0 {
-                load::run(testbed, protocol, *port, *processes, 1);
+                load::run(testbed, protocol, *port, *processes, WARM_UP_SECONDS);
             }
             samples.push(load::run(testbed, protocol, *port, *processes, options.seconds));
         }

@@ -163,7 +163,11 @@ impl AsyncWrite for ClientStream {
         cx: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.socket.poll_write(|stream| stream.poll_write_vectored(cx, data))
+        self.socket.poll_write(|stream| match data {
+            // `send` is cheaper than `writev`, which passes through the file layer.
+            [single] => stream.poll_write(cx, single),
+            _ => stream.poll_write_vectored(cx, data),
+        })
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -10,6 +10,7 @@ use hyper::client::conn::http1::{Builder, Connection, Parts, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
+use super::socket::Liveness;
 use super::timeouts::Timer;
 use super::upload::Reader;
 use super::waker::ConnectionWaker;
@@ -33,9 +34,11 @@ pub struct Http1 {
 
 impl Http1 {
     /// Takes over a new TCP connection.
-    pub async fn new(stream: TcpStream) -> io::Result<Self> {
+    pub async fn new(stream: TcpStream, liveness: Liveness) -> io::Result<Self> {
         let handshake = Builder::new()
             .max_buf_size(MAX_BUFFER_BYTES)
+            // Copying a small body is cheaper than `writev`.
+            .writev(liveness == Liveness::AllowBackpressure)
             // As in Traefik, because some applications compare header names case-sensitively.
             .title_case_headers(true)
             // A proxy must repair these responses (RFC 9112, sections 5.1 and 5.2).

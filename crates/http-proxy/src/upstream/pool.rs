@@ -150,7 +150,8 @@ impl Pool {
         let Protocol::Http1(liveness) = key.protocol else {
             return tokio::time::timeout(timeout, self.connect_http2(key, timeout)).await?;
         };
-        let connection = Http1::new(self.connect_tcp(key.port, liveness, timeout).await?).await?;
+        let stream = self.connect_tcp(key.port, liveness, timeout).await?;
+        let connection = Http1::new(stream, liveness).await?;
         Ok(Transport { key, channel: Channel::Http1(connection), idle_time: None })
     }
 
