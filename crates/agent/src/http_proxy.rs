@@ -40,6 +40,8 @@ const TRAFFIC_TIMEOUT: Duration = Duration::from_millis(200);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which a host shutdown waits for the proxy's connections after the tasks have stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of the error in the node's description. It can quote the proxy, and the managers reject a large description.
+const MAX_ERROR_BYTES: usize = 1024;
 
 /// Configuration of the node's HTTP proxy.
 #[derive(Clone, Debug)]
@@ -220,7 +222,9 @@ impl HttpProxy {
         for problem in problems(&state).filter(|problem| !known.contains(*problem)) {
             tracing::warn!("HTTP proxy: {problem}");
         }
-        set_if_different(&self.shared.error, state.report.errors.join("; "));
+        let mut error = state.report.errors.join("; ");
+        swarm_api::sanitize::truncate_middle(&mut error, MAX_ERROR_BYTES);
+        set_if_different(&self.shared.error, error);
         set_if_different(&self.shared.state, state);
     }
 }

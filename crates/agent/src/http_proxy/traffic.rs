@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 
 use swarm_api::HttpTraffic;
+use swarm_api::latency::BUCKET_COUNT;
+
+/// Limits that keep a compromised proxy from making the heartbeat too large, after which the node would be declared down.
+const MAX_ENTRIES: usize = 10_000;
+const MAX_ID_BYTES: usize = 64;
 
 /// Traffic that has not been reported, by service ID and version.
 #[derive(Debug, Default)]
@@ -12,9 +17,13 @@ impl TrafficBuffer {
     /// Adds the result of one collection from all processes.
     pub(super) fn add(&mut self, collected: Vec<HttpTraffic>) {
         self.0.values_mut().for_each(|total| total.active = 0);
-        for traffic in collected {
-            let total = self.0.entry((traffic.service_id.clone(), traffic.spec_version));
-            let total = total.or_insert_with(|| without_counts(&traffic, 0));
+        for mut traffic in collected.into_iter().filter(|t| t.service_id.len() <= MAX_ID_BYTES) {
+            let key = (traffic.service_id.clone(), traffic.spec_version);
+            if self.0.len() >= MAX_ENTRIES && !self.0.contains_key(&key) {
+                continue;
+            }
+            traffic.latency_buckets.truncate(BUCKET_COUNT);
+            let total = self.0.entry(key).or_insert_with(|| without_counts(&traffic, 0));
             total.requests = total.requests.saturating_add(traffic.requests);
             total.errors = total.errors.saturating_add(traffic.errors);
             total.active = total.active.saturating_add(traffic.active);
@@ -52,6 +61,18 @@ mod tests {
     fn traffic(latency_buckets: &[u64], active: u64) -> HttpTraffic {
         let (requests, latency_buckets) = (latency_buckets.iter().sum(), latency_buckets.to_vec());
         HttpTraffic { requests, latency_buckets, active, ..HttpTraffic::default() }
+    }
+
+    #[test]
+    fn hostile_traffic_cannot_overflow_the_heartbeat() {
+        let mut buffer = TrafficBuffer::default();
+        let long_id = HttpTraffic { service_id: "x".repeat(1000), ..traffic(&[1], 1) };
+        buffer.add(vec![long_id, traffic(&[1; 1000], 1)]);
+        let version = |spec_version| HttpTraffic { spec_version, ..traffic(&[1], 1) };
+        buffer.add((1..20_000).map(version).collect());
+        let report = buffer.take();
+        assert_eq!((report.len(), report[0].latency_buckets.len()), (MAX_ENTRIES, BUCKET_COUNT));
+        assert!(report.iter().all(|entry| entry.service_id.is_empty()));
     }
 
     #[test]
