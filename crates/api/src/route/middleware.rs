@@ -1,5 +1,6 @@
 //! Validation of the middleware of a route. The managers and the proxy use the same parsers.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -29,6 +30,8 @@ const MAX_VALUE_BYTES: usize = 8 << 10;
 const MAX_TEXT_BYTES: usize = 1024;
 /// Applies to a compiled pattern and to its cache. It also bounds the matching time per byte of the URL.
 const MAX_REGEX_BYTES: usize = 64 << 10;
+/// Number of valid patterns that each thread remembers.
+const MAX_CACHED_PATTERNS: usize = 256;
 const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Headers that control the connection or the framing of a message. Changing them would allow request smuggling.
@@ -199,9 +202,26 @@ fn check_redirect(redirect: &HttpRedirect) -> Result<(), String> {
         ));
     }
     if has_pattern {
-        compile_pattern(&redirect.pattern)?;
+        check_pattern(&redirect.pattern)?;
     }
     Ok(())
+}
+
+/// Caches the result, because the pattern of one Traefik label is validated for every route that uses it, in any service.
+fn check_pattern(pattern: &str) -> Result<(), String> {
+    thread_local! {
+        static VALID: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
+    }
+    VALID.with_borrow_mut(|valid| {
+        if !valid.contains(pattern) {
+            compile_pattern(pattern)?;
+            if valid.len() >= MAX_CACHED_PATTERNS {
+                valid.clear();
+            }
+            valid.insert(pattern.to_owned());
+        }
+        Ok(())
+    })
 }
 
 fn check_basic_auth(auth: &HttpBasicAuth) -> Result<(), String> {

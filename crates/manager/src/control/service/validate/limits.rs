@@ -8,6 +8,8 @@ use crate::error::ApiError;
 
 /// Maximum number of entries per list.
 const MAX_ENTRIES_PER_LIST: usize = 1000;
+/// Number of list entries that a redirect pattern counts as, because validation compiles it.
+const ENTRIES_PER_PATTERN: usize = 20;
 
 /// Rejects an oversized spec. The error identifies the list that is too long, if any.
 pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
@@ -32,7 +34,17 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
 
 /// Returns the total number of entries in the lists of a spec.
 pub fn count_list_entries(spec: &ServiceSpec) -> usize {
-    list_lengths(spec).into_iter().map(|(_, count)| count).sum()
+    let entries: usize = list_lengths(spec).into_iter().map(|(_, count)| count).sum();
+    entries + count_patterns(spec) * ENTRIES_PER_PATTERN
+}
+
+/// Returns the number of redirect patterns in the routes and Traefik labels of a spec.
+fn count_patterns(spec: &ServiceSpec) -> usize {
+    let middleware = spec.routes.iter().flat_map(|route| &route.middleware);
+    let in_routes = middleware.flat_map(|m| &m.redirects).filter(|r| !r.pattern.is_empty());
+    let labels = spec.annotations.iter().flat_map(|annotations| annotations.labels.keys());
+    let in_labels = labels.filter(|key| key.to_ascii_lowercase().ends_with(".redirectregex.regex"));
+    in_routes.count() + in_labels.count()
 }
 
 /// Returns the name and length of each list in a spec.

@@ -223,6 +223,10 @@ async fn operator_cannot_multiply_secrets_and_patterns_with_routes() {
     assert_contains(&grow.await.err().unwrap().to_string(), "bytes of routes and their secrets");
     let redirects = repeated("shop_old", 13, &",redirect=/new,redirect-pattern=old".repeat(16));
     assert_contains(&create(&operator, redirects).await, "208 redirect patterns");
+    // The validation of a large request ends before the limit of the stack is checked.
+    let spec = repeated("shop_old", 100, &",redirect=/new,redirect-pattern=old".repeat(16));
+    let stack = shop_with(|stack| stack.services = vec![declare(spec)]);
+    assert_contains(&deploy(&operator, stack).await.unwrap_err(), "deploy fewer services");
 }
 
 #[tokio::test]
