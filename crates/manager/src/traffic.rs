@@ -147,7 +147,7 @@ impl TrafficRecords {
         records.services.entry(service.id.clone()).or_default().active_at = Some(Instant::now());
     }
 
-    /// Returns when the leader last learned of a request, stream or tunnel of the service.
+    /// Returns when a request, stream or tunnel of the service was last reported.
     pub fn last_active(&self, service_id: &str) -> Option<Instant> {
         self.0.lock().services.get(service_id)?.active_at
     }

@@ -1,7 +1,7 @@
 //! Scaling to and from zero (ADR 84).
 //!
 //! A service is idle only for as long as every proxy has reported no traffic for it while it was able to respond. Time in
-//! which the leader lacks reports does not count, so neither an election nor a silent node scales a service to zero.
+//! which reports are missing does not count, so neither an election nor a silent node scales a service to zero.
 
 use std::collections::HashMap;
 use std::time::Duration;

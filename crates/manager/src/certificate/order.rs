@@ -1,4 +1,4 @@
-//! Places or resumes the ACME order of one certificate. Each step is stored before the server learns of it.
+//! Places or resumes the ACME order of one certificate. The order and its challenge are stored before the validation.
 
 use std::time::Duration;
 
@@ -143,7 +143,7 @@ impl Attempt<'_> {
     }
 }
 
-/// Returns the ID by which the ACME server knows a certificate.
+/// Returns the ID that identifies a certificate to the ACME server.
 pub(super) fn id_of(certificate: &IssuedCertificate) -> Option<RenewalId> {
     renewal_id(&certificate.chain_pem)
         .map(|(authority, serial)| RenewalId::new(&authority, &serial))

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 
+use swarm_api::feature_gate::HTTP_ROUTES;
 use swarm_api::object::Stored;
 use swarm_api::route::{AuthResolver, effective_routes, redact_route};
 use swarm_api::{
@@ -14,6 +15,7 @@ use crate::control::context::ControlContext;
 use crate::control::operator::ownership::stack_name;
 use crate::dispatch::http_backends;
 use crate::error::ApiError;
+use crate::http_settings::is_proxy_node;
 
 /// Maximum number of findings about routes.
 const MAX_FINDINGS: usize = 20;
@@ -108,11 +110,11 @@ fn proxy_warnings(view: &View) -> Vec<String> {
         return vec![NO_PROXY.to_owned()];
     }
     let describe = |node: &Node| {
-        Some(format!(
-            "the HTTP proxy of node {} fails: {}",
-            node.hostname(),
-            node.http_proxy_error()?
-        ))
+        let name = node.trusted_name();
+        if !node.supports(&HTTP_ROUTES) && !node.is_down() && is_proxy_node(view, node) {
+            return Some(format!("node {name} serves no routes until its swarmd is upgraded"));
+        }
+        Some(format!("the HTTP proxy of node {name} fails: {}", node.http_proxy_error()?))
     };
     view.all::<Node>().filter_map(describe).take(MAX_PROXY_WARNINGS).collect()
 }

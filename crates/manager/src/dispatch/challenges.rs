@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_api::Node;
+use swarm_api::feature_gate::HTTP_ROUTES;
 use tokio::time::timeout;
 
 use super::Shared;
@@ -25,6 +26,28 @@ pub(super) async fn publish_challenges(shared: &Shared) -> bool {
 async fn publish_to(shared: &Shared, node_id: String) -> bool {
     let scope = Scope { certificates: true, ..Scope::default() };
     let is_applied = timeout(ACKNOWLEDGE_TIMEOUT, wait_applied(shared, &node_id, &scope)).await;
-    let is_serving = |node: &Node| !node.is_down() && node.http_proxy_error().is_none();
     is_applied.is_ok() && shared.store.view().get::<Node>(&node_id).is_some_and(is_serving)
+}
+
+/// A node on an older release acknowledges the assignments of the proxy, but ignores them.
+fn is_serving(node: &Node) -> bool {
+    !node.is_down() && node.supports(&HTTP_ROUTES) && node.http_proxy_error().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{NodeDescription, Platform};
+
+    use super::*;
+
+    #[test]
+    fn node_on_an_older_release_serves_no_challenge() {
+        let node = |feature_level| {
+            let platform = Some(Platform::default());
+            let description = NodeDescription { platform, feature_level, ..Default::default() };
+            Node { description: Some(description), ..Node::default() }
+        };
+        assert!(is_serving(&node(HTTP_ROUTES.min_level)));
+        assert!(!is_serving(&node(HTTP_ROUTES.min_level - 1)));
+    }
 }

@@ -116,7 +116,7 @@ impl<'a> Translator<'a> {
     }
 }
 
-/// Returns whether Traefik reads the labels of `service`. Fails with the reason if they are ignored without asking for it.
+/// Returns whether Traefik reads the labels of `service`. Fails with the reason if they are ignored unintentionally.
 fn is_exposed(
     instance: Option<&Instance<'_>>,
     service: &Service,

@@ -82,3 +82,22 @@ async fn rejects_promotion_of_older_node() {
     assert!(error.starts_with("node w1 (id-of-w1) runs swarmd 0.9"), "{error}");
     node::update(&context, promotion("w2")).await.unwrap();
 }
+
+#[tokio::test]
+async fn older_manager_blocks_routes_and_older_worker_causes_a_warning() {
+    let context = test_context().await;
+    let level = feature_gate::HTTP_ROUTES.min_level;
+    let routed = |name: &str| ServiceSpec {
+        routes: vec![swarm_api::route::parse(&format!("{name}.test")).unwrap()],
+        ..spec(name)
+    };
+    add_node(&context, "w1", NodeRole::Worker, level - 1).await;
+    add_node(&context, "w2", NodeRole::Worker, level).await;
+    create_service(&context, routed("early")).await.unwrap();
+    let listed = route_status::list(&context, ListRoutesRequest::default()).await.unwrap();
+    let warnings = listed.warnings.join("\n");
+    assert!(warnings.contains("w1 serves no routes") && !warnings.contains("w2"), "{warnings}");
+    add_node(&context, "m1", NodeRole::Manager, level - 1).await;
+    let error = create_service(&context, routed("late")).await.unwrap_err().to_string();
+    assert!(error.contains("requires a newer swarmd: node m1"), "{error}");
+}

@@ -11,6 +11,8 @@ use super::labels::{Labels, Name, Options};
 pub struct Definition<'a> {
     pub service: &'a Service,
     pub options: Options<'a>,
+    /// Stack of the service. Each lookup compares it for all definitions of a name.
+    stack: &'a str,
 }
 
 /// The middleware that the labels of all services define.
@@ -27,8 +29,9 @@ impl<'a> Definitions<'a> {
     pub fn new(services: impl Iterator<Item = (&'a Service, Labels<'a>)>) -> Self {
         let mut definitions = Self::default();
         for (service, labels) in services {
+            let stack = stack_of(service);
             for (name, options) in labels.middlewares {
-                definitions.0.entry(name).or_default().push(Definition { service, options });
+                definitions.0.entry(name).or_default().push(Definition { service, options, stack });
             }
         }
         definitions
@@ -36,18 +39,19 @@ impl<'a> Definitions<'a> {
 
     /// Looks up `name` in the labels of `user`, of its stack, and of the services that only admins have defined, in this order.
     pub(super) fn find(&self, user: &Service, name: &Name) -> Result<&Definition<'a>, String> {
-        let distance = |owner: &Service| {
-            if owner.id == user.id {
+        let user_stack = stack_of(user);
+        let distance = |definition: &Definition<'a>| {
+            if definition.service.id == user.id {
                 Some(0)
-            } else if stack_of(owner) == stack_of(user) {
+            } else if definition.stack == user_stack {
                 Some(1)
             } else {
-                owner.dns_scope.is_none().then_some(2)
+                definition.service.dns_scope.is_none().then_some(2)
             }
         };
         let all = self.0.get(name).map(Vec::as_slice).unwrap_or_default();
-        let least = all.iter().filter_map(|definition| distance(definition.service)).min();
-        let mut nearest = all.iter().filter(|d| least.is_some() && distance(d.service) == least);
+        let least = all.iter().filter_map(distance).min();
+        let mut nearest = all.iter().filter(|d| least.is_some() && distance(d) == least);
         let name = &name.name;
         let first = nearest.next().ok_or_else(|| {
             format!(
