@@ -15,7 +15,7 @@ use swarm_api::{DiskPressure, HttpTraffic, disk_pressure::Level};
 use swarm_http_proxy::Scheme;
 use swarm_http_proxy::supervisor::{Desired, ProxySupervisor};
 pub use swarm_http_proxy::supervisor::{ProcessConfig, Report};
-pub use swarm_http_proxy::{RouteMetrics, protocol::PROGRAM};
+pub use swarm_http_proxy::{ProcessMetrics, RouteMetrics, protocol::PROGRAM};
 use tokio::net::UnixDatagram;
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
@@ -107,11 +107,11 @@ impl HttpProxy {
         self.shared.error.subscribe()
     }
 
-    /// Returns the counters of the routes. Empty if the proxy is not running or does not respond.
-    pub async fn metrics(&self) -> Vec<RouteMetrics> {
+    /// Returns the proxy's counters, or `None` if it is not running or does not respond.
+    pub async fn metrics(&self) -> Option<ProcessMetrics> {
         let shared = self.shared.clone();
-        let read = move || Some(shared.supervisor.try_lock_for(METRICS_TIMEOUT)?.metrics());
-        spawn_blocking(read).await.ok().flatten().unwrap_or_default()
+        let read = move || shared.supervisor.try_lock_for(METRICS_TIMEOUT)?.metrics();
+        spawn_blocking(read).await.ok().flatten()
     }
 
     /// Describes the processes, and the hosts and backends that they serve.
@@ -173,6 +173,7 @@ impl HttpProxy {
             let report = self.reconcile(&mut inputs, is_shutting_down).await;
             let is_assigned =
                 inputs.assignments.borrow().as_ref().is_some_and(|a| a.http.settings.is_some());
+            let is_unused = !is_assigned && report.process_count == 0 && report.errors.is_empty();
             let interval = match &report {
                 report if !report.draining_tasks.is_empty() => DRAIN_INTERVAL,
                 report if !report.errors.is_empty() => RETRY_INTERVAL,
@@ -185,7 +186,7 @@ impl HttpProxy {
                 Ok(()) = networks_applied.changed(), if is_assigned => {}
                 () = self.shared.exited.notified() => {}
                 () = self.shared.host_shutdown.cancelled(), if !is_shutting_down => {}
-                () = sleep(interval) => {}
+                () = sleep(interval), if !is_unused => {}
             }
         }
     }

@@ -94,6 +94,11 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Self { metric_label, rejections, ..self }
     }
 
+    /// Returns the counters of rejections and evictions.
+    pub fn rejections(&self) -> &Rejections {
+        &self.rejections
+    }
+
     /// Acquires a permit, evicting an idle connection if necessary: one of the same key if the key is at its limit,
     /// otherwise one of the key with the most connections. Returns `None` if no connection is idle.
     pub fn acquire(&self, key: K) -> Option<Permit<K>> {

@@ -41,5 +41,5 @@ pub mod worker;
 pub use body::{Body, BodyError};
 pub use client::{ClientInfo, Scheme};
 pub use config::{Config, ConfigError};
-pub use metrics::RouteMetrics;
+pub use metrics::{ProcessMetrics, RouteMetrics};
 pub use proxy::Proxy;

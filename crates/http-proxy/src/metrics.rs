@@ -1,4 +1,4 @@
-//! Request counters per route.
+//! Counters of a proxy process and its routes.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -9,6 +9,16 @@ use http::StatusCode;
 use swarm_api::latency::{BUCKET_COUNT, bucket};
 
 use crate::worker::PerWorker;
+
+/// Totals of one process.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+pub struct ProcessMetrics {
+    /// The routes that have received a request, and the requests without a route.
+    pub routes: Vec<RouteMetrics>,
+    /// Number of connections that were rejected or evicted at a connection limit.
+    pub rejected_connections: u64,
+}
 
 /// Totals of the routes of one service that have the same host and path, since the proxy first served them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

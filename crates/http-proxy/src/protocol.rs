@@ -14,7 +14,7 @@ use swarm_api::HttpTraffic;
 use swarm_supervisor::{BinaryId, Protocol};
 
 use crate::client::Scheme;
-use crate::metrics::RouteMetrics;
+use crate::metrics::ProcessMetrics;
 
 /// Name of the proxy's binary.
 pub const PROGRAM: &str = "swarmd-proxy";
@@ -61,7 +61,7 @@ pub struct Response {
     pub draining_tasks: Vec<String>,
     /// Encoded [`HttpTraffic`] since the previous request for it.
     pub traffic: Vec<String>,
-    pub metrics: Vec<RouteMetrics>,
+    pub metrics: ProcessMetrics,
 }
 
 /// Properties of a process that decide whether it must be replaced.

@@ -13,7 +13,7 @@ use crate::client::Scheme;
 use crate::config::{Config, ConfigError};
 use crate::handler::Handler;
 use crate::limits::Limits;
-use crate::metrics::RouteMetrics;
+use crate::metrics::ProcessMetrics;
 use crate::server::Server;
 use crate::snapshot::Compiler;
 use crate::upstream::Upstreams;
@@ -73,11 +73,11 @@ impl Proxy {
         }
     }
 
-    /// Returns the counters of the routes that have received a request, and of the requests without a route.
-    pub fn metrics(&self) -> Vec<RouteMetrics> {
-        let mut metrics = self.compiler.lock().metrics();
-        metrics.extend(self.handler.unrouted_metrics());
-        metrics
+    /// Returns the counters of requests and connections.
+    pub fn metrics(&self) -> ProcessMetrics {
+        let mut routes = self.compiler.lock().metrics();
+        routes.extend(self.handler.unrouted_metrics());
+        ProcessMetrics { routes, rejected_connections: self.server.rejected_connections() }
     }
 
     /// Returns the services, which report their traffic, wake requests and draining tasks.

@@ -70,6 +70,11 @@ impl Server {
         Ok(())
     }
 
+    /// Returns the number of connections that were rejected or evicted at a connection limit.
+    pub fn rejected_connections(&self) -> u64 {
+        self.context.connections.rejections().snapshot().iter().map(|&(_, _, count)| count).sum()
+    }
+
     /// Closes the listeners, asks the clients to reconnect, and waits until all connections have ended.
     pub async fn shutdown(&self) {
         self.context.is_shutting_down.store(true, Ordering::Relaxed);

@@ -23,9 +23,9 @@ use swarm_supervisor::{BinaryId, Client, Supervisor, socket_dir};
 
 use self::connection::Connection;
 use crate::client::Scheme;
-use crate::metrics::RouteMetrics;
+use crate::metrics::ProcessMetrics;
 use crate::protocol::update::ConfigItems;
-use crate::protocol::{Request, Response, namespace_id};
+use crate::protocol::{Request, namespace_id};
 
 /// Command line and control sockets of the proxy.
 #[derive(Clone, Debug)]
@@ -144,9 +144,8 @@ impl ProxySupervisor {
     }
 
     /// Returns the counters of the process that accepts connections.
-    pub fn metrics(&mut self) -> Vec<RouteMetrics> {
-        let response = self.active().and_then(|process| process.call(&Request::Metrics).ok());
-        response.map(|Response { metrics, .. }| metrics).unwrap_or_default()
+    pub fn metrics(&mut self) -> Option<ProcessMetrics> {
+        Some(self.active()?.call(&Request::Metrics).ok()?.metrics)
     }
 
     fn active(&mut self) -> Option<&mut Connection> {

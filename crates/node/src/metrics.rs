@@ -129,7 +129,7 @@ async fn proxy_metrics(member: &Member) -> ProxyMetrics {
     let report = proxy.state().borrow().report.clone();
     let report =
         Some(report).filter(|report| report.process_count > 0 || !report.errors.is_empty());
-    ProxyMetrics { report, routes: proxy.metrics().await }
+    ProxyMetrics { report, process: proxy.metrics().await }
 }
 
 fn count_by_state(containers: &[ContainerState]) -> BTreeMap<&'static str, u64> {

@@ -295,4 +295,5 @@ async fn connection_flood_does_not_lock_out_other_clients() {
     assert_eq!(read_until_closed(&mut proxy.connect_from(2).await).await, "");
     assert_serves_other_client(&proxy).await;
     assert_eq!(read_until_closed(&mut busy[0]).await, "", "the oldest should be evicted");
+    assert_eq!(proxy.proxy.metrics().rejected_connections, 2);
 }

@@ -32,7 +32,7 @@ async fn configuration_changes_fail_no_request_and_keep_the_counters() {
         assert_eq!((response.status().as_u16(), errors.len()), (200, 0));
     }
     assert_eq!(client.send(get("49.test", "/")).await.status(), 404);
-    let [metrics, unrouted] = proxy.proxy.metrics().try_into().unwrap();
+    let [metrics, unrouted] = proxy.proxy.metrics().routes.try_into().unwrap();
     assert_eq!((unrouted.service.as_str(), unrouted.responses), ("", [0, 0, 0, 1, 0]));
     assert_eq!((metrics.host.as_str(), metrics.responses), ("a.test", [0, 50, 0, 0, 0]));
     assert_eq!(metrics.latency_buckets.iter().sum::<u64>(), 50);

@@ -28,7 +28,8 @@ pub struct Http1 {
     pub timer: Timer,
     /// `None` once the connection no longer speaks HTTP.
     connection: Option<Box<Connection<TokioIo<TcpStream>, Reader>>>,
-    remains: Option<Box<Parts<TokioIo<TcpStream>>>>,
+    /// The socket and the buffered data after `connection` has ended.
+    parts: Option<Box<Parts<TokioIo<TcpStream>>>>,
     waker: ConnectionWaker,
 }
 
@@ -50,7 +51,7 @@ impl Http1 {
             sender,
             timer: Timer::default(),
             connection: Some(Box::new(connection)),
-            remains: None,
+            parts: None,
             waker: ConnectionWaker::woken(),
         })
     }
@@ -91,14 +92,14 @@ impl Http1 {
         if self.connection.is_some() {
             return Poll::Pending;
         }
-        Poll::Ready(self.remains.take().map(|parts| (parts.io.into_inner(), parts.read_buf)))
+        Poll::Ready(self.parts.take().map(|parts| (parts.io.into_inner(), parts.read_buf)))
     }
 
     fn drive(&mut self) {
         let Some(connection) = &mut self.connection else { return };
         // Errors reach the request through its channels, which are closed when the connection is taken apart.
         if connection.poll_without_shutdown(&mut self.waker.context()).is_ready() {
-            self.remains = self.connection.take().map(|ended| Box::new(ended.into_parts()));
+            self.parts = self.connection.take().map(|ended| Box::new(ended.into_parts()));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Metrics of the node's HTTP proxy and its routes.
 
-use swarm_agent::http_proxy::{Report, RouteMetrics};
+use swarm_agent::http_proxy::{ProcessMetrics, Report, RouteMetrics};
 use swarm_api::latency;
 
 use super::metric::{Histogram, Metric};
@@ -14,23 +14,30 @@ const ROUTE_LABELS: [&str; 3] = ["service", "host", "path"];
 pub struct ProxyMetrics {
     /// `None` if the node does not run the proxy.
     pub report: Option<Report>,
-    pub routes: Vec<RouteMetrics>,
+    /// `None` if no process has responded.
+    pub process: Option<ProcessMetrics>,
 }
 
 impl ProxyMetrics {
     pub fn metrics(&self) -> Vec<Metric> {
-        let report = self.report.as_ref();
-        let responses = self.routes.iter().flat_map(|route| {
+        let (report, process) = (self.report.as_ref(), self.process.as_ref());
+        let routes = process.map(|process| process.routes.as_slice()).unwrap_or_default();
+        let responses = routes.iter().flat_map(|route| {
             let classes = ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(route.responses);
             let [service, host, path] = labels(route);
             classes.map(move |(code, count)| ([service, host, path, code], count as f64))
         });
-        let durations = self.routes.iter().map(|route| (labels(route), histogram(route)));
+        let durations = routes.iter().map(|route| (labels(route), histogram(route)));
         vec![
             Metric::gauge("swarm_http_proxy_up", "Whether the HTTP proxy serves both ports.")
                 .with_optional_value(report.map(|r| f64::from(u8::from(r.errors.is_empty())))),
             Metric::counter("swarm_http_proxy_crashes_total", "Unexpected exits of the proxy.")
                 .with_optional_value(report.map(|report| report.crash_count as f64)),
+            Metric::counter(
+                "swarm_http_rejected_connections_total",
+                "Connections that the proxy rejected or evicted at a connection limit.",
+            )
+            .with_optional_value(process.map(|process| process.rejected_connections as f64)),
             Metric::counter("swarm_http_requests_total", "Responses by route and status class.")
                 .with_labels(["service", "host", "path", "code"], responses),
             Metric::histogram(
@@ -70,13 +77,14 @@ mod tests {
         (latency_buckets[1], latency_buckets[5], latency_buckets[37]) = (2, 1, 1);
         let (service, responses) = ("web".to_owned(), [0, 3, 0, 0, 1]);
         let route = RouteMetrics { service, responses, latency_buckets, ..Default::default() };
-        let text =
-            encode_text(ProxyMetrics { report: None, routes: vec![route] }.metrics()).unwrap();
+        let process = Some(ProcessMetrics { routes: vec![route], rejected_connections: 7 });
+        let text = encode_text(ProxyMetrics { report: None, process }.metrics()).unwrap();
         let value = |name: &str, label: &str| {
             let line = text.lines().find(|line| line.starts_with(name) && line.contains(label));
             line.unwrap().rsplit(' ').next().unwrap().parse::<f64>().unwrap() as u64
         };
         assert_eq!(value("swarm_http_requests_total", "code=\"2xx\""), 3);
+        assert_eq!(value("swarm_http_rejected_connections_total", ""), 7);
         let bucket = |label| value("swarm_http_request_duration_seconds_bucket", label);
         assert_eq!(["le=\"0.001\"", "le=\"0.004\"", "le=\"+Inf\""].map(bucket), [2, 3, 4]);
     }
