@@ -44,8 +44,6 @@ services:
       x-autoscale: {min: 0, max: 1, idle: 2s}
       placement: {constraints: [node.hostname == m2]}
 "#;
-/// Longer than the proxy holds a request.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[test]
 fn routed_service_sleeps_wakes_and_scales_by_requests() {
@@ -105,9 +103,7 @@ fn wait_for_replicas(cluster: &Cluster, service: &str, expected: &str) {
 
 fn connect(cluster: &Cluster, node: &str) -> std::io::Result<HttpConnection> {
     let address = cluster.address(node).parse().expect("the address should be valid");
-    let connection = HttpConnection::open(SocketAddr::new(address, 80))?;
-    connection.stream.get_ref().set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    Ok(connection)
+    HttpConnection::open(SocketAddr::new(address, 80))
 }
 
 /// Sends one request to `web`, which must succeed, and returns the body.

@@ -68,7 +68,7 @@ fn demo_stack_serves_page_and_persists_counter() {
         assert!(web.contains(&field(&page, "task: ")), "{page}");
     }
     let https = format!(
-        "swarmctl certificate ca | curl -fsS --cacert /dev/stdin \
+        "swarmctl certificate ca | curl -fsS --noproxy '*' --cacert /dev/stdin \
          --resolve demo.test:443:{address} https://demo.test/"
     );
     assert!(visits(&cluster.shell("m2", &https).ok()) > previous_visits);

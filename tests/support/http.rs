@@ -7,8 +7,8 @@ use std::time::Duration;
 
 /// Response timeout. It is short because tests retry until a condition is met.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout of an [`HttpConnection`], chosen to match typical clients.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of an [`HttpConnection`]. It is longer than the proxy holds a request while a task starts.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Returns the body of `http://ADDRESS:PORT/`.
 pub fn get(address: &str, port: u16) -> Result<String, String> {

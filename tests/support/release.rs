@@ -10,6 +10,9 @@ const HANDLER: &str = concat!(
     r#"printf "HTTP/1.1 $$status X\r\nContent-Length: $${#VERSION}\r\n\r\n$$VERSION"; done"#,
 );
 
+/// BusyBox's `nc` uses the number of `-l` options as its backlog. A connection that exceeds it would count as an error.
+const BACKLOG: usize = 64;
+
 impl Cluster {
     /// Runs `stack deploy FLAGS` on m1 for a version of the service `shop_web`, which has two replicas and the route
     /// `http://web.test`. `canary` is the value of `x-canary`.
@@ -20,12 +23,13 @@ impl Cluster {
         error_percent: u32,
         canary: &str,
     ) -> Outcome {
+        let listen = "l".repeat(BACKLOG);
         let line = format!(
             "swarmctl stack deploy {flags} -c - shop <<'EOF'
 services:
   web:
     image: busybox
-    command: [nc, -ll, -p, '80', -e, sh, -c, '{HANDLER}']
+    command: [nc, -{listen}, -p, '80', -e, sh, -c, '{HANDLER}']
     environment: {{VERSION: {version}, ERRORS: {error_percent}}}
     stop_signal: KILL
     x-http: http://web.test:80

@@ -209,9 +209,15 @@ fn logs_and_counts_requests(Fixture { cluster, .. }: &Fixture) {
     on_worker("127.0.0.1", 80, "unknown.test/").unwrap_err();
     wait_output(cluster, "m1", "swarmctl route logs --raw", r#""status":404"#);
     assert!(!cluster.shell("m1", "swarmctl route logs web").ok().contains("unknown.test"));
-    let metrics = on_worker("127.0.0.1", 9323, "localhost/metrics").unwrap();
-    assert!(metrics.contains("swarm_http_proxy_up 1"), "{metrics}");
-    assert!(metrics.contains(r#"swarm_http_requests_total{service="web",host="web.test""#));
+    let series = [
+        "swarm_http_proxy_up 1",
+        "swarm_http_rejected_connections_total 0",
+        r#"swarm_http_requests_total{service="web",host="web.test""#,
+    ];
+    eventually("the metrics are exported", || {
+        let metrics = on_worker("127.0.0.1", 9323, "localhost/metrics")?;
+        if series.iter().all(|line| metrics.contains(*line)) { Ok(()) } else { Err(metrics) }
+    });
 }
 
 fn survives_loss_of_quorum_and_upgrade(Fixture { cluster, bin_dir }: &Fixture) {

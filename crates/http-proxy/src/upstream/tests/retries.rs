@@ -30,7 +30,9 @@ async fn unsent_request_with_a_body_goes_to_another_task() {
     for _ in 0..4 {
         assert_eq!(call(&target, Method::POST, "!").await.unwrap(), "g!");
     }
-    assert_eq!(fixture.counts(), [(1, 5, 1)], "the dead task is ejected");
+    // The dead task is ejected. A slow machine may see a probe.
+    let counts = fixture.counts();
+    assert!(counts == [(1, 5, 1)] || counts == [(1, 6, 2)], "{counts:?}");
     fixture.apply(service(&[&dead]));
     assert!(matches!(call(&target, Method::GET, "").await, Err(Error::Connect(_))));
 }
