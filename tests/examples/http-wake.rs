@@ -17,7 +17,9 @@ fn main() {
     let cluster = Cluster::with_busybox(1, 1);
     let flags = "--autoscale min=0,max=1,idle=1s --constraint node.role==manager";
     cluster.create_web("web", &format!("{flags} --route http://web.test"));
-    cluster.wait_running("m1", "web", 1);
+    for node in ["m1", "w1"] {
+        eventually("the route is served", || fetch(&cluster.address(node), 80, "web.test/"));
+    }
     for (node, name) in [("m1", "the task's node"), ("w1", "another node")] {
         let samples = (0..SAMPLES).map(|_| format!("{:.1}", wake(&cluster, node)));
         let samples: Vec<String> = samples.collect();
@@ -29,6 +31,7 @@ fn main() {
     });
     let failed = responses.filter_map(Result::err).inspect(|error| println!("  {error}")).count();
     println!("failed of {RACING_REQUESTS} requests around the scale-down\t\t{failed}");
+    assert_eq!(failed, 0, "requests were lost");
 }
 
 /// Waits until the service has no task, and returns the duration of a request in milliseconds.

@@ -62,6 +62,11 @@ usage: cargo xtask COMMAND
                      Measure a manager's memory, sessions and latency under a flood
   bench http-proxy [SECONDS] [CASE…] [PEER…]
                      Compare the HTTP ingress with Traefik, HAProxy and nginx
+  bench http-rolling [UPDATES]
+                     Count the requests to a route that rolling updates lose (slow)
+  bench http-wake    Measure the response time of a service that is scaled to zero
+  bench canary [VERSIONS]
+                     Check the verdicts of canary releases under load (slow)
   bench node-add     Measure the installation of five hosts over SSH
   bench rolling [UPDATES]
                      Measure the client impact of updates, drains and failures (slow)

@@ -130,7 +130,8 @@ const CLIENTS: &[(&str, Source)] = &[
     ("weed", Source::Conda("seaweedfs=4.18")),
 ];
 
-/// The proxies and load generators of `bench http-proxy`, with the libraries that a minimal system lacks.
+/// The proxies and load generators of `bench http-proxy`, with the libraries that a minimal system lacks. Their
+/// package names depend on the Debian release.
 const PROXY_PEER_PACKAGES: Packages = &[
     "haproxy",
     "libopentracing1",
@@ -153,7 +154,7 @@ pub fn fetch() -> Result<()> {
 /// Fetches the programs of `bench http-proxy`. The tests do not need them, except for Traefik.
 pub fn fetch_proxy_peers() -> Result<()> {
     let traefik = CLIENTS.iter().copied().filter(|(client, _)| *client == "traefik");
-    let tree = Source::Tree { current: PROXY_PEER_PACKAGES, other: None };
+    let tree = Source::Tree { current: &[], other: Some(("bookworm", PROXY_PEER_PACKAGES)) };
     fetch_missing(traefik.chain([("proxy-peers/usr/bin/wrk", tree)]))
 }
 
