@@ -45,21 +45,7 @@ use crate::view::View;
 
 /// Converts `root` to a stack named `stack`, recording errors in `report`.
 pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Report) -> Stack {
-    let root = View::new(root, "");
-    let mut converter = Converter {
-        root,
-        stack,
-        context,
-        report,
-        used_networks: BTreeSet::new(),
-        service_keys: BTreeMap::new(),
-        loaded_secrets: Vec::new(),
-        must_complete_services: BTreeSet::new(),
-        published_ports: BTreeMap::new(),
-        warned_docker_socket: false,
-        volume_policies: BTreeMap::new(),
-        env_file_secrets: Vec::new(),
-    };
+    let mut converter = Converter::new(root, stack, context, report);
     converter.parse_volume_policies();
     converter.loaded_secrets = converter.secrets();
     let configs = converter.configs();
@@ -92,6 +78,11 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
     let (name, warnings) = (stack.to_owned(), Vec::new());
     let (sources, profiles) = (Vec::new(), Vec::new());
     Stack { name, networks, secrets, configs, services, positions, warnings, sources, profiles }
+}
+
+/// Validates the mode of each service and the extension keys that depend on it, without reading any file.
+pub fn check_extensions(root: &Node, stack: &str, context: &LoadContext, report: &mut Report) {
+    Converter::new(root, stack, context, report).check_service_extensions();
 }
 
 /// Reports objects in a section that would be created with the same name. `names` contains pairs of key and cluster name.
@@ -183,6 +174,28 @@ impl ObjectMeta {
 }
 
 impl<'a> Converter<'a> {
+    fn new(
+        root: &'a Node,
+        stack: &'a str,
+        context: &'a LoadContext,
+        report: &'a mut Report,
+    ) -> Self {
+        Self {
+            root: View::new(root, ""),
+            stack,
+            context,
+            report,
+            used_networks: BTreeSet::new(),
+            service_keys: BTreeMap::new(),
+            loaded_secrets: Vec::new(),
+            must_complete_services: BTreeSet::new(),
+            published_ports: BTreeMap::new(),
+            warned_docker_socket: false,
+            volume_policies: BTreeMap::new(),
+            env_file_secrets: Vec::new(),
+        }
+    }
+
     /// Parses the common fields of the object at `view`. `creation_only_keys` lists the keys that do not apply to
     /// external objects.
     fn object_meta(

@@ -103,6 +103,9 @@ pub fn render(options: &LoadOptions, interpolate: bool) -> Result<Rendered, Comp
     let mut report = Report::default();
     let Project { mut root, context, name, profiles, .. } =
         Project::read(options, interpolate, &mut report)?;
+    if interpolate {
+        convert::check_extensions(&root, name.as_deref().unwrap_or("stack"), &context, &mut report);
+    }
     resolve_paths::warn_dotenv_only(&root, &context, &options.variables, &mut report);
     resolve_paths::resolve(&mut root, &context, interpolate);
     let (mut root, warnings) = report.finish(root)?;

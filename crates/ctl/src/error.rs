@@ -107,7 +107,7 @@ pub fn report_usage_error(error: &clap::Error, is_run: bool) -> ExitCode {
 fn usage_message(error: &clap::Error) -> String {
     let command = match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(name)) => name,
-        _ => return condense_to_one_line(&simplify_int_error(error)),
+        _ => return prefer_add_flag(error, condense_to_one_line(&simplify_int_error(error))),
     };
     if let Some(message) = unsupported::message(command) {
         return format!("error: {message}");
@@ -121,6 +121,16 @@ fn usage_message(error: &clap::Error) -> String {
         format!("error: unrecognized command '{command}': see 'swarmctl --help'")
     } else {
         condense_to_one_line(&error.to_string())
+    }
+}
+
+/// Suggests `--X-add` for the unknown flag `--X`. clap selects `--X-rm`, because the shorter name is more similar.
+fn prefer_add_flag(error: &clap::Error, message: String) -> String {
+    match error.get(ContextKind::InvalidArg) {
+        Some(ContextValue::String(flag)) if error.get(ContextKind::SuggestedArg).is_some() => {
+            message.replace(&format!("'{flag}-rm'"), &format!("'{flag}-add'"))
+        }
+        _ => message,
     }
 }
 
@@ -205,6 +215,15 @@ mod tests {
             "error: invalid value 'two' for '--replicas <N>': expected an integer"
         );
         assert!(message("99999999999999999999").ends_with("number is out of range"));
+    }
+
+    #[test]
+    fn suggests_the_add_flag_of_a_list() {
+        for (flag, expected) in [("--route", "'--route-add'"), ("--route-rn", "'--route-rm'")] {
+            let args = ["swarmctl", "service", "update", flag, "a.test", "web"];
+            let message = usage_message(&crate::Cli::parse_args(args).unwrap_err());
+            assert!(message.contains(expected), "{message}");
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use swarm_api::route::{
 use swarm_api::{HttpRoute, HttpSettings, LabelRoutes, Service};
 
 use self::traefik::Translator;
+pub(crate) use self::traefik::has_routers;
 
 /// The state of a service before and after a change. `None` means that it does not exist.
 pub(crate) type ServiceChange<'a> = (Option<&'a Service>, Option<&'a Service>);

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::validate::invalid_port;
-use super::{ISSUERS, PATH_MATCHES, PROTOCOLS, RouteError, SCHEMES};
+use super::{DEFAULT_HTTPS_PORT, ISSUERS, PATH_MATCHES, PROTOCOLS, RouteError, SCHEMES};
 use super::{canonical_host, canonical_path, canonicalize};
 use crate::generated::{HttpMiddleware, HttpRedirect, HttpRoute, RouteScheme};
 use crate::{duration, mount, size, time};
 
 const SYNTAX: &str = "expected [http://]HOST[/PATH][:PORT], such as shop.example.com/api:8080";
+const PUBLIC_PORT: &str = "the port is the container port, not the public port: remove :443, or \
+    remove https:// if the container listens on port 443";
 const KEYS: &str = "expected host, path, path-match, header, port, protocol, scheme, priority, \
     certificate, certificate-secret, key-secret, allow, rate-limit, rate-limit-burst, \
     maintenance, redirect, redirect-pattern, redirect-permanent, basic-auth-secret, \
@@ -112,6 +114,9 @@ fn split_short(text: &str) -> Result<HttpRoute, RouteError> {
         Some((address, port)) => (address, parse_port(port)?),
         None => (rest, 0),
     };
+    if port == DEFAULT_HTTPS_PORT && scheme == RouteScheme::Redirect && text.contains("://") {
+        return Err(invalid(PUBLIC_PORT));
+    }
     let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
     // An unset variable in `${HOST}:80` must not result in a route for every host.
     if host.is_empty() {

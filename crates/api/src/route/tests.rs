@@ -18,6 +18,7 @@ fn parses_to_canonical_form() {
     for (text, expected) in [
         ("shop.example.com", "shop.example.com:80"),
         ("HTTPS://Shop.Example.COM./api/:8080", "shop.example.com/api:8080"),
+        ("a.test:443", "a.test:443"),
         ("http://*.example.com:1", "http://*.example.com:1"),
         ("bücher.example/größe", "xn--bcher-kva.example/gr%C3%B6%C3%9Fe:80"),
         ("*/%61%3f/a:b:81", "*/a%3F/a:b:81"),
@@ -43,6 +44,7 @@ fn rejects_invalid_routes() {
         ("a.test:0", "from 1 to 65535"),
         ("a.test:65536", "from 1 to 65535"),
         ("a.test:80/api", "follows the path"),
+        ("https://a.test:443", "not the public port"),
         ("ftp://a.test", "expected [http://]HOST"),
         ("::1", "expected [http://]HOST"),
         ("a.*.test", "whole first label"),

@@ -38,6 +38,26 @@ impl<'a> Converter<'a> {
         services
     }
 
+    /// Records the errors in the modes and extension keys of all services. Conflicts with the task template are not detected.
+    pub fn check_service_extensions(&mut self) {
+        self.must_complete_services = self.find_must_complete_services();
+        for (entry, view) in self.report.map_entries(&self.root.clone(), "services") {
+            let deploy = view.get("deploy").unwrap_or_else(|| view.child("deploy", &EMPTY_SECTION));
+            let mode = Some(self.service_mode(entry, &view, &deploy));
+            let mut spec = ServiceSpec { mode, ..ServiceSpec::default() };
+            self.apply_extensions(&deploy, &mut spec);
+            self.apply_routes(&view, &deploy, &mut spec);
+            self.apply_canary(&deploy, &mut spec);
+        }
+    }
+
+    /// Returns the mode of a service, which defaults to a job if it has a schedule or another service waits for its completion.
+    fn service_mode(&mut self, entry: &Entry, view: &View<'a>, deploy: &View<'a>) -> Mode {
+        let default_to_job =
+            deploy.get("x-schedule").is_some() || self.must_complete_services.contains(&entry.key);
+        self.mode(view, deploy, default_to_job)
+    }
+
     fn convert_service(&mut self, entry: &'a Entry, view: &View<'a>) -> StackService {
         let full_name = super::service_name(self.stack, &entry.key);
         if let Err(error) = name::validate_service(&full_name) {
@@ -61,12 +81,7 @@ impl<'a> Converter<'a> {
         let image = task.container.as_ref().map(|c| c.image.clone()).unwrap_or_default();
         labels.insert(IMAGE_LABEL.to_owned(), image);
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
-        let is_cron_job = deploy.get("x-schedule").is_some();
-        let mode = self.mode(
-            view,
-            &deploy,
-            is_cron_job || self.must_complete_services.contains(&entry.key),
-        );
+        let mode = self.service_mode(entry, view, &deploy);
         let is_job = matches!(mode, Mode::ReplicatedJob(_) | Mode::GlobalJob(_));
         let mut spec = ServiceSpec {
             annotations: Some(Annotations { name: full_name, labels }),

@@ -197,3 +197,22 @@ fn long_keys_round_trip() {
     let rendered = render(&[Source::Stdin(text.clone())], &BTreeMap::new(), true).unwrap();
     assert_eq!(load_text(&rendered.text).unwrap().services, load_text(&text).unwrap().services);
 }
+
+#[test]
+fn rendering_rejects_invalid_extension_values() {
+    let render_keys = |keys: &str, interpolate: bool| {
+        let source = Source::Stdin(format!("services: {{web: {{image: i, {keys}}}}}"));
+        render(&[source], &BTreeMap::new(), interpolate)
+    };
+    for (keys, expected) in [
+        ("x-http: 'a.test:0'", "from 1 to 65535"),
+        ("x-http: a.test, deploy: {mode: global-job}", "a job"),
+        ("deploy: {update_config: {x-canary: {steps: [50, 10]}}}", "increasing"),
+        ("deploy: {x-autoscale: {min: 1}}", "max is required"),
+    ] {
+        let error = render_keys(keys, true).unwrap_err().to_string();
+        assert!(error.contains(expected), "{keys}: {error}");
+    }
+    render_keys("x-http: a.test, deploy: {update_config: {x-canary: true}}", true).unwrap();
+    render_keys("x-http: 'a.test:$PORT'", false).unwrap();
+}

@@ -16,12 +16,15 @@ use crate::control::operator::ownership::stack_name;
 use crate::dispatch::http_backends;
 use crate::error::ApiError;
 use crate::http_settings::is_proxy_node;
+use crate::route_state::has_routers;
 
 /// Maximum number of findings about routes.
 const MAX_FINDINGS: usize = 20;
 /// Maximum number of nodes whose proxy errors are reported as warnings.
 const MAX_PROXY_WARNINGS: usize = 5;
 const NO_PROXY: &str = "no node matches the HTTP constraints, so no route is served";
+const LABELS_IGNORED: &str = "the cluster ignores Traefik labels: to serve their routes in place \
+    of Traefik, run 'swarmctl update --traefik-labels'";
 
 /// Computes the status of routes in one view.
 struct Inspector<'a> {
@@ -123,6 +126,14 @@ fn label_warnings(service: &Service) -> &[String] {
     service.label_routes.as_ref().map_or(&[], |labels| &labels.warnings)
 }
 
+/// Returns a hint for one service whose Traefik routers are ignored because the setting is off.
+fn ignored_labels(view: &View) -> Option<LabelWarning> {
+    view.cluster().filter(|cluster| !cluster.http_settings().traefik_labels)?;
+    let labeled = view.all::<Service>().filter(|service| has_routers(service));
+    let name = labeled.map(Service::spec_name).min()?;
+    Some(LabelWarning { service_name: name.to_owned(), message: LABELS_IGNORED.to_owned() })
+}
+
 /// Handles `ListRoutes`.
 pub async fn list(
     context: &ControlContext,
@@ -139,7 +150,10 @@ pub async fn list(
             LabelWarning { service_name: service.name().to_owned(), message: message.clone() }
         }));
     }
-    if !response.routes.is_empty() {
+    if response.routes.is_empty() {
+        // Only an empty list has the hint, because the labels may be meant for a Traefik instance.
+        response.label_warnings.extend(ignored_labels(&view));
+    } else {
         response.warnings = proxy_warnings(&view);
     }
     response

@@ -42,6 +42,11 @@ pub fn affects_others(service: &Service, settings: &HttpSettings) -> bool {
     defines_middleware(service) || Instance::of(service, settings).is_some()
 }
 
+/// Returns whether the labels of `service` define a router and do not disable it.
+pub fn has_routers(service: &Service) -> bool {
+    Labels::of(service).is_some_and(|l| l.exposure != Exposure::Disabled && !l.routers.is_empty())
+}
+
 /// Returns whether `service` runs Traefik, and if so, whether its static configuration restricts access.
 pub fn restricts_access(service: &Service, settings: &HttpSettings) -> Option<bool> {
     Instance::of(service, settings).map(|instance| instance.restricts_access())

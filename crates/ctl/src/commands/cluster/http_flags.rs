@@ -2,7 +2,11 @@
 
 use anyhow::Result;
 use clap::{Args, value_parser};
-use swarm_api::{ClusterSpec, HttpSettings};
+use swarm_api::{ClusterSpec, HttpSettings, ListNodesRequest, Node};
+
+use crate::client::{Client, call};
+use crate::commands::route::print_label_warnings;
+use crate::output;
 
 /// Cluster-wide settings of the HTTP ingress.
 #[derive(Args, Debug, Default, PartialEq)]
@@ -26,7 +30,7 @@ pub struct HttpFlags {
     /// Create routes from the Traefik labels of services (default: false)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
-    pub(super) traefik_labels: Option<bool>,
+    traefik_labels: Option<bool>,
 }
 
 impl HttpFlags {
@@ -53,6 +57,28 @@ impl HttpFlags {
         }
     }
 
+    /// Prints the warnings about the settings that the options have changed.
+    pub async fn print_warnings(&self, client: &Client) -> Result<()> {
+        if !self.http_constraint.is_empty() {
+            let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+            if !self.selects_any(&nodes) {
+                output::diagnostic(
+                    "no node matches --http-constraint: routes are not served until one does",
+                );
+            }
+        }
+        if self.traefik_labels == Some(true) {
+            print_label_warnings(client).await?;
+        }
+        Ok(())
+    }
+
+    fn selects_any(&self, nodes: &[Node]) -> bool {
+        let mut settings = HttpSettings::default();
+        self.apply_to_settings(&mut settings);
+        nodes.iter().any(|node| settings.selects(node))
+    }
+
     fn apply_to_settings(&self, settings: &mut HttpSettings) {
         settings.http_port = self.http_port.map_or(settings.http_port, u32::from);
         settings.https_port = self.https_port.map_or(settings.https_port, u32::from);
@@ -66,5 +92,20 @@ impl HttpFlags {
         }
         settings.access_log = self.http_access_log.unwrap_or(settings.access_log);
         settings.traefik_labels = self.traefik_labels.unwrap_or(settings.traefik_labels);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn detects_constraints_that_no_node_matches() {
+        let nodes = [Node { id: "a".into(), ..Node::default() }];
+        for (constraint, expected) in [("node.id==a", true), ("", true), ("node.id==b", false)] {
+            let flags =
+                HttpFlags { http_constraint: vec![constraint.into()], ..Default::default() };
+            assert_eq!(flags.selects_any(&nodes), expected, "{constraint}");
+        }
     }
 }

@@ -9,7 +9,7 @@ use swarm_docker_types::spec::route::Route;
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::wire::Mirror;
 
-use super::{describe_certificate, warnings};
+use super::{describe_certificate, middleware, warnings};
 use crate::client::{Client, call};
 use crate::output::record::Record;
 use crate::view::inspect::PrettyFlags;
@@ -101,10 +101,11 @@ fn format_route(status: &RouteStatus, response: &ListRoutesResponse) -> String {
         ("URL", url(status, response)),
         ("Service", format!("{}{source}", status.service_name)),
         ("State", status.state().label().to_owned()),
-        ("Middleware", route.middleware_names().join(", ")),
         ("Certificate", describe_certificate(status)),
         (" Expires", rfc3339(expiry)),
     ];
+    let options = route.middleware.iter().flat_map(middleware::describe);
+    fields.extend(options.map(|option| ("Middleware", option)));
     fields.extend(status.endpoints.iter().map(|e| {
         let canary = if e.canary { ", canary" } else { "" };
         let task = format!("{} on {}{canary}", e.task_name, e.node_name);

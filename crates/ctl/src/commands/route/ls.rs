@@ -44,7 +44,8 @@ fn all_warnings(response: &ListRoutesResponse) -> Vec<String> {
     let mut all = response.warnings.clone();
     for status in &response.routes {
         let name = status.route.as_ref().map(|route| route.name()).unwrap_or_default();
-        all.extend(own_warnings(status).map(|warning| format!("route {name}: {warning}")));
+        let own = own_warnings(status, response);
+        all.extend(own.iter().map(|warning| format!("route {name}: {warning}")));
     }
     all.extend(response.label_warnings.iter().map(describe_label_warning));
     all.dedup();

@@ -190,6 +190,11 @@ impl SharedFlags {
         route::apply_default_order(before, spec, is_explicit.map(|order| order.is_some()));
     }
 
+    /// Returns whether `--update-order` is specified.
+    pub fn has_update_order(&self) -> bool {
+        self.update.update_order.is_some()
+    }
+
     fn apply_mode(&self, spec: &mut ServiceSpec) -> Result<()> {
         if let Some(replicas) = self.replicas
             && !spec.set_replicas(replicas)

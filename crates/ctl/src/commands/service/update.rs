@@ -347,9 +347,11 @@ impl UpdateFlags {
         }
         let auth = self.registry_auth(client).await?;
         let result = client.update_service(&self.service, auth, change).await;
-        let ServiceUpdate { service, warnings } =
+        let ServiceUpdate { service, mut warnings } =
             result.map_err(|error| client.convert_error(error))?;
         warn_if_unpinned();
+        let spec = service.spec.as_ref().filter(|_| !self.shared.has_update_order());
+        warnings.extend(spec.and_then(|spec| self.routes.order_warning(spec)));
         print_warnings(&warnings);
         output::line(&self.service)?;
         // An update to a scheduled job takes effect on its next run.

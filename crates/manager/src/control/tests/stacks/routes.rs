@@ -303,3 +303,18 @@ async fn labels_are_translated_atomically_and_follow_shared_middleware() {
     set_http(&root, traefik(false)).await.unwrap();
     assert!(routes_of(&root, "blog_web").is_empty());
 }
+
+#[tokio::test]
+async fn only_an_empty_list_reports_ignored_labels() {
+    let context = test_context().await;
+    let hints = async || {
+        let response = route_status::list(&context, ListRoutesRequest::default()).await.unwrap();
+        response.label_warnings
+    };
+    assert_eq!(create(&context, routed("plain", &[])).await, "");
+    assert!(hints().await.is_empty());
+    assert_eq!(create(&context, with_router("blog_web", "Host(`a.test`)", "")).await, "");
+    assert_contains(&hints().await[0].message, "--traefik-labels");
+    assert_eq!(create(&context, routed("web", &["b.test"])).await, "");
+    assert!(hints().await.is_empty());
+}
