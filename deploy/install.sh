@@ -7,7 +7,8 @@
 # PREFIX overrides /usr/local, and DESTDIR sets an alternate root directory. Running the script again replaces the
 # binaries. A running daemon uses the old version until it is restarted; containers keep running during the restart.
 #
-# --uninstall stops the systemd service and removes the installed files. It does not stop containers or delete data.
+# --uninstall stops the systemd service and removes the installed files. It does not delete data, and does not stop
+# containers or the processes that serve them, such as the HTTP proxy. Run `swarmctl leave` first.
 set -eu
 # The created directories must be accessible to all users.
 umask 022

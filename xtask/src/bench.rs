@@ -39,6 +39,7 @@ mod store;
 mod system;
 mod transfer;
 
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
@@ -87,7 +88,7 @@ pub fn run(args: &[String]) -> Result<()> {
             return rolling::run_routed(updates.first());
         }
         [command, versions @ ..] if command == "canary" && versions.len() < 2 => {
-            return example::run_lab_example_with_args(command, versions, Report::default());
+            return bench_canary(versions);
         }
         [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {
             return flood::run(seconds);
@@ -121,6 +122,14 @@ pub fn run(args: &[String]) -> Result<()> {
     }
     println!("\n{}", report.table());
     Ok(())
+}
+
+/// `bench canary`: releases of good and bad versions.
+fn bench_canary(versions: &[String]) -> Result<()> {
+    if let Some(text) = versions.iter().find(|text| text.parse::<NonZeroU32>().is_err()) {
+        bail!("invalid number of versions {text:?}: expected a positive integer");
+    }
+    example::run_lab_example_with_args("canary", versions, Report::default())
 }
 
 /// `bench containers`: standalone containers only.
@@ -168,4 +177,15 @@ fn bench_api() -> Result<()> {
     let mut report = Report::default();
     example::measure("swarm-docker-api", "memory", &mut report, |_| {})?;
     example::run_lab_example("api", report)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn rejects_a_count_of_zero() {
+        for command in ["canary", "http-rolling"] {
+            let error = super::run(&[command.to_owned(), "0".to_owned()]).unwrap_err();
+            assert!(error.to_string().starts_with("invalid number of"), "{command}: {error}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Runs the node's HTTP proxy according to the assignments, and collects its reports (ADR 80).
 
+mod polling;
 mod traffic;
 mod wake;
 
@@ -22,18 +23,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::polling::Polling;
 use self::traffic::TrafficBuffer;
 use crate::assignment::Assignments;
 use crate::networks::Networks;
 use crate::networks::drain::{AppliedVersion, ProxyState};
 use crate::session_state::SessionState;
 
-/// Interval between checks while requests to former backends are in progress.
-const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
-/// Interval between attempts to correct an error, such as a port that is in use.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between checks of the ingress network's namespace.
-const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for which a heartbeat waits for the proxy's traffic. A late result is sent with the next heartbeat.
 const TRAFFIC_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time for which a scrape waits for the supervisor.
@@ -168,17 +164,14 @@ impl HttpProxy {
     /// Applies the assignments until canceled. The proxy keeps running afterwards.
     pub(crate) async fn run(self, mut inputs: Inputs, cancel: CancellationToken) {
         let mut networks_applied = inputs.networks.applied();
+        let mut polling = Polling::default();
         loop {
             let is_shutting_down = self.shared.host_shutdown.is_cancelled();
             let report = self.reconcile(&mut inputs, is_shutting_down).await;
             let is_assigned =
                 inputs.assignments.borrow().as_ref().is_some_and(|a| a.http.settings.is_some());
             let is_unused = !is_assigned && report.process_count == 0 && report.errors.is_empty();
-            let interval = match &report {
-                report if !report.draining_tasks.is_empty() => DRAIN_INTERVAL,
-                report if !report.errors.is_empty() => RETRY_INTERVAL,
-                _ => REPAIR_INTERVAL,
-            };
+            let interval = polling.next_interval(report);
             tokio::select! {
                 () = cancel.cancelled() => return,
                 Ok(()) = inputs.assignments.changed() => {}
@@ -213,9 +206,9 @@ impl HttpProxy {
             Ok(report) => report,
             Err(error) => Report { errors: vec![error.to_string()], ..Report::default() },
         };
-        // The version is reported even after a failure, because stopping tasks would otherwise be delayed.
-        self.publish(ProxyState { applied, report: report.clone() });
-        report
+        let state = self.shared.state.borrow().next(applied, report);
+        self.publish(state.clone());
+        state.report
     }
 
     fn publish(&self, state: ProxyState) {

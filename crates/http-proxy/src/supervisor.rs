@@ -53,6 +53,9 @@ pub struct Report {
     pub config_errors: Vec<String>,
     /// IDs of the tasks that are no longer backends, but still process requests.
     pub draining_tasks: BTreeSet<String>,
+    /// Whether a process did not respond, so that `draining_tasks` may be incomplete. The next call reconnects to the process,
+    /// or kills it.
+    pub is_drain_unknown: bool,
     /// Number of processes, including those that are retiring.
     pub process_count: usize,
     /// Number of times that the process exited unexpectedly.
@@ -263,11 +266,13 @@ impl ProxySupervisor {
     }
 
     fn report(&mut self, errors: Vec<String>) -> Report {
-        let draining = self.processes.iter_mut().flat_map(Connection::draining_tasks);
-        let draining_tasks = draining.flatten().collect();
+        let draining: Vec<_> = self.processes.iter_mut().map(Connection::draining_tasks).collect();
+        let is_drain_unknown = draining.iter().any(Result::is_err);
+        let draining_tasks = draining.into_iter().flatten().flatten().collect();
         Report {
             errors,
             draining_tasks,
+            is_drain_unknown,
             config_errors: self.active().map(|p| p.config_errors.clone()).unwrap_or_default(),
             process_count: self.processes.len(),
             crash_count: self.crash_count,

@@ -43,6 +43,18 @@ pub struct ProxyState {
     pub report: Report,
 }
 
+impl ProxyState {
+    /// Returns the state after an attempt to apply a version. An error does not withhold the version, because that delays
+    /// stopping tasks. A proxy that did not respond does, because it may still have requests to any of its backends.
+    pub(crate) fn next(&self, applied: AppliedVersion, mut report: Report) -> Self {
+        if !report.is_drain_unknown {
+            return Self { applied, report };
+        }
+        report.draining_tasks.extend(self.report.draining_tasks.iter().cloned());
+        Self { applied: self.applied.clone(), report }
+    }
+}
+
 /// Waits for tasks to be removed from load balancing. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct DrainWaiter {
@@ -151,6 +163,18 @@ fn applied_request(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unresponsive_proxy_does_not_count_as_drained() {
+        let at = |version| AppliedVersion { session_id: "a".into(), version };
+        let report = Report { draining_tasks: ["task".to_owned()].into(), ..Report::default() };
+        let before = ProxyState { applied: at(1), report };
+        let unknown = before.next(at(2), Report { is_drain_unknown: true, ..Report::default() });
+        assert_eq!(unknown.applied, at(1));
+        assert_eq!(unknown.report.draining_tasks, before.report.draining_tasks);
+        let drained = unknown.next(at(2), Report::default());
+        assert_eq!(drained, ProxyState { applied: at(2), report: Report::default() });
+    }
 
     #[test]
     fn reports_the_lower_version_of_one_session() {

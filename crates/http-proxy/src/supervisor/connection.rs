@@ -88,6 +88,10 @@ impl Connection {
         if !self.may_be_draining {
             return Ok(Vec::new());
         }
+        if !self.is_open() {
+            // The next response could be the late one to an earlier request.
+            return Err(io::ErrorKind::NotConnected.into());
+        }
         let tasks = self.call(&Request::Draining)?.draining_tasks;
         self.may_be_draining = !tasks.is_empty();
         Ok(tasks)

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -12,6 +13,9 @@ use tokio::time::Instant;
 
 use super::backend::Lease;
 use super::timeouts::Timer;
+
+/// Maximum idle time after one direction has ended. A peer that ignores the end would otherwise keep the service awake.
+const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection to a task. It counts as an active request until it is dropped.
 pub struct Tunnel {
@@ -40,7 +44,8 @@ impl Tunnel {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let idle_timeout = self.idle_timeout;
-        let mut copy = pin!(self.copy(&mut client));
+        let is_half_closed = AtomicBool::new(false);
+        let mut copy = pin!(self.copy(&mut client, &is_half_closed));
         let mut timer = Timer::default();
         let mut deadline = Instant::now() + idle_timeout;
         let timed_out = |()| Err(io::Error::from(io::ErrorKind::TimedOut));
@@ -50,20 +55,40 @@ impl Tunnel {
                 if let Poll::Ready(result) = copy.as_mut().poll(cx) {
                     return Poll::Ready(result);
                 }
-                deadline = Instant::now() + idle_timeout;
+                let timeout = if is_half_closed.load(Ordering::Relaxed) {
+                    idle_timeout.min(HALF_CLOSED_TIMEOUT)
+                } else {
+                    idle_timeout
+                };
+                deadline = Instant::now() + timeout;
             }
             timer.poll_until(cx, deadline).map(timed_out)
         })
         .await
     }
 
-    async fn copy<S>(&mut self, client: &mut S) -> io::Result<()>
+    async fn copy<S>(&mut self, client: &mut S, is_half_closed: &AtomicBool) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         client.write_all(&std::mem::take(&mut self.received)).await?;
         client.flush().await?;
-        tokio::io::copy_bidirectional(client, &mut self.stream).await?;
+        let (client_reader, client_writer) = tokio::io::split(client);
+        let (task_reader, task_writer) = self.stream.split();
+        let upload = forward(client_reader, task_writer, is_half_closed);
+        let download = forward(task_reader, client_writer, is_half_closed);
+        tokio::try_join!(upload, download)?;
         Ok(())
     }
+}
+
+/// Copies one direction, and then sets `has_ended` and shuts down `writer`.
+async fn forward<R, W>(mut reader: R, mut writer: W, has_ended: &AtomicBool) -> io::Result<()>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    tokio::io::copy(&mut reader, &mut writer).await?;
+    has_ended.store(true, Ordering::Relaxed);
+    writer.shutdown().await
 }

@@ -177,3 +177,22 @@ async fn passthrough_retries_forwards_a_half_close_and_times_out() {
     let error = target.connect().await.unwrap().run(proxy_side).await.unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
 }
+
+#[tokio::test]
+async fn half_closed_tunnel_times_out_if_the_task_ignores_the_end() {
+    let a = task("a", 1);
+    let fixture = Fixture::with(&[&a]);
+    let keep_open = |stream: TcpStream| async move {
+        std::future::pending::<()>().await;
+        drop(stream);
+    };
+    fixture.listen(&a, keep_open).await;
+    let tunnel = fixture.target().connect().await.unwrap();
+    let (mut client, proxy_side) = tokio::io::duplex(64);
+    client.shutdown().await.unwrap();
+    tokio::time::pause();
+    let start = tokio::time::Instant::now();
+    let error = tunnel.run(proxy_side).await.unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
+    assert!((60..600).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+}

@@ -1,0 +1,61 @@
+//! Decides when the HTTP proxy is reconciled again if no event occurs.
+
+use std::time::Duration;
+
+use swarm_http_proxy::supervisor::Report;
+
+/// Bounds of the interval while requests to former backends are in progress. It grows, because a stream can stay open for long.
+const MIN_DRAIN_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_DRAIN_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between attempts to correct an error, such as a port that is in use.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between checks of the ingress network's namespace.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The previous report and the interval that followed it.
+#[derive(Default)]
+pub(super) struct Polling {
+    report: Report,
+    interval: Duration,
+}
+
+impl Polling {
+    /// Returns the time to wait after `report`.
+    pub(super) fn next_interval(&mut self, report: Report) -> Duration {
+        let is_new_drain = !report.draining_tasks.is_subset(&self.report.draining_tasks)
+            || (report.is_drain_unknown && !self.report.is_drain_unknown);
+        self.interval = if is_new_drain {
+            MIN_DRAIN_INTERVAL
+        } else if report.is_drain_unknown || !report.draining_tasks.is_empty() {
+            (self.interval + self.interval / 4).min(MAX_DRAIN_INTERVAL)
+        } else if report.errors.is_empty() {
+            REPAIR_INTERVAL
+        } else {
+            RETRY_INTERVAL
+        };
+        self.report = report;
+        self.interval
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn draining(ids: &[&str]) -> Report {
+        let draining_tasks = ids.iter().map(|id| (*id).to_owned()).collect();
+        Report { draining_tasks, ..Report::default() }
+    }
+
+    #[test]
+    fn backs_off_until_another_task_drains() {
+        let mut polling = Polling::default();
+        let intervals: Vec<_> = (0..20).map(|_| polling.next_interval(draining(&["a"]))).collect();
+        assert!(intervals.is_sorted());
+        assert_eq!((intervals[0], intervals[19]), (MIN_DRAIN_INTERVAL, MAX_DRAIN_INTERVAL));
+        assert_eq!(polling.next_interval(draining(&["a", "b"])), MIN_DRAIN_INTERVAL);
+        assert_eq!(polling.next_interval(draining(&[])), REPAIR_INTERVAL);
+        let unknown = Report { is_drain_unknown: true, ..Report::default() };
+        assert_eq!(polling.next_interval(unknown), MIN_DRAIN_INTERVAL);
+    }
+}
