@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::generated::{
-    AcmeAccount, AcmeChallenge, BackendProtocol, Certificate, CertificateIssuer,
-    CertificateProblem, CertificateState, CertificateStatus, Cluster, DnsProvider, HttpRoute,
-    IssuedCertificate, RouteScheme, TsigAlgorithm, dns_provider,
+    AcmeAccount, AcmeChallenge, BackendProtocol, Certificate, CertificateFailure,
+    CertificateIssuer, CertificateProblem, CertificateState, CertificateStatus, Cluster,
+    DnsProvider, HttpRoute, IssuedCertificate, RouteScheme, TsigAlgorithm, dns_provider,
 };
 use crate::object::Stored;
 use crate::time::{nanos, to_nanos, to_std_or};
@@ -48,6 +48,13 @@ impl Certificate {
         self.source.as_ref().map_or(CertificateIssuer::Cluster, |source| source.issuer())
     }
 
+    /// Returns the failure of the selected issuer. The backoff of a failed order remains stored while the routes select
+    /// another issuer, but has no effect until they select ACME again.
+    pub fn active_failure(&self) -> Option<&CertificateFailure> {
+        let is_acme = self.issuer() == CertificateIssuer::Acme;
+        self.failure.as_ref().filter(|failure| is_acme || failure.retry_at.is_none())
+    }
+
     /// Returns the summary at `now`, in nanoseconds since the Unix epoch.
     pub fn status(&self, now: i64) -> CertificateStatus {
         let current = self.current.as_ref();
@@ -55,7 +62,7 @@ impl Certificate {
             state: self.state(now).into(),
             issuer: current.map_or(self.issuer(), IssuedCertificate::issuer).into(),
             not_after: current.and_then(|current| current.not_after),
-            error: self.failure.as_ref().map(|f| f.message.clone()).unwrap_or_default(),
+            error: self.active_failure().map(|f| f.message.clone()).unwrap_or_default(),
         }
     }
 
@@ -67,7 +74,7 @@ impl Certificate {
         match &self.current {
             _ if self.unused_since.is_some() => CertificateState::Unused,
             Some(current) if current.expires_at() <= now => CertificateState::Expired,
-            _ if self.failure.is_some() => CertificateState::Failed,
+            _ if self.active_failure().is_some() => CertificateState::Failed,
             None => CertificateState::Pending,
             Some(current) if is_temporary(current) => CertificateState::Pending,
             _ if self.order.is_some() || self.renewal_requested => CertificateState::Renewing,
@@ -219,7 +226,7 @@ impl CertificateProblem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generated::{CertificateFailure, CertificateSettings, RouteCertificate};
+    use crate::generated::{CertificateSettings, RouteCertificate};
     use crate::time::from_nanos;
 
     #[test]

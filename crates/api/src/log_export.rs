@@ -27,7 +27,7 @@ pub enum LogExportError {
 }
 
 /// Returns whether `pem` is empty or contains certificates and no private key, which clients would be able to read.
-pub(crate) fn is_optional_ca_bundle(pem: &str) -> bool {
+pub fn is_optional_ca_bundle(pem: &str) -> bool {
     pem.is_empty() || (pem.contains("BEGIN CERTIFICATE") && !pem.contains("PRIVATE KEY"))
 }
 

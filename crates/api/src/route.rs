@@ -91,9 +91,14 @@ pub fn effective_routes(service: &Service) -> &[HttpRoute] {
 }
 
 impl Service {
+    /// Returns whether the proxies serve routes of the service.
+    pub fn is_routed(&self) -> bool {
+        !effective_routes(self).is_empty()
+    }
+
     /// Returns whether the proxies connect to the tasks, for a route or for forward authentication.
     pub fn is_proxied(&self) -> bool {
-        self.auth_target || !effective_routes(self).is_empty()
+        self.auth_target || self.is_routed()
     }
 
     /// Returns whether the tasks must be attached to the ingress network.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::generated::{Annotations, ObjectChange, StackSpec};
+use crate::generated::{Annotations, ObjectChange, Service, StackSpec};
 use crate::limits::MAX_STACK_BYTES;
 
 /// Label that holds the stack name.
@@ -21,6 +21,11 @@ pub const REGISTRY_NAME: &str = "registry";
 pub fn namespace(annotations: Option<&Annotations>) -> &str {
     let stack = annotations.and_then(|annotations| annotations.labels.get(NAMESPACE_LABEL));
     stack.map_or("", String::as_str)
+}
+
+/// Returns the [`namespace`] of a service.
+pub fn stack_of(service: &Service) -> &str {
+    namespace(service.spec.as_ref().and_then(|spec| spec.annotations.as_ref()))
 }
 
 /// Returns whether the labels mark a system object, which only admins may modify or use.

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::target::{Load, Recommendation};
 use crate::clock::Clock;
-use crate::traffic::{TrafficRecords, is_routed};
+use crate::traffic::TrafficRecords;
 use crate::usage::UsageRecords;
 
 /// Interval between load evaluations.
@@ -42,7 +42,7 @@ impl Scaler {
     ) -> Option<ScaleEvent> {
         let (rule, from) = (service.autoscale()?, service.replicas()?);
         // A service that has lost its routes cannot be woken, so it is scaled up below.
-        if service.is_sleeping() && is_routed(service) {
+        if service.is_sleeping() && service.is_routed() {
             self.recommendations.remove(&service.id);
             return None;
         }

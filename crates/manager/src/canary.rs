@@ -20,6 +20,7 @@ use swarm_raft_store::{Store, View};
 use tokio::time::Instant;
 
 use self::step::Progress;
+use crate::changes::wait_for_service;
 use crate::clock::Clock;
 use crate::traffic::{StepId, TrafficRecords};
 
@@ -94,6 +95,11 @@ impl CanaryAnalyzer {
     /// Runs until the future is dropped.
     pub(crate) async fn run(mut self) -> Infallible {
         loop {
+            if self.releases.is_empty() {
+                // An old view would retain its objects for as long as there is no release.
+                self.view = View::default();
+                wait_for_service(&self.store, |service| service.canary.is_some()).await;
+            }
             self.evaluate().await;
             tokio::time::sleep(EVALUATION_INTERVAL).await;
         }

@@ -15,6 +15,7 @@ mod allocate;
 mod connect;
 pub(crate) mod cron;
 mod explain;
+pub(crate) mod http_port;
 pub(crate) mod job;
 mod orchestrate;
 mod pass;

@@ -10,13 +10,25 @@ use swarm_api::object::Stored;
 use swarm_api::route::{
     AuthResolver, MAX_ROUTE_BYTES_PER_SERVICE, effective_routes, unroutable_reason,
 };
-use swarm_api::{HttpRoute, HttpSettings, LabelRoutes, Service};
+use swarm_api::{HttpRoute, HttpSettings, LabelRoutes, Service, ServiceSpec};
 
 use self::traefik::Translator;
 pub(crate) use self::traefik::has_routers;
 
 /// The state of a service before and after a change. `None` means that it does not exist.
 pub(crate) type ServiceChange<'a> = (Option<&'a Service>, Option<&'a Service>);
+
+/// Returns whether `change` can affect the derived state. A change of the replica count cannot.
+pub(crate) fn is_affected_by((old, new): ServiceChange<'_>) -> bool {
+    let Some((old, new)) = old.zip(new) else { return true };
+    let inputs = |service: &Service| {
+        let spec = service.spec.clone().unwrap_or_default();
+        let previous_routes = service.previous_spec.as_ref().map(|spec| spec.routes.clone());
+        let flags = (spec.is_job(), service.dns_scope.is_some(), service.auth_target);
+        (flags, ServiceSpec { mode: None, ..spec }, previous_routes.unwrap_or_default())
+    };
+    old.label_routes != new.label_routes || inputs(old) != inputs(new)
+}
 
 /// Translates the Traefik labels that `changes` can affect, or those of all `services` if it is `None`. Returns copies of the
 /// services whose [`Service::label_routes`] is outdated, with the correct value.
@@ -126,4 +138,28 @@ pub(crate) fn replace_unattached_tasks(before: &Service, after: &mut Service) ->
         after.dependency_restart_version = Some(after.spec_version);
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::ReplicatedMode;
+    use swarm_api::service_spec::Mode;
+
+    use super::*;
+
+    #[test]
+    fn scaling_does_not_affect_the_derived_state() {
+        let service = |replicas, route_count| {
+            let mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
+            let routes = vec![HttpRoute::default(); route_count];
+            let spec = Some(ServiceSpec { mode, routes, ..ServiceSpec::default() });
+            Service { spec, ..Service::default() }
+        };
+        let old = service(1, 1);
+        assert!(!is_affected_by((Some(&old), Some(&service(2, 1)))));
+        assert!(is_affected_by((Some(&old), Some(&service(1, 0)))));
+        assert!(is_affected_by((Some(&old), None)));
+        let with_previous = Service { previous_spec: old.spec.clone(), ..old.clone() };
+        assert!(is_affected_by((Some(&with_previous), Some(&old))), "it may release a target");
+    }
 }

@@ -77,7 +77,7 @@ impl TrafficRecords {
             && view.get::<Node>(report.node_id).is_some_and(|node| is_proxy_node(view, node));
         let limit = if is_accepted { MAX_REPORT_ENTRIES } else { 0 };
         let entries = report.entries.iter().take(limit).filter_map(|entry| {
-            Some((view.get::<Service>(&entry.service_id).filter(|s| is_routed(s))?, entry))
+            Some((view.get::<Service>(&entry.service_id).filter(|s| s.is_routed())?, entry))
         });
         let entries: Vec<(&Service, &HttpTraffic)> = entries.collect();
         let window = MIN_RATE_WINDOW.max(report.period * MIN_REPORTS_PER_WINDOW);
@@ -178,9 +178,4 @@ impl Records {
         self.nodes.retain(|id, _| view.get::<Node>(id).is_some());
         self.services.retain(|id, _| view.get::<Service>(id).is_some());
     }
-}
-
-/// Returns whether the proxies serve routes of the service.
-pub(crate) fn is_routed(service: &Service) -> bool {
-    !swarm_api::route::effective_routes(service).is_empty()
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use super::effective_routes;
 use super::host::parent_domains;
 use crate::generated::{BackendProtocol, HttpRoute, Service};
-use crate::stack;
+use crate::stack::stack_of;
 
 type Entry<'a> = (&'a Service, &'a HttpRoute);
 
@@ -39,10 +39,6 @@ impl fmt::Display for Conflict<'_> {
 }
 
 impl std::error::Error for Conflict<'_> {}
-
-pub(super) fn stack_of(service: &Service) -> &str {
-    stack::namespace(service.spec.as_ref().and_then(|spec| spec.annotations.as_ref()))
-}
 
 impl<'a> RouteIndex<'a> {
     /// Indexes the routes of `services`.

@@ -6,12 +6,11 @@
 
 use std::collections::HashMap;
 
-use super::conflict::stack_of;
 use super::host::parent_domains;
 use super::middleware::{AuthAddress, parse_auth_address};
 use super::{DEFAULT_PORT, effective_routes, unroutable_reason};
 use crate::generated::{BackendProtocol, HttpRoute, PathMatch, Service};
-use crate::stack;
+use crate::stack::{self, stack_of};
 
 /// The destination of authorization requests.
 #[derive(Debug, Clone, Copy)]

@@ -12,8 +12,9 @@ use swarm_raft_store::{Store, StoreError, View};
 use tokio::time::Instant;
 
 use super::event::{commit, ignore_transient};
+use crate::changes::wait_for_service;
 use crate::clock::Clock;
-use crate::traffic::{Coverage, TrafficRecords, is_routed};
+use crate::traffic::{Coverage, TrafficRecords};
 
 /// Interval between checks for idle services. Reports do not arrive more often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +33,7 @@ pub(crate) async fn wake(store: &Store, service: &Service, now: i64) -> Result<(
     commit(store, service, &event, now, Service::is_sleeping).await
 }
 
-/// Checks the services periodically. Returns only if leadership is lost.
+/// Checks the services periodically while any can scale to zero. Returns only if leadership is lost.
 pub(super) async fn run(
     store: &Store,
     clock: &Clock,
@@ -40,9 +41,16 @@ pub(super) async fn run(
 ) -> Result<(), StoreError> {
     let mut tracker = IdleTracker::default();
     loop {
+        if tracker.phases.is_empty() {
+            wait_for_service(store, scales_to_zero).await;
+        }
         tokio::time::sleep(CHECK_INTERVAL).await;
         tracker.check(store, traffic, clock.now_nanos()).await?;
     }
+}
+
+fn scales_to_zero(service: &Service) -> bool {
+    service.is_wakeable() && service.is_routed()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,8 +90,7 @@ impl IdleTracker {
     ) -> Result<(), StoreError> {
         let view = store.view();
         let previous = std::mem::take(&mut self.phases);
-        let services: Vec<&Service> =
-            view.all::<Service>().filter(|s| s.is_wakeable() && is_routed(s)).collect();
+        let services: Vec<&Service> = view.all::<Service>().filter(|s| scales_to_zero(s)).collect();
         if services.is_empty() {
             return Ok(());
         }

@@ -127,11 +127,8 @@ impl AcmeJob<'_> {
             Err(error) => {
                 tracing::warn!(host, %error, "failed to obtain an ACME certificate");
                 let now = self.0.clock.now_nanos();
-                let store = |stored: &mut Certificate| {
-                    if stored.issuer() == certificate.issuer() {
-                        schedule::record_failure(stored, &error, now);
-                    }
-                };
+                let store =
+                    |stored: &mut Certificate| schedule::record_failure(stored, &error, now);
                 self.0.update(id, store).await
             }
         }

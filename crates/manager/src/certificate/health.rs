@@ -32,7 +32,7 @@ pub(crate) fn problem(certificate: &Certificate, now: i64) -> Option<Problem> {
         }
         false => ("failed", None),
     };
-    let Some(failure) = &certificate.failure else {
+    let Some(failure) = certificate.active_failure() else {
         let remedy = match certificate.issuer() {
             CertificateIssuer::Secret => CertificateProblem::Secret.remedy().to_owned(),
             _ => format!("run `swarmctl certificate renew {}`", certificate.name()),

@@ -65,7 +65,7 @@ fn is_relevant(change: &Change) -> bool {
         (Some(new), Some(old)) if change.action == Action::Updated => {
             effective_routes(new) != effective_routes(old)
         }
-        (Some(service), _) => !effective_routes(service).is_empty(),
+        (Some(service), _) => service.is_routed(),
         (None, _) => {
             affects::<Certificate>(change)
                 || affects::<Secret>(change)
@@ -151,6 +151,7 @@ fn retire(mut unused: Vec<&Certificate>, now: i64) -> impl Iterator<Item = Write
         // The backoff of a host that never got a certificate is retained too.
         let has_acme_state = certificate.issuer() == CertificateIssuer::Acme
             || is_issued(certificate)
+            || certificate.failure.iter().any(|failure| failure.retry_at.is_some())
             || !certificate.stale_records.is_empty();
         if !has_acme_state || rank >= MAX_UNUSED || now - since(certificate) >= nanos(RETENTION) {
             let (id, version) = (certificate.id.clone(), certificate.version());
@@ -184,7 +185,7 @@ impl Planner<'_> {
         let source = selected.cloned().unwrap_or_else(|| source::automatic(self.cluster, &host));
         let issuer = source.issuer();
         if issuer != certificate.issuer() {
-            (certificate.failure, certificate.renewal_requested) = (None, false);
+            certificate.renewal_requested = false;
             schedule::end_order(certificate);
         }
         let problem = match issuer {
@@ -222,7 +223,8 @@ impl Planner<'_> {
     }
 }
 
-/// Records or clears a problem of the configuration. The failures of orders, which have a retry time, are not cleared.
+/// Records or clears a problem of the configuration. The failures of orders, which have a retry time, are not cleared,
+/// even if the issuer changes. An operator can make a secret invalid, so that does not end their backoff either.
 fn set_problem(
     certificate: &mut Certificate,
     problem: Option<(CertificateProblem, String)>,
@@ -232,6 +234,10 @@ fn set_problem(
         certificate.failure.take_if(|failure| failure.retry_at.is_none());
         return;
     };
+    let retry_at = certificate.failure.as_ref().and_then(|failure| failure.retry_at.as_ref());
+    if problem == CertificateProblem::Secret && retry_at.is_some_and(|time| to_nanos(time) > now) {
+        return;
+    }
     let failure = schedule::new_failure(problem, &message, now);
     if certificate.failure.as_ref().is_none_or(|stored| stored.message != failure.message) {
         certificate.failure = Some(failure);

@@ -145,6 +145,24 @@ async fn acme_state_survives_redeployment_until_retention_ends() {
 }
 
 #[tokio::test]
+async fn backoff_survives_another_issuer() {
+    let world = World::new(acme_cluster()).await;
+    world.add_route(None).await.unwrap();
+    let (mut failed, now) = (world.certificate().unwrap(), unix_nanos(world.now));
+    let error = AcmeError::new(CertificateProblem::RateLimited, "too many orders");
+    schedule::record_failure(&mut failed, &error, now);
+    world.write(|tx| Ok(tx.update(failed.clone())?)).await.unwrap();
+    world.remove_route().await;
+    let issuer = CertificateIssuer::Cluster.into();
+    world.add_route(Some(RouteCertificate { issuer, ..Default::default() })).await.unwrap();
+    assert_eq!(world.certificate().unwrap().state(now), CertificateState::Valid);
+    assert!(findings(&world.store.view(), now).is_empty());
+    world.remove_route().await;
+    world.add_route(None).await.unwrap();
+    assert_eq!(world.certificate().unwrap().active_failure(), failed.failure.as_ref());
+}
+
+#[tokio::test]
 async fn hosts_without_certificate_do_not_evict_retained_one() {
     let world = World::new(acme_cluster()).await;
     let (issuer, now) = (CertificateIssuer::Acme.into(), unix_nanos(world.now));

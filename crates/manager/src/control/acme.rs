@@ -115,9 +115,7 @@ fn validate(
         ));
     } else if !email.is_empty() && !is_email {
         return Err(invalid("invalid email address: expected one address, such as a@example.com"));
-    } else if !ca_pem.is_empty()
-        && (!ca_pem.contains("BEGIN CERTIFICATE") || ca_pem.contains("PRIVATE KEY"))
-    {
+    } else if !swarm_api::log_export::is_optional_ca_bundle(ca_pem) {
         return Err(invalid("the ACME CA bundle must have PEM certificates and no private key"));
     } else if !matches!(challenge, Ok(AcmeChallenge::Http | AcmeChallenge::TlsAlpn)) {
         return Err(invalid("the challenge must be http-01 or tls-alpn-01"));

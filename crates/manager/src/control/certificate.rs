@@ -63,7 +63,7 @@ pub(super) async fn renew(
 }
 
 fn check_renewable(certificate: &Certificate, now: i64) -> Result<(), ApiError> {
-    let failure = certificate.failure.as_ref();
+    let failure = certificate.active_failure();
     let rate_limit = failure.filter(|f| f.problem() == CertificateProblem::RateLimited);
     let retry_at = rate_limit.and_then(|failure| failure.retry_at.as_ref()).map_or(0, to_nanos);
     let reason = if certificate.unused_since.is_some() {

@@ -61,7 +61,7 @@ impl CertificateMetrics {
         let metrics = used.take(MAX_SERVICES).map(|certificate| Self {
             name: certificate.name().to_owned(),
             status: certificate.status(now),
-            failures: certificate.failure.as_ref().map_or(0, |failure| failure.attempts),
+            failures: certificate.active_failure().map_or(0, |failure| failure.attempts),
         });
         metrics.collect()
     }

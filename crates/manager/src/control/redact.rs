@@ -59,9 +59,10 @@ pub fn notification_target(target: &NotificationTarget) -> NotificationTarget {
     NotificationTarget { endpoint: None, known_incidents: Vec::new(), ..target.clone() }
 }
 
-/// Removes the private keys and challenge responses of a certificate.
+/// Removes the private keys and challenge responses of a certificate, and a failure that has no effect.
 pub fn certificate(certificate: &Certificate) -> Certificate {
-    let mut certificate = certificate.clone();
+    let failure = certificate.active_failure().cloned();
+    let mut certificate = Certificate { failure, ..certificate.clone() };
     if let Some(current) = &mut certificate.current {
         current.key_pem.clear();
     }

@@ -29,8 +29,10 @@ pub fn admit(
     if tx.changes::<Service>().next().is_none() && previous_settings(tx).is_none() {
         return Ok(());
     }
-    translate_labels(tx)?;
-    attach_services(tx)?;
+    if previous_settings(tx).is_some() || tx.changes::<Service>().any(route_state::is_affected_by) {
+        translate_labels(tx)?;
+        attach_services(tx)?;
+    }
     let tx = &*tx;
     let changed: Vec<(Option<&Service>, &Service)> = tx
         .changes::<Service>()
@@ -56,7 +58,7 @@ fn has_new_routes(before: Option<&Service>, after: &Service) -> bool {
         effective_routes(before) == effective_routes(after)
             && stack_name(before) == stack_name(after)
     };
-    !effective_routes(after).is_empty() && !before.is_some_and(is_same)
+    after.is_routed() && !before.is_some_and(is_same)
 }
 
 fn translate_labels(tx: &mut Transaction) -> Result<(), ApiError> {
@@ -94,7 +96,7 @@ fn check_autoscaled_services(tx: &Transaction, locate: Locate<'_>) -> Result<(),
     for (before, after) in tx.changes::<Service>() {
         let Some(service) = after else { continue };
         if service.autoscale().is_some_and(|rule| rule.uses_requests())
-            && effective_routes(service).is_empty()
+            && !service.is_routed()
             && before.is_none_or(|before| before.spec != service.spec)
         {
             let message = format!(

@@ -38,14 +38,14 @@ pub(super) struct Affected {
     all_sessions: bool,
     /// Changes to the settings and services of the HTTP proxy.
     pub(super) http: HttpChanges,
-    /// Whether the certificates or challenges of the HTTP proxy may have changed.
-    certificates: bool,
+    /// IDs of the certificates whose assignment or challenge changed.
+    certificates: BTreeSet<String>,
 }
 
 impl Affected {
     /// Records a change. `view` must include the change.
     pub(super) fn record(&mut self, view: &View, change: &Change) {
-        self.certificates |= certificates::is_changed_by(change);
+        self.certificates.extend(certificates::changed_id(change));
         if let Some(task) = change.object::<Task>() {
             self.record_task(view, task, change.action, change.old());
         } else if let Some(service) = change.object::<Service>() {
@@ -166,7 +166,8 @@ impl Affected {
     /// Returns the affected nodes, or `None` if any node may be affected.
     pub(super) fn nodes(&self) -> Option<BTreeSet<&String>> {
         let affects_all = self.all_nodes_have_local_changes || self.all_sessions;
-        let affects_proxies = self.http.all || !self.http.services.is_empty() || self.certificates;
+        let affects_proxies =
+            self.http.all || !self.http.services.is_empty() || !self.certificates.is_empty();
         if affects_all
             || affects_proxies
             || !self.services.is_empty()
@@ -205,7 +206,7 @@ impl Affected {
             tasks: self.tasks_by_node.get(node_id).cloned().unwrap_or_default(),
             services: affected.map(|(id, _)| id).chain(routed).cloned().collect(),
             http: self.http.all,
-            certificates: self.certificates && is_proxy,
+            certificates: self.certificates.iter().filter(|_| is_proxy).cloned().collect(),
             peers: self.changed_peers.iter().any(|id| id != node_id),
         }
     }

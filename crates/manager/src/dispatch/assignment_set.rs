@@ -85,7 +85,7 @@ impl AssignmentSet {
         let (shared_changes, exclude_self) =
             if scope.all || scope.peers { self.peer_changes(peers) } else { Default::default() };
         let is_stale = |key: &&AssignmentKey| scope.covers(key) && !desired.contains_key(*key);
-        let is_http = scope.http || scope.certificates;
+        let is_http = scope.http || !scope.certificates.is_empty();
         let removed: Vec<AssignmentKey> =
             if scope.all || scope.node_assignments || is_http || !scope.services.is_empty() {
                 self.digests.keys().rev().filter(is_stale).cloned().collect()

@@ -60,8 +60,8 @@ pub(super) struct Scope {
     pub(super) peers: bool,
     /// All assignments of the HTTP proxy.
     pub(super) http: bool,
-    /// The certificates and challenges of the HTTP proxy.
-    pub(super) certificates: bool,
+    /// IDs of changed certificates. A challenge has the ID of its certificate.
+    pub(super) certificates: BTreeSet<String>,
 }
 
 impl Scope {
@@ -81,7 +81,7 @@ impl Scope {
         self.services.extend(other.services);
         self.peers |= other.peers;
         self.http |= other.http;
-        self.certificates |= other.certificates;
+        self.certificates.extend(other.certificates);
     }
 
     pub(super) fn covers(&self, key: &AssignmentKey) -> bool {
@@ -96,8 +96,8 @@ impl Scope {
                 AssignmentKey::Task(id) => self.node_assignments || self.tasks.contains(id),
                 AssignmentKey::Endpoint(service_id, _) => self.services.contains(service_id),
                 AssignmentKey::HttpService(id) => self.http || self.services.contains(id),
-                AssignmentKey::Certificate(_) | AssignmentKey::Challenge(_) => {
-                    self.http || self.certificates
+                AssignmentKey::Certificate(id) | AssignmentKey::Challenge(id) => {
+                    self.http || self.certificates.contains(id)
                 }
                 AssignmentKey::HttpSettings => self.http,
             }

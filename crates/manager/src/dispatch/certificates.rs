@@ -6,11 +6,20 @@ use swarm_api::assignment::Item;
 use swarm_api::{Assignment, Certificate, CertificateAssignment, ChallengeAssignment};
 use swarm_raft_store::{Action, Change, View};
 
-use super::assignments::{AssignmentKey, to_assignment};
+use super::assignments::{AssignmentKey, Scope, to_assignment};
 
-/// Adds the assignments of all certificates that are in use.
-pub(super) fn add_assignments(view: &View, assignments: &mut BTreeMap<AssignmentKey, Assignment>) {
-    for certificate in view.all::<Certificate>() {
+/// Adds the assignments of the certificates within `scope` that are in use.
+pub(super) fn add_assignments(
+    view: &View,
+    scope: &Scope,
+    assignments: &mut BTreeMap<AssignmentKey, Assignment>,
+) {
+    let certificates: Vec<&Certificate> = if scope.all || scope.http {
+        view.all().collect()
+    } else {
+        scope.certificates.iter().filter_map(|id| view.get::<Certificate>(id)).collect()
+    };
+    for certificate in certificates {
         let (served, challenge) = assigned(certificate);
         if let Some(served) = served {
             let key = AssignmentKey::Certificate(served.id.clone());
@@ -38,9 +47,10 @@ fn assigned(
     (served, certificate.order.as_ref().and_then(|order| order.response.as_ref()))
 }
 
-/// Returns whether the change affects a certificate or challenge of the proxies.
-pub(super) fn is_changed_by(change: &Change) -> bool {
-    change.object::<Certificate>().is_some_and(|new| {
-        change.action != Action::Updated || change.old().map(assigned) != Some(assigned(new))
-    })
+/// Returns the ID of the certificate if the change affects its assignment or its challenge.
+pub(super) fn changed_id(change: &Change) -> Option<String> {
+    let new = change.object::<Certificate>()?;
+    let is_changed =
+        change.action != Action::Updated || change.old().map(assigned) != Some(assigned(new));
+    is_changed.then(|| new.id.clone())
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_api::Node;
 use swarm_api::feature_gate::HTTP_ROUTES;
+use swarm_api::{Certificate, Node};
 use tokio::time::timeout;
 
 use super::Shared;
@@ -18,14 +18,17 @@ const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Waits until the reachable proxies serve the stored challenges. Returns whether at least one does.
 pub(super) async fn publish_challenges(shared: &Shared) -> bool {
     let view = shared.store.view();
+    let has_challenge = |c: &&Certificate| c.order.iter().any(|order| order.response.is_some());
+    let certificates =
+        view.all::<Certificate>().filter(has_challenge).map(|c| c.id.clone()).collect();
+    let scope = Scope { certificates, ..Scope::default() };
     let proxies = view.all::<Node>().filter(|node| is_proxy_node(&view, node));
-    let waits: Vec<_> = proxies.map(|node| publish_to(shared, node.id.clone())).collect();
+    let waits: Vec<_> = proxies.map(|node| publish_to(shared, node.id.clone(), &scope)).collect();
     join_all(waits).await.contains(&true)
 }
 
-async fn publish_to(shared: &Shared, node_id: String) -> bool {
-    let scope = Scope { certificates: true, ..Scope::default() };
-    let is_applied = timeout(ACKNOWLEDGE_TIMEOUT, wait_applied(shared, &node_id, &scope)).await;
+async fn publish_to(shared: &Shared, node_id: String, scope: &Scope) -> bool {
+    let is_applied = timeout(ACKNOWLEDGE_TIMEOUT, wait_applied(shared, &node_id, scope)).await;
     is_applied.is_ok() && shared.store.view().get::<Node>(&node_id).is_some_and(is_serving)
 }
 

@@ -70,9 +70,7 @@ impl HttpCache {
             let key = AssignmentKey::HttpService(service.service_id.clone());
             (key, to_assignment(Item::HttpService(service.clone())))
         };
-        if scope.all || scope.http || scope.certificates {
-            super::certificates::add_assignments(&self.view, assignments);
-        }
+        super::certificates::add_assignments(&self.view, scope, assignments);
         if scope.covers(&AssignmentKey::HttpSettings) {
             let settings = cluster_settings(&self.view).cloned().unwrap_or_default();
             let settings = to_assignment(Item::HttpSettings(settings));

@@ -7,7 +7,6 @@ use super::session::Session;
 use crate::autoscale::sleep;
 use crate::error::ApiError;
 use crate::http_settings::is_proxy_node;
-use crate::traffic::is_routed;
 
 /// Wakes the service unless it has replicas. Returns after the commit, without waiting for the task.
 pub(super) async fn wake_service(
@@ -19,7 +18,7 @@ pub(super) async fn wake_service(
     if !view.get::<Node>(&session.node_id).is_some_and(|node| is_proxy_node(&view, node)) {
         return Err(ApiError::Denied("this node does not run the HTTP proxy".into()));
     }
-    let service = view.get::<Service>(service_id).filter(|s| s.is_wakeable() && is_routed(s));
+    let service = view.get::<Service>(service_id).filter(|s| s.is_wakeable() && s.is_routed());
     let service = service.ok_or_else(|| {
         ApiError::NotFound("no service with this ID has a route and scales to zero".into())
     })?;

@@ -31,6 +31,7 @@ pub(crate) mod property;
 mod rebalance;
 mod replicated;
 mod restarts;
+mod routes;
 mod runner;
 mod singletons;
 mod sleeping;

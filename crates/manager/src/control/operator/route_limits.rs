@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
-use swarm_api::{ApiClient, GrantKind, HttpRoute, Secret, Service};
+use swarm_api::{ApiClient, Cluster, GrantKind, HttpRoute, Secret, Service};
 use swarm_raft_store::{Transaction, View};
 
 use super::missing_grant;
 use super::ownership::{members, stack_name};
 use super::usage::may_roll_back;
 use crate::error::ApiError;
+use crate::route_state::{self, ServiceChange};
 
 /// The limits of a stack, in the order of [`Cost`]. Each host may cause a certificate order, every proxy receives a copy of a
 /// secret for each route, and a compiled pattern is much larger than its text.
@@ -68,12 +69,38 @@ fn stack_cost<'a>(
     services: impl Iterator<Item = &'a Service>,
     secret_size: &dyn Fn(&str) -> usize,
 ) -> Cost {
-    services.fold(Cost::default(), |total, service| {
+    let services: Vec<&Service> = services.collect();
+    let rolled_back = after_rollback(view, &services);
+    services.into_iter().fold(Cost::default(), |total, service| {
         let current = cost(effective_routes(service), secret_size);
-        let previous = service.previous_spec.as_ref().filter(|_| may_roll_back(view, service));
-        let previous = previous.map(|spec| cost(&spec.routes, secret_size)).unwrap_or_default();
+        let previous =
+            cost(rolled_back.get(&service.id).map_or(&[][..], effective_routes), secret_size);
         std::array::from_fn(|index| total[index] + current[index].max(previous[index]))
     })
+}
+
+/// Returns the services that change if every possible automatic rollback of `services` occurs, by ID.
+fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Service> {
+    let restore = |service: &Service| {
+        let spec = service.previous_spec.as_ref().filter(|_| may_roll_back(view, service))?;
+        Some(Service { spec: Some(spec.clone()), ..service.clone() })
+    };
+    let mut restored: Vec<Service> = services.iter().copied().filter_map(restore).collect();
+    let settings = view.cluster().map(Cluster::http_settings).unwrap_or_default();
+    if settings.traefik_labels && !restored.is_empty() {
+        let mut by_id = BTreeMap::new();
+        for service in view.all::<Service>().chain(services.iter().copied()).chain(&restored) {
+            by_id.insert(service.id(), service);
+        }
+        let all: Vec<&Service> = by_id.into_values().collect();
+        let changes: Vec<ServiceChange<'_>> = restored.iter().map(|s| (None, Some(s))).collect();
+        let translated = route_state::update_label_routes(&all, &settings, Some(&changes));
+        restored.extend(translated);
+    }
+    // A translated service replaces its earlier entry.
+    let mut changed = BTreeMap::new();
+    changed.extend(restored.into_iter().map(|service| (service.id.clone(), service)));
+    changed
 }
 
 fn cost(routes: &[HttpRoute], secret_size: &dyn Fn(&str) -> usize) -> Cost {

@@ -1,21 +1,20 @@
 //! Conflicts between the ports of the proxy and the ports of services and daemons.
 
 use swarm_api::object::Stored;
-use swarm_api::route::effective_routes;
-use swarm_api::{Cluster, HttpSettings, Node, NodeRole, PortConfig, Protocol, Service};
+use swarm_api::{Cluster, HttpSettings, Node, NodeRole, PortConfig, Service};
 use swarm_raft_store::{Transaction, View};
 
 use super::Locate;
 use crate::control::daemon_port::daemon_port_purpose;
 use crate::error::ApiError;
-use crate::reconcile::meets_constraints;
+use crate::reconcile::http_port;
 
 const REMEDY: &str = "'swarmctl update --http-port N --https-port N'";
 
 /// Rejects the conflicts that the transaction introduces. The proxy uses its ports only while a route exists.
 pub fn check(tx: &Transaction, settings_changed: bool, locate: Locate<'_>) -> Result<(), ApiError> {
     let view = tx.view();
-    let is_routed = |service: &&Service| !effective_routes(service).is_empty();
+    let is_routed = |service: &&Service| service.is_routed();
     let Some(routed) = view.all::<Service>().find(is_routed) else { return Ok(()) };
     let settings = view.cluster().map(Cluster::http_settings).unwrap_or_default();
     let count = |pick: fn(bool, bool) -> bool| {
@@ -39,13 +38,10 @@ pub fn check(tx: &Transaction, settings_changed: bool, locate: Locate<'_>) -> Re
         view.all().collect()
     };
     for service in candidates {
-        if let Some(port) =
-            service.reserved_ports().find(|p| conflicts(view, &settings, service, p))
-        {
+        if let Some(port) = http_port::find_conflict(view, &settings, service) {
             let message = format!(
-                "port {} of service {} conflicts with the HTTP ingress, which uses it for the \
+                "port {port} of service {} conflicts with the HTTP ingress, which uses it for the \
                  routes of service {}: publish another port, or move the ingress with {REMEDY}",
-                port.published,
                 service.name(),
                 routed.name()
             );
@@ -53,18 +49,6 @@ pub fn check(tx: &Transaction, settings_changed: bool, locate: Locate<'_>) -> Re
         }
     }
     Ok(())
-}
-
-/// A port in host mode is available to a service whose constraints exclude the nodes that run the proxy.
-fn conflicts(view: &View, settings: &HttpSettings, service: &Service, port: &PortConfig) -> bool {
-    let runs_both = |node: &Node| {
-        settings.selects(node) && service.task_spec().is_none_or(|t| meets_constraints(node, t))
-    };
-    port.protocol() == Protocol::Tcp
-        && settings.ports().contains(&port.published)
-        && (port.is_ingress()
-            || settings.constraints.is_empty()
-            || view.all::<Node>().any(runs_both))
 }
 
 /// Only managers are checked, because workers are not trusted.

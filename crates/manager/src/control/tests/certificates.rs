@@ -11,7 +11,9 @@ async fn add_certificate(context: &ControlContext, problem: CertificateProblem) 
     let response = ChallengeAssignment { key_pem: SECRET.into(), ..Default::default() };
     let (key_pem, response) = (SECRET.to_owned(), Some(response));
     let retry_at = Some(from_nanos(context.clock.now_nanos() + 59_500_000_000));
+    let issuer = CertificateIssuer::Acme.into();
     let certificate = Certificate {
+        source: Some(RouteCertificate { issuer, ..Default::default() }),
         id: "id1".into(),
         annotations: annotations("example.com"),
         current: Some(IssuedCertificate { key_pem: key_pem.clone(), ..Default::default() }),

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use swarm_api::assignment::Item;
 use swarm_api::{
-    Cluster, HttpBasicAuth, HttpMiddleware, HttpRoute, HttpServiceAssignment, Secret, SecretSpec,
+    Certificate, Cluster, HttpBasicAuth, HttpMiddleware, HttpRoute, HttpServiceAssignment,
+    IssuedCertificate, Secret, SecretSpec,
 };
 
 use super::*;
@@ -44,6 +45,23 @@ fn only_selected_nodes_receive_routes_and_only_while_one_exists() {
     world.update_service("web", |spec| spec.routes.clear());
     assert_eq!(assigned(&mut cache, &world, "edge"), None);
     assert!(cache.take_changes().all);
+}
+
+#[test]
+fn only_changed_certificates_are_recomputed() {
+    let (world, mut cache) = (World::new(&["a"]), HttpCache::default());
+    world.create_service("web", 1, |spec| spec.routes = vec![HttpRoute::default()]);
+    for id in ["changed", "other"] {
+        let (annotations, current) = (annotations(id), Some(IssuedCertificate::default()));
+        world.create(Certificate { id: id.into(), annotations, current, ..Default::default() });
+    }
+    cache.advance(&world.store.view());
+    let scope = Scope { certificates: ["changed".to_owned()].into(), ..Scope::default() };
+    let mut desired = std::collections::BTreeMap::new();
+    cache.add_assignments("a", &scope, &mut desired);
+    assert_eq!(Vec::from_iter(desired.into_keys()), [AssignmentKey::Certificate("changed".into())]);
+    assert!(scope.covers(&AssignmentKey::Challenge("changed".into())));
+    assert!(!scope.covers(&AssignmentKey::Certificate("other".into())), "it would be removed");
 }
 
 #[test]

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Service, stack};
+use swarm_api::Service;
+use swarm_api::stack::stack_of;
 
 use super::labels::{Labels, Name, Options};
 
@@ -68,8 +69,4 @@ impl<'a> Definitions<'a> {
             )),
         }
     }
-}
-
-fn stack_of(service: &Service) -> &str {
-    stack::namespace(service.spec.as_ref().and_then(|spec| spec.annotations.as_ref()))
 }

@@ -230,6 +230,25 @@ async fn operator_cannot_multiply_secrets_and_patterns_with_routes() {
 }
 
 #[tokio::test]
+async fn label_routes_that_a_rollback_may_restore_count_against_the_limit() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    set_http(&root, traefik(true)).await.unwrap();
+    assert_eq!(create(&operator, with_router("shop_web", "Host(`b.test`)", "")).await, "");
+    edit_web(&root, |spec| {
+        spec.annotations = labeled("shop_web", "shop");
+        spec.update.get_or_insert_default().set_failure_action(FailureAction::FailureRollback);
+        spec.task.as_mut().unwrap().container.as_mut().unwrap().env.push("A=b".into());
+    })
+    .await;
+    assert!(routes_of(&root, "shop_web").is_empty());
+    for (name, expected) in [("shop_a", ""), ("shop_b", "routes (above 200)")] {
+        let texts: Vec<String> = (0..100).map(|index| format!("a.test/{name}/{index}")).collect();
+        let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
+        assert_contains(&create(&operator, routed(name, &texts)).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn operator_keeps_a_granted_route_but_cannot_raise_its_precedence() {
     let (root, operator) = root_and_operator(&["shop"]).await;
     let stack = |route: &str| {

@@ -1,0 +1,42 @@
+//! An automatic rollback restores only a spec that the HTTP ingress can coexist with.
+
+use swarm_api::{FailureAction, HttpRoute};
+
+use super::updates::{one_by_one, world_with_service};
+use super::*;
+
+fn add_route(spec: &mut ServiceSpec) {
+    spec.routes = vec![HttpRoute::default()];
+}
+
+fn publish_http_port(spec: &mut ServiceSpec) {
+    let ports = vec![PortConfig { published: 80, target: 80, ..PortConfig::default() }];
+    spec.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
+}
+
+/// Fails an update of `web`, and returns the reason in its update status.
+fn fail_update(edit_previous: fn(&mut ServiceSpec), meanwhile: fn(&World)) -> String {
+    let failure_action = FailureAction::FailureRollback.into();
+    let mut world = world_with_service(1, UpdateConfig { failure_action, ..one_by_one() });
+    world.set_image("web", "bad:1");
+    world.edit::<Service>("web", |web| edit_previous(web.previous_spec.as_mut().unwrap()));
+    meanwhile(&world);
+    world.advance_secs(60);
+    world.get_service("web").update_status.unwrap().reason
+}
+
+#[test]
+fn rollback_does_not_share_a_port_with_the_proxy() {
+    let reason = fail_update(add_route, |world| world.create_service("db", 0, publish_http_port));
+    assert!(reason.contains("cannot roll back: port 80 of service db"), "{reason}");
+    let reason = fail_update(publish_http_port, |world| world.create_service("db", 0, add_route));
+    assert!(reason.contains("cannot roll back: port 80 of service web"), "{reason}");
+    let reason = fail_update(publish_http_port, |_| {});
+    assert!(!reason.contains("cannot roll back"), "{reason}");
+}
+
+#[test]
+fn rollback_does_not_restore_routes_without_an_ingress_network() {
+    let reason = fail_update(add_route, |world| world.remove::<Network>("ingress"));
+    assert!(reason.contains("require an ingress network"), "{reason}");
+}
