@@ -8,26 +8,26 @@ use support::{Cluster, Outcome, binary, eventually};
 use tempfile::TempDir;
 
 /// Part of every planted secret.
-const CANARY: &str = "canary";
+const SENTINEL: &str = "sentinel";
 const DAEMON_FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376 --debug \
-    --https-proxy http://user:canary-proxy@127.0.0.1:1 --log-opt tag=canary-default-log";
+    --https-proxy http://user:sentinel-proxy@127.0.0.1:1 --log-opt tag=sentinel-default-log";
 /// Plants secrets, including some that appear in the errors of tasks and log drivers.
 const PLANT: &str = r#"set -e
-printf canary-secret | swarmctl secret create key -
-printf canary-config | swarmctl config create file -
-swarmctl update --log-export http://127.0.0.1:1 --log-export-header Authorization=canary-header
+printf sentinel-secret | swarmctl secret create key -
+printf sentinel-config | swarmctl config create file -
+swarmctl update --log-export http://127.0.0.1:1 --log-export-header Authorization=sentinel-header
 create() { swarmctl service create -d --stop-signal KILL --restart-condition none "$@"; }
-create --name app --mode global --secret key --config file -e PASSWORD=canary-env \
-    --label auth=canary-label --container-label auth=canary-container-label \
-    --log-driver loki --log-opt loki-url=http://user:canary-loki@127.0.0.1:1/push \
-    busybox sh -c 'echo $PASSWORD canary-output; sleep 1000'
-create --name sick --health-cmd 'echo can""ary-health; exit 1' --health-interval 100ms \
+create --name app --mode global --secret key --config file -e PASSWORD=sentinel-env \
+    --label auth=sentinel-label --container-label auth=sentinel-container-label \
+    --log-driver loki --log-opt loki-url=http://user:sentinel-loki@127.0.0.1:1/push \
+    busybox sh -c 'echo $PASSWORD sentinel-output; sleep 1000'
+create --name sick --health-cmd 'echo sent""inel-health; exit 1' --health-interval 100ms \
     --health-retries 1 busybox sleep 1000
-create --name job --mode replicated-job busybox canary-command
-share=volume-opt=type=cifs,volume-opt=device=//user:canary-device@127.0.0.1/share
-create --name cifs --mount dst=/v,$share,volume-opt=o=password=canary-volume busybox true
-swarmctl run -d --stop-signal KILL -e TOKEN=canary-run busybox sh -c 'sleep 1000 # canary-arg'
-echo canary-backup > password
+create --name job --mode replicated-job busybox sentinel-command
+share=volume-opt=type=cifs,volume-opt=device=//user:sentinel-device@127.0.0.1/share
+create --name cifs --mount dst=/v,$share,volume-opt=o=password=sentinel-volume busybox true
+swarmctl run -d --stop-signal KILL -e TOKEN=sentinel-run busybox sh -c 'sleep 1000 # sentinel-arg'
+echo sentinel-backup > password
 swarmctl backup-target create --password-file password local "$PWD/backups"
 swarmctl client create --role admin admin
 swarmctl client create --role viewer viewer
@@ -66,14 +66,14 @@ fn support_bundle_contains_no_secrets_and_lists_unreachable_nodes() {
     };
     shell("m1", PLANT).ok();
     cluster.wait_running("m1", "app", 3);
-    cluster.wait_task_error("m1", "sick", "canary-health");
-    cluster.wait_task_error("m1", "job", "canary-command");
+    cluster.wait_task_error("m1", "sick", "sentinel-health");
+    cluster.wait_task_error("m1", "job", "sentinel-command");
 
     remote("admin", "support-bundle -o all.tar.gz").ok();
     let path = home.path().join("all.tar.gz");
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let (names, text) = read_archive(&path);
-    for secret in generated_secrets(&cluster).into_iter().chain([CANARY.to_owned()]) {
+    for secret in generated_secrets(&cluster).into_iter().chain([SENTINEL.to_owned()]) {
         assert_eq!(text.lines().find(|line| line.contains(&secret)), None, "{secret}");
     }
     for (name, count) in [("/swarmd.log", 3), ("/nftables.txt", 3), ("/raft.txt", 2)] {

@@ -62,7 +62,7 @@ fn histogram(route: &RouteMetrics) -> Histogram {
             buckets.push((bound.as_secs_f64(), std::mem::take(&mut pending)));
         }
     }
-    buckets.push((f64::MAX, pending));
+    buckets.push((f64::INFINITY, pending));
     Histogram { sum: route.latency_sum.as_secs_f64(), buckets }
 }
 

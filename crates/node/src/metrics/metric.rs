@@ -28,7 +28,7 @@ pub struct Metric {
 #[derive(Debug)]
 pub struct Histogram {
     pub sum: f64,
-    /// Upper bounds with their counts, which are not cumulative. The last bound is `f64::MAX`.
+    /// Upper bounds with their counts, which are not cumulative. The last bound is `f64::INFINITY`.
     pub buckets: Vec<(f64, u64)>,
 }
 
