@@ -15,12 +15,12 @@ fn publish_http_port(spec: &mut ServiceSpec) {
 }
 
 /// Fails an update of `web`, and returns the reason in its update status.
-fn fail_update(edit_previous: fn(&mut ServiceSpec), meanwhile: fn(&World)) -> String {
+fn fail_update(edit_previous: fn(&mut ServiceSpec), concurrent_change: fn(&World)) -> String {
     let failure_action = FailureAction::FailureRollback.into();
     let mut world = world_with_service(1, UpdateConfig { failure_action, ..one_by_one() });
     world.set_image("web", "bad:1");
     world.edit::<Service>("web", |web| edit_previous(web.previous_spec.as_mut().unwrap()));
-    meanwhile(&world);
+    concurrent_change(&world);
     world.advance_secs(60);
     world.get_service("web").update_status.unwrap().reason
 }
