@@ -31,6 +31,13 @@ const PROTO_FILES: &[&str] = &[
     "route.proto",
     "volume.proto",
     "volume_control.proto",
+    "trust.proto",
+    "signing.proto",
+    "admission.proto",
+    "scanner.proto",
+    "vulnerability.proto",
+    "registry.proto",
+    "registry_content.proto",
 ];
 
 /// Protobuf type name substituted for `Task.spec`: a `TaskSpec` shared in memory by all tasks of a service.

@@ -6,7 +6,7 @@
 use crate::generated::{ContainerSpec, DockerSocket, Node, Privileges, TaskSpec, Userns};
 
 /// Feature level of this release. Increment it in each release that adds a field that is unsafe to drop.
-pub const CURRENT_LEVEL: u32 = 6;
+pub const CURRENT_LEVEL: u32 = 7;
 
 /// A feature that older nodes do not support.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,0 +1,1 @@
+//! Creation and verification of image signatures in the formats of cosign.
