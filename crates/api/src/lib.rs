@@ -70,6 +70,7 @@ pub mod subnet;
 pub mod template;
 pub mod time;
 pub mod timestamp;
+pub mod trust;
 pub mod userns;
 pub mod volume;
 pub mod volume_credentials;

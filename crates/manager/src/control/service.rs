@@ -184,6 +184,7 @@ fn without_history(service: &Service) -> Service {
         registry_auth: None,
         dns_scope: service.dns_scope.clone(),
         image_access: service.image_access.clone(),
+        image_evidence: service.image_evidence.clone(),
         auto_update_status: service.auto_update_status.clone(),
         label_routes: service.label_routes.clone(),
         auth_target: service.auth_target,

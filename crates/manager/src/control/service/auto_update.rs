@@ -36,7 +36,7 @@ pub fn update_image(
         previous_image,
         image: image.to_owned(),
         updated_at: Some(from_nanos(now)),
-        error: String::new(),
+        ..AutoUpdateStatus::default()
     });
     Ok(service)
 }
