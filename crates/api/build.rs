@@ -74,6 +74,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "UnlockRequest",
                 "TunnelSecret",
                 "AgeKey",
+                "KeyFile",
                 "UpdateSecretDataRequest",
                 "UpdateConfigDataRequest",
                 "BackupCredentials",

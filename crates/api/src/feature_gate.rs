@@ -58,6 +58,8 @@ pub const ENV_SECRETS: Feature = Feature { name: "a secret in a variable", min_l
 pub const DATA_VERSIONS: Feature = Feature { name: "updating a secret or config", min_level: 5 };
 /// The keys that decrypt SOPS files.
 pub const AGE_KEYS: Feature = Feature { name: "an age key", min_level: 5 };
+/// The keys that sign and verify images.
+pub const TRUST_KEYS: Feature = Feature { name: "a signing key", min_level: 7 };
 /// Dependencies with a bounded wait. An older manager would wait indefinitely.
 pub const ORDERING_DEPENDENCY: Feature =
     Feature { name: "depends_on without a condition", min_level: 3 };

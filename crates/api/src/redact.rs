@@ -3,7 +3,7 @@
 use std::fmt::{Debug, Formatter, Result};
 
 use crate::generated::{AcmeOrder, CertificateKeys, IssuedCertificate};
-use crate::generated::{AgeKey, UpdateConfigDataRequest, UpdateSecretDataRequest};
+use crate::generated::{AgeKey, KeyFile, UpdateConfigDataRequest, UpdateSecretDataRequest};
 use crate::generated::{
     BackupCredentials, ClusterKeys, ConfigAssignment, ConfigSpec, EngineChunk,
     GetRecoveryKeyResponse, GetUnlockKeyResponse, IssueCertificateRequest, JoinRequest, JoinTokens,
@@ -125,7 +125,7 @@ impl_opaque_debug!(
     UnlockRequest
 );
 
-impl_opaque_debug!(AgeKey, UpdateSecretDataRequest, UpdateConfigDataRequest);
+impl_opaque_debug!(AgeKey, KeyFile, UpdateSecretDataRequest, UpdateConfigDataRequest);
 
 impl_opaque_debug!(HttpBasicAuth, CertificateAssignment, ChallengeAssignment);
 

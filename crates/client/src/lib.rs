@@ -48,6 +48,7 @@ use swarm_api::diagnostics_client::DiagnosticsClient;
 use swarm_api::images_client::ImagesClient;
 use swarm_api::logs_client::LogsClient;
 use swarm_api::node_control_client::NodeControlClient;
+use swarm_api::signatures_client::SignaturesClient;
 use swarm_api::snapshots_client::SnapshotsClient;
 use swarm_api::usage_client::UsageClient;
 use swarm_api::watch_client::WatchClient;
@@ -183,6 +184,11 @@ impl Client {
     /// Returns a client for the node's images.
     pub fn images(&self) -> ImagesClient<Transport> {
         ImagesClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
+    }
+
+    /// Returns a client for signing and verifying images on the connected node.
+    pub fn signatures(&self) -> SignaturesClient<Transport> {
+        SignaturesClient::new(self.transport.clone())
     }
 
     /// Returns a client for network diagnostics.

@@ -36,6 +36,7 @@ use crate::commands::secret::SecretCommand;
 use crate::commands::service::ServiceCommand;
 use crate::commands::stack::StackCommand;
 use crate::commands::system::SystemCommand;
+use crate::commands::trust::TrustCommand;
 use crate::commands::ui::UiFlags;
 use crate::commands::version::VersionFlags;
 use crate::commands::volume::VolumeCommand;
@@ -125,6 +126,9 @@ enum Command {
     /// Manage automatic certificates from Let's Encrypt or another ACME server
     #[command(subcommand)]
     Acme(AcmeCommand),
+    /// Manage signing keys and the policy that decides which images may run
+    #[command(subcommand)]
+    Trust(TrustCommand),
     /// Manage the webhooks that receive notifications of failures
     #[command(subcommand)]
     Notification(NotificationCommand),
@@ -241,6 +245,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Route(command) => command.run(client).await,
         Command::Certificate(command) => command.run(client).await,
         Command::Acme(command) => command.run(client).await,
+        Command::Trust(command) => command.run(client).await,
         Command::Notification(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
         // Handled in `run`, because these commands do not always require a daemon.

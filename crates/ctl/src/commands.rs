@@ -27,6 +27,7 @@ pub mod secret;
 pub mod service;
 pub mod stack;
 pub mod system;
+pub mod trust;
 pub mod ui;
 pub mod version;
 pub mod volume;

@@ -54,11 +54,12 @@ mod status;
 mod task;
 #[cfg(test)]
 mod tests;
+mod trust_key;
 pub(crate) mod volume;
 pub mod watch;
 
 use context::ControlContext;
-pub use context::{AgeKeyPair, EncryptedFile, Sops, SopsError};
+pub use context::{AgeKeyPair, EncryptedFile, KeyCodec, KeyMaterial, Sops, SopsError};
 
 /// Implementation of the control gRPC service.
 pub struct Control {
@@ -217,6 +218,11 @@ control! {
     remove_secret(RemoveSecretRequest) -> RemoveSecretResponse = secret::remove;
     update_secret_data(UpdateSecretDataRequest) -> UpdateDataResponse = secret::update_data;
     ensure_age_key(EnsureAgeKeyRequest) -> EnsureAgeKeyResponse = age_key::ensure;
+
+    create_trust_key(CreateTrustKeyRequest) -> CreateTrustKeyResponse = trust_key::create;
+    list_trust_keys(ListTrustKeysRequest) -> ListTrustKeysResponse = trust_key::list;
+    update_trust_key(UpdateTrustKeyRequest) -> UpdateTrustKeyResponse = trust_key::update;
+    remove_trust_key(RemoveTrustKeyRequest) -> RemoveTrustKeyResponse = trust_key::remove;
 
     create_config(CreateConfigRequest) -> CreateConfigResponse = config::create;
     list_configs(ListConfigsRequest) -> ListConfigsResponse = config::list;

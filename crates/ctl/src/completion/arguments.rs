@@ -117,6 +117,7 @@ fn value_kinds(value_name: &str) -> &'static [Kind] {
         "SERVICE|TASK" | "TASK|SERVICE" => &[Kind::Service, Kind::Task],
         "STACK" => &[Kind::Stack],
         "TASK" => &[Kind::Task],
+        "TRUST_KEY" => &[Kind::TrustKey],
         "VOLUME" => &[Kind::Volume],
         _ => &[],
     }

@@ -41,6 +41,7 @@ pub enum Kind {
     Service,
     Stack,
     Task,
+    TrustKey,
     Volume,
 }
 
@@ -89,6 +90,10 @@ async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
             let request = swarm_api::ListNotificationTargetsRequest {};
             let targets = call!(client, list_notification_targets, request)?.targets;
             targets.iter().map(|target| target.name().to_owned()).collect()
+        }
+        Kind::TrustKey => {
+            let policy = get_cluster(client).await?.trust_policy.unwrap_or_default();
+            policy.keys.into_iter().map(|key| key.name).collect()
         }
         Kind::BackupTarget => {
             let targets = get_cluster(client).await?.backup_targets;

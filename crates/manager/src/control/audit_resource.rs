@@ -103,6 +103,13 @@ audited_resources! { view;
     UpdateSecretDataRequest(request) => describe_existing::<Secret>(view, &request.secret);
     UpdateConfigDataRequest(request) => describe_existing::<Config>(view, &request.config);
     EnsureAgeKeyRequest(request) => age_key::describe(request);
+    CreateTrustKeyRequest(request) => match request.file {
+        Some(_) => format!("key {} (import)", request.name),
+        None => format!("key {}", request.name),
+    };
+    UpdateTrustKeyRequest(request) =>
+        format!("key {} (auto-sign={})", request.name, request.auto_sign);
+    RemoveTrustKeyRequest(request) => format!("key {}", request.name);
     CreateConfigRequest(request) =>
         describe_new::<Config>(spec_name(request.spec.as_ref(), |s| &s.annotations));
     UpdateConfigRequest(request) => describe_existing::<Config>(view, &request.config_id);

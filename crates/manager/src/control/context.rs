@@ -4,6 +4,7 @@ mod backup_reader;
 mod base_version;
 pub(super) mod canary_routes;
 mod disk_space;
+mod key_codec;
 mod object_size;
 mod sops;
 pub(super) mod stack_history;
@@ -18,6 +19,7 @@ use tonic::{Request, Status};
 
 pub use backup_reader::BackupReader;
 pub use base_version::Updatable;
+pub use key_codec::{KeyCodec, KeyMaterial};
 pub use sops::{AgeKeyPair, EncryptedFile, Sops, SopsError};
 
 use super::operator;
@@ -48,6 +50,8 @@ pub(crate) struct ControlContext {
     pub(super) backup_reader: Option<Arc<dyn BackupReader>>,
     /// `None` if this manager cannot run helper processes.
     pub(super) sops: Option<Arc<dyn Sops>>,
+    /// `None` in a simulation.
+    pub(super) key_codec: Option<Arc<dyn KeyCodec>>,
 }
 
 impl ControlContext {
@@ -64,6 +68,7 @@ impl ControlContext {
             user,
             backup_reader,
             sops: None,
+            key_codec: None,
             canaries: CanaryStatuses::default(),
         }
     }
@@ -102,6 +107,7 @@ impl ControlContext {
             user,
             backup_reader,
             sops: self.sops.clone(),
+            key_codec: self.key_codec.clone(),
             canaries: self.canaries.clone(),
         })
     }
@@ -120,6 +126,7 @@ impl ControlContext {
             user: self.user.clone(),
             backup_reader: None,
             sops: self.sops.clone(),
+            key_codec: None,
             canaries: self.canaries.clone(),
         }
     }

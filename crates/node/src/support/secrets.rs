@@ -75,6 +75,9 @@ impl SecretValues {
             self.add_all([&target.password, &target.access_key_id, &target.secret_access_key]);
         }
         self.add_all(cluster.keys.iter().flat_map(|k| &k.age_keys).map(|key| &key.private_key));
+        for pem in cluster.keys.iter().flat_map(|keys| keys.signing_keys.values()) {
+            self.add_data(pem.as_bytes());
+        }
         for keys in cluster.keys.iter().flat_map(|keys| &keys.certificates) {
             self.add_all(keys.dns_credentials.values());
         }

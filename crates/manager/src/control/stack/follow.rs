@@ -40,7 +40,10 @@ pub async fn follow(
                 "the swarm already follows {MAX_FOLLOWED} stacks: unfollow one first"
             )));
         }
-        stack.follow.get_or_insert_default().spec = Some(spec.clone());
+        let follow = stack.follow.get_or_insert_default();
+        follow.spec = Some(spec.clone());
+        // An operator would otherwise obtain a signature for any content.
+        follow.sign_builds = operator::restricted_client(context.client.as_ref()).is_none();
         if is_new {
             tx.create(stack)?;
         } else {

@@ -32,6 +32,8 @@ const RULES: &[Rule] = &[
     ("Control", "ListCertificates", Viewers, ReadOnly),
     ("Control", "RenewRouteCertificate EnableAcme DisableAcme", Admins, Audited),
     ("Control", "SetDnsProvider RemoveDnsProvider", Admins, Audited),
+    ("Control", "ListTrustKeys", Viewers, ReadOnly),
+    ("Control", "CreateTrustKey UpdateTrustKey RemoveTrustKey", Admins, Audited),
     ("Snapshots", "SaveSnapshot UploadSnapshot", Admins, Audited),
     ("Diagnostics", "DiagnoseNetworks", Viewers, ReadOnly),
     ("Watch", "Watch", Viewers, ReadOnly),
@@ -66,6 +68,8 @@ const RULES: &[Rule] = &[
     ("NodeControl", "Init Join SetManagers Unlock", LocalRoot, Audited),
     ("NodeControl", "Leave PrepareShutdown", LocalRoot, AuditedBeforeCall),
     ("Images", "CheckRegistryAuth ResolveImage GetManifest", Operators, ReadOnly),
+    ("Signatures", "VerifyImage", Operators, ReadOnly),
+    ("Signatures", "SignImage", Admins, Audited),
     ("Images", "CreateManifestList", Admins, Audited),
 ];
 

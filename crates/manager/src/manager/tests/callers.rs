@@ -12,8 +12,16 @@ use super::*;
 use crate::identity::authorize::{RequiredRole, required_role};
 
 /// Services that are served by the node instead of the manager.
-const NODE_SERVICES: [&str; 7] =
-    ["NodeControl", "Images", "Volumes", "Peer", "ManagerDiscovery", "NodeEngine", "VolumeData"];
+const NODE_SERVICES: [&str; 8] = [
+    "NodeControl",
+    "Images",
+    "Signatures",
+    "Volumes",
+    "Peer",
+    "ManagerDiscovery",
+    "NodeEngine",
+    "VolumeData",
+];
 /// A stream that is still open after this time is considered authorized.
 const STREAM_TIMEOUT: Duration = Duration::from_millis(300);
 

@@ -1,0 +1,24 @@
+//! Generation and decoding of the keys for image signatures. The node provides the implementation.
+
+use swarm_api::KeyFile;
+
+/// A key in the form in which it is stored.
+#[derive(Clone)]
+pub struct KeyMaterial {
+    /// See [`swarm_api::TrustKey::public_key_pem`].
+    pub public_key_pem: String,
+    /// See [`swarm_api::TrustKey::fingerprint`].
+    pub fingerprint: String,
+    /// Unencrypted private key.
+    pub private_key_pem: Option<String>,
+}
+
+/// Source of keys. Errors are messages for the user.
+#[tonic::async_trait]
+pub trait KeyCodec: Send + Sync {
+    /// Generates a key pair.
+    async fn generate(&self) -> Result<KeyMaterial, String>;
+
+    /// Decodes a public or private key.
+    async fn decode(&self, file: KeyFile) -> Result<KeyMaterial, String>;
+}
