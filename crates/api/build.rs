@@ -98,6 +98,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".swarm.v1.BlobChunk")
         .bytes(".swarm.v1.EngineChunk")
         .bytes(".swarm.v1.VolumeChunk")
+        .bytes(".swarm.v1.ScannerChunk")
+        .bytes(".swarm.v1.ScanArchiveRequest")
         .boxed(".swarm.v1.Assignment.item.volume")
         .bytes(".swarm.v1.AssignmentsMessage.shared_changes")
         .compile_fds(descriptors)?;

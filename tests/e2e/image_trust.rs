@@ -72,7 +72,11 @@ impl<'a> MaliciousWorker<'a> {
     }
 
     fn can_find(&self, node: &str, reference: &str, task_id: &str) -> bool {
-        let request = FindImageRequest { reference: reference.into(), task_id: task_id.into() };
+        let request = FindImageRequest {
+            reference: reference.into(),
+            task_id: task_id.into(),
+            restriction: None,
+        };
         let response = self.runtime.block_on(self.peer_client(node).find_image(request));
         response.is_ok_and(|response| response.get_ref().found)
     }
@@ -85,7 +89,7 @@ impl<'a> MaliciousWorker<'a> {
         (reference, task_id): &(String, String),
     ) -> Code {
         let (digest, reference, task_id) = (digest.into(), reference.clone(), task_id.clone());
-        let request = FetchBlobRequest { digest, reference, task_id };
+        let request = FetchBlobRequest { digest, reference, task_id, restriction: None };
         let response = self.runtime.block_on(self.peer_client(node).fetch_blob(request));
         response.map_or_else(|status| status.code(), |_| Code::Ok)
     }

@@ -4,5 +4,6 @@ mod credentials;
 pub mod fetch;
 pub mod registry_client;
 mod restriction;
+mod scan;
 pub mod service;
 pub(crate) mod source;

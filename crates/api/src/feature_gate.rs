@@ -104,6 +104,8 @@ pub const LOG_SETTINGS: Feature = Feature { name: "the cluster's log settings", 
 /// Standalone containers attached to cluster networks.
 pub const CONTAINER_ATTACHMENTS: Feature =
     Feature { name: "attaching a standalone container to this network", min_level: 1 };
+/// The configuration of the image scanners.
+pub const SCANNER: Feature = Feature { name: "image scanning", min_level: 7 };
 /// Managed volumes. An older node ignores a task's bindings, and an older manager cannot store volumes.
 pub const VOLUMES: Feature = Feature { name: "volume management", min_level: 2 };
 

@@ -60,6 +60,7 @@ pub mod route;
 pub mod rpc;
 pub mod runnable;
 pub mod sanitize;
+pub mod scanner;
 pub mod signing;
 pub mod size;
 pub mod slot;

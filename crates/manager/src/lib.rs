@@ -14,6 +14,7 @@
 //! - `autoscale`: scaling by load, and to and from zero;
 //! - `canary`: the comparison of the versions in a canary release;
 //! - `certificate`: certificates of routes, from ACME, secrets or the cluster's CA;
+//! - [`scanner`]: the interface to Syft and Grype, and the replication and update of their files;
 //! - `usage`: resource usage reporting;
 //! - [`traffic`]: HTTP traffic of services, for autoscaling and canary releases;
 //! - `volume_schedule`: scheduled backups and verifications of volumes;
@@ -50,6 +51,7 @@ mod object_id;
 pub mod raft;
 mod rate_limit;
 mod route_state;
+pub mod scanner;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod traffic;

@@ -21,6 +21,7 @@ use crate::assignment::Assignments;
 use crate::images::{credentials, restriction};
 use crate::session_state::SessionState;
 
+pub mod export;
 mod min_throughput;
 pub mod progress;
 mod transfer;
@@ -100,6 +101,8 @@ pub struct Fetcher {
     session: watch::Receiver<SessionState>,
     /// Lock per reference being fetched, so that tasks with the same image share a single fetch.
     locks: Arc<Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>>,
+    /// Shared by the exports in progress, so that one does not remove the image of another.
+    exports: Arc<tokio::sync::RwLock<()>>,
 }
 
 impl Fetcher {
@@ -109,7 +112,14 @@ impl Fetcher {
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
         session: watch::Receiver<SessionState>,
     ) -> Self {
-        Self { images, credentials, assignments, session, locks: Arc::default() }
+        Self {
+            images,
+            credentials,
+            assignments,
+            session,
+            locks: Arc::default(),
+            exports: Arc::default(),
+        }
     }
 
     /// Fetches one of the task's images if it is not present and returns the reference to create the container from. `auth`
@@ -231,7 +241,7 @@ impl Fetcher {
             let Ok(channel) = self.credentials.peer_channel(&peer.listen_addr, &peer.id) else {
                 continue;
             };
-            let request = FindImageRequest { reference: reference.into(), task_id: String::new() };
+            let request = FindImageRequest { reference: reference.into(), ..Default::default() };
             let mut client = PeerClient::new(channel);
             if let Ok(Ok(response)) = timeout(WORKER_TIMEOUT, client.find_image(request)).await
                 && response.get_ref().found

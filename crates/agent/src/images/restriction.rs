@@ -1,6 +1,6 @@
 //! Converts the [`ImageAccess`] that the managers granted for an image into the engine's [`Restriction`].
 
-use swarm_api::ImageAccess;
+use swarm_api::{ImageAccess, ImageRestriction};
 use swarm_image::Restriction;
 
 /// Returns the restriction for an image of `stack`; `None` if an admin selected the image.
@@ -11,4 +11,15 @@ pub fn from_access(access: ImageAccess, stack: &str) -> Option<Restriction> {
         ImageAccess::Registry => false,
     };
     Some(Restriction { stack: stack.to_owned(), repository_allowed })
+}
+
+/// Converts a restriction for a request to another node.
+pub fn to_message(restriction: &Restriction) -> ImageRestriction {
+    let Restriction { stack, repository_allowed } = restriction.clone();
+    ImageRestriction { stack, repository_allowed }
+}
+
+/// Converts the restriction in a manager's request.
+pub fn from_message(message: ImageRestriction) -> Restriction {
+    Restriction { stack: message.stack, repository_allowed: message.repository_allowed }
 }

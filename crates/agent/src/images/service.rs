@@ -9,7 +9,8 @@ use swarm_api::sanitize;
 use swarm_api::{
     ApiClient, CheckRegistryAuthRequest, CheckRegistryAuthResponse, CreateManifestListRequest,
     CreateManifestListResponse, ErrorReason, GetManifestRequest, GetManifestResponse,
-    ManifestListEntry, ResolveImageRequest, ResolveImageResponse,
+    ManifestListEntry, ResolveImageRequest, ResolveImageResponse, ScanImageRequest,
+    ScanImageResponse,
 };
 use swarm_ca::Caller;
 use swarm_engine::Engine;
@@ -20,7 +21,7 @@ use tonic::{Code, Extensions, Request, Response, Status};
 
 use crate::images::fetch::Fetcher;
 use crate::images::registry_client::to_api_platform;
-use crate::images::{credentials, restriction};
+use crate::images::{credentials, restriction, scan};
 use crate::session_state::SessionState;
 
 /// Callback that returns the fetcher while the node is a cluster member.
@@ -76,6 +77,18 @@ impl Images for ImageService {
             media_type: distribution.media_type,
             size: distribution.size,
         }))
+    }
+
+    async fn scan_image(
+        &self,
+        request: Request<ScanImageRequest>,
+    ) -> Result<Response<ScanImageResponse>, Status> {
+        let client = self.calling_client(request.extensions())?;
+        let request = request.into_inner();
+        parse_reference(&request.reference)?;
+        let restriction = self.restriction_for_caller(client, &request.reference).await?;
+        let response = scan::run(&self.engine, (self.fetcher)(), request, restriction).await?;
+        Ok(Response::new(response))
     }
 
     async fn check_registry_auth(

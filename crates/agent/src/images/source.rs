@@ -43,12 +43,13 @@ impl ImageSource {
         caller: &str,
         request: FindImageRequest,
     ) -> Result<Option<String>, Status> {
-        let FindImageRequest { reference, task_id } = request;
+        let FindImageRequest { reference, task_id, restriction } = request;
         if task_id.is_empty() {
             if !self.session.borrow().is_manager(caller) {
                 return Err(denied(caller));
             }
-            return self.local_digest(&reference, None).await;
+            let restriction = restriction.map(restriction::from_message);
+            return self.local_digest(&reference, restriction.as_ref()).await;
         }
         // A fetch may query every node, so avoid contacting the leader if the image is unavailable.
         let is_cached = self.local_digest(&reference, None).await?.is_some();
@@ -72,16 +73,21 @@ impl ImageSource {
     }
 
     /// Opens a manifest or blob for node `caller`. Fails with `PermissionDenied` unless it is part of the image of that node's
-    /// task.
+    /// task, or the caller is a manager that scans the image.
     pub async fn open_blob(
         &self,
         caller: &str,
         request: FetchBlobRequest,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, Status> {
-        let FetchBlobRequest { digest, reference, task_id } = request;
-        let grant = self.authorize(caller, task_id, &reference).await?;
-        let grant = grant.ok_or_else(|| denied(caller))?;
-        let restriction = restriction::from_access(grant.access(), &grant.stack);
+        let FetchBlobRequest { digest, reference, task_id, restriction } = request;
+        let is_manager = self.session.borrow().is_manager(caller);
+        let restriction = if is_manager && task_id.is_empty() {
+            restriction.map(restriction::from_message)
+        } else {
+            let grant = self.authorize(caller, task_id, &reference).await?;
+            let grant = grant.ok_or_else(|| denied(caller))?;
+            restriction::from_access(grant.access(), &grant.stack)
+        };
         let is_local = self.images.image_has_blob(&reference, restriction.as_ref(), &digest).await;
         if is_local.map_err(to_status)? {
             let (file, _) = self.images.open_blob(&digest).await.map_err(to_status)?;

@@ -23,6 +23,7 @@ use tonic::transport::Channel;
 use super::ImageRequest;
 use super::min_throughput::MinThroughput;
 use super::progress::Progress;
+use crate::images::restriction::to_message;
 
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,8 +48,11 @@ impl Transfer<'_> {
     /// Fetches and records the image. Returns `None` if the other node does not offer it.
     pub(super) async fn run(mut self) -> Result<Option<Image>, TransferError> {
         let ImageRequest { reference, task_id, restriction } = self.request;
-        let find_request =
-            FindImageRequest { reference: (*reference).into(), task_id: (*task_id).into() };
+        let find_request = FindImageRequest {
+            reference: (*reference).into(),
+            task_id: (*task_id).into(),
+            restriction: restriction.as_ref().map(to_message),
+        };
         let response =
             timeout(self.timeout, self.client.find_image(find_request)).await??.into_inner();
         if !response.found {
@@ -92,6 +96,7 @@ impl Transfer<'_> {
             digest: digest.to_owned(),
             reference: self.request.reference.to_owned(),
             task_id: self.request.task_id.to_owned(),
+            restriction: self.request.restriction.as_ref().map(to_message),
         };
         let stream =
             timeout(self.timeout, self.client.fetch_blob(blob_request)).await??.into_inner();

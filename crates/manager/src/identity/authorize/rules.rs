@@ -40,6 +40,12 @@ const RULES: &[Rule] = &[
     ("Audit", "ListAuditEvents", Admins, ReadOnly),
     ("Audit", "ReportAuditEvents", Nodes, Protocol),
     ("Usage", "GetUsage", Viewers, ReadOnly),
+    ("ScannerControl", "GetScannerStatus", Viewers, ReadOnly),
+    ("ScannerControl", "UploadScannerFile SetupScanner RemoveScanner", Admins, Audited),
+    ("ScannerControl", "ImportScanDatabase UpdateScanDatabase", Admins, Audited),
+    ("ScannerControl", "CheckScanner ScanArchive", Nodes, Protocol),
+    ("ScannerReplica", "ListScannerFiles FetchScannerFile", RaftPeers, Protocol),
+    ("Images", "ScanImage", Operators, ReadOnly),
     ("Logs", "SubscribeLogs", Viewers, ReadOnly),
     // The target node authorizes each engine request carried by this call.
     ("EngineProxy", "ConnectEngine", Viewers, Tunnel),

@@ -1,0 +1,74 @@
+//! Scans for the clients of this node. The node supplies the image, and the leader runs the scanners.
+
+use std::future::ready;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use swarm_api::sanitize::error_message;
+use swarm_api::scanner::MAX_SBOM_SIZE;
+use swarm_api::scanner_control_client::ScannerControlClient;
+use swarm_api::{CheckScannerRequest, ScanArchiveRequest, ScanImageRequest, ScanImageResponse};
+use swarm_engine::Engine;
+use swarm_image::Restriction;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::fetch::{FetchError, Fetcher};
+use super::service::to_status;
+
+/// Timeout for a manager's response, after which the next one is tried. Covers an election.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// Sends the image to the leader and returns the result. `fetcher` is `None` if this node is not in a cluster.
+pub async fn run(
+    engine: &Engine,
+    fetcher: Option<Fetcher>,
+    request: ScanImageRequest,
+    restriction: Option<Restriction>,
+) -> Result<ScanImageResponse, Status> {
+    let ScanImageRequest { reference, auth, output } = request;
+    let fetcher = fetcher.ok_or_else(|| {
+        Status::failed_precondition(
+            "images are scanned by the managers of a swarm: run 'swarmctl init' or \
+             'swarmctl join' first",
+        )
+    })?;
+    let mut client = connect(&fetcher, output).await?;
+    let exported = fetcher.export(engine, &reference, auth.as_ref(), restriction).await;
+    let exported = exported.map_err(|error| match error {
+        FetchError::Store(error) => to_status(error),
+        error => Status::not_found(error_message(&error)),
+    })?;
+    // A request stream cannot fail, so an error ends it and is reported instead of the response.
+    let export_error = Arc::new(OnceLock::new());
+    let chunks = exported.archive.scan(export_error.clone(), |export_error, chunk| {
+        let data = chunk.map_err(|error| export_error.set(error_message(&error))).ok();
+        ready(data.map(|data| ScanArchiveRequest { data, ..Default::default() }))
+    });
+    let header = ScanArchiveRequest { image: exported.name, output, ..Default::default() };
+    let response = client.scan_archive(stream::iter([header]).chain(chunks).boxed()).await;
+    match export_error.get() {
+        Some(error) => Err(Status::internal(format!("failed to export {reference}: {error}"))),
+        None => Ok(response?.into_inner()),
+    }
+}
+
+/// Returns a client for the first manager that responds. Fails if the scanners cannot produce `output`.
+async fn connect(fetcher: &Fetcher, output: i32) -> Result<ScannerControlClient<Channel>, Status> {
+    let mut last_error = Status::unavailable("no manager is reachable");
+    for channel in fetcher.manager_channels()? {
+        let mut client =
+            ScannerControlClient::new(channel).max_decoding_message_size(2 * MAX_SBOM_SIZE);
+        match timeout(MANAGER_TIMEOUT, client.check_scanner(CheckScannerRequest { output })).await {
+            Ok(Ok(_)) => return Ok(client),
+            Ok(Err(error)) if matches!(error.code(), Code::Unavailable | Code::Unknown) => {
+                last_error = error;
+            }
+            Ok(Err(error)) => return Err(error),
+            Err(_) => {}
+        }
+    }
+    Err(last_error)
+}
