@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -140,7 +140,12 @@ impl<'a> Registry<'a> {
         format!("{REGISTRY_ADDR}/{name}:latest")
     }
 
-    fn upload_blob(&self, name: &str, digest: &str, data: &[u8]) {
+    /// Returns the directory that contains `blobs` and `repositories`.
+    pub fn data_dir(&self) -> PathBuf {
+        self.storage.path().join("data/docker/registry/v2")
+    }
+
+    pub(crate) fn upload_blob(&self, name: &str, digest: &str, data: &[u8]) {
         let start = self.request("POST", &format!("/v2/{name}/blobs/uploads/"), "", &[]);
         let head = start.expect("failed to start upload");
         let is_location = |line: &&str| line.to_ascii_lowercase().starts_with("location:");
@@ -154,7 +159,7 @@ impl<'a> Registry<'a> {
     }
 
     /// Sends an HTTP request and returns the raw response. Fails on I/O errors and non-2xx statuses.
-    fn request(
+    pub(crate) fn request(
         &self,
         method: &str,
         path: &str,

@@ -2,6 +2,7 @@
 
 mod error;
 pub mod registry;
+pub mod signing;
 pub mod transfer;
 
 use swarm_api::{ErrorReason, Platform, ResolveImageRequest, ResolveImageResponse, ServiceSpec};

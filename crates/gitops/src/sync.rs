@@ -187,7 +187,9 @@ impl Run<'_> {
             _build_slot = Some(build_slots.acquire().await);
             let restriction = Some(BuildRestriction::for_stack(admin, name, &spec.images).await?);
             let (services, contexts) = (&stack.builds[..], &checkout);
-            pipeline.builds = Some(StackBuilds { client: admin, services, contexts, restriction });
+            let sign = self.target.follow.sign_builds;
+            pipeline.builds =
+                Some(StackBuilds { client: admin, services, contexts, restriction, sign });
         }
         let request =
             ApplyStackRequest { spec: Some(stack.spec), prune: spec.prune, ..Default::default() };

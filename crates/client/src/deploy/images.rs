@@ -16,6 +16,7 @@ use crate::build::{
 };
 use crate::engine::Engine;
 use crate::frontend::Frontend;
+use crate::image::signing::AutoSigner;
 use crate::image::{self, ImageError, PinnedImage, image_mut, registry, transfer};
 use crate::{Client, call};
 
@@ -48,6 +49,8 @@ pub struct StackBuilds<'a> {
     pub contexts: &'a dyn ContextSource,
     /// Must be set unless an admin controls the stack's files. Images are then named `STACK/SERVICE:swarm-build`.
     pub restriction: Option<BuildRestriction>,
+    /// Whether to sign the pushed images with the cluster's keys. Must be false unless an admin selected the source.
+    pub sign: bool,
 }
 
 impl StackBuilds<'_> {
@@ -90,12 +93,21 @@ impl StackBuilds<'_> {
     ) -> Result<BTreeSet<usize>, DeployError> {
         self.rename(stack);
         let registry = call!(self.client, get_registry, GetRegistryRequest {})?.registry;
+        let signer = match registry {
+            Some(_) if self.sign => AutoSigner::new(self.client).await?,
+            _ => AutoSigner::disabled(self.client),
+        };
         for build in self.services {
             let Some(service) = stack.services.get_mut(build.index) else { continue };
             let spec = service.spec.get_or_insert_default();
             let pinned = match self.reusable_image(frontend, build, spec, existing).await {
-                Some(pinned) => pinned,
-                None => self.build(frontend, build, image_mut(spec), registry.as_ref()).await?,
+                // An operator can forge the label, so an existing image is built again instead of being signed.
+                Some(pinned) if !signer.lacks_signature(frontend, &pinned.reference).await => {
+                    pinned
+                }
+                _ => {
+                    self.build(frontend, build, image_mut(spec), registry.as_ref(), &signer).await?
+                }
             };
             pinned.apply_to_declared(spec);
             let labels = &mut spec.annotations.get_or_insert_default().labels;
@@ -132,6 +144,7 @@ impl StackBuilds<'_> {
         build: &ServiceBuild,
         image: &str,
         registry: Option<&ClusterRegistry>,
+        signer: &AutoSigner<'_>,
     ) -> Result<PinnedImage, DeployError> {
         let failed = |error| build.error(error);
         let push_ref = registry.map(|registry| registry::push_reference(registry, image));
@@ -154,8 +167,12 @@ impl StackBuilds<'_> {
         };
         build_image(&request, None).await.map_err(failed)?;
         if push_ref.is_some() {
+            let push_failed = |error| DeployError::Push { image: name.to_owned(), error };
             let pushed = transfer::push(&Engine::new(self.client, None), name, frontend).await;
-            pushed.map_err(|error| DeployError::Push { image: name.to_owned(), error })?;
+            signer
+                .sign(frontend, name, &pushed.map_err(push_failed)?)
+                .await
+                .map_err(push_failed)?;
         }
         let missing = || ImageError::Interrupted(format!("image {name} not found after build"));
         image::resolve_local(self.client, name).await.ok_or_else(missing).map_err(failed)

@@ -17,12 +17,17 @@ use super::error::ImageError;
 use crate::engine::{Engine, EngineError, api_path, empty_body, read_json_lines, stream_body};
 use crate::frontend::{Frontend, Unattended};
 
-/// Pushes an image from a node.
-pub async fn push(engine: &Engine, name: &str, frontend: &dyn Frontend) -> Result<(), ImageError> {
+/// Pushes an image from a node, and returns the digest of the pushed manifest or index.
+pub async fn push(
+    engine: &Engine,
+    name: &str,
+    frontend: &dyn Frontend,
+) -> Result<String, ImageError> {
     let request = Request::post(api_path(&["images", name, "push"], &[]));
     let request = with_auth(request, frontend.registry_auth(name).await)?;
     let response = engine.send(request.body(empty_body()).map_err(EngineError::from)?).await?;
-    follow_progress(response, frontend).await.map(drop)
+    let digest = follow_progress(response, frontend).await?.pop().map(|aux| aux.digest);
+    digest.ok_or_else(|| ImageError::Interrupted(format!("the push of {name} did not finish")))
 }
 
 /// Copies an image between nodes. Returns `false` if the source node does not have the image. The source node controls

@@ -11,8 +11,10 @@ mod pull;
 mod push;
 mod rm;
 mod save;
+mod sign;
 mod tag;
 pub mod transfer;
+mod verify;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -67,6 +69,10 @@ pub enum ImageCommand {
     Load(load::LoadFlags),
     /// Create an image from a root filesystem archive
     Import(import::ImportFlags),
+    /// Sign images in their registry
+    Sign(sign::SignFlags),
+    /// Verify the signatures of images in their registry
+    Verify(verify::VerifyFlags),
 }
 
 /// Top-level aliases for image commands, as in Docker.
@@ -110,6 +116,8 @@ impl ImageCommand {
             Self::Save(flags) => flags.run(client).await,
             Self::Load(flags) => flags.run(client).await,
             Self::Import(flags) => flags.run(client).await,
+            Self::Sign(flags) => flags.run(client).await,
+            Self::Verify(flags) => flags.run(client).await,
         }
     }
 }

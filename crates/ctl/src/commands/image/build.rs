@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use swarm_client::build::{BuildOptions, ImageBuild, LocalContexts, STDIN_PATH, build_image};
+use swarm_client::image::signing::AutoSigner;
 
 use super::NodeFlag;
 use super::transfer::push;
@@ -63,6 +64,9 @@ pub struct BuildFlags {
     /// Push the image after the build (to the built-in registry if its name has no registry host)
     #[arg(long)]
     pub push: bool,
+    /// Do not sign the pushed image with the cluster's key
+    #[arg(long)]
+    pub no_sign: bool,
     /// Only print the ID of the built image
     #[arg(short, long)]
     pub quiet: bool,
@@ -101,8 +105,8 @@ impl BuildFlags {
         }
         let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
         let id = self.build(client, progress).await?;
-        for reference in &push_refs {
-            push(&self.node.engine(client), reference, progress).await?;
+        if self.push {
+            self.push_and_sign(client, &push_refs, progress).await?;
         }
         if self.quiet {
             output::line(&id)?;
@@ -110,6 +114,29 @@ impl BuildFlags {
         if let Some(file) = &self.iidfile {
             std::fs::write(file, id)
                 .with_context(|| format!("failed to write {}", file.display()))?;
+        }
+        Ok(())
+    }
+
+    async fn push_and_sign(
+        &self,
+        client: &Client,
+        references: &[String],
+        progress: ProgressOutput,
+    ) -> Result<()> {
+        let signer = match self.no_sign {
+            true => AutoSigner::disabled(client),
+            false => AutoSigner::new(client).await.map_err(|error| client.convert_error(error))?,
+        };
+        for name in references {
+            let digest = push(&self.node.engine(client), name, progress).await?;
+            signer.sign(&Terminal::new(progress), name, &digest).await.map_err(from_image_error)?;
+            if signer.is_unavailable() {
+                output::diagnostic(format_args!(
+                    "warning: the image was not signed, because this node is not a manager: run \
+                     'swarmctl image sign {name}@{digest}' on a manager"
+                ));
+            }
         }
         Ok(())
     }

@@ -48,8 +48,8 @@ pub async fn pull_with_auth(
     display_progress(response, progress).await.map(drop)
 }
 
-/// Pushes an image from a node, using the user's stored registry credentials.
-pub async fn push(engine: &Engine, name: &str, progress: ProgressOutput) -> Result<()> {
+/// Pushes an image from a node, using the user's stored registry credentials. Returns the pushed digest.
+pub async fn push(engine: &Engine, name: &str, progress: ProgressOutput) -> Result<String> {
     transfer::push(engine, name, &Terminal::new(progress)).await.map_err(from_image_error)
 }
 

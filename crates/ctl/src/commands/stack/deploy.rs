@@ -105,7 +105,13 @@ impl DeployFlags {
         services: &[ServiceBuild],
     ) -> Result<ApplyStackRequest> {
         let output = if self.change.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
-        let builds = StackBuilds { client, services, contexts: &LocalContexts, restriction: None };
+        let builds = StackBuilds {
+            client,
+            services,
+            contexts: &LocalContexts,
+            restriction: None,
+            sign: true,
+        };
         let pipeline = Pipeline {
             client,
             frontend: &Terminal::new(output),

@@ -74,7 +74,7 @@ const RULES: &[Rule] = &[
     ("NodeControl", "Init Join SetManagers Unlock", LocalRoot, Audited),
     ("NodeControl", "Leave PrepareShutdown", LocalRoot, AuditedBeforeCall),
     ("Images", "CheckRegistryAuth ResolveImage GetManifest", Operators, ReadOnly),
-    ("Signatures", "VerifyImage", Operators, ReadOnly),
+    ("Signatures", "VerifyImage GetAutoSigning", Operators, ReadOnly),
     ("Signatures", "SignImage", Admins, Audited),
     ("Images", "CreateManifestList", Admins, Audited),
 ];

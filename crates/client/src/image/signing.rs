@@ -1,0 +1,93 @@
+//! Automatic signing of the images that builds push. See ADR 89.
+
+use swarm_api::{GetAutoSigningRequest, GetAutoSigningResponse};
+use swarm_api::{SignImageRequest, VerifyImageRequest};
+use swarm_docker_types::progress::ProgressMessage;
+use swarm_reference::ImageRef;
+use tonic::{Code, Status};
+
+use super::ImageError;
+use crate::frontend::Frontend;
+use crate::{CallError, Client, is_transient};
+
+/// Signs images with the cluster's keys. Does nothing if no key signs automatically.
+pub struct AutoSigner<'a> {
+    client: &'a Client,
+    settings: GetAutoSigningResponse,
+}
+
+impl<'a> AutoSigner<'a> {
+    /// Looks up the keys that sign automatically.
+    pub async fn new(client: &'a Client) -> Result<Self, CallError> {
+        let settings = match client.signatures().get_auto_signing(GetAutoSigningRequest {}).await {
+            Ok(response) => response.into_inner(),
+            Err(status) if is_unknown_service(&status) => GetAutoSigningResponse::default(),
+            Err(status) => return Err(client.classify_error(status).await),
+        };
+        Ok(Self { client, settings })
+    }
+
+    /// Returns a signer that does nothing.
+    pub fn disabled(client: &'a Client) -> Self {
+        Self { client, settings: GetAutoSigningResponse::default() }
+    }
+
+    /// Returns whether the cluster signs builds, but the connected node has no access to the keys.
+    pub fn is_unavailable(&self) -> bool {
+        !self.settings.keys.is_empty() && !self.settings.is_available
+    }
+
+    fn is_active(&self) -> bool {
+        !self.settings.keys.is_empty() && self.settings.is_available
+    }
+
+    /// Signs the `digest` that was pushed to the repository of `name`. The tag is not resolved, because it may have been
+    /// moved since the push.
+    pub async fn sign(
+        &self,
+        frontend: &dyn Frontend,
+        name: &str,
+        digest: &str,
+    ) -> Result<(), ImageError> {
+        if !self.is_active() {
+            return Ok(());
+        }
+        let reference = ImageRef::parse(&format!("{name}@{digest}"))?.familiar();
+        let auth = frontend.registry_auth(name).await;
+        let request = SignImageRequest { reference, auth, ..SignImageRequest::default() };
+        let response = self.client.signatures().sign_image(request).await;
+        let response = response.map_err(|status| to_error(name, &status))?.into_inner();
+        let text = format!("Signed {} with key {}", response.pinned, response.keys.join(", "));
+        frontend.progress(&ProgressMessage::status(text)).map_err(ImageError::Output)
+    }
+
+    /// Returns whether the registry has the image without the signatures that [`Self::sign`] would add.
+    pub async fn lacks_signature(&self, frontend: &dyn Frontend, reference: &str) -> bool {
+        if !self.is_active() {
+            return false;
+        }
+        let request = VerifyImageRequest {
+            reference: reference.to_owned(),
+            auth: frontend.registry_auth(reference).await,
+            keys: self.settings.keys.clone(),
+            ..VerifyImageRequest::default()
+        };
+        let response = self.client.signatures().verify_image(request).await;
+        response.is_ok_and(|response| response.get_ref().keys.len() < self.settings.keys.len())
+    }
+}
+
+/// Returns whether the daemon predates signatures. A worker reports that it is not a manager, and a remote daemon denies
+/// an RPC that it does not know.
+fn is_unknown_service(status: &Status) -> bool {
+    matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition | Code::PermissionDenied)
+}
+
+fn to_error(name: &str, status: &Status) -> ImageError {
+    let message = format!("{name} was pushed, but not signed: {}", status.message());
+    if is_transient(status) {
+        ImageError::Interrupted(message)
+    } else {
+        ImageError::Failed(message)
+    }
+}
