@@ -1,5 +1,7 @@
 //! Executes the steps of one Dockerfile stage.
 
+mod admission;
+
 use std::io::{self, PipeWriter};
 use std::path::Path;
 use std::sync::Arc;
@@ -224,12 +226,14 @@ impl Stage {
                 let unnamed =
                     restriction.is_none() && !is_same_platform(platform, &Platform::host());
                 let platform = Some(platform.clone());
+                let restriction = restriction.clone();
                 let options =
                     PullOptions { auth, platform, unnamed, restriction, ..PullOptions::default() };
                 images.pull(name, options, |_| {}).await?
             }
         };
         session.lease.add(&image.layers);
+        self.admit(&reference, &image, restriction).await?;
         Ok(image)
     }
 

@@ -246,6 +246,7 @@ impl From<ImageError> for Error {
             | ImageError::Unsupported(_)
             | ImageError::UnsafeEntry { .. }
             | ImageError::LimitExceeded { .. } => StatusCode::BAD_REQUEST,
+            ImageError::Rejected(_) => StatusCode::FORBIDDEN,
             ImageError::Conflict { .. } => StatusCode::CONFLICT,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };

@@ -3,6 +3,7 @@
 //! Each container has an on-disk record, and each live container has a shim. The engine can therefore be closed and
 //! reopened at any time without affecting running containers.
 
+mod admission;
 mod attach;
 mod client;
 mod commit;

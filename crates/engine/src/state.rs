@@ -16,6 +16,8 @@ pub struct Container {
     /// Container ID (64 hex digits).
     pub id: String,
     pub name: String,
+    /// Violations of trust policy rules in warn mode.
+    pub warnings: Vec<String>,
 }
 
 /// Lifecycle phase of a container.

@@ -40,6 +40,12 @@ pub(super) struct ImageRecord {
     /// Stacks for which a restricted task fetched the complete image from a permitted source.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stacks: BTreeSet<String>,
+    /// Repositories from which the image was pulled. Unlike names, users can neither add nor remove them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pulled_from: BTreeSet<String>,
+    /// Whether the image was already in the store when it was first pulled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub predates_pull: bool,
 }
 
 impl ImageRecord {
@@ -130,6 +136,9 @@ impl Records {
             record.digests.append(&mut existing.digests);
             record.former_repositories.append(&mut existing.former_repositories);
             record.stacks.append(&mut existing.stacks);
+            let is_first_pull = existing.pulled_from.is_empty() && !record.pulled_from.is_empty();
+            record.predates_pull = existing.predates_pull || is_first_pull;
+            record.pulled_from.append(&mut existing.pulled_from);
             *existing = record;
         } else {
             self.images.push(record);

@@ -53,6 +53,9 @@ pub enum ImageError {
     /// The image cannot be removed in its current state.
     #[error("conflict: {0}")]
     Conflict(String),
+    /// The trust policy does not allow the image to run.
+    #[error("{0}")]
+    Rejected(String),
     /// Downloading an archive to import failed.
     #[error("failed to download the archive: {}", excerpt(.0))]
     Download(String),

@@ -6,6 +6,7 @@
 //! and layers, with the same digests on every node.
 #![forbid(unsafe_code)]
 
+mod admission;
 mod archive;
 mod blobs;
 mod build_cache;
@@ -48,7 +49,7 @@ mod unpack;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -67,6 +68,7 @@ use self::layers::{KeyedLocks, Layers};
 use self::manifest::{Descriptor, Document, Manifest};
 use self::names::Names;
 
+pub use self::admission::{Admission, AdmissionOptions, Candidate, PolicyViolation};
 pub use self::archive::{LoadOptions, LoadedImage};
 pub use self::blobs::MAX_BLOB_SIZE;
 pub use self::build_cache::CachedStep;
@@ -119,6 +121,7 @@ struct Inner {
     catalog_lock: Arc<tokio::sync::Mutex<()>>,
     download_locks: KeyedLocks,
     registries: Mutex<Arc<RegistryAccess>>,
+    admission: OnceLock<Arc<dyn Admission>>,
 }
 
 /// Summary of an image for listings.
@@ -150,6 +153,7 @@ impl ImageStore {
                 catalog_lock: Arc::default(),
                 download_locks: KeyedLocks::default(),
                 registries: Mutex::new(Arc::new(registries)),
+                admission: OnceLock::new(),
                 root,
             };
             inner.recover_records()?;
@@ -469,6 +473,7 @@ impl Inner {
             tags: names.tags.clone(),
             digests: names.digests.clone(),
             stacks: names.stack.iter().cloned().collect(),
+            pulled_from: names.pulled_from.iter().cloned().collect(),
             ..ImageRecord::default()
         };
         let tags = record.tags.clone();

@@ -15,6 +15,8 @@ pub(super) struct Names {
     pub stack: Option<String>,
     /// Digest of the index that the tags refer to, for multi-platform images.
     pub index_digest: Option<String>,
+    /// Familiar name of the repository from which the image was pulled.
+    pub pulled_from: Option<String>,
 }
 
 impl Names {
@@ -26,6 +28,7 @@ impl Names {
             digests: [format!("{}@{digest}", reference.familiar_name())].into(),
             stack: None,
             index_digest: None,
+            pulled_from: None,
         }
     }
 

@@ -139,6 +139,7 @@ impl ImageStore {
             false => Names::from_reference(reference, &resolved.pinned_digest)
                 .with_restriction(restriction),
         };
+        let names = Names { pulled_from: Some(reference.familiar_name()), ..names };
         let (digest, names_copy) = (resolved.digest.clone(), names.clone());
         let image =
             self.with_inner(move |inner| inner.verify_complete(&digest, &names_copy)).await?;

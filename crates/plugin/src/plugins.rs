@@ -1,5 +1,6 @@
 //! The table of installed plugins, and the operations on an installed plugin.
 
+mod admission;
 mod install;
 
 use std::collections::BTreeMap;
@@ -122,6 +123,8 @@ impl Plugins {
         if record.is_enabled {
             return Err(PluginError::AlreadyEnabled(record.name.clone()));
         }
+        let source = if record.reference.is_empty() { &record.name } else { &record.reference };
+        self.admit(source, &record.digest, None).await?;
         plugin.stop().await?;
         let enable = async {
             plugin.instance.enable(timeout.unwrap_or(DEFAULT_START_TIMEOUT)).await?;

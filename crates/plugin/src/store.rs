@@ -26,6 +26,9 @@ pub struct Record {
     pub name: String,
     /// Reference from which the plugin was pulled, or empty.
     pub reference: String,
+    /// Digest that `reference` resolved to. Empty if the plugin was created from an archive.
+    #[serde(default)]
+    pub digest: String,
     pub is_enabled: bool,
     pub config: PluginConfig,
     pub overrides: Overrides,

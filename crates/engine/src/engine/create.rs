@@ -52,11 +52,15 @@ impl Engine {
             ImageError::NotFound(name) => EngineError::ImageNotFound(name),
             other => EngineError::Image(other),
         })?;
+        let warning = self.admit_image(&spec, &spec.image, &image).await?;
         let mut layers = self.inner.images.layer_dirs(&image).await.map_err(EngineError::Image)?;
         layers.reverse();
         self.check_file_owners(&spec, &image).await?;
         super::image_labels::inherit(&mut spec.labels, &image.config.labels);
-        self.create_with_rootfs(spec, Rootfs { id: image.id, layers, config: image.config }).await
+        let rootfs = Rootfs { id: image.id, layers, config: image.config };
+        let mut container = self.create_with_rootfs(spec, rootfs).await?;
+        container.warnings.extend(warning);
+        Ok(container)
     }
 
     /// Fails if the container's user namespace does not map the owner of a file in the image, a secret or a config.
@@ -93,7 +97,7 @@ impl Engine {
         if result.is_err() {
             self.discard_incomplete(&id, &name).await;
         }
-        result.map(|()| Container { id, name })
+        result.map(|warnings| Container { id, name, warnings })
     }
 
     /// Reserves `name` for the container `id`. Fails if another container has it.
@@ -107,14 +111,15 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes the record and registers the container. A task container is also set up immediately.
+    /// Writes the record and registers the container. A task container is also set up immediately. Returns warnings.
     async fn create_entry(
         &self,
         id: &str,
         mut spec: ContainerSpec,
         rootfs: Rootfs,
-    ) -> Result<(), EngineError> {
-        let images = self.find_mounted_images(&spec).await?;
+    ) -> Result<Vec<String>, EngineError> {
+        let mut warnings = Vec::new();
+        let images = self.find_mounted_images(&spec, &mut warnings).await?;
         let volumes = self.create_plugin_volumes(id, &mut spec, &rootfs.config).await?;
         let volumes = ContainerVolumes { images, ..volumes };
         let (engine, id) = (self.clone(), id.to_owned());
@@ -138,7 +143,7 @@ impl Engine {
         if pid.is_some() {
             self.spawn_exit_monitor(entry);
         }
-        Ok(())
+        Ok(warnings)
     }
 
     /// Cleans up after a failed creation.

@@ -29,10 +29,11 @@ struct Bind {
 }
 
 impl Engine {
-    /// Looks up the images of the image mounts.
+    /// Looks up and admits the images of the image mounts.
     pub(super) async fn find_mounted_images(
         &self,
         spec: &ContainerSpec,
+        warnings: &mut Vec<String>,
     ) -> Result<BTreeMap<String, MountedImage>, EngineError> {
         let mut images = BTreeMap::new();
         for mount in &spec.mounts {
@@ -41,6 +42,7 @@ impl Engine {
                 ImageError::NotFound(_) => EngineError::MountedImageNotFound(reference.clone()),
                 other => EngineError::Image(other),
             })?;
+            warnings.extend(self.admit_image(spec, reference, &image).await?);
             let mut layers = self.images().layer_dirs(&image).await.map_err(EngineError::Image)?;
             layers.reverse();
             images.insert(reference.clone(), MountedImage { id: image.id, layers });

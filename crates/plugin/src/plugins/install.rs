@@ -35,6 +35,7 @@ struct Content {
     layers: Vec<PathBuf>,
     config: PluginConfig,
     reference: String,
+    digest: String,
 }
 
 impl Plugins {
@@ -92,12 +93,14 @@ impl Plugins {
         archive: impl AsyncRead + Send + Unpin + 'static,
     ) -> Result<Plugin> {
         let name = self.unused_name(name)?;
+        self.admit(&name, "", None).await?;
         let dir = self.create_content_dir().await?;
         self.engine.images().unpack(SyncIoBridge::new(archive), dir.path(), true).await?;
         let path = dir.path().to_owned();
         let config = spawn_blocking(move || read_unpacked(&path)).await??;
         let layers = vec![ROOTFS_DIR.into()];
-        self.clone().add(name, Content { dir, layers, config, reference: String::new() }).await
+        let (reference, digest) = (String::new(), String::new());
+        self.clone().add(name, Content { dir, layers, config, reference, digest }).await
     }
 
     async fn download(
@@ -106,12 +109,13 @@ impl Plugins {
         progress: impl Fn(PullProgress) + Send + Sync,
     ) -> Result<(Content, String)> {
         let (images, reference) = (self.engine.images(), request.remote.to_string());
-        let remote = images.resolve_plugin(&reference, request.auth).await?;
+        let remote = images.resolve_plugin(&reference, request.auth.clone()).await?;
+        self.admit(&reference, &remote.digest, request.auth).await?;
         let config = config::parse(&remote.config)?;
         privilege::verify(&config, &request.privileges)?;
         let dir = self.create_content_dir().await?;
         let layers = images.pull_plugin(&remote, dir.path(), progress).await?;
-        Ok((Content { dir, layers, config, reference }, remote.digest))
+        Ok((Content { dir, layers, config, reference, digest: remote.digest.clone() }, remote.digest))
     }
 
     async fn create_content_dir(&self) -> Result<TempDir> {
@@ -144,7 +148,7 @@ impl Plugins {
         id: String,
         name: String,
         mut overrides: Overrides,
-        Content { dir, layers, config, reference }: Content,
+        Content { dir, layers, config, reference, digest }: Content,
     ) -> Result<Plugin> {
         let path = dir.path().to_owned();
         let content = path.file_name().unwrap_or_default().into();
@@ -152,7 +156,7 @@ impl Plugins {
         spawn_blocking(sync).await?.map_err(PluginError::io(format!("sync plugin {name}")))?;
         settings::retain_settable(&config, &mut overrides);
         let record =
-            Record { id, name, reference, is_enabled: false, config, overrides, content, layers };
+            Record { id, name, reference, digest, is_enabled: false, config, overrides, content, layers };
         let record = self.save(record).await?;
         dir.keep();
         Ok(record.to_plugin())

@@ -74,6 +74,7 @@ pub async fn create(
         error => error.into(),
     })?;
     audit.set_object(format!("container {}", container.name));
+    warnings.extend(container.warnings);
     Ok((StatusCode::CREATED, Json(CreateResponse { id: container.id, warnings })))
 }
 

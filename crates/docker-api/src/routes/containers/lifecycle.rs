@@ -35,6 +35,7 @@ pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
     if container.phase == Phase::Running {
         return Ok(StatusCode::NOT_MODIFIED);
     }
+    api.engine().admit_container(&container).await?;
     match api.containers().start(&container.id).await {
         // A concurrent request started the container.
         Err(ContainersError::InvalidState(_)) if find(&api, &id)?.phase == Phase::Running => {
@@ -78,7 +79,12 @@ pub async fn restart_container(
     query: Query,
 ) -> Result<StatusCode> {
     let (signal, timeout) = stop_options(&query)?;
-    api.containers().restart(&find(&api, &id)?.id, signal, timeout).await?;
+    let container = find(&api, &id)?;
+    // The trust policy does not affect what is already running.
+    if container.phase != Phase::Running {
+        api.engine().admit_container(&container).await?;
+    }
+    api.containers().restart(&container.id, signal, timeout).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

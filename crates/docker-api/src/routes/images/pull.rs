@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use parking_lot::Mutex;
 use swarm_docker_types::progress::ProgressMessage;
-use swarm_image::{Image, ImageError, PullOptions, PullProgress, PullStep};
+use swarm_image::{AdmissionOptions, Image, ImageError, PullOptions, PullProgress, PullStep};
 use swarm_reference::{ImageRef, strip_tag};
 
 use super::json_progress::{self, ProgressWriter};
@@ -59,6 +59,7 @@ async fn pull_one(
     let images = api.engine().images();
     let previous = images.get(name).await.ok();
     let reporter = PullReporter::new(progress.clone(), ImageRef::parse(name)?);
+    let auth = options.auth.clone();
     let image = images.pull(name, options, |step| reporter.report(&step)).await;
     let (image, reference) = (image.map_err(pull_error)?, &reporter.reference);
     reporter.finish();
@@ -66,6 +67,12 @@ async fn pull_one(
     emit_event(api, "pull", &id, &repository, &image.config.labels);
     if let Some(digest) = pulled_digest(&image, previous.as_ref(), reference) {
         progress.send(ProgressMessage::status(format!("Digest: {digest}"))).await;
+    }
+    // Only the pull has the credentials to read the signatures. The result is kept for the containers of the image.
+    let options = AdmissionOptions { auth, refresh: true, ..AdmissionOptions::default() };
+    let violation = images.find_violation(name, &image.id, Some(image.digest.clone()), &options);
+    if let Some(violation) = violation.await? {
+        progress.send(ProgressMessage::status(format!("Warning: {}", violation.message))).await;
     }
     Ok(previous.is_none_or(|previous| previous.id != image.id))
 }
