@@ -3,14 +3,17 @@
 //! Only peers listed in the assignments are authorized, so removed nodes are denied. The receiver verifies each blob
 //! against its digest.
 
+mod trust;
+
 use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use swarm_api::peer_server::Peer;
 use swarm_api::{
-    BlobChunk, DiagnoseNodeRequest, FetchBlobRequest, FindImageRequest, FindImageResponse,
-    NodeDiagnosis, ProbeNetworkRequest, ProbeNetworkResponse,
+    AwaitTrustPolicyRequest, AwaitTrustPolicyResponse, BlobChunk, DiagnoseNodeRequest,
+    FetchBlobRequest, FindImageRequest, FindImageResponse, ListTrustViolationsRequest,
+    ListTrustViolationsResponse, NodeDiagnosis, ProbeNetworkRequest, ProbeNetworkResponse,
 };
 use swarm_ca::Caller;
 use swarm_engine::Engine;
@@ -26,6 +29,7 @@ use crate::images::source::ImageSource;
 
 /// Implementation of the [`Peer`] gRPC service.
 pub struct PeerService {
+    engine: Engine,
     images: ImageSource,
     local_node_id: String,
     doctor: Doctor,
@@ -38,7 +42,14 @@ impl PeerService {
     pub fn new(engine: &Engine, agent: &Agent, local_node_id: String) -> Self {
         let (doctor, path_monitor) = (agent.doctor(), agent.path_monitor());
         let images = ImageSource { images: engine.images().clone(), session: agent.session() };
-        Self { images, local_node_id, doctor, assignments: agent.assignments(), path_monitor }
+        Self {
+            engine: engine.clone(),
+            images,
+            local_node_id,
+            doctor,
+            assignments: agent.assignments(),
+            path_monitor,
+        }
     }
 
     /// Authorizes the request and returns the ID of the calling node.
@@ -89,6 +100,26 @@ impl Peer for PeerService {
             Err(error) => Err(Status::from(error)),
         });
         Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn await_trust_policy(
+        &self,
+        request: Request<AwaitTrustPolicyRequest>,
+    ) -> Result<Response<AwaitTrustPolicyResponse>, Status> {
+        self.authorize(&request)?;
+        trust::await_policy(self.images.session.clone(), request.get_ref().version).await?;
+        Ok(Response::new(AwaitTrustPolicyResponse {}))
+    }
+
+    async fn list_trust_violations(
+        &self,
+        request: Request<ListTrustViolationsRequest>,
+    ) -> Result<Response<ListTrustViolationsResponse>, Status> {
+        let caller = self.authorize(&request)?;
+        if !self.images.session.borrow().is_manager(&caller) {
+            return Err(Status::permission_denied("only managers may list containers"));
+        }
+        Ok(Response::new(trust::list_violations(&self.engine).await))
     }
 
     async fn probe_network(

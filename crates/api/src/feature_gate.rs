@@ -60,6 +60,8 @@ pub const DATA_VERSIONS: Feature = Feature { name: "updating a secret or config"
 pub const AGE_KEYS: Feature = Feature { name: "an age key", min_level: 5 };
 /// The keys that sign and verify images.
 pub const TRUST_KEYS: Feature = Feature { name: "a signing key", min_level: 7 };
+/// The rules of the image trust policy. An older node does not enforce them.
+pub const TRUST_POLICY: Feature = Feature { name: "the trust policy", min_level: 7 };
 /// Dependencies with a bounded wait. An older manager would wait indefinitely.
 pub const ORDERING_DEPENDENCY: Feature =
     Feature { name: "depends_on without a condition", min_level: 3 };

@@ -15,8 +15,8 @@ pub use violation::{Violation, ViolationReason};
 
 use crate::generated::image_signer::Signer;
 use crate::generated::{
-    Cluster, ImageEvidence, KeylessIdentity, Service, TrustMode, TrustPolicy, TrustRule,
-    VulnerabilitySeverity,
+    Cluster, ImageEvidence, KeylessIdentity, NodeTrustPolicy, Service, TrustMode, TrustPolicy,
+    TrustRule, VulnerabilitySeverity,
 };
 
 /// A policy, with the cluster state that its rules depend on.
@@ -39,6 +39,12 @@ impl<'a> Evaluator<'a> {
         let strictness = |r: &TrustRule| (r.is_enforced(), r.deny, r.requires_signature());
         let matches = self.policy.rules.iter().filter_map(rank);
         matches.max_by_key(|(length, rule)| (*length, strictness(rule))).map(|(_, rule)| rule)
+    }
+
+    /// Returns whether two normalized prefixes match the same images.
+    pub fn is_same_prefix(&self, a: &str, b: &str) -> bool {
+        prefix::resolve_prefix(a, self.registry_hosts)
+            == prefix::resolve_prefix(b, self.registry_hosts)
     }
 
     /// Returns how `image` violates its rule, in either mode. The caller must ensure that only the evidence's digest runs.
@@ -114,6 +120,28 @@ impl Cluster {
         let policy = self.trust_policy.as_ref().filter(|policy| !policy.rules.is_empty())?;
         let registry_hosts = self.registry.as_ref().map_or(&[][..], |registry| &registry.hosts);
         Some(Evaluator { policy, registry_hosts })
+    }
+
+    /// Returns a number that increases with every change of the trust policy.
+    pub fn trust_policy_version(&self) -> u64 {
+        self.meta.as_ref().and_then(|meta| meta.version).map_or(0, |version| version.index)
+    }
+
+    /// Returns the policy for the nodes, or `None` if the cluster has never had a key or a rule.
+    pub fn node_trust_policy(&self) -> Option<NodeTrustPolicy> {
+        let evaluator = self.trust_evaluator();
+        self.trust_policy.is_some().then(|| NodeTrustPolicy {
+            policy: evaluator.map(|evaluator| evaluator.policy.clone()),
+            registry_hosts: evaluator.map(|e| e.registry_hosts.to_vec()).unwrap_or_default(),
+            version: self.trust_policy_version(),
+        })
+    }
+}
+
+impl NodeTrustPolicy {
+    /// Returns the evaluator of the policy, or `None` if it has no rules.
+    pub fn evaluator(&self) -> Option<Evaluator<'_>> {
+        Some(Evaluator { policy: self.policy.as_ref()?, registry_hosts: &self.registry_hosts })
     }
 }
 

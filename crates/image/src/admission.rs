@@ -31,6 +31,8 @@ pub trait Admission: Debug + Send + Sync {
 pub struct PolicyViolation {
     /// Prefix of the violated rule.
     pub rule: String,
+    /// What is wrong, without the image and the rule.
+    pub problem: String,
     /// Names the image, the rule and the remedy.
     pub message: String,
     /// Whether the image is rejected. Otherwise the violation is a warning.

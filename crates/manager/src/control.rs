@@ -55,6 +55,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod trust_key;
+mod trust_policy;
 pub(crate) mod volume;
 pub mod watch;
 
@@ -86,6 +87,7 @@ impl Control {
 
     /// Enables the methods that call other nodes.
     pub(crate) fn with_credentials(mut self, credentials: swarm_ca::Credentials) -> Self {
+        self.context.credentials = Some(credentials.clone());
         self.context.backup_reader = Some(std::sync::Arc::new(credentials));
         self
     }
@@ -164,6 +166,11 @@ control! {
     set_dns_provider(SetDnsProviderRequest) -> SetDnsProviderResponse = dns_provider::set;
     remove_dns_provider(RemoveDnsProviderRequest) -> RemoveDnsProviderResponse =
         dns_provider::remove;
+
+    add_trust_rule(AddTrustRuleRequest) -> AddTrustRuleResponse = trust_policy::add_rule;
+    remove_trust_rule(RemoveTrustRuleRequest) -> RemoveTrustRuleResponse =
+        trust_policy::remove_rule;
+    get_trust_status(GetTrustStatusRequest) -> GetTrustStatusResponse = trust_policy::status::get;
 
     list_nodes(ListNodesRequest) -> ListNodesResponse = node::list;
     get_node(GetNodeRequest) -> GetNodeResponse = node::get;

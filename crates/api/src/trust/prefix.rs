@@ -60,6 +60,12 @@ pub(super) fn match_length(
     is_match.then(|| prefix.split('/').count())
 }
 
+/// Splits `prefix` into its registry, which is the same for all names of the cluster registry, and its path.
+pub(super) fn resolve_prefix<'a>(prefix: &'a str, registry_hosts: &[String]) -> (String, &'a str) {
+    let (host, path) = prefix.split_once('/').unwrap_or((prefix, ""));
+    (resolve_alias(host, registry_hosts), path)
+}
+
 /// Normalizes `host`, and replaces each name of the cluster registry with the first one.
 fn resolve_alias(host: &str, registry_hosts: &[String]) -> String {
     let host = normalize_host(host);

@@ -1,6 +1,8 @@
 //! `swarmctl trust`: manages the keys and rules that decide which images may run.
 
 mod key;
+mod policy;
+mod status;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -13,6 +15,11 @@ pub enum TrustCommand {
     /// Manage the keys that sign and verify images
     #[command(subcommand)]
     Key(key::KeyCommand),
+    /// Manage the rules that decide which images may run
+    #[command(subcommand)]
+    Policy(policy::PolicyCommand),
+    /// List the services and running containers that violate the policy
+    Status(status::StatusFlags),
 }
 
 impl TrustCommand {
@@ -20,6 +27,8 @@ impl TrustCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Key(command) => command.run(client).await,
+            Self::Policy(command) => command.run(client).await,
+            Self::Status(flags) => flags.run(client).await,
         }
     }
 }

@@ -118,6 +118,7 @@ fn value_kinds(value_name: &str) -> &'static [Kind] {
         "STACK" => &[Kind::Stack],
         "TASK" => &[Kind::Task],
         "TRUST_KEY" => &[Kind::TrustKey],
+        "TRUST_RULE" => &[Kind::TrustRule],
         "VOLUME" => &[Kind::Volume],
         _ => &[],
     }

@@ -42,6 +42,7 @@ pub enum Kind {
     Stack,
     Task,
     TrustKey,
+    TrustRule,
     Volume,
 }
 
@@ -94,6 +95,10 @@ async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
         Kind::TrustKey => {
             let policy = get_cluster(client).await?.trust_policy.unwrap_or_default();
             policy.keys.into_iter().map(|key| key.name).collect()
+        }
+        Kind::TrustRule => {
+            let policy = get_cluster(client).await?.trust_policy.unwrap_or_default();
+            policy.rules.into_iter().map(|rule| rule.prefix).collect()
         }
         Kind::BackupTarget => {
             let targets = get_cluster(client).await?.backup_targets;

@@ -64,6 +64,9 @@ audited_resources! { view;
     SetDnsProviderRequest(request) =>
         format!("DNS provider {}", request.provider.as_ref().map_or("", |p| &p.domain));
     RemoveDnsProviderRequest(request) => format!("DNS provider {}", request.domain);
+    AddTrustRuleRequest(request) =>
+        format!("trust rule {}", request.rule.as_ref().map_or("", |rule| &rule.prefix));
+    RemoveTrustRuleRequest(request) => format!("trust rule {}", request.prefix);
     UpdateNodeRequest(request) => describe_node(view, &request.node_id);
     RemoveNodeRequest(request) => describe_node(view, &request.node);
     CreateServiceRequest(request) =>

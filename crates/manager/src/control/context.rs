@@ -48,6 +48,8 @@ pub(crate) struct ControlContext {
     pub(super) user: String,
     /// `None` if this manager has no connections to nodes, as in a simulation.
     pub(super) backup_reader: Option<Arc<dyn BackupReader>>,
+    /// Credentials for calls to nodes. `None` in a simulation.
+    pub(super) credentials: Option<swarm_ca::Credentials>,
     /// `None` if this manager cannot run helper processes.
     pub(super) sops: Option<Arc<dyn Sops>>,
     /// `None` in a simulation.
@@ -67,6 +69,7 @@ impl ControlContext {
             client,
             user,
             backup_reader,
+            credentials: None,
             sops: None,
             key_codec: None,
             canaries: CanaryStatuses::default(),
@@ -106,6 +109,7 @@ impl ControlContext {
             client,
             user,
             backup_reader,
+            credentials: self.credentials.clone(),
             sops: self.sops.clone(),
             key_codec: self.key_codec.clone(),
             canaries: self.canaries.clone(),
@@ -125,6 +129,7 @@ impl ControlContext {
             client: self.client.clone(),
             user: self.user.clone(),
             backup_reader: None,
+            credentials: None,
             sops: self.sops.clone(),
             key_codec: None,
             canaries: self.canaries.clone(),

@@ -40,6 +40,10 @@ pub async fn create(
         Ok(tx.update(cluster)?)
     });
     commit.await?;
+    // A rule may already name the key. A node that does not confirm receives it with its next session.
+    if context.store.view().cluster().is_some_and(|cluster| cluster.trust_evaluator().is_some()) {
+        super::trust_policy::nodes::await_policy(context).await;
+    }
     let key = find_key(stored_keys(&context.store.view()), &request.name)?.clone();
     Ok(CreateTrustKeyResponse { key: Some(key) })
 }
@@ -85,7 +89,9 @@ pub async fn remove(
         tx.update(cluster)?;
         Ok(warnings)
     });
-    Ok(RemoveTrustKeyResponse { warnings: commit.await?.unwrap_or_default() })
+    let mut warnings = commit.await?.unwrap_or_default();
+    warnings.extend(super::trust_policy::nodes::await_policy(context).await);
+    Ok(RemoveTrustKeyResponse { warnings })
 }
 
 async fn obtain_material(

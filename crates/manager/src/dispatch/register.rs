@@ -312,6 +312,7 @@ pub(super) fn session_message(
         registry,
         default_log_driver: spec.and_then(|spec| spec.default_log_driver.clone()),
         log_export: spec.and_then(|spec| spec.log_export.clone()),
+        trust_policy: cluster.and_then(swarm_api::Cluster::node_trust_policy),
     })
 }
 

@@ -115,7 +115,10 @@ impl Plugins {
         privilege::verify(&config, &request.privileges)?;
         let dir = self.create_content_dir().await?;
         let layers = images.pull_plugin(&remote, dir.path(), progress).await?;
-        Ok((Content { dir, layers, config, reference, digest: remote.digest.clone() }, remote.digest))
+        Ok((
+            Content { dir, layers, config, reference, digest: remote.digest.clone() },
+            remote.digest,
+        ))
     }
 
     async fn create_content_dir(&self) -> Result<TempDir> {
@@ -155,8 +158,17 @@ impl Plugins {
         let sync = move || Ok(rustix::fs::syncfs(fs::File::open(path)?)?);
         spawn_blocking(sync).await?.map_err(PluginError::io(format!("sync plugin {name}")))?;
         settings::retain_settable(&config, &mut overrides);
-        let record =
-            Record { id, name, reference, digest, is_enabled: false, config, overrides, content, layers };
+        let record = Record {
+            id,
+            name,
+            reference,
+            digest,
+            is_enabled: false,
+            config,
+            overrides,
+            content,
+            layers,
+        };
         let record = self.save(record).await?;
         dir.keep();
         Ok(record.to_plugin())

@@ -1,0 +1,78 @@
+//! `swarmctl trust policy add`.
+
+use anyhow::{Context, Result};
+use clap::Args;
+use swarm_api::{
+    AddTrustRuleRequest, KeylessIdentity, TrustMode, TrustRule, VulnerabilitySeverity,
+};
+
+use crate::client::{Client, call};
+use crate::{input, output};
+
+/// Options for `trust policy add`.
+#[derive(Args, Debug)]
+pub struct AddFlags {
+    /// Require a signature by this key (see "trust key ls"); with several signers, any one suffices
+    #[arg(long, value_name = "TRUST_KEY", value_delimiter = ',')]
+    key: Vec<String>,
+    /// Require a keyless signature by this email address or URI, in which "*" matches any text
+    #[arg(long, alias = "certificate-identity", value_name = "IDENTITY", requires = "issuer")]
+    identity: Vec<String>,
+    /// OpenID Connect issuer of the identities
+    #[arg(long, alias = "certificate-oidc-issuer", value_name = "URL", requires = "identity")]
+    issuer: Option<String>,
+    /// Verify the keyless signatures of all rules with this Sigstore trusted_root.json (an empty file selects the public
+    /// instance again)
+    #[arg(long, value_name = "FILE", requires = "identity")]
+    trusted_root: Option<String>,
+    /// Highest vulnerability severity to allow: negligible, low, medium, high or critical
+    #[arg(long, value_name = "SEVERITY", value_parser = parse_severity)]
+    max_severity: Option<VulnerabilitySeverity>,
+    /// Allow no image with the prefix, except those that have a more specific rule
+    #[arg(long, conflicts_with_all = ["key", "identity", "max_severity"])]
+    deny: bool,
+    /// Effect of a violation: enforce or warn
+    #[arg(long, value_name = "MODE", default_value = "enforce", value_parser = parse_mode)]
+    mode: TrustMode,
+    /// Replace the existing rule for the prefix
+    #[arg(long)]
+    replace: bool,
+    /// Registry or repository prefix, such as ghcr.io/team, or "*" for all images
+    #[arg(value_name = "PREFIX")]
+    prefix: String,
+}
+
+impl AddFlags {
+    /// Adds the rule and prints its normalized prefix.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let trusted_root = match &self.trusted_root {
+            Some(file) => Some(input::read(file).await?),
+            None => None,
+        };
+        let issuer = self.issuer.unwrap_or_default();
+        let identity = |subject| KeylessIdentity { issuer: issuer.clone(), subject };
+        let rule = TrustRule {
+            prefix: self.prefix,
+            mode: self.mode.into(),
+            deny: self.deny,
+            keys: self.key,
+            identities: self.identity.into_iter().map(identity).collect(),
+            max_severity: self.max_severity.map(Into::into),
+        };
+        let request = AddTrustRuleRequest { rule: Some(rule), replace: self.replace, trusted_root };
+        let response = call!(client, add_trust_rule, request)?;
+        super::print_warnings(&response.warnings);
+        Ok(output::line(response.prefix)?)
+    }
+}
+
+fn parse_mode(text: &str) -> Result<TrustMode> {
+    let mut modes = [TrustMode::Enforce, TrustMode::Warn].into_iter();
+    modes.find(|mode| mode.name() == text).context("expected enforce or warn")
+}
+
+fn parse_severity(text: &str) -> Result<VulnerabilitySeverity> {
+    let name = format!("VULNERABILITY_SEVERITY_{}", text.to_ascii_uppercase());
+    VulnerabilitySeverity::from_str_name(&name)
+        .context("expected negligible, low, medium, high or critical")
+}

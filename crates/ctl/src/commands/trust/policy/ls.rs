@@ -1,0 +1,49 @@
+//! `swarmctl trust policy ls`.
+
+use anyhow::Result;
+use clap::Args;
+use swarm_api::{KeylessIdentity, ListTrustKeysRequest, TrustKey, TrustRule};
+
+use crate::client::{Client, call};
+use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
+
+const COLUMNS: &[Column] = &[
+    ("PREFIX", "Prefix"),
+    ("MODE", "Mode"),
+    ("ACTION", "Action"),
+    ("SIGNERS", "Signers"),
+    ("MAX SEVERITY", "MaxSeverity"),
+];
+
+/// Options for `trust policy ls`.
+#[derive(Args, Debug)]
+pub struct LsFlags {
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl LsFlags {
+    /// Lists the rules.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let policy = call!(client, list_trust_keys, ListTrustKeysRequest {})?;
+        let rows = policy.rules.iter().map(|rule| row(rule, &policy.keys)).collect();
+        Listing { columns: COLUMNS, rows, quiet_field: "Prefix" }.print(&self.list)
+    }
+}
+
+fn row(rule: &TrustRule, keys: &[TrustKey]) -> Record {
+    let key = |name: &String| match keys.iter().any(|key| key.name == *name) {
+        true => name.clone(),
+        false => format!("{name} (removed)"),
+    };
+    let identity = |i: &KeylessIdentity| format!("{} ({})", i.subject, i.issuer);
+    let signers = rule.keys.iter().map(key).chain(rule.identities.iter().map(identity));
+    let severity = rule.max_severity.map_or("", |_| rule.max_severity().as_str_name());
+    Record::new()
+        .set("Prefix", &rule.prefix)
+        .set("Mode", rule.mode().name())
+        .set("Action", if rule.deny { "deny" } else { "allow" })
+        .set("Signers", signers.collect::<Vec<_>>().join(", "))
+        .set("MaxSeverity", severity.trim_start_matches("VULNERABILITY_SEVERITY_").to_lowercase())
+}

@@ -1,0 +1,125 @@
+//! Handlers for the rules of the image trust policy. A change affects no running task or container.
+
+pub mod nodes;
+pub mod status;
+mod validate;
+
+use swarm_api::feature_gate::TRUST_POLICY;
+use swarm_api::trust::normalize_prefix;
+use swarm_api::*;
+
+use super::context::{ControlContext, stored_cluster};
+use crate::error::ApiError;
+use crate::feature_gate::require_support;
+
+/// Maximum number of rules. The policy is sent to every node.
+const MAX_RULES: usize = 256;
+
+/// Adds a rule, and waits until the nodes enforce it.
+pub async fn add_rule(
+    context: &ControlContext,
+    request: AddTrustRuleRequest,
+) -> Result<AddTrustRuleResponse, ApiError> {
+    let rule = request.rule.ok_or_else(|| ApiError::Invalid("a rule is required".into()))?;
+    let rule = validate::normalize(rule)?;
+    if let Some(root) = &request.trusted_root {
+        validate::trusted_root(context, root)?;
+    }
+    let commit = context.write_idempotent(|tx| {
+        require_support(tx.view(), std::iter::once(&TRUST_POLICY))?;
+        let mut cluster = stored_cluster(tx.view())?.clone();
+        insert(&mut cluster, rule.clone(), request.replace)?;
+        if let Some(root) = &request.trusted_root {
+            cluster.trust_policy.get_or_insert_default().trusted_root.clone_from(root);
+        }
+        Ok(tx.update(cluster)?)
+    });
+    commit.await?;
+    Ok(AddTrustRuleResponse { prefix: rule.prefix, warnings: nodes::await_policy(context).await })
+}
+
+/// Removes a rule, and waits until the nodes no longer enforce it.
+pub async fn remove_rule(
+    context: &ControlContext,
+    request: RemoveTrustRuleRequest,
+) -> Result<RemoveTrustRuleResponse, ApiError> {
+    let prefix = normalize_prefix(&request.prefix).map_err(|e| ApiError::Invalid(e.to_string()))?;
+    let commit = context.write_idempotent(|tx| {
+        let mut cluster = stored_cluster(tx.view())?.clone();
+        let not_found = || ApiError::NotFound(format!("the trust policy has no rule for {prefix}"));
+        let index = position(&cluster, &prefix).ok_or_else(not_found)?;
+        cluster.trust_policy.get_or_insert_default().rules.remove(index);
+        Ok(tx.update(cluster)?)
+    });
+    commit.await?;
+    Ok(RemoveTrustRuleResponse { warnings: nodes::await_policy(context).await })
+}
+
+fn insert(cluster: &mut Cluster, rule: TrustRule, replace: bool) -> Result<(), ApiError> {
+    let existing = position(cluster, &rule.prefix);
+    let policy = cluster.trust_policy.get_or_insert_default();
+    for name in &rule.keys {
+        signing::find_key(&policy.keys, name)?;
+    }
+    match existing {
+        Some(index) if replace => policy.rules[index] = rule,
+        Some(index) => {
+            return Err(ApiError::AlreadyExists(format!(
+                "the trust policy already has a rule for {}: use --replace to change it",
+                policy.rules[index].prefix
+            )));
+        }
+        None if policy.rules.len() >= MAX_RULES => {
+            let message = format!("the trust policy has {MAX_RULES} rules: remove one first");
+            return Err(ApiError::Conflict(message));
+        }
+        None => policy.rules.push(rule),
+    }
+    policy.rules.sort_by(|a, b| a.prefix.cmp(&b.prefix));
+    Ok(())
+}
+
+/// Returns the index of the rule for `prefix`, which may use another name of the cluster registry.
+fn position(cluster: &Cluster, prefix: &str) -> Option<usize> {
+    let evaluator = cluster.trust_evaluator()?;
+    let rules = || evaluator.policy.rules.iter();
+    let exact = rules().position(|rule| rule.prefix == prefix);
+    exact.or_else(|| rules().position(|rule| evaluator.is_same_prefix(&rule.prefix, prefix)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rule(prefix: &str, keys: &[&str]) -> TrustRule {
+        let keys = keys.iter().map(|name| (*name).to_owned()).collect();
+        TrustRule { prefix: prefix.into(), keys, ..TrustRule::default() }
+    }
+
+    #[test]
+    fn a_prefix_has_one_rule_under_all_names_of_the_registry() {
+        let hosts = vec!["localhost:5000".into(), "m1:5000".into()];
+        let registry = Some(ClusterRegistry { hosts, ..ClusterRegistry::default() });
+        let mut cluster = Cluster { registry, ..Cluster::default() };
+        insert(&mut cluster, rule("localhost:5000/shop", &[]), false).unwrap();
+        insert(&mut cluster, rule("localhost:5000", &[]), false).unwrap();
+        insert(&mut cluster, rule("*", &[]), false).unwrap();
+        let duplicate = insert(&mut cluster, rule("m1:5000/shop", &[]), false);
+        assert!(matches!(duplicate, Err(ApiError::AlreadyExists(_))));
+        insert(&mut cluster, rule("m1:5000/shop", &[]), true).unwrap();
+        let rules = cluster.trust_policy.unwrap().rules;
+        let prefixes: Vec<&str> = rules.iter().map(|rule| rule.prefix.as_str()).collect();
+        assert_eq!(prefixes, ["*", "localhost:5000", "m1:5000/shop"]);
+    }
+
+    #[test]
+    fn rejects_unknown_keys_and_too_many_rules() {
+        let mut cluster = Cluster::default();
+        let unknown = insert(&mut cluster, rule("ghcr.io", &["release"]), false);
+        assert!(matches!(unknown, Err(ApiError::NotFound(_))));
+        for index in 0..MAX_RULES {
+            insert(&mut cluster, rule(&format!("ghcr.io/{index}"), &[]), false).unwrap();
+        }
+        assert!(matches!(insert(&mut cluster, rule("*", &[]), false), Err(ApiError::Conflict(_))));
+    }
+}

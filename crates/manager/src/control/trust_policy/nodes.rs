@@ -1,0 +1,114 @@
+//! Calls to the nodes, which enforce the trust policy for standalone containers, builds and plugins.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use swarm_api::feature_gate::TRUST_POLICY;
+use swarm_api::peer_client::PeerClient;
+use swarm_api::sanitize::escape_single_line;
+use swarm_api::workload_violation::Kind;
+use swarm_api::*;
+use tokio::time::{Instant, timeout_at};
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+use crate::control::context::ControlContext;
+use crate::raft::discovery::status_cause;
+
+/// Maximum number of nodes that are called concurrently.
+const MAX_CONCURRENCY: usize = 64;
+/// Time for all nodes to confirm a new policy.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for all nodes to check their containers. A node responds after 15 seconds at the latest.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum size of a node's response in bytes.
+const MAX_RESPONSE_SIZE: usize = 512 << 10;
+
+/// Waits until the nodes have received the stored policy, so that a command that follows the change is subject to it.
+/// Returns a warning for each node that has not.
+pub async fn await_policy(context: &ControlContext) -> Vec<String> {
+    let version = context.store.view().cluster().map_or(0, Cluster::trust_policy_version);
+    let call = |mut peer: PeerClient<Channel>| async move {
+        peer.await_trust_policy(AwaitTrustPolicyRequest { version }).await
+    };
+    let results = call_nodes(context, CONFIRMATION_TIMEOUT, call).await;
+    let warning = |(node, result): (String, Result<_, String>)| {
+        Some(format!("node {node} does not apply the new policy yet: {}", result.err()?))
+    };
+    results.into_iter().filter_map(warning).collect()
+}
+
+/// Returns the violations by the standalone containers of all nodes.
+pub async fn container_violations(context: &ControlContext) -> GetTrustStatusResponse {
+    let call = |mut peer: PeerClient<Channel>| async move {
+        peer.list_trust_violations(ListTrustViolationsRequest {}).await
+    };
+    let mut status = GetTrustStatusResponse::default();
+    for (node, result) in call_nodes(context, STATUS_TIMEOUT, call).await {
+        let ListTrustViolationsResponse { violations, unchecked } = match result {
+            Ok(response) => response,
+            Err(error) => {
+                let warning = format!("the containers of node {node} were not checked: {error}");
+                status.warnings.push(warning);
+                continue;
+            }
+        };
+        if unchecked > 0 {
+            status.warnings.push(format!("{unchecked} containers of node {node} were not checked"));
+        }
+        // A node can report only on its own containers.
+        status.violations.extend(violations.into_iter().map(|violation| WorkloadViolation {
+            kind: Kind::Container.into(),
+            node: node.clone(),
+            ..violation
+        }));
+    }
+    status
+}
+
+/// Calls every node, and returns the results with the hostnames. A manager without credentials has no nodes to call.
+async fn call_nodes<T, F, Fut>(
+    context: &ControlContext,
+    timeout: Duration,
+    call: F,
+) -> Vec<(String, Result<T, String>)>
+where
+    F: Fn(PeerClient<Channel>) -> Fut + Copy,
+    Fut: Future<Output = Result<Response<T>, Status>>,
+{
+    let Some(credentials) = &context.credentials else { return Vec::new() };
+    let deadline = Instant::now() + timeout;
+    let mut calls = Vec::new();
+    for node in context.store.view().all::<Node>() {
+        let (hostname, peer) = (node.hostname().to_owned(), connect(credentials, node));
+        calls.push(async move {
+            let result = match peer {
+                Ok(peer) => match timeout_at(deadline, call(peer)).await {
+                    Ok(Ok(response)) => Ok(response.into_inner()),
+                    Ok(Err(status)) => Err(escape_single_line(&status_cause(&status)).to_string()),
+                    Err(_) => Err(format!("no response within {} s", timeout.as_secs())),
+                },
+                Err(error) => Err(error),
+            };
+            (hostname, result)
+        });
+    }
+    let mut results: Vec<_> = stream::iter(calls).buffer_unordered(MAX_CONCURRENCY).collect().await;
+    results.sort_by(|a, b| a.0.cmp(&b.0));
+    results
+}
+
+fn connect(
+    credentials: &swarm_ca::Credentials,
+    node: &Node,
+) -> Result<PeerClient<Channel>, String> {
+    if !node.supports(&TRUST_POLICY) {
+        return Err("its swarmd does not support the trust policy, upgrade it".into());
+    }
+    if !node.is_ready() {
+        return Err("the node is down".into());
+    }
+    let addr = node.description.as_ref().map_or("", |description| &description.listen_addr);
+    let channel = credentials.peer_channel(addr, &node.id).map_err(|error| error.to_string())?;
+    Ok(PeerClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE))
+}

@@ -1,0 +1,91 @@
+//! Validation of a new rule.
+
+use prost::Message;
+use swarm_api::trust::normalize_prefix;
+use swarm_api::{KeylessIdentity, TrustMode, TrustRule, VulnerabilitySeverity};
+
+use crate::control::context::ControlContext;
+use crate::error::ApiError;
+
+/// Maximum encoded size of a rule in bytes.
+const MAX_RULE_SIZE: usize = 2 << 10;
+/// Maximum size of the trusted root in bytes. That of the public Sigstore instance has about 7 KiB.
+const MAX_TRUSTED_ROOT_SIZE: usize = 128 << 10;
+
+/// Validates `rule` and returns its stored form.
+pub fn normalize(mut rule: TrustRule) -> Result<TrustRule, ApiError> {
+    let invalid = |message: &str| Err(ApiError::Invalid(message.to_owned()));
+    if rule.encoded_len() > MAX_RULE_SIZE {
+        return invalid(&format!("the rule exceeds {MAX_RULE_SIZE} bytes"));
+    }
+    rule.prefix = normalize_prefix(&rule.prefix).map_err(|e| ApiError::Invalid(e.to_string()))?;
+    if TrustMode::try_from(rule.mode).is_err() {
+        return invalid("invalid mode: expected enforce or warn");
+    }
+    if rule.max_severity.is_some_and(|value| VulnerabilitySeverity::try_from(value).is_err()) {
+        return invalid("invalid maximum severity");
+    }
+    if rule.deny && (rule.requires_signature() || rule.max_severity.is_some()) {
+        return invalid("a rule that denies all images cannot have signers or a maximum severity");
+    }
+    rule.identities.iter().try_for_each(identity)?;
+    rule.keys.sort();
+    rule.keys.dedup();
+    Ok(rule)
+}
+
+fn identity(KeylessIdentity { issuer, subject }: &KeylessIdentity) -> Result<(), ApiError> {
+    let is_word = |text: &str| {
+        !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control())
+    };
+    let host = issuer.strip_prefix("https://").or_else(|| issuer.strip_prefix("http://"));
+    if !host.is_some_and(is_word) || issuer.contains('*') {
+        return Err(ApiError::Invalid(format!(
+            "invalid issuer {issuer:?}: expected the exact URL of an OpenID Connect issuer, such \
+             as https://token.actions.githubusercontent.com"
+        )));
+    }
+    if !is_word(subject) {
+        let message = format!("invalid identity {subject:?}: expected an email address or a URI");
+        return Err(ApiError::Invalid(message));
+    }
+    Ok(())
+}
+
+/// Validates a Sigstore trusted root. An empty one selects the public instance.
+pub fn trusted_root(_context: &ControlContext, root: &[u8]) -> Result<(), ApiError> {
+    if root.len() > MAX_TRUSTED_ROOT_SIZE {
+        let message = format!("the trusted root exceeds {MAX_TRUSTED_ROOT_SIZE} bytes");
+        return Err(ApiError::Invalid(message));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_invalid_rules() {
+        let valid = || TrustRule { prefix: "GHCR.io/team/".into(), ..TrustRule::default() };
+        let keyless = |issuer: &str, subject: &str| TrustRule {
+            identities: vec![KeylessIdentity { issuer: issuer.into(), subject: subject.into() }],
+            ..valid()
+        };
+        assert_eq!(normalize(valid()).unwrap().prefix, "ghcr.io/team");
+        assert!(normalize(keyless("https://issuer.example", "*@example.com")).is_ok());
+        for rule in [
+            TrustRule::default(),
+            TrustRule { prefix: "ghcr.io/team/web:1".into(), ..valid() },
+            TrustRule { mode: 7, ..valid() },
+            TrustRule { max_severity: Some(9), ..valid() },
+            TrustRule { deny: true, keys: vec!["release".into()], ..valid() },
+            TrustRule { keys: vec!["k".repeat(MAX_RULE_SIZE)], ..valid() },
+            keyless("issuer.example", "a@example.com"),
+            keyless("https://*.example", "a@example.com"),
+            keyless("https://issuer.example", ""),
+        ] {
+            assert!(matches!(normalize(rule.clone()), Err(ApiError::Invalid(_))), "{rule:?}");
+        }
+    }
+}
