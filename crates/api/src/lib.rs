@@ -76,6 +76,7 @@ pub mod trust;
 pub mod userns;
 pub mod volume;
 pub mod volume_credentials;
+pub mod vulnerability;
 
 /// Code generated from `proto/`.
 #[allow(clippy::all, missing_docs, rustdoc::all, reason = "generated code")]

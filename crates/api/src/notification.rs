@@ -10,7 +10,7 @@ const MAX_ENDPOINT_SIZE: usize = 32 << 10;
 
 impl EventType {
     /// The event types that a target can select.
-    pub const SELECTABLE: [Self; 7] = [
+    pub const SELECTABLE: [Self; 8] = [
         Self::DeployFailed,
         Self::Rollback,
         Self::BackupFailed,
@@ -18,6 +18,7 @@ impl EventType {
         Self::JobFailed,
         Self::AutoUpdateFailed,
         Self::CertificateFailed,
+        Self::CriticalVulnerability,
     ];
 
     /// Returns the name used in requests and on the command line.
@@ -31,6 +32,7 @@ impl EventType {
             Self::JobFailed => "job-failed",
             Self::AutoUpdateFailed => "auto-update-failed",
             Self::CertificateFailed => "certificate-failed",
+            Self::CriticalVulnerability => "critical-vulnerability",
         }
     }
 }

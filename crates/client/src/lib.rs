@@ -51,6 +51,7 @@ use swarm_api::node_control_client::NodeControlClient;
 use swarm_api::signatures_client::SignaturesClient;
 use swarm_api::snapshots_client::SnapshotsClient;
 use swarm_api::usage_client::UsageClient;
+use swarm_api::vulnerabilities_client::VulnerabilitiesClient;
 use swarm_api::watch_client::WatchClient;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
@@ -214,6 +215,12 @@ impl Client {
     /// Returns a client for the resource usage of nodes, services and tasks.
     pub fn usage(&self) -> UsageClient<Transport> {
         UsageClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
+    }
+
+    /// Returns a client for the vulnerabilities of services.
+    pub fn vulnerabilities(&self) -> VulnerabilitiesClient<Transport> {
+        VulnerabilitiesClient::new(self.transport.clone())
+            .max_decoding_message_size(MAX_MESSAGE_SIZE)
     }
 
     /// Returns a client for task logs across the cluster.

@@ -90,6 +90,9 @@ fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
     if let Some(service) = Service::from_object(object) {
         let base = new_event("service", &service.id, service.name(), &service.meta)?;
         return Some(match previous.and_then(Service::from_object) {
+            Some(previous) if only_vulnerabilities_differ(previous, service) => {
+                return vulnerability_event(base, previous, service);
+            }
             Some(previous) => with_service_changes(base, previous, service),
             None => base,
         });
@@ -121,6 +124,22 @@ fn only_volumes_differ(previous: &Node, node: &Node) -> bool {
     previous.volumes != node.volumes
         && *previous
             == Node { meta: previous.meta, volumes: previous.volumes.clone(), ..node.clone() }
+}
+
+/// Returns whether only the result of a scan changed, which is not part of a Docker service.
+fn only_vulnerabilities_differ(previous: &Service, service: &Service) -> bool {
+    let critical_vulnerabilities = previous.critical_vulnerabilities.clone();
+    critical_vulnerabilities != service.critical_vulnerabilities
+        && *previous == Service { meta: previous.meta, critical_vulnerabilities, ..service.clone() }
+}
+
+/// Turns the update of a service into a `vulnerability` event if a scan found new critical vulnerabilities.
+fn vulnerability_event(mut event: Event, previous: &Service, service: &Service) -> Option<Event> {
+    let latest = |s: &Service| s.critical_vulnerabilities.as_ref()?.alerts.last().cloned();
+    let alert = latest(service).filter(|alert| latest(previous).as_ref() != Some(alert))?;
+    "vulnerability".clone_into(&mut event.action);
+    let event = event.with("severity", "critical").with("count", alert.count.to_string());
+    Some(event.with("ids", alert.ids.join(",")))
 }
 
 /// Returns the Docker action name and the event time.
@@ -172,7 +191,8 @@ fn with_service_changes(event: Event, previous: &Service, service: &Service) -> 
 mod tests {
     use swarm_api::service_spec::Mode;
     use swarm_api::{
-        Annotations, NetworkSpec, ReplicatedMode, ServiceSpec, UpdateState, UpdateStatus,
+        Annotations, CriticalVulnerabilities, NetworkSpec, ReplicatedMode, ServiceSpec,
+        UpdateState, UpdateStatus, VulnerabilityAlert,
     };
 
     use super::*;
@@ -203,6 +223,23 @@ mod tests {
         ];
         assert_eq!((actual.kind, actual.action.as_str()), ("service", "update"));
         assert_eq!(pairs, expected);
+    }
+
+    #[test]
+    fn only_new_critical_vulnerabilities_cause_an_event() {
+        let scanned = |fingerprints: Vec<u64>| {
+            let alert = VulnerabilityAlert { sequence: 1, count: 1, ids: vec!["CVE-1".into()] };
+            let critical_vulnerabilities =
+                Some(CriticalVulnerabilities { fingerprints, alerts: vec![alert] });
+            Service { critical_vulnerabilities, ..service(1, UpdateState::UpdateNone) }
+        };
+        let update = |previous: Service, service: Service| {
+            let (object, previous) = (Some(service.into_object()), Some(previous.into_object()));
+            convert(&WatchEvent { action: ChangeAction::Updated.into(), object, previous }, 7)
+        };
+        let found = update(service(1, UpdateState::UpdateNone), scanned(vec![1])).unwrap();
+        assert_eq!((&*found.action, &*found.attributes["ids"]), ("vulnerability", "CVE-1"));
+        assert!(update(scanned(vec![1]), scanned(Vec::new())).is_none());
     }
 
     #[test]

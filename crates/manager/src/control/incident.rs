@@ -134,6 +134,10 @@ impl Collector {
             let message = format!("cannot check for a new image: {error}");
             self.add(EventType::AutoUpdateFailed, service, "", message);
         }
+        for alert in service.critical_vulnerabilities.iter().flat_map(|known| &known.alerts) {
+            let occurrence = alert.sequence.to_string();
+            self.add(EventType::CriticalVulnerability, service, &occurrence, alert.summary());
+        }
         if let Some(jobs) = &service.job_status {
             for run in jobs.runs.iter().filter(|run| run.state() == RunState::Failed) {
                 let message = format!("run {} failed: {}", run.iteration, run.message);

@@ -188,6 +188,7 @@ fn without_history(service: &Service) -> Service {
         auto_update_status: service.auto_update_status.clone(),
         label_routes: service.label_routes.clone(),
         auth_target: service.auth_target,
+        critical_vulnerabilities: None,
     }
 }
 

@@ -48,6 +48,9 @@ const RULES: &[Rule] = &[
     ("ScannerControl", "CheckScanner ScanArchive", Nodes, Protocol),
     ("ScannerReplica", "ListScannerFiles FetchScannerFile", RaftPeers, Protocol),
     ("Images", "ScanImage", Operators, ReadOnly),
+    ("Vulnerabilities", "ListVulnerabilities", Viewers, ReadOnly),
+    ("Vulnerabilities", "GetScanVerdict", Nodes, Protocol),
+    ("Vulnerabilities", "WatchScanFiles FetchScanFile", RaftPeers, Protocol),
     ("Logs", "SubscribeLogs", Viewers, ReadOnly),
     // The target node authorizes each engine request carried by this call.
     ("EngineProxy", "ConnectEngine", Viewers, Tunnel),
