@@ -67,6 +67,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "IssueCertificateRequest",
                 "JoinRequest",
                 "RegistryAuth",
+                "RegistryState",
                 "ConfigAssignment",
                 "ClusterKeys",
                 "GetUnlockKeyResponse",

@@ -24,6 +24,9 @@ root=$work/root
 mkdir -p "$root/dev" "$root/proc" "$root/sys" "$root/tmp" "$root/var/lib/registry"
 chmod 1777 "$root/tmp"
 base_etc "$root"
+# A pull-through cache verifies its upstream registry with the CA certificates of this host.
+ca_bundle=/etc/ssl/certs/ca-certificates.crt
+[ ! -f "$ca_bundle" ] || install -D -m 0644 "$ca_bundle" "$root$ca_bundle"
 copy_binary "$packages" usr/bin/docker-registry "$root"
 docker_archive "$root" "$out" swarm/registry:debian '{
   "Entrypoint": ["docker-registry"],

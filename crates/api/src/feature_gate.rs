@@ -76,6 +76,9 @@ pub const TEMPORARY_TOKENS: Feature = Feature { name: "a temporary join token", 
 pub const GITOPS: Feature = Feature { name: "stack follow", min_level: 5 };
 /// The cluster registry.
 pub const REGISTRY: Feature = Feature { name: "the cluster registry", min_level: 1 };
+/// The state of the registry controller, and pull-through caches. An older manager would discard them.
+pub const MANAGED_REGISTRY: Feature =
+    Feature { name: "creating a registry or a cache", min_level: 7 };
 /// The audit log. An older manager would discard its events.
 pub const AUDIT: Feature = Feature { name: "audit", min_level: 1 };
 /// Deferred deletion of networks that tasks still use.

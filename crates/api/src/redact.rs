@@ -166,6 +166,14 @@ impl Debug for JoinRequest {
     }
 }
 
+impl Debug for crate::generated::RegistryState {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+        f.debug_struct("RegistryState")
+            .field("secret_ids", &self.secret_ids)
+            .finish_non_exhaustive()
+    }
+}
+
 impl Debug for RegistryAuth {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.debug_struct("RegistryAuth")

@@ -16,6 +16,8 @@ pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 pub const REGISTRY_LABEL: &str = "swarm.registry";
 /// Name of the cluster registry's service and default volume. Its secrets are `registry.*`.
 pub const REGISTRY_NAME: &str = "registry";
+/// Prefix of the names of the services, default volumes and secrets of pull-through caches.
+pub const REGISTRY_CACHE_PREFIX: &str = "registry-cache-";
 
 /// Returns the name of the object's stack, or an empty string if the object is not in a stack.
 pub fn namespace(annotations: Option<&Annotations>) -> &str {

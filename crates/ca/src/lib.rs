@@ -16,7 +16,7 @@ mod join;
 mod lock;
 mod open_connections;
 mod recovery;
-mod registry;
+pub mod registry;
 mod root;
 #[cfg(test)]
 mod tests;
@@ -39,7 +39,6 @@ pub use lock::{ParseKeyError, RecoveryKey, UnlockKey, WrapKey, WrongKey};
 pub use recovery::{
     RecoveryClaim, check as check_recovery, prove as prove_recovery, recovery_channel,
 };
-pub use registry::registry_certificate;
 pub use root::{BACKDATE, Root};
 pub use token::{JoinToken, TokenError};
 pub use trust::MAX_SKEW;

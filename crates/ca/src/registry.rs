@@ -1,32 +1,28 @@
-//! Self-signed certificate for the cluster registry. It is not signed by the root CA, so the registry cannot impersonate
-//! a node or a Docker API listener. Managers distribute it to the nodes, which trust it only for the registry.
+//! Certificates of the cluster registry and its caches. Each has its own CA instead of the root CA, so a registry cannot
+//! impersonate a node or a Docker API listener, and clients keep trusting it when its certificate is replaced.
 
 use std::time::{Duration, SystemTime};
 
-use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose};
-use time::OffsetDateTime;
-use zeroize::Zeroizing;
+use swarm_api::IssuedCertificate;
 
-use crate::{BACKDATE, CaError};
+use crate::CaError;
+use crate::http::HttpAuthority;
 
-/// Validity period, equal to that of a root CA. The certificate is regenerated only when the registry is recreated.
-const VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+/// Validity period of a server certificate. Each renewal restarts the registry.
+pub const VALIDITY: Duration = Duration::from_secs(2 * 365 * 24 * 3600);
 
-/// Generates a certificate for the specified DNS names and IP addresses. Returns the certificate and key as PEM.
-pub fn registry_certificate(
+/// Generates the CA for the registry that runs as `service`.
+pub fn generate_authority(service: &str, now: SystemTime) -> Result<HttpAuthority, CaError> {
+    HttpAuthority::generate_named(format!("swarm-{service}-ca"), now)
+}
+
+/// Issues a server certificate for the specified DNS names and IP addresses.
+pub fn issue_certificate(
+    authority: &HttpAuthority,
     names: Vec<String>,
     now: SystemTime,
-) -> Result<(String, Zeroizing<String>), CaError> {
-    let malformed = |e| CaError::malformed("registry certificate", e);
-    let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
-    let mut params = CertificateParams::new(names).map_err(malformed)?;
-    params.distinguished_name.push(DnType::CommonName, "registry");
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    params.not_before = OffsetDateTime::from(now) - BACKDATE;
-    params.not_after = OffsetDateTime::from(now) + VALIDITY;
-    let certificate = params.self_signed(&*key).map_err(malformed)?;
-    Ok((certificate.pem(), Zeroizing::new(key.serialize_pem())))
+) -> Result<IssuedCertificate, CaError> {
+    authority.issue_named("registry", names, now, VALIDITY)
 }
 
 #[cfg(test)]
@@ -41,8 +37,11 @@ mod tests {
     #[test]
     fn registry_certificate_is_not_valid_node_identity() {
         let now = SystemTime::now();
-        let (pem, _) = registry_certificate(vec!["m1".into(), "10.0.0.1".into()], now).unwrap();
-        let chain = [CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()];
+        let authority = generate_authority("registry", now).unwrap();
+        let names = vec!["m1".to_owned(), "10.0.0.1".to_owned()];
+        let issued = issue_certificate(&authority, names.clone(), now).unwrap();
+        assert_eq!(issued.names, names);
+        let chain = [CertificateDer::from_pem_slice(issued.chain_pem.as_bytes()).unwrap()];
         let root = crate::Root::generate("c1", now).unwrap();
         let trust = TrustStore::from_pem(root.certificate_pem()).unwrap();
         assert!(trust.verify_ignoring_time(&chain).is_err());

@@ -54,7 +54,7 @@ pub async fn try_auth_for(image: &str) -> Option<RegistryAuth> {
 }
 
 /// Normalizes a `login` server address to the registry host used in image references.
-fn parse_host(server: &str) -> Result<String> {
+pub fn parse_host(server: &str) -> Result<String> {
     let rest = server.split_once("://").map_or(server, |(_, rest)| rest);
     let host = rest.split('/').next().unwrap_or_default();
     if host.is_empty() || DOCKER_HUB_HOSTS.contains(&host) {

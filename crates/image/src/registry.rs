@@ -120,7 +120,7 @@ impl Registry {
         })
     }
 
-    /// Creates pull clients for the registry's mirrors and for the upstream registry. Mirrors do not receive credentials.
+    /// Creates pull clients for the registry's mirrors and cache, and for the upstream registry, which alone receives `auth`.
     pub(super) async fn pull_sources(
         access: &RegistryAccess,
         reference: &ImageRef,
@@ -130,6 +130,10 @@ impl Registry {
         let mut mirrors = Vec::new();
         for route in access.mirror_routes(&reference.registry).await? {
             mirrors.push(Self::with_route(route, access, reference, None, response_timeout)?);
+        }
+        if let Some(mut cache) = access.trusted.find_cache(&reference.registry) {
+            let (auth, route) = (cache.auth.take(), Route::trusted(cache));
+            mirrors.push(Self::with_route(route, access, reference, auth, response_timeout)?);
         }
         Ok((mirrors, Self::for_pull(access, reference, auth, response_timeout).await?))
     }

@@ -40,7 +40,7 @@ mod notification;
 mod operator;
 mod rebalance;
 mod redact;
-mod registry;
+pub(crate) mod registry;
 mod route;
 pub(crate) mod route_status;
 mod secret;
@@ -130,6 +130,11 @@ control! {
     remove_api_client(RemoveApiClientRequest) -> RemoveApiClientResponse = api_client::remove;
     get_registry(GetRegistryRequest) -> GetRegistryResponse = registry::get;
     set_registry(SetRegistryRequest) -> SetRegistryResponse = registry::set;
+    create_registry(CreateRegistryRequest) -> CreateRegistryResponse = registry::create;
+    create_registry_cache(CreateRegistryCacheRequest) -> CreateRegistryCacheResponse =
+        registry::cache::create;
+    remove_registry_cache(RemoveRegistryCacheRequest) -> RemoveRegistryCacheResponse =
+        registry::cache::remove;
     list_stack_quotas(ListStackQuotasRequest) -> ListStackQuotasResponse = stack_quota::list;
     set_stack_quota(SetStackQuotaRequest) -> SetStackQuotaResponse = stack_quota::set;
     remove_stack_quota(RemoveStackQuotaRequest) -> RemoveStackQuotaResponse = stack_quota::remove;

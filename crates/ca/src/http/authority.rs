@@ -30,10 +30,15 @@ pub struct HttpAuthority {
 impl HttpAuthority {
     /// Generates the CA of a cluster.
     pub fn generate(cluster_id: &str, now: SystemTime) -> Result<Self, CaError> {
+        Self::generate_named(format!("swarm-http-ca {cluster_id}"), now)
+    }
+
+    /// Generates a CA with the specified common name.
+    pub(crate) fn generate_named(name: String, now: SystemTime) -> Result<Self, CaError> {
         let malformed = |e| CaError::malformed("HTTP CA", e);
         let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
         let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, format!("swarm-http-ca {cluster_id}"));
+        params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
@@ -44,19 +49,30 @@ impl HttpAuthority {
 
     /// Issues a server certificate with a new key for a route host.
     pub fn issue(&self, host: &str, now: SystemTime) -> Result<IssuedCertificate, CaError> {
-        let malformed = |e| CaError::malformed("route certificate", e);
+        let host = if host.is_empty() { DEFAULT_HOST } else { host };
+        self.issue_named("swarm-route", vec![host.to_owned()], now, LEAF_VALIDITY)
+    }
+
+    /// Issues a server certificate with a new key for DNS names and IP addresses.
+    pub(crate) fn issue_named(
+        &self,
+        common_name: &str,
+        names: Vec<String>,
+        now: SystemTime,
+        validity: Duration,
+    ) -> Result<IssuedCertificate, CaError> {
+        let malformed = |e| CaError::malformed("server certificate", e);
         let ca_key = Zeroizing::new(KeyPair::from_pem(&self.key_pem).map_err(malformed)?);
         let issuer =
             Issuer::from_ca_cert_pem(&self.certificate_pem, &*ca_key).map_err(malformed)?;
-        let host = if host.is_empty() { DEFAULT_HOST } else { host };
-        let mut params = CertificateParams::new(vec![host.to_owned()]).map_err(malformed)?;
-        params.distinguished_name.push(DnType::CommonName, "swarm-route");
+        let mut params = CertificateParams::new(names).map_err(malformed)?;
+        params.distinguished_name.push(DnType::CommonName, common_name);
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
-        params.not_after = OffsetDateTime::from(now) + LEAF_VALIDITY;
+        params.not_after = OffsetDateTime::from(now) + validity;
         let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
         let chain = params.signed_by(&*key, &issuer).map_err(malformed)?.pem();
         let key_pem = Zeroizing::new(key.serialize_pem());

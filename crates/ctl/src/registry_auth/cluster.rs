@@ -8,8 +8,6 @@ use crate::client::{Client, call};
 
 /// Name of the registry service and of its image volume.
 pub const REGISTRY_SERVICE: &str = swarm_api::stack::REGISTRY_NAME;
-/// Label on all objects that belong to the registry.
-pub const OWNER_LABEL: &str = swarm_api::stack::REGISTRY_LABEL;
 
 /// Returns the cluster registry, including its credentials. Fails if none exists.
 pub async fn cluster_registry(client: &Client) -> Result<ClusterRegistry> {

@@ -112,6 +112,11 @@ pub(super) struct Route {
 }
 
 impl Route {
+    /// Returns the route to a registry or cache of the cluster.
+    pub(super) fn trusted(TrustedRegistry { address, certificate, .. }: TrustedRegistry) -> Self {
+        Self { certificates: vec![certificate], address: Some(address), ..Self::default() }
+    }
+
     /// Returns the API base URL for `registry` (`host[:port]`), with a trailing slash.
     pub(super) fn url(&self, registry: &str) -> String {
         let scheme = if self.plain_http { "http" } else { "https" };
@@ -161,9 +166,8 @@ impl RegistryAccess {
         registry: &str,
         response_timeout: Duration,
     ) -> Result<Route> {
-        if let Some(TrustedRegistry { address, certificate, .. }) = self.trusted.find(registry) {
-            let (certificates, address) = (vec![certificate], Some(address));
-            return Ok(Route { certificates, address, ..Route::default() });
+        if let Some(trusted) = self.trusted.find(registry) {
+            return Ok(Route::trusted(trusted));
         }
         let skip_verify = self.is_insecure(registry);
         let (certificates, identity) = self.load_certificates(registry).await?;

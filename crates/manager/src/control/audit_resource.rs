@@ -40,6 +40,9 @@ audited_resources! { view;
     RemoveApiClientRequest(request) => format!("client {}", request.client);
     GetRegistryRequest(_request) => "registry".into();
     SetRegistryRequest(_request) => "registry".into();
+    CreateRegistryRequest(_request) => "registry".into();
+    CreateRegistryCacheRequest(request) => format!("registry cache {}", request.upstream);
+    RemoveRegistryCacheRequest(request) => format!("registry cache {}", request.upstream);
     SetStackQuotaRequest(request) => stack_quota::display_name(&request.stack);
     RemoveStackQuotaRequest(request) => stack_quota::display_name(&request.stack);
     ApplyStackRequest(request) =>

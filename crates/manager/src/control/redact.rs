@@ -90,7 +90,8 @@ pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
             rotation.key_pem.clear();
         }
     }
-    if let Some(auth) = cluster.registry.as_mut().and_then(|registry| registry.auth.as_mut()) {
+    let cache_auths = cluster.registry_caches.iter_mut().flat_map(|cache| &mut cache.auth);
+    for auth in cluster.registry.iter_mut().flat_map(|r| &mut r.auth).chain(cache_auths) {
         auth.password.clear();
     }
     cluster.spec.iter_mut().for_each(log_driver::credentials::redact_cluster);

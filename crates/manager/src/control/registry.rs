@@ -1,15 +1,26 @@
-//! Configuration of the cluster registry. Every node receives the hostnames and certificate in its session; only
-//! managers receive the credentials.
+//! The cluster registry. Every node receives its hostnames and certificate in its session; only managers receive the
+//! credentials. The registry and each cache are an [`Instance`], which the [`controller`] keeps up to date.
 
+pub(super) mod cache;
+pub(crate) mod controller;
+mod files;
+mod hosts;
+mod instance;
+mod service_spec;
+
+use swarm_api::stack::REGISTRY_NAME;
 use swarm_api::*;
-use swarm_reference::ImageRef;
+use swarm_raft_store::View;
 
+use self::instance::Instance;
 use super::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
 use crate::feature_gate::require_support;
 
 /// Maximum number of registry hostnames. The full list is sent to every node.
 const MAX_HOSTS: usize = 256;
+/// Maximum number of hostnames that a request may add to those of the managers.
+const MAX_EXTRA_NAMES: usize = 64;
 /// Maximum size in bytes of the certificate, which includes all hostnames.
 const MAX_CERTIFICATE_BYTES: usize = 64 << 10;
 
@@ -21,6 +32,35 @@ pub async fn get(
     Ok(GetRegistryResponse { registry: stored_cluster(&view)?.registry.clone() })
 }
 
+/// Creates the registry with its service and secrets.
+pub async fn create(
+    context: &ControlContext,
+    request: CreateRegistryRequest,
+) -> Result<CreateRegistryResponse, ApiError> {
+    let options = request.options.unwrap_or_default();
+    let spec = service_spec::build(REGISTRY_NAME, &options)?;
+    validate_names(&request.names)?;
+    let host = hosts::with_port(hosts::LOOPBACK_NAMES[0], options.port);
+    let registry = ClusterRegistry {
+        hosts: vec![host.clone()],
+        auth: Some(files::generate_credentials(host)),
+        ..ClusterRegistry::default()
+    };
+    let state =
+        RegistryState { spec: Some(spec), extra_names: request.names, ..RegistryState::default() };
+    let commit = context.write_idempotent(|tx| {
+        reject_existing(tx.view())?;
+        let mut cluster = stored_cluster(tx.view())?.clone();
+        cluster.registry = Some(registry.clone());
+        Instance::create(context, tx, cluster, REGISTRY_NAME, state.clone())
+    });
+    commit.await?;
+    let service_id = context.store.view().resolve::<Service>(REGISTRY_NAME)?.id.clone();
+    Ok(CreateRegistryResponse { service_id })
+}
+
+/// Removes the registry with its service and secrets, or records one that a client of an earlier release is creating. The
+/// controller adopts that registry when its service exists.
 pub async fn set(
     context: &ControlContext,
     request: SetRegistryRequest,
@@ -29,15 +69,36 @@ pub async fn set(
     let commit = context.write_idempotent(|tx| {
         require_support(tx.view(), std::iter::once(&feature_gate::REGISTRY))?;
         let mut cluster = stored_cluster(tx.view())?.clone();
-        if let (Some(existing), Some(_)) = (&cluster.registry, &request.registry) {
-            let host = existing.hosts.first().map_or("", String::as_str);
-            let message = format!("the swarm already has a registry at {host}: remove it first");
-            return Err(ApiError::AlreadyExists(message));
-        }
         cluster.registry.clone_from(&request.registry);
+        if request.registry.is_none() {
+            return instance::remove(tx, cluster, REGISTRY_NAME);
+        }
+        reject_existing(tx.view())?;
         Ok(tx.update(cluster)?)
     });
     commit.await.map(|_| SetRegistryResponse {})
+}
+
+fn reject_existing(view: &View) -> Result<(), ApiError> {
+    let Some(existing) = &stored_cluster(view)?.registry else { return Ok(()) };
+    let host = existing.hosts.first().map_or("", String::as_str);
+    Err(ApiError::AlreadyExists(format!(
+        "the swarm already has a registry at {host}: remove it first"
+    )))
+}
+
+fn validate_names(names: &[String]) -> Result<(), ApiError> {
+    if names.len() > MAX_EXTRA_NAMES {
+        let message = format!("a registry can have at most {MAX_EXTRA_NAMES} additional hostnames");
+        return Err(ApiError::Invalid(message));
+    }
+    match names.iter().find(|name| !hosts::is_valid_name(name)) {
+        Some(name) => Err(ApiError::Invalid(format!(
+            "invalid registry hostname {name:?}: expected a DNS name or an IP address, without a \
+             port"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn validate(registry: &ClusterRegistry) -> Result<(), ApiError> {
@@ -45,11 +106,7 @@ fn validate(registry: &ClusterRegistry) -> Result<(), ApiError> {
     if registry.hosts.is_empty() || registry.hosts.len() > MAX_HOSTS {
         return invalid(format!("a registry must have 1 to {MAX_HOSTS} hostnames"));
     }
-    // The image name is a placeholder; only the registry domain is validated.
-    let is_host = |host: &str| {
-        ImageRef::parse(&format!("{host}/image")).is_ok_and(|image| image.registry == host)
-            && host.rsplit_once(':').is_some()
-    };
+    let is_host = |host: &str| hosts::is_registry_host(host) && hosts::split(host).is_some();
     if let Some(host) = registry.hosts.iter().find(|host| !is_host(host)) {
         return invalid(format!("invalid registry host \"{host}\": expected HOST:PORT"));
     }

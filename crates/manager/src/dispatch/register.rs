@@ -310,6 +310,7 @@ pub(super) fn session_message(
         heartbeat_period: Some(to_proto(heartbeat_period(view))),
         api_clients: cluster.map(|c| c.api_clients.clone()).unwrap_or_default(),
         registry,
+        registry_caches: cluster.map(|c| c.registry_caches.clone()).unwrap_or_default(),
         default_log_driver: spec.and_then(|spec| spec.default_log_driver.clone()),
         log_export: spec.and_then(|spec| spec.log_export.clone()),
         trust_policy: cluster.and_then(swarm_api::Cluster::node_trust_policy),

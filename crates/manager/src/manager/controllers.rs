@@ -9,6 +9,7 @@ use super::Manager;
 use crate::auto_update::{ImageRegistry, ImageUpdater};
 use crate::canary::CanaryAnalyzer;
 use crate::certificate;
+use crate::control::registry;
 use crate::job_runner;
 use crate::leader::state::LeaderState;
 use crate::notify::{self, Delivery, WebhookSender};
@@ -46,6 +47,7 @@ impl Manager {
                         never = certificate::run(&store, &clock, &services.dispatcher) => {
                             match never {}
                         }
+                        never = registry::controller::run(&store, &clock) => match never {},
                         never = analyzer.run() => match never {},
                         never = sync_stacks(store.clone()) => match never {},
                         Err(error) = notify::detect(&store, &clock) => {

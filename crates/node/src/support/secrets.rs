@@ -71,6 +71,9 @@ impl SecretValues {
 
     fn add_cluster_credentials(&mut self, cluster: &Cluster) {
         cluster.registry.iter().flat_map(|r| &r.auth).for_each(|auth| self.add_auth(auth));
+        cluster.registry_caches.iter().flat_map(|c| &c.auth).for_each(|auth| self.add_auth(auth));
+        let registries = cluster.keys.iter().flat_map(|keys| keys.registries.values());
+        self.add_all(registries.map(|state| &state.ca_key_pem));
         for target in cluster.keys.iter().flat_map(|keys| keys.backup_credentials.values()) {
             self.add_all([&target.password, &target.access_key_id, &target.secret_access_key]);
         }

@@ -8,23 +8,20 @@ use swarm_client::engine::Engine;
 use tokio::task::spawn_blocking;
 
 use crate::client::Client;
-use crate::commands::{image, service};
+use crate::commands::image;
 use crate::output;
 use crate::output::json_progress::ProgressOutput;
 
 /// Image name; must match the name in `registry.sh`.
-const IMAGE: &str = "swarm/registry:debian";
+pub const IMAGE: &str = "swarm/registry:debian";
 /// The build script and its dependency.
 const SCRIPTS: [(&str, &str); 2] = [
     ("archive.sh", include_str!("../../../../../deploy/demo/archive.sh")),
     ("registry.sh", include_str!("../../../../../deploy/demo/registry.sh")),
 ];
 
-/// Builds and loads the image unless the connected node already has it. Returns the image name.
-pub async fn ensure_image(client: &Client) -> Result<&'static str> {
-    if service::image::resolve_local(client, IMAGE).await.is_some() {
-        return Ok(IMAGE);
-    }
+/// Builds the image and loads it on the connected node. Returns the image name.
+pub async fn build_image(client: &Client) -> Result<&'static str> {
     output::diagnostic("Building registry image from the Debian docker-registry package");
     let dir = tempfile::tempdir()?;
     let archive = dir.path().join("registry.tar");

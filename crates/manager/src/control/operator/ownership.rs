@@ -130,6 +130,7 @@ fn is_reserved(view: &View, name: &str) -> bool {
     let may_be_id =
         name.len() >= id::SHORT_ID_LEN && name.bytes().all(|b| b.is_ascii_alphanumeric());
     first_label.eq_ignore_ascii_case(stack::REGISTRY_NAME)
+        || first_label.to_ascii_lowercase().starts_with(stack::REGISTRY_CACHE_PREFIX)
         || (may_be_id && ids.any(|id| id.starts_with(name)))
 }
 

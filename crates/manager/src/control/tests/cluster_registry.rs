@@ -13,6 +13,7 @@ fn test_registry() -> ClusterRegistry {
         hosts: vec!["localhost:5000".into()],
         certificate_pem: "a certificate".into(),
         auth: Some(auth),
+        ..ClusterRegistry::default()
     }
 }
 

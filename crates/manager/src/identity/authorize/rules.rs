@@ -36,6 +36,7 @@ const RULES: &[Rule] = &[
     ("Control", "CreateTrustKey UpdateTrustKey RemoveTrustKey", Admins, Audited),
     ("Control", "AddTrustRule RemoveTrustRule", Admins, Audited),
     ("Control", "GetTrustStatus", Viewers, ReadOnly),
+    ("Control", "CreateRegistry CreateRegistryCache RemoveRegistryCache", Admins, Audited),
     ("Snapshots", "SaveSnapshot UploadSnapshot", Admins, Audited),
     ("Diagnostics", "DiagnoseNetworks", Viewers, ReadOnly),
     ("Watch", "Watch", Viewers, ReadOnly),

@@ -1,0 +1,97 @@
+//! The leader's controller for the cluster registry and the caches.
+
+use std::collections::{BTreeSet, HashMap};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use swarm_api::feature_gate::MANAGED_REGISTRY;
+use swarm_api::object::Stored;
+use swarm_api::stack::{REGISTRY_NAME, is_system};
+use swarm_api::{Cluster, Meta, Node, Service, Task};
+use swarm_raft_store::{Change, Store, View};
+
+use super::hosts;
+use super::instance::Instance;
+use crate::changes::affects;
+use crate::clock::Clock;
+use crate::control::context::ControlContext;
+use crate::error::ApiError;
+use crate::feature_gate::is_supported;
+use crate::job_runner::{self, Job};
+use crate::raft::managers::Managers;
+
+/// Delay after a change, so that a joining manager causes one restart of the registry, and not one per reported name.
+const SETTLE_DELAY: Duration = Duration::from_secs(1);
+/// Interval of the checks for an expiring certificate and for names that are no longer in use.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+/// Delay after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// Reconciles all registries until the future is dropped.
+pub async fn run(store: &Store, clock: &Clock) -> Infallible {
+    // Only reads use the managers, and the controller reads in transactions.
+    let context = ControlContext::new(store.clone(), Managers::Standalone, clock.clone());
+    job_runner::run(store, &Controller(context)).await
+}
+
+/// Reconciles the registry that runs as the service `name`, if there is one.
+pub async fn reconcile(context: &ControlContext, name: &str) -> Result<(), ApiError> {
+    let write = context.write(|tx| {
+        let instance = Instance::load(context, tx.view(), name);
+        let instance = instance.filter(|_| is_supported(tx.view(), &MANAGED_REGISTRY));
+        instance.map_or(Ok(()), |instance| instance.reconcile(tx))
+    });
+    write.await
+}
+
+struct Controller(ControlContext);
+
+/// The state whose change requires a reconciliation.
+#[derive(Clone, PartialEq)]
+struct Observed {
+    manager_names: BTreeSet<String>,
+    is_supported: bool,
+    /// Metadata of the service, and the number of its active tasks.
+    service: Option<(Option<Meta>, usize)>,
+}
+
+impl Job for Controller {
+    type Input = Observed;
+    const CONCURRENCY: usize = 1;
+
+    fn is_relevant(change: &Change) -> bool {
+        let is_registry = |name: &str| name.starts_with(REGISTRY_NAME);
+        let is_registry_task =
+            |task: &Task| is_system(task.service_annotations.as_ref().map(|a| &a.labels));
+        affects::<Cluster>(change)
+            || affects::<Node>(change)
+            || change.object::<Service>().is_some_and(|service| is_registry(service.name()))
+            || change.object::<Task>().is_some_and(is_registry_task)
+    }
+
+    fn inputs(view: &View) -> HashMap<String, Observed> {
+        let Some(cluster) = view.cluster() else { return HashMap::new() };
+        let caches = cluster.registry_caches.iter().map(|cache| cache.service.as_str());
+        let names = cluster.registry.iter().map(|_| REGISTRY_NAME).chain(caches);
+        let observe = |name: &str| Observed {
+            manager_names: hosts::manager_names(view),
+            is_supported: is_supported(view, &MANAGED_REGISTRY),
+            service: view.by_name::<Service>(name).map(|service| {
+                let tasks = view.tasks_by_service(&service.id);
+                (service.meta, tasks.filter(|task| !task.is_terminal()).count())
+            }),
+        };
+        names.map(|name| (name.to_owned(), observe(name))).collect()
+    }
+
+    async fn run(&self, name: &str, _: Observed, _: u32) -> Duration {
+        tokio::time::sleep(SETTLE_DELAY).await;
+        match reconcile(&self.0, name).await {
+            Ok(()) => CHECK_INTERVAL,
+            Err(error) => {
+                tracing::warn!(service = name, %error, "failed to reconcile registry");
+                RETRY_DELAY
+            }
+        }
+    }
+}
