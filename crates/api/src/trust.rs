@@ -8,6 +8,8 @@ mod prefix;
 mod tests;
 mod violation;
 
+use std::time::Duration;
+
 use swarm_reference::ImageRef;
 
 pub use prefix::{ANY_IMAGE, PrefixError, normalize_prefix};
@@ -18,6 +20,9 @@ use crate::generated::{
     Cluster, ImageEvidence, KeylessIdentity, NodeTrustPolicy, Service, TrustMode, TrustPolicy,
     TrustRule, VulnerabilitySeverity,
 };
+
+/// Maximum time to verify and scan the images of one request.
+pub const MAX_ADMISSION_TIME: Duration = Duration::from_secs(15 * 60);
 
 /// A policy, with the cluster state that its rules depend on.
 #[derive(Clone, Copy, Debug)]
@@ -76,7 +81,13 @@ impl<'a> Evaluator<'a> {
     pub fn service_violations(&self, service: &Service) -> Vec<Violation> {
         let images = service.spec.iter().filter_map(|spec| spec.container());
         let images = images.flat_map(|container| container.images());
-        images.filter_map(|i| self.violation(i, service.image_evidence.get(i))).collect()
+        images.filter_map(|image| self.service_violation(service, image)).collect()
+    }
+
+    /// Returns how an image of the service violates its rule. Evidence about a tag proves nothing, because the tag can move.
+    pub fn service_violation(&self, service: &Service, image: &str) -> Option<Violation> {
+        let violation = self.violation(image, service.image_evidence.get(image));
+        violation.or_else(|| self.violation(image, None).filter(|_| !image.contains('@')))
     }
 
     /// Returns whether one of the rule's keys or identities signed the image. A key that was removed from the policy, or
@@ -156,9 +167,11 @@ impl TrustRule {
         !self.keys.is_empty() || !self.identities.is_empty()
     }
 
-    /// Returns whether the decision depends on more than the image's name.
+    /// Returns whether the decision depends on more than the image's name. A rule for a registry requires that the image is
+    /// there, because any local image can be tagged with its name. Docker Hub is exempt: its names are also those of local images.
     pub fn requires_evidence(&self) -> bool {
-        !self.deny && (self.requires_signature() || self.max_severity.is_some())
+        let names_registry = prefix::names_registry(&self.prefix);
+        !self.deny && (names_registry || self.requires_signature() || self.max_severity.is_some())
     }
 
     /// Describes each accepted signer, such as `key release`.

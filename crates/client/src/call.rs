@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use swarm_api::control_client::ControlClient;
-use swarm_api::{InfoRequest, InfoResponse, replica_read, request_id};
+use swarm_api::trust::MAX_ADMISSION_TIME;
+use swarm_api::{ErrorReason, InfoRequest, InfoResponse, replica_read, request_id};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
@@ -78,7 +79,8 @@ impl Client {
         F: Fn(Control) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        let start = Instant::now();
+        let mut start = Instant::now();
+        let verify_until = start + MAX_ADMISSION_TIME + RETRY_TIMEOUT;
         let interceptor = RequestIdInterceptor::new(self.allows_replica_reads);
         let (mut is_indeterminate, mut on_retry) = (false, self.on_retry);
         loop {
@@ -95,6 +97,19 @@ impl Client {
             };
             if !is_transient(&status) {
                 return Err(self.classify_error(status).await);
+            }
+            // The leader is making progress, so the time does not count as an outage.
+            if ErrorReason::from_status(&status) == ErrorReason::VerifyingImages {
+                start = Instant::now();
+                let error = CallError::Rejected(status);
+                if start >= verify_until {
+                    return Err(error);
+                }
+                if let Some(on_retry) = on_retry.take() {
+ on_retry(&error);
+}
+                sleep(RETRY_DELAY).await;
+                continue;
             }
             is_indeterminate |= is_write(method) && request_id::is_indeterminate(&status);
             let error = CallError::new(status, self.info().await);
@@ -198,6 +213,19 @@ mod tests {
             let error = call_with_outage(client(), method, first, long).await.unwrap_err();
             assert!(matches!(error, CallError::ConnectionLost), "{error:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn verification_of_images_is_not_an_outage() {
+        let start = Instant::now();
+        let reason = ErrorReason::VerifyingImages;
+        let attempt = |_| {
+            std::future::ready(match start.elapsed() < RETRY_TIMEOUT * 5 {
+                true => Err(reason.status(tonic::Code::Unavailable, "verifying", "")),
+                false => Ok(Response::new(())),
+            })
+        };
+        client().call("create_service", attempt).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

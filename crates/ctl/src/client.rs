@@ -157,6 +157,11 @@ fn report_retry(error: &CallError) {
         CallError::NoLeader(status) => {
             format!("waiting for a cluster leader{}", format_cause(status))
         }
+        CallError::Rejected(status)
+            if swarm_api::ErrorReason::from_status(status) == swarm_api::ErrorReason::VerifyingImages =>
+        {
+            "waiting for the verification of the images".to_owned()
+        }
         _ => "waiting for swarmd to respond".to_owned(),
     });
 }

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use swarm_api::time::to_nanos;
+use swarm_api::trust::ViolationReason;
 use swarm_api::{
-    ApplyStackRequest, GetStackRequest, ReportStackSyncRequest, Service, SyncAttempt, SyncOutcome,
+    ApplyStackRequest, ErrorReason, GetStackRequest, ReportStackSyncRequest, Service, SyncAttempt, SyncOutcome,
     UpdateState,
 };
 use swarm_client::build::BuildRestriction;
@@ -56,8 +57,17 @@ impl From<DeployError> for Failure {
         // A full disk or a failed helper process on the leader is not the commit's fault.
         let is_leader_fault = matches!(&error, DeployError::Call(CallError::Rejected(status))
             if matches!(status.code(), Code::ResourceExhausted | Code::Internal));
-        Self::new(error.is_transient() || is_leader_fault, &error)
+        let is_unverifiable = matches!(&error, DeployError::Call(CallError::Rejected(status))
+            if lacks_evidence(status));
+        Self::new(error.is_transient() || is_leader_fault || is_unverifiable, &error)
     }
+}
+
+/// Returns whether an image was rejected only because its registry or the scanner did not supply a result.
+fn lacks_evidence(status: &tonic::Status) -> bool {
+    let reasons = [ViolationReason::Unresolved, ViolationReason::NotScanned];
+    ErrorReason::from_status(status) == ErrorReason::ImageUntrusted
+        && reasons.iter().any(|reason| reason.label() == ErrorReason::cause(status))
 }
 
 impl From<CallError> for Failure {

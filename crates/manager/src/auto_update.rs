@@ -16,6 +16,7 @@ use swarm_api::{sanitize, stack};
 use swarm_raft_store::{Change, Store, Transaction, View};
 use swarm_reference::ImageRef;
 
+use crate::admission::{Admission, Review};
 use crate::audit::Recorder;
 use crate::clock::Clock;
 use crate::control::service::auto_update::update_image;
@@ -27,7 +28,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum delay before the first retry of a failed check.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Maximum length of a stored error in bytes.
-const MAX_ERROR_LEN: usize = 500;
+const MAX_ERROR_LEN: usize = 1000;
 /// Maximum number of services that `doctor` reports.
 const MAX_FINDINGS: usize = 50;
 
@@ -39,6 +40,18 @@ pub struct ImageQuery {
     pub access: ImageAccess,
     /// Stack of the service, or empty.
     pub stack: String,
+}
+
+impl ImageQuery {
+    /// Returns the query for one of the service's images, or `None` if it is an image ID.
+    pub(crate) fn for_service(service: &Service, image: &str) -> Option<Self> {
+        Some(Self {
+            reference: ImageRef::parse(image).ok().filter(|_| !image.starts_with("sha256:"))?,
+            auth: service.registry_auth.clone(),
+            access: service.image_access_for(image),
+            stack: stack::namespace(service.spec.as_ref()?.annotations.as_ref()).to_owned(),
+        })
+    }
 }
 
 /// Read access to image registries. Errors are messages for the user.
@@ -57,6 +70,7 @@ pub(crate) struct ImageUpdater {
     pub store: Store,
     pub clock: Clock,
     pub registry: Arc<dyn ImageRegistry>,
+    pub admission: Admission,
     pub recorder: Recorder,
     /// ID of the local node.
     pub node_id: String,
@@ -77,16 +91,14 @@ impl Check {
         let policy = service.auto_update().filter(|_| !service.is_updating())?.clone();
         let spec = service.spec.as_ref()?;
         let image = auto_update::image(spec).to_owned();
-        let access =
-            service.image_access.get(&image).map_or(Ok(ImageAccess::Any), |a| (*a).try_into());
-        let query = ImageQuery {
-            reference: ImageRef::parse(&image).ok()?,
-            auth: service.registry_auth.clone(),
-            access: access.unwrap_or(ImageAccess::Registry),
-            stack: stack::namespace(spec.annotations.as_ref()).to_owned(),
-        };
+        let query = ImageQuery::for_service(service, &image)?;
         let rolled_back_image = service.rolled_back_image().map(Into::into);
         Some(Self { policy, image, query, rolled_back_image })
+    }
+
+    /// Returns the service `id` unless it has changed since the check started.
+    fn unchanged_service(&self, view: &View, id: &str) -> Option<Service> {
+        view.get::<Service>(id).filter(|service| Self::new(service).as_ref() == Some(self)).cloned()
     }
 }
 
@@ -164,30 +176,29 @@ impl ImageUpdater {
         check: &Check,
         found: Result<Option<NewImage>, String>,
     ) -> Result<(), ApiError> {
-        let mut error = found.clone().err().unwrap_or_default();
-        sanitize::truncate_middle(&mut error, MAX_ERROR_LEN);
-        let (new_image, now) = (found.ok().flatten(), self.clock.now_nanos());
-        let write = |tx: &mut Transaction| -> Result<Option<String>, ApiError> {
-            let stored = tx.view().get::<Service>(id);
-            let stored = stored.filter(|service| Check::new(service).as_ref() == Some(check));
-            let Some(mut service) = stored.cloned() else { return Ok(None) };
-            let name = service.name().to_owned();
-            if let Some((image, platforms)) = &new_image {
-                tx.update(update_image(service, image, platforms.clone(), now)?)?;
-                return Ok(Some(format!("service {name} to {image}")));
-            }
-            // The text of an error can differ between attempts, so only the first is stored.
-            if service.auto_update_error().is_none() != error.is_empty() {
-                service.auto_update_status.get_or_insert_default().error.clone_from(&error);
-                tx.update(service)?;
-            }
-            Ok(None)
+        let (image, platforms) = match found {
+            Ok(Some(new_image)) => new_image,
+            other => return self.store_error(id, check, other.err().unwrap_or_default(), "").await,
         };
-        if let Some(object) = self.store.transact(now, write).await? {
+        let review = Review::new(&self.admission, String::new());
+        let write = |tx: &mut Transaction| -> Result<Option<String>, ApiError> {
+            let Some(service) = check.unchanged_service(tx.view(), id) else { return Ok(None) };
+            let (name, now) = (service.name().to_owned(), self.clock.now_nanos());
+            let updated = update_image(&review, tx.view(), service, &image, platforms.clone(), now)?;
+            tx.update(updated)?;
+            Ok(Some(format!("service {name} to {image}")))
+        };
+        let updated = match review.transact(&self.store, &self.clock, "", write).await {
+            Err(ApiError::Untrusted(_, violation)) => {
+                return self.store_error(id, check, violation.to_string(), &image).await;
+            }
+            result => result?,
+        };
+        if let Some(object) = updated {
             let view = self.store.view();
             let node = view.get::<Node>(&self.node_id).map_or(&*self.node_id, Node::trusted_name);
             self.recorder.record(AuditEvent {
-                timestamp: Some(from_nanos(now)),
+                timestamp: Some(from_nanos(self.clock.now_nanos())),
                 user: "system:auto-update".into(),
                 action: "update_service".into(),
                 object,
@@ -198,18 +209,53 @@ impl ImageUpdater {
         }
         Ok(())
     }
+
+    /// Stores the error of a check, which is empty after a success, and the image that the trust policy rejected.
+    async fn store_error(
+        &self,
+        id: &str,
+        check: &Check,
+        mut error: String,
+        rejected_image: &str,
+    ) -> Result<(), ApiError> {
+        sanitize::truncate_middle(&mut error, MAX_ERROR_LEN);
+        let write = |tx: &mut Transaction| -> Result<(), ApiError> {
+            let Some(mut service) = check.unchanged_service(tx.view(), id) else { return Ok(()) };
+            let status = service.auto_update_status.get_or_insert_default();
+            // The text of an error can differ between attempts, so only the first is stored.
+            if status.error.is_empty() != error.is_empty() || status.rejected_image != rejected_image
+            {
+                status.error.clone_from(&error);
+                rejected_image.clone_into(&mut status.rejected_image);
+                tx.update(service)?;
+            }
+            Ok(())
+        };
+        self.store.transact(self.clock.now_nanos(), write).await
+    }
+}
+
+/// Describes why the last check of the service failed, and returns the remedy.
+pub(crate) fn failure(service: &Service) -> Option<(String, &'static str)> {
+    let (error, status) = (service.auto_update_error()?, service.auto_update_status.as_ref()?);
+    Some(match status.rejected_image.is_empty() {
+        true => (
+            format!("cannot check for a new image: {error}"),
+            "check the range and that the managers can reach the registry; deploy with \
+             --with-registry-auth if it requires credentials",
+        ),
+        false => (
+            format!("cannot deploy the new image: {error}"),
+            "the next check deploys the image once it satisfies the trust policy",
+        ),
+    })
 }
 
 /// Returns a `doctor` finding for each service whose last check failed.
 pub(crate) fn findings(view: &View) -> Vec<Finding> {
     let finding = |service: &Service| {
-        Some(Finding {
-            subject: format!("service {}", service.name()),
-            problem: format!("cannot check for a new image: {}", service.auto_update_error()?),
-            remedy: "check the range and that the managers can reach the registry; deploy with \
-                     --with-registry-auth if it requires credentials"
-                .into(),
-        })
+        let (problem, remedy) = failure(service)?;
+        Some(Finding { subject: format!("service {}", service.name()), problem, remedy: remedy.into() })
     };
     view.all::<Service>().filter_map(finding).take(MAX_FINDINGS).collect()
 }

@@ -73,6 +73,12 @@ impl Control {
         Self { context: ControlContext::new(store, managers, clock) }
     }
 
+    /// Sets the sources of evidence for the trust policy.
+    pub(crate) fn with_admission(mut self, admission: crate::admission::Admission) -> Self {
+        self.context.set_admission(admission);
+        self
+    }
+
     /// Enables the decryption of SOPS files.
     pub(crate) fn with_sops(mut self, sops: Option<std::sync::Arc<dyn Sops>>) -> Self {
         self.context.sops = sops;

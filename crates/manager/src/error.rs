@@ -1,5 +1,6 @@
 //! API errors and their gRPC status codes. Each message is a single actionable line.
 
+use swarm_api::trust::Violation;
 use swarm_api::{ErrorReason, request_id, sanitize};
 use swarm_raft_store::{ResolveError, StoreError};
 use tonic::{Code, Status};
@@ -29,6 +30,12 @@ pub enum ApiError {
     /// The caller is not authorized.
     #[error("{0}")]
     Denied(String),
+    /// An image of the named object violates the trust policy.
+    #[error("{0}: {1}")]
+    Untrusted(String, Box<Violation>),
+    /// The evidence about the request's images is not complete yet. The request can be retried.
+    #[error("the images are still being verified: try again")]
+    Verifying,
     /// The calling node was removed from the cluster and must rejoin.
     #[error("node {0} was removed from the swarm")]
     NodeRemoved(String),
@@ -66,6 +73,7 @@ impl ApiError {
         | Self::AlreadyExists(message)
         | Self::Conflict(message)
         | Self::Unsupported(message)
+        | Self::Untrusted(message, _)
         | Self::Denied(message) = &mut self
             && !location.is_empty()
         {
@@ -100,6 +108,13 @@ impl From<ApiError> for Status {
             ApiError::Conflict(_) => Self::failed_precondition(message),
             ApiError::Unsupported(_) => Self::unimplemented(message),
             ApiError::Denied(_) => Self::permission_denied(message),
+            ApiError::Untrusted(_, violation) => {
+                let cause = violation.reason.label();
+                ErrorReason::ImageUntrusted.status(Code::PermissionDenied, message, cause)
+            }
+            ApiError::Verifying => {
+                ErrorReason::VerifyingImages.status(Code::Unavailable, message, "")
+            }
             ApiError::NodeRemoved(_) => {
                 ErrorReason::NodeRemoved.status(Code::PermissionDenied, message, "")
             }

@@ -9,6 +9,7 @@
 //! - `leader`: components that run for one term, and request forwarding to the leader;
 //! - [`raft`]: this manager's membership in the Raft group;
 //! - [`identity`]: certificates, per-RPC authorization and cluster keys;
+//! - `admission`: the trust policy for the images of services;
 //! - `audit`: the audit log;
 //! - `auto_update` and `notify`: automatic image updates and webhook notifications;
 //! - `autoscale`: scaling by load, and to and from zero;
@@ -31,6 +32,7 @@ pub mod logs;
 pub mod manager;
 pub mod reconcile;
 
+mod admission;
 mod audit;
 mod auto_update;
 mod autoscale;
@@ -59,6 +61,7 @@ mod usage;
 mod volume_schedule;
 
 pub use self::leader::bootstrap::ClusterSeed;
+pub use admission::ImageVerifier;
 pub use audit::{PendingEvent, Recorder};
 pub use auto_update::{ImageQuery, ImageRegistry};
 pub use manager::{Manager, ManagerConfig, ManagerError, Mode, NodeStorage};

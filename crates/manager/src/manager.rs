@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
+use crate::admission::{Admission, ImageVerifier};
 use crate::audit::Recorder;
 use crate::backup::schedule::SnapshotScheduler;
 use crate::backup::upload::{RepositoryClient, SnapshotUploader};
@@ -77,6 +78,8 @@ pub struct NodeStorage {
     pub repository_client: Arc<dyn RepositoryClient>,
     /// Decryption of SOPS files.
     pub sops: Arc<dyn Sops>,
+    /// Verification of image signatures.
+    pub verifier: Option<Arc<dyn ImageVerifier>>,
 }
 
 impl NodeStorage {
@@ -139,6 +142,7 @@ struct ManagerInner {
     canaries: crate::canary::CanaryStatuses,
     uploader: Option<Arc<SnapshotUploader>>,
     sops: Option<Arc<dyn Sops>>,
+    admission: Admission,
     cancel: CancellationToken,
     task_tracker: TaskTracker,
 }
@@ -201,6 +205,7 @@ impl Manager {
             clock: config.clock.clone(),
             uploader: config.storage.as_ref().map(|s| s.uploader(&replica, &config.clock)),
             sops: config.storage.as_ref().map(|s| s.sops.clone()),
+            admission: Admission::new(config.storage.as_ref().and_then(|s| s.verifier.clone()), None),
             peers: new_peers(),
             announcer: Announcer {
                 credentials: config.credentials.clone(),

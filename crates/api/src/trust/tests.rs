@@ -97,6 +97,14 @@ fn signature_must_be_by_a_current_key_of_the_rule_and_for_the_digest() {
 }
 
 #[test]
+fn allowed_registry_must_have_the_image() {
+    assert_eq!(reason(&rule("ghcr.io"), &ImageEvidence::default()), Some("unresolved"));
+    let resolved = ImageEvidence { digest: digest("a"), ..ImageEvidence::default() };
+    assert_eq!(reason(&rule("ghcr.io"), &resolved), None);
+    assert!(!rule("*").requires_evidence() && !rule("busybox").requires_evidence());
+}
+
+#[test]
 fn identity_patterns_match_the_whole_subject() {
     let identity = |issuer: &str, subject: &str| KeylessIdentity {
         issuer: issuer.into(),
@@ -135,7 +143,6 @@ fn severity_limit_is_inclusive_and_requires_a_scan() {
 
 #[test]
 fn message_names_the_image_the_rule_and_the_remedy_on_one_line() {
-    assert_eq!(evaluate(&rule("ghcr.io"), None), None);
     let rule = TrustRule { keys: vec!["release".into()], ..rule("ghcr.io/team") };
     let problems = vec!["malformed\nbundle".into()];
     let evidence = ImageEvidence { digest: digest("a"), problems, ..ImageEvidence::default() };

@@ -92,8 +92,8 @@ impl Violation {
                 "check it with 'swarmctl trust policy test', and deploy it again"
             }
             ViolationReason::Unresolved => {
-                "push the image and sign it with 'swarmctl image sign', and check that the \
-                 registry is reachable; a service needs --with-registry-auth for a private registry"
+                "push the image, sign it if the rule requires that, and check that the registry \
+                 is reachable; a service needs --with-registry-auth for a private registry"
             }
             ViolationReason::NotSigned { .. } => {
                 "sign it with 'swarmctl image sign' or cosign, or use a signed image"

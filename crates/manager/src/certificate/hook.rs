@@ -105,6 +105,7 @@ fn new_job(template: &Service, id: &str, call: &Call<'_>, now: i64) -> Service {
         spec: Some(spec),
         registry_auth: template.registry_auth.clone(),
         image_access: template.image_access.clone(),
+        image_evidence: template.image_evidence.clone(),
         dns_scope: template.dns_scope.clone(),
         ..Service::default()
     };

@@ -23,6 +23,7 @@ pub use key_codec::{KeyCodec, KeyMaterial};
 pub use sops::{AgeKeyPair, EncryptedFile, Sops, SopsError};
 
 use super::operator;
+use crate::admission::{Admission, Review};
 use crate::audit::CallerName;
 use crate::canary::CanaryStatuses;
 use crate::clock::Clock;
@@ -38,6 +39,9 @@ pub(crate) struct ControlContext {
     pub(super) managers: Managers,
     pub(super) clock: Clock,
     pub(super) canaries: CanaryStatuses,
+    pub(super) admission: Admission,
+    /// Admission of the images that this request deploys.
+    pub(super) review: Review,
     /// Idempotency key consisting of the RPC name and request ID. Empty if the client sent no ID.
     idempotency_key: String,
     /// Set if this manager is a follower serving the read from its local replica.
@@ -73,7 +77,15 @@ impl ControlContext {
             sops: None,
             key_codec: None,
             canaries: CanaryStatuses::default(),
+            admission: Admission::default(),
+            review: Review::default(),
         }
+    }
+
+    /// Sets the sources of evidence for the trust policy.
+    pub(crate) fn set_admission(&mut self, admission: Admission) {
+        self.review = Review::new(&admission, String::new());
+        self.admission = admission;
     }
 
     /// Creates the context for one request to the RPC `rpc_name`, using the client's request ID.
@@ -100,7 +112,11 @@ impl ControlContext {
         let user = request.extensions().get::<CallerName>().map(|name| name.0.clone());
         let user = user.unwrap_or_default();
         let backup_reader = self.backup_reader.clone();
+        let client_id = client.as_ref().map_or("", |client| &client.id);
+        let review_key = id.map(|_| format!("{client_id}/{idempotency_key}"));
         Ok(Self {
+            admission: self.admission.clone(),
+            review: Review::new(&self.admission, review_key.unwrap_or_default()),
             store,
             managers,
             clock,
@@ -123,6 +139,8 @@ impl ControlContext {
         Self {
             store,
             managers: Managers::Standalone,
+            admission: self.admission.clone(),
+            review: self.review.for_simulation(),
             clock: self.clock.clone(),
             idempotency_key: String::new(),
             replica_read: None,
@@ -163,7 +181,7 @@ impl ControlContext {
             super::route::admit(self.client.as_ref(), tx, &|_| String::new())?;
             self.check_writes(tx).map(|()| output)
         };
-        self.store.transact(self.clock.now_nanos(), checked).await
+        self.review.transact(&self.store, &self.clock, "", checked).await
     }
 
     /// Rejects writes that are too large, unauthorized or exceed the available disk space.
@@ -187,8 +205,7 @@ impl ControlContext {
             super::route::admit(self.client.as_ref(), tx, &|_| String::new())?;
             self.check_writes(tx).map(|()| output)
         };
-        let commit =
-            self.store.transact_idempotent(self.clock.now_nanos(), &self.idempotency_key, checked);
+        let commit = self.review.transact(&self.store, &self.clock, &self.idempotency_key, checked);
         match commit.await {
             Err(ApiError::Store(StoreError::DuplicateRequest { .. })) => Ok(None),
             result => result.map(Some),

@@ -92,8 +92,10 @@ pub async fn simulate(
     let simulated = context.for_simulation(&before);
     let applied = apply(&simulated, require_change(request.change)?).await?;
     let ApplyResult { affected, stack } = applied;
+    let warnings = trust_warnings(&simulated.store.view(), &affected);
+    let warnings = if stack.is_some() { Vec::new() } else { warnings };
     if request.validate_only {
-        return Ok(SimulateChangeResponse { stack, ..Default::default() });
+        return Ok(SimulateChangeResponse { stack, warnings, ..Default::default() });
     }
     if let Affected::Node(id) = &affected
         && !has_quorum_without(&before, id)
@@ -121,8 +123,13 @@ pub async fn simulate(
         response.slots.extend(ids.iter().filter_map(|id| no_tasks_slot(&before, &after, id, now)));
     }
     response.incomplete = !converged;
-    response.stack = stack;
-    Ok(response)
+    Ok(SimulateChangeResponse { stack, warnings, ..response })
+}
+
+fn trust_warnings(view: &View, affected: &Affected) -> Vec<String> {
+    let Affected::Services(ids) = affected else { return Vec::new() };
+    let services = ids.iter().filter_map(|id| view.get::<Service>(id));
+    services.flat_map(|service| super::service::warnings::trust_violations(view, service)).collect()
 }
 
 /// Returns whether the managers retain quorum if this node fails.

@@ -43,7 +43,29 @@ pub struct Metrics {
     pub notification_targets: Vec<NotificationTarget>,
     pub followed: Vec<FollowMetrics>,
     pub certificates: Vec<CertificateMetrics>,
+    pub admission: AdmissionMetrics,
     pub raft: RaftMetrics,
+}
+
+/// Metrics of the trust policy.
+#[derive(Debug, Default)]
+pub struct AdmissionMetrics {
+    /// Numbers of services with an image that violates a rule, by the mode of the rule.
+    pub violating_services: Counts<swarm_api::TrustMode>,
+    /// Violations in the requests that this manager has handled.
+    pub violations: crate::admission::ViolationCounts,
+}
+
+impl AdmissionMetrics {
+    fn collect(view: &View) -> Self {
+        let Some(evaluator) = view.cluster().and_then(swarm_api::Cluster::trust_evaluator) else {
+            return Self::default();
+        };
+        let strictest_mode =
+            |service| evaluator.service_violations(service).iter().map(|v| v.mode).min();
+        let violating_services = count_by_key(view.all::<Service>().filter_map(strictest_mode));
+        Self { violating_services, ..Self::default() }
+    }
 }
 
 /// Metrics for one certificate that is in use.
@@ -201,6 +223,7 @@ impl Metrics {
                 object_count::<Volume>(view),
             ]),
             quotas: quota::statuses(view),
+            admission: AdmissionMetrics::collect(view),
             followed: FollowMetrics::collect(view),
             certificates: CertificateMetrics::collect(view, now),
             notification_targets: view.all().map(super::redact::notification_target).collect(),

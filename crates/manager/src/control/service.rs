@@ -16,6 +16,7 @@ use crate::error::ApiError;
 use crate::reconcile::{job, revision};
 
 pub(super) mod addresses;
+mod admission;
 pub(crate) mod auto_update;
 pub(super) mod batch;
 pub(super) mod canary;
@@ -115,6 +116,9 @@ fn prepare_spec(
     }
     let mut spec = resolve::service(view, spec)?;
     resolve::check_variables(context.client.as_ref(), view, &spec)?;
+    if context.review.has_evidence() && admission::is_required(stored, &spec) {
+        context.review.pin(&mut spec);
+    }
     let before = stored.and_then(|service| service.spec.as_ref());
     enforce_private_userns(context.client.as_ref(), before, &mut spec)?;
     Ok(spec)
@@ -136,6 +140,7 @@ fn create_one(
     check_feature_level(tx.view(), &service)?;
     check_host_access(tx.view(), &service)?;
     backup_target::check_references(tx.view(), &service)?;
+    admission::check(&context.review, tx.view(), &mut service)?;
     Ok(tx.create(service)?)
 }
 
@@ -270,6 +275,7 @@ impl ServiceUpdate {
         check_feature_level(tx.view(), &changed)?;
         check_host_access(tx.view(), &changed)?;
         backup_target::check_references(tx.view(), &changed)?;
+        admission::check(&context.review, tx.view(), &mut changed)?;
         context.set_expected_version(tx.view(), &mut changed, self.request.version);
         tx.update(changed)?;
         Ok(id)

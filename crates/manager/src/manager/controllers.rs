@@ -28,6 +28,7 @@ impl Manager {
             store: store.clone(),
             clock: clock.clone(),
             registry,
+            admission: self.0.admission.clone(),
             recorder: self.0.audit_recorder.clone(),
             node_id: self.0.credentials.identity().node_id.clone(),
         };

@@ -20,12 +20,10 @@ impl Manager {
             reachable: usage.is_some().then_some(reachable),
             replica: replica.metrics(),
         };
-        Metrics::collect(
-            &replica.store().view(),
-            &usage.unwrap_or_default(),
-            raft,
-            self.0.clock.now_nanos(),
-        )
+        let (view, now) = (replica.store().view(), self.0.clock.now_nanos());
+        let mut metrics = Metrics::collect(&view, &usage.unwrap_or_default(), raft, now);
+        metrics.admission.violations = self.0.admission.violation_counts();
+        metrics
     }
 
     /// Returns the cluster-wide problems if this manager is the leader, so that only one node reports them.

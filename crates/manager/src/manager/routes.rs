@@ -124,6 +124,7 @@ fn control_server(inner: &ManagerInner) -> ControlServer<Control> {
     let managers = Managers::Replicated(inner.replica.clone());
     let control = Control::new(inner.replica.store(), managers, inner.clock.clone());
     let control = control.with_sops(inner.sops.clone()).with_canaries(inner.canaries.clone());
+    let control = control.with_admission(inner.admission.clone());
     ControlServer::new(control.with_credentials(inner.credentials.clone()))
         .max_decoding_message_size(MAX_REQUEST_SIZE)
 }

@@ -316,6 +316,7 @@ impl MemberInner {
                 key_store: Arc::new(key_store),
                 snapshot_dir: state.snapshot_dir(),
                 repository_client: Arc::new(ProcessClient::new(&self.host.args)?),
+                verifier: None,
                 sops: Arc::new(SopsProcess(self.host.stack_helper.clone())),
             }),
             address_book: self.managers.address_book().clone(),

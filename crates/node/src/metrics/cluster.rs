@@ -7,7 +7,7 @@ use swarm_docker_types::node::{availability, role, state};
 use swarm_docker_types::service::update_state;
 use swarm_docker_types::task;
 use swarm_manager::control::metrics::{
-    CertificateMetrics, FollowMetrics, Health, Metrics, ServiceMetrics, VolumeMetrics,
+    AdmissionMetrics, CertificateMetrics, FollowMetrics, Health, Metrics, ServiceMetrics, VolumeMetrics,
 };
 
 use super::metric::Metric;
@@ -25,8 +25,27 @@ pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     metrics.extend(notification_metrics(&stats.notification_targets));
     metrics.extend(follow_metrics(&stats.followed));
     metrics.extend(certificate_metrics(&stats.certificates));
+    metrics.extend(admission_metrics(&stats.admission));
     metrics.extend(raft_metrics(stats));
     metrics
+}
+
+fn admission_metrics(admission: &AdmissionMetrics) -> Vec<Metric> {
+    let services = admission.violating_services.iter().map(|(mode, n)| ([mode.name()], *n as f64));
+    let violations = admission.violations.iter();
+    let violations = violations.map(|((mode, reason), n)| ([mode.name(), *reason], *n as f64));
+    vec![
+        Metric::gauge(
+            "swarm_trust_violating_services",
+            "Number of services with an image that violates the trust policy.",
+        )
+        .with_labels(["mode"], services),
+        Metric::counter(
+            "swarm_trust_admission_violations_total",
+            "Number of trust policy violations in changes of services.",
+        )
+        .with_labels(["mode", "reason"], violations),
+    ]
 }
 
 fn object_metrics(stats: &Metrics) -> Vec<Metric> {

@@ -6,12 +6,16 @@ use swarm_api::{AutoUpdateStatus, Platform, Service};
 use swarm_raft_store::{Transaction, View};
 use swarm_reference::ImageRef;
 
-use super::{apply_spec, image_access};
+use super::{admission, apply_spec, image_access};
+use crate::admission::Review;
 use crate::control::operator::ownership::members;
 use crate::error::ApiError;
 
-/// Returns `service` updated to `image`, which must belong to the repository of its current image.
+/// Returns `service` updated to `image`, which must belong to the repository of its current image. Fails if the trust
+/// policy rejects it.
 pub fn update_image(
+    review: &Review,
+    view: &View,
     service: Service,
     image: &str,
     platforms: Vec<Platform>,
@@ -24,12 +28,18 @@ pub fn update_image(
         None => (previous_image.clone(), auto_update::platforms(&spec)),
     };
     set_image(&mut spec, image, platforms);
+    review.pin(&mut spec);
     let mut service = apply_spec(service, spec, now)?;
     // The restrictions of an operator's image apply to its successors.
     if let Some(access) = service.image_access.get(&previous_image).copied() {
         service.image_access.insert(image.to_owned(), access);
     }
+    // So do those of a mounted image that admission has pinned.
+    let pinned = service.image_access.iter().filter_map(|(i, a)| Some((review.pinned(i)?, *a)));
+    let pinned: Vec<(String, i32)> = pinned.collect();
+    service.image_access.extend(pinned);
     image_access::remove_unused(&mut service);
+    admission::check(review, view, &mut service)?;
     service.auto_update_status = Some(AutoUpdateStatus {
         declared_image,
         declared_platforms,

@@ -67,7 +67,10 @@ impl<'a> ServiceApplier<'a> {
             && (dns_scope.is_some() || !image_access.is_empty());
         if restores_restrictions {
             let mut service = tx.view().resolve::<Service>(&id)?.clone();
-            service.image_access.extend(image_access);
+            let pinned = |(image, access): (String, i32)| {
+                (self.context.review.pinned(&image).unwrap_or(image), access)
+            };
+            service.image_access.extend(image_access.into_iter().map(pinned));
             service.dns_scope = dns_scope.or(service.dns_scope);
             tx.update(service)?;
         }

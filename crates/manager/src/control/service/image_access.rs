@@ -25,10 +25,18 @@ pub fn update_records(
     let is_added = |image: &&str| !stored.into_iter().flat_map(current_images).any(|i| i == *image);
     let added: Vec<String> = current_images(service).filter(is_added).map(str::to_owned).collect();
     for image in added {
+        // An image that admission has pinned gets the record of the reference that the client selected.
+        let selected = context.review.unpinned(&image).unwrap_or_else(|| image.clone());
         match context.client.as_ref().filter(|client| client.role() != ClientRole::Admin) {
-            Some(operator) => record_operator_image(operator, view, stored, service, &image)?,
+            _ if !is_added(&selected.as_str()) => {}
+            Some(operator) => record_operator_image(operator, view, stored, service, &selected)?,
             None if is_rollback => {}
-            None => drop(service.image_access.remove(&image)),
+            None => {
+                service.image_access.retain(|name, _| *name != selected && *name != image);
+            }
+        }
+        if let Some(access) = service.image_access.get(&selected).copied() {
+            service.image_access.insert(image, access);
         }
     }
     remove_unused(service);
@@ -91,7 +99,7 @@ fn current_images(service: &Service) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the images of all specs of a service.
-fn images(service: &Service) -> impl Iterator<Item = &str> {
+pub fn images(service: &Service) -> impl Iterator<Item = &str> {
     let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
     let specs = service.spec.iter().chain(&service.previous_spec).chain(history);
     specs.filter_map(ServiceSpec::container).flat_map(ContainerSpec::images)

@@ -21,10 +21,18 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
     if ports.iter().any(|port| port.target == 0) {
         warnings.push("ports without a target port are not published".to_owned());
     }
+    warnings.extend(trust_violations(view, service));
     warnings.extend(crate::control::route_status::warnings(view, service));
     warnings.extend(super::ports::daemon_port_warning(view, service));
     warnings.extend((!ports.is_empty()).then(|| blocked_forwarding(view)).flatten());
     warnings
+}
+
+/// Warns about the violations of the trust policy that did not prevent the change.
+pub fn trust_violations(view: &View, service: &Service) -> Vec<String> {
+    let evaluator = view.cluster().and_then(Cluster::trust_evaluator);
+    let violations = evaluator.into_iter().flat_map(|policy| policy.service_violations(service));
+    violations.map(|violation| violation.to_string()).collect()
 }
 
 /// Warns about nodes whose firewall drops the traffic to published ports.

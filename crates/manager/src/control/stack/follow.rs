@@ -11,6 +11,7 @@ use super::revision;
 use super::sync_status::{self, Transition};
 use crate::control::context::ControlContext;
 use crate::control::operator;
+use crate::control::service::warnings::trust_violations;
 use crate::error::ApiError;
 use crate::feature_gate::require_support;
 
@@ -167,10 +168,21 @@ pub(super) fn record_change(
             )
         }));
     };
+    if let Transition::Applied(attempt, revision) = transition {
+        let attempt = with_trust_warnings(tx.view(), name, attempt);
+        return advance(context, tx, name, Transition::Applied(&attempt, revision)).map(|_| None);
+    }
     advance(context, tx, name, transition)?;
     Ok(matches!(transition, Transition::Suspend(_)).then(|| {
         format!("a rollback suspends following: to continue, run 'swarmctl stack resume {name}'")
     }))
+}
+
+/// Adds the stack's violations of the trust policy to the warnings of a sync, because no user sees its response.
+fn with_trust_warnings(view: &View, name: &str, attempt: &SyncAttempt) -> SyncAttempt {
+    let services = crate::control::operator::ownership::members::<Service>(view, name);
+    let violations = services.flat_map(|service| trust_violations(view, service));
+    SyncAttempt { warnings: violations.chain(attempt.warnings.clone()).collect(), ..attempt.clone() }
 }
 
 /// Applies `transition` to a followed stack.

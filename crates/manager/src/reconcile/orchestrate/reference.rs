@@ -1,7 +1,7 @@
-//! Checks that the objects referenced by a previous spec still exist before it is restored. The control API validates
-//! incoming specs.
+//! Checks that the objects referenced by a previous spec still exist, and that its images are still trusted, before it is
+//! restored. The control API validates incoming specs.
 
-use swarm_api::{Config, HttpRoute, Secret, ServiceSpec, name};
+use swarm_api::{Config, HttpRoute, Secret, Service, ServiceSpec, name};
 
 use crate::reconcile::pass::Pass;
 
@@ -23,4 +23,17 @@ pub(crate) fn find_missing(pass: &Pass<'_>, spec: &ServiceSpec) -> Option<String
     let config = container.configs.iter().find(|c| view.get::<Config>(&c.config_id).is_none());
     let secret = secret.map(|s| format!("secret {} no longer exists", s.secret_name));
     secret.or_else(|| config.map(|c| format!("config {} no longer exists", c.config_name)))
+}
+
+/// Returns a message for the first image in `spec` that the trust policy rejects. The stable version of a canary release is
+/// exempt, because its tasks are still running.
+pub(crate) fn find_untrusted(
+    pass: &Pass<'_>,
+    service: &Service,
+    spec: &ServiceSpec,
+) -> Option<String> {
+    let evaluator = pass.view.cluster()?.trust_evaluator().filter(|_| service.canary.is_none())?;
+    let mut violations =
+        spec.container()?.images().filter_map(|image| evaluator.service_violation(service, image));
+    violations.find(|violation| violation.is_enforced()).map(|violation| violation.to_string())
 }

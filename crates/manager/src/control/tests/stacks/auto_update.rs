@@ -56,6 +56,7 @@ async fn check(context: &ControlContext, tags: &[(&str, char)]) -> String {
         store: context.store.clone(),
         clock: context.clock.clone(),
         registry: Arc::new(FakeRegistry(Mutex::new(tags))),
+        admission: context.admission.clone(),
         recorder: Recorder::default(),
         node_id: String::new(),
     };

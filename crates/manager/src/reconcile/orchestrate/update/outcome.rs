@@ -94,11 +94,13 @@ impl RollingUpdate<'_> {
     }
 }
 
-/// Restores the previous spec, or pauses the update if that spec refers to a removed object.
+/// Restores the previous spec, or pauses the update if that spec refers to a removed object or violates the trust policy.
 pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
     let Some(previous) = service.previous_spec.clone() else { return };
-    if let Some(missing) = reference::find_missing(pass, &previous) {
-        let message = format!("update paused {reason}; cannot roll back: {missing}");
+    let obstacle = reference::find_missing(pass, &previous)
+        .or_else(|| reference::find_untrusted(pass, &service, &previous));
+    if let Some(obstacle) = obstacle {
+        let message = format!("update paused {reason}; cannot roll back: {obstacle}");
         return set_status(pass, service, UpdateState::UpdatePaused, &message);
     }
     let failed = service.clone();

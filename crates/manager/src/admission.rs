@@ -1,0 +1,132 @@
+//! Admission of the images of services according to the trust policy.
+//!
+//! A transaction must not wait for a registry. It therefore names the evidence that it lacks and aborts; the leader collects
+//! the evidence and runs the transaction again, against the policy at that time (see [`Review`] and docs/adr/0090).
+
+mod collection;
+mod review;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use swarm_api::trust::{Evaluator, Violation};
+use swarm_api::{ImageEvidence, ScanVerdict, TrustMode, TrustPolicy, TrustRule, sanitize};
+use tokio::time::timeout;
+
+pub(crate) use review::Review;
+
+use crate::auto_update::ImageQuery;
+
+/// Maximum time to verify the signatures of one image.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of problems that are stored for one image.
+const MAX_PROBLEMS: usize = 3;
+/// Maximum length of a stored problem in bytes.
+const MAX_PROBLEM_LEN: usize = 300;
+
+/// Verification of image signatures in registries.
+#[tonic::async_trait]
+pub trait ImageVerifier: Send + Sync {
+    /// Resolves the image in its registry and returns its valid signers. Failures are reported in the evidence.
+    async fn verify(&self, image: &ImageQuery, policy: &TrustPolicy) -> ImageEvidence;
+}
+
+/// Source of vulnerability scan results.
+#[tonic::async_trait]
+pub(crate) trait ScanVerdicts: Send + Sync {
+    /// Returns the current result for an image with a digest, and scans it if necessary. Errors are messages for the user.
+    async fn verdict(&self, image: &ImageQuery) -> Result<ScanVerdict, String>;
+}
+
+/// Numbers of violations, keyed by the mode of the rule and the reason.
+pub type ViolationCounts = BTreeMap<(TrustMode, &'static str), u64>;
+
+/// Collects evidence about images. Without a source, the rules that depend on it reject every image. Clones share their state.
+#[derive(Clone, Default)]
+pub(crate) struct Admission {
+    pub verifier: Option<Arc<dyn ImageVerifier>>,
+    pub scans: Option<Arc<dyn ScanVerdicts>>,
+    suspended: Arc<collection::Suspended>,
+    violations: Arc<Mutex<ViolationCounts>>,
+}
+
+impl Admission {
+    pub fn new(
+        verifier: Option<Arc<dyn ImageVerifier>>,
+        scans: Option<Arc<dyn ScanVerdicts>>,
+    ) -> Self {
+        Self { verifier, scans, ..Self::default() }
+    }
+
+    /// Collects the evidence that the image's rule requires. The registry is not contacted if `known`, the earlier evidence
+    /// for the same reference, has an accepted signature. A scan result is never reused, because the database changes.
+    pub async fn collect(
+        &self,
+        evaluator: &Evaluator<'_>,
+        image: &ImageQuery,
+        known: Option<&ImageEvidence>,
+    ) -> ImageEvidence {
+        let name = image.reference.familiar();
+        let Some(rule) = evaluator.rule_for(&name) else { return ImageEvidence::default() };
+        let without_scan = TrustRule { max_severity: None, ..rule.clone() };
+        let has_trusted_origin = |evidence: &ImageEvidence| {
+            !evidence.digest.is_empty()
+                && evaluator.rule_violation(&without_scan, &name, Some(evidence)).is_none()
+        };
+        let known = known.filter(|e| e.verified_at.is_some() && has_trusted_origin(e));
+        let mut evidence = match (&image.reference.digest, known) {
+            (Some(_), Some(known)) => {
+                ImageEvidence { scan: None, problems: Vec::new(), ..known.clone() }
+            }
+            // An image that is in no registry can still be scanned.
+            (Some(digest), None) if !without_scan.requires_evidence() => {
+                ImageEvidence { digest: digest.clone(), ..ImageEvidence::default() }
+            }
+            _ => self.verify(image, evaluator.policy).await,
+        };
+        if has_trusted_origin(&evidence) {
+            evidence.problems.clear();
+            if rule.max_severity.is_some() {
+                self.add_scan(image, &mut evidence).await;
+            }
+        }
+        evidence.problems.truncate(MAX_PROBLEMS);
+        evidence.problems.iter_mut().for_each(|p| sanitize::truncate_middle(p, MAX_PROBLEM_LEN));
+        evidence
+    }
+
+    /// Returns the violations in the requests that this manager has handled.
+    pub fn violation_counts(&self) -> ViolationCounts {
+        self.violations.lock().clone()
+    }
+
+    fn count(&self, violation: &Violation) {
+        *self.violations.lock().entry((violation.mode, violation.reason.label())).or_default() += 1;
+    }
+
+    async fn verify(&self, image: &ImageQuery, policy: &TrustPolicy) -> ImageEvidence {
+        let Some(verifier) = &self.verifier else {
+            return unresolved("this manager has no registry client");
+        };
+        let verified = timeout(VERIFY_TIMEOUT, verifier.verify(image, policy)).await;
+        verified.unwrap_or_else(|_| unresolved("timed out waiting for the registry"))
+    }
+
+    async fn add_scan(&self, image: &ImageQuery, evidence: &mut ImageEvidence) {
+        let reference = image.reference.pinned(&evidence.digest);
+        let verdict = match &self.scans {
+            Some(scans) => scans.verdict(&ImageQuery { reference, ..image.clone() }).await,
+            None => Err("this manager has no scanner".to_owned()),
+        };
+        match verdict {
+            Ok(verdict) => evidence.scan = Some(verdict),
+            Err(problem) => evidence.problems.push(problem),
+        }
+    }
+}
+
+fn unresolved(problem: &str) -> ImageEvidence {
+    ImageEvidence { problems: vec![problem.to_owned()], ..ImageEvidence::default() }
+}

@@ -1,0 +1,214 @@
+//! The admission of one request: its transaction, and the evidence that was collected for it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use swarm_api::trust::{self, Evaluator, Violation};
+use swarm_api::{Cluster, FailureAction, ImageEvidence, Service, ServiceSpec, mount};
+use swarm_raft_store::{Store, Transaction, View};
+use tokio::time::{Instant, timeout_at};
+
+use super::collection::{Collected, Collection, Lookup};
+use super::{Admission, unresolved};
+use crate::auto_update::ImageQuery;
+use crate::clock::Clock;
+use crate::error::ApiError;
+
+/// Time after which a request asks its client to retry. Less than the timeout of one attempt.
+const RESPONSE_TIME: Duration = Duration::from_secs(4);
+/// Maximum number of collections per attempt. More than one is needed only after a concurrent change.
+const MAX_COLLECTIONS: usize = 3;
+
+/// Admission state of one request.
+#[derive(Default)]
+pub(crate) struct Review {
+    admission: Admission,
+    /// Identifies the request across retries. Empty if the caller does not retry.
+    key: String,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    collected: Collected,
+    /// Evidence that the current run of the transaction lacks.
+    missing: BTreeMap<String, Lookup>,
+    /// Violations of rules in `warn` mode in the current run.
+    warnings: Vec<Violation>,
+}
+
+impl Review {
+    pub fn new(admission: &Admission, key: String) -> Self {
+        Self { admission: admission.clone(), key, state: Mutex::default() }
+    }
+
+    /// Returns a review for a dry run of the same request, which does not affect the metrics.
+    pub fn for_simulation(&self) -> Self {
+        let admission = Admission { violations: Default::default(), ..self.admission.clone() };
+        Self::new(&admission, self.key.clone())
+    }
+
+    /// Runs `body` as a transaction, which is committed only if [`Self::admit`] had all the evidence that it needs. The
+    /// registry is thus contacted only for requests that pass all other checks.
+    pub async fn transact<R: Send>(
+        &self,
+        store: &Store,
+        clock: &Clock,
+        request_id: &str,
+        mut body: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
+    ) -> Result<R, ApiError> {
+        let respond_at = Instant::now() + RESPONSE_TIME;
+        let mut collection = self.admission.suspended.take(&self.key);
+        let mut collected = Collected::new();
+        for _ in 0..=MAX_COLLECTIONS {
+            if let Some(collection) = collection.take() {
+                collected = self.wait(collection, respond_at).await?;
+            }
+            let (mut missing, mut warnings) = (BTreeMap::new(), Vec::new());
+            let run = |tx: &mut Transaction| {
+                self.state.lock().collected = std::mem::take(&mut collected);
+                let result = body(tx);
+                let state = std::mem::take(&mut *self.state.lock());
+                (collected, warnings) = (state.collected, state.warnings);
+                missing = if result.is_ok() { state.missing } else { BTreeMap::new() };
+                if missing.is_empty() { result } else { Err(ApiError::Verifying) }
+            };
+            let result = store.transact_idempotent(clock.now_nanos(), request_id, run).await;
+            if !matches!(result, Err(ApiError::Verifying)) {
+                self.count(result.as_ref().err(), &warnings);
+                return result;
+            }
+            let view = store.view();
+            let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
+            let earlier = std::mem::take(&mut collected);
+            collection = Some(Collection::start(&self.admission, cluster, missing, earlier));
+        }
+        let message = "the services changed while their images were verified: try again";
+        Err(ApiError::Conflict(message.into()))
+    }
+
+    /// Returns whether evidence has been collected for the running transaction.
+    pub fn has_evidence(&self) -> bool {
+        !self.state.lock().collected.is_empty()
+    }
+
+    /// Replaces the tags in `spec` with the digests that were verified, so that the tasks run nothing else.
+    pub fn pin(&self, spec: &mut ServiceSpec) {
+        let Some(container) = spec.task.as_mut().and_then(|task| task.container.as_mut()) else {
+            return;
+        };
+        let mounts = container.mounts.iter_mut().filter(|m| m.r#type() == mount::Type::Image);
+        for image in mounts.map(|mount| &mut mount.source).chain([&mut container.image]) {
+            if let Some(pinned) = self.pinned(image) {
+                *image = pinned;
+            }
+        }
+    }
+
+    /// Returns the reference with which [`Self::pin`] replaces `image`.
+    pub fn pinned(&self, image: &str) -> Option<String> {
+        trust::pin(image, self.state.lock().collected.get(image)?)
+    }
+
+    /// Returns the reference that [`Self::pin`] has replaced with `image`.
+    pub fn unpinned(&self, image: &str) -> Option<String> {
+        let state = self.state.lock();
+        let is_source = |(name, evidence): &(&String, &ImageEvidence)| {
+            trust::pin(name, evidence).as_deref() == Some(image)
+        };
+        state.collected.iter().find(is_source).map(|(name, _)| name.clone())
+    }
+
+    /// Checks the images of a service that is about to start tasks, and stores their evidence with it. Must be called within
+    /// [`Self::transact`], after [`Self::pin`].
+    pub fn admit(&self, view: &View, service: &mut Service) -> Result<(), ApiError> {
+        let Some(evaluator) = view.cluster().and_then(Cluster::trust_evaluator) else {
+            return Ok(());
+        };
+        for image in images(service.spec.as_ref()) {
+            if !self.update_evidence(&evaluator, service, &image) {
+                continue;
+            }
+            match evaluator.service_violation(service, &image) {
+                Some(violation) if violation.is_enforced() => {
+                    let subject = format!("service {}", service.spec_name());
+                    return Err(ApiError::Untrusted(subject, Box::new(violation)));
+                }
+                warning => self.state.lock().warnings.extend(warning),
+            }
+        }
+        // An automatic rollback cannot collect evidence, and the previous image may be older than its rule.
+        let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
+        if config.is_some_and(|config| config.failure_action() == FailureAction::FailureRollback) {
+            for image in images(service.previous_spec.as_ref()) {
+                if image.contains('@') && evaluator.service_violation(service, &image).is_some() {
+                    self.update_evidence(&evaluator, service, &image);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives `service` the evidence that the rule of `image` requires. Returns false if it must be collected first.
+    fn update_evidence(
+        &self,
+        evaluator: &Evaluator<'_>,
+        service: &mut Service,
+        image: &str,
+    ) -> bool {
+        let Some(rule) = evaluator.rule_for(image).filter(|rule| rule.requires_evidence()) else {
+            return true;
+        };
+        let key = self.unpinned(image).unwrap_or_else(|| image.to_owned());
+        let mut state = self.state.lock();
+        if let Some(evidence) = state.collected.get(&key) {
+            service.image_evidence.insert(image.to_owned(), evidence.clone());
+            return true;
+        }
+        if rule.max_severity.is_none() && evaluator.service_violation(service, image).is_none() {
+            return true;
+        }
+        let Some(query) = ImageQuery::for_service(service, image) else {
+            service.image_evidence.insert(key, unresolved("the image has no repository"));
+            return true;
+        };
+        // Several services can use one image, and only some of them may have credentials.
+        if state.missing.get(image).is_none_or(|other| other.query.auth.is_none()) {
+            let known = service.image_evidence.get(image).cloned();
+            state.missing.insert(key, Lookup { query, known });
+        }
+        false
+    }
+
+    /// Returns the result of `collection`, or suspends it at `respond_at` if the client will retry.
+    async fn wait(
+        &self,
+        mut collection: Collection,
+        respond_at: Instant,
+    ) -> Result<Collected, ApiError> {
+        if self.key.is_empty() {
+            return collection.finish().await;
+        }
+        if let Ok(result) = timeout_at(respond_at, collection.finish()).await {
+            return result;
+        }
+        match self.admission.suspended.insert(&self.key, collection) {
+            Some(mut collection) => collection.finish().await,
+            None => Err(ApiError::Verifying),
+        }
+    }
+
+    fn count(&self, error: Option<&ApiError>, warnings: &[Violation]) {
+        match error {
+            None => warnings.iter().for_each(|violation| self.admission.count(violation)),
+            Some(ApiError::Untrusted(_, violation)) => self.admission.count(violation),
+            Some(_) => {}
+        }
+    }
+}
+
+fn images(spec: Option<&ServiceSpec>) -> Vec<String> {
+    let container = spec.and_then(ServiceSpec::container);
+    container.into_iter().flat_map(|container| container.images()).map(str::to_owned).collect()
+}

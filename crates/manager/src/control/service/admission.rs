@@ -1,0 +1,43 @@
+//! Decides which changes of a service are subject to the trust policy.
+
+use swarm_api::object::Stored;
+use swarm_api::{Service, ServiceSpec, stack};
+use swarm_raft_store::View;
+
+use super::canonical::without_empty_sections;
+use super::image_access::images;
+use crate::admission::Review;
+use crate::error::ApiError;
+
+/// Returns whether writing `spec` starts tasks from a template that is not running. Other changes, such as scaling, remain
+/// possible for a service that violates the policy.
+pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
+    let Some(stored) = stored else { return true };
+    let template = |spec: &ServiceSpec| without_empty_sections(spec.clone()).task;
+    let is_same = |other: &ServiceSpec| template(other) == template(spec);
+    // The stable version of a canary release is still running.
+    if stored.canary.is_some() && stored.previous_spec.as_ref().is_some_and(is_same) {
+        return false;
+    }
+    // The leader must be able to renew the certificate of the cluster registry.
+    let names = |spec: &ServiceSpec| spec.container().map(|c| Vec::from_iter(c.images()).join(" "));
+    if stack::is_system(stored.labels()) && stored.spec.as_ref().and_then(names) == names(spec) {
+        return false;
+    }
+    // Any update resumes a paused one, and runs a job again.
+    let starts_tasks = stored.is_update_paused() || (stored.is_job() && stored.schedule().is_none());
+    starts_tasks || !stored.spec.as_ref().is_some_and(is_same)
+}
+
+/// Admits the images of a service that is about to be written. `view` still shows its stored version, if any.
+pub fn check(review: &Review, view: &View, service: &mut Service) -> Result<(), ApiError> {
+    let has_rules = view.cluster().is_some_and(|cluster| cluster.trust_evaluator().is_some());
+    let stored = view.get::<Service>(&service.id);
+    if has_rules && service.spec.as_ref().is_some_and(|spec| is_required(stored, spec)) {
+        review.admit(view, service)?;
+    }
+    let mut evidence = std::mem::take(&mut service.image_evidence);
+    evidence.retain(|image, _| images(service).any(|used| used == image));
+    service.image_evidence = evidence;
+    Ok(())
+}
