@@ -4,6 +4,7 @@
 //! policy takes effect without access to a registry.
 
 mod prefix;
+mod severity;
 #[cfg(test)]
 mod tests;
 mod violation;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use swarm_reference::ImageRef;
 
 pub use prefix::{ANY_IMAGE, PrefixError, normalize_prefix};
+pub use severity::SeverityError;
 pub use violation::{Violation, ViolationReason};
 
 use crate::generated::image_signer::Signer;

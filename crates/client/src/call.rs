@@ -106,8 +106,8 @@ impl Client {
                     return Err(error);
                 }
                 if let Some(on_retry) = on_retry.take() {
- on_retry(&error);
-}
+                    on_retry(&error);
+                }
                 sleep(RETRY_DELAY).await;
                 continue;
             }

@@ -158,7 +158,8 @@ fn report_retry(error: &CallError) {
             format!("waiting for a cluster leader{}", format_cause(status))
         }
         CallError::Rejected(status)
-            if swarm_api::ErrorReason::from_status(status) == swarm_api::ErrorReason::VerifyingImages =>
+            if swarm_api::ErrorReason::from_status(status)
+                == swarm_api::ErrorReason::VerifyingImages =>
         {
             "waiting for the verification of the images".to_owned()
         }

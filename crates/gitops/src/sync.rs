@@ -5,8 +5,8 @@ use std::time::Duration;
 use swarm_api::time::to_nanos;
 use swarm_api::trust::ViolationReason;
 use swarm_api::{
-    ApplyStackRequest, ErrorReason, GetStackRequest, ReportStackSyncRequest, Service, SyncAttempt, SyncOutcome,
-    UpdateState,
+    ApplyStackRequest, ErrorReason, GetStackRequest, ReportStackSyncRequest, Service, SyncAttempt,
+    SyncOutcome, UpdateState,
 };
 use swarm_client::build::BuildRestriction;
 use swarm_client::deploy::{DeployError, Pipeline, StackBuilds};

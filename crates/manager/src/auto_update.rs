@@ -184,7 +184,8 @@ impl ImageUpdater {
         let write = |tx: &mut Transaction| -> Result<Option<String>, ApiError> {
             let Some(service) = check.unchanged_service(tx.view(), id) else { return Ok(None) };
             let (name, now) = (service.name().to_owned(), self.clock.now_nanos());
-            let updated = update_image(&review, tx.view(), service, &image, platforms.clone(), now)?;
+            let updated =
+                update_image(&review, tx.view(), service, &image, platforms.clone(), now)?;
             tx.update(updated)?;
             Ok(Some(format!("service {name} to {image}")))
         };
@@ -223,7 +224,8 @@ impl ImageUpdater {
             let Some(mut service) = check.unchanged_service(tx.view(), id) else { return Ok(()) };
             let status = service.auto_update_status.get_or_insert_default();
             // The text of an error can differ between attempts, so only the first is stored.
-            if status.error.is_empty() != error.is_empty() || status.rejected_image != rejected_image
+            if status.error.is_empty() != error.is_empty()
+                || status.rejected_image != rejected_image
             {
                 status.error.clone_from(&error);
                 rejected_image.clone_into(&mut status.rejected_image);
@@ -255,7 +257,11 @@ pub(crate) fn failure(service: &Service) -> Option<(String, &'static str)> {
 pub(crate) fn findings(view: &View) -> Vec<Finding> {
     let finding = |service: &Service| {
         let (problem, remedy) = failure(service)?;
-        Some(Finding { subject: format!("service {}", service.name()), problem, remedy: remedy.into() })
+        Some(Finding {
+            subject: format!("service {}", service.name()),
+            problem,
+            remedy: remedy.into(),
+        })
     };
     view.all::<Service>().filter_map(finding).take(MAX_FINDINGS).collect()
 }

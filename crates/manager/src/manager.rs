@@ -205,7 +205,10 @@ impl Manager {
             clock: config.clock.clone(),
             uploader: config.storage.as_ref().map(|s| s.uploader(&replica, &config.clock)),
             sops: config.storage.as_ref().map(|s| s.sops.clone()),
-            admission: Admission::new(config.storage.as_ref().and_then(|s| s.verifier.clone()), None),
+            admission: Admission::new(
+                config.storage.as_ref().and_then(|s| s.verifier.clone()),
+                None,
+            ),
             peers: new_peers(),
             announcer: Announcer {
                 credentials: config.credentials.clone(),

@@ -69,9 +69,9 @@ impl Violation {
             ViolationReason::NotScanned => "it has no vulnerability scan".to_owned(),
             ViolationReason::Vulnerable { id, severity, limit } => format!(
                 "it has the {} vulnerability {}, and the maximum severity is {}",
-                severity_name(*severity),
+                severity.as_str(),
                 escape_single_line(id),
-                severity_name(*limit)
+                limit.as_str()
             ),
         };
         if self.problems.is_empty() || matches!(self.reason, ViolationReason::Vulnerable { .. }) {
@@ -108,10 +108,6 @@ impl Violation {
             }
         }
     }
-}
-
-fn severity_name(severity: VulnerabilitySeverity) -> String {
-    severity.as_str_name().trim_start_matches("VULNERABILITY_SEVERITY_").to_ascii_lowercase()
 }
 
 impl fmt::Display for Violation {

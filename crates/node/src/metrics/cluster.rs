@@ -7,7 +7,8 @@ use swarm_docker_types::node::{availability, role, state};
 use swarm_docker_types::service::update_state;
 use swarm_docker_types::task;
 use swarm_manager::control::metrics::{
-    AdmissionMetrics, CertificateMetrics, FollowMetrics, Health, Metrics, ServiceMetrics, VolumeMetrics,
+    AdmissionMetrics, CertificateMetrics, FollowMetrics, Health, Metrics, ServiceMetrics,
+    VolumeMetrics,
 };
 
 use super::metric::Metric;

@@ -25,7 +25,8 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
         return false;
     }
     // Any update resumes a paused one, and runs a job again.
-    let starts_tasks = stored.is_update_paused() || (stored.is_job() && stored.schedule().is_none());
+    let starts_tasks =
+        stored.is_update_paused() || (stored.is_job() && stored.schedule().is_none());
     starts_tasks || !stored.spec.as_ref().is_some_and(is_same)
 }
 

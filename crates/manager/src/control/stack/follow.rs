@@ -182,7 +182,10 @@ pub(super) fn record_change(
 fn with_trust_warnings(view: &View, name: &str, attempt: &SyncAttempt) -> SyncAttempt {
     let services = crate::control::operator::ownership::members::<Service>(view, name);
     let violations = services.flat_map(|service| trust_violations(view, service));
-    SyncAttempt { warnings: violations.chain(attempt.warnings.clone()).collect(), ..attempt.clone() }
+    SyncAttempt {
+        warnings: violations.chain(attempt.warnings.clone()).collect(),
+        ..attempt.clone()
+    }
 }
 
 /// Applies `transition` to a followed stack.
