@@ -17,6 +17,7 @@
 //! - [`flood`]: `bench flood`: a manager under attack by unprivileged callers.
 //! - [`scale`]: `bench scale`: one network with hundreds of services.
 //! - [`transfer`]: `bench transfer`: a 1 GiB transfer over an unreliable link.
+//! - [`trust`]: `bench trust`: the cost of signature verification.
 //! - [`example`]: runner for benchmarks that are Cargo examples, such as `bench dns`, `bench volumes` and
 //!   `bench web-ui`.
 
@@ -38,6 +39,7 @@ mod scheduler;
 mod store;
 mod system;
 mod transfer;
+mod trust;
 
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -53,7 +55,7 @@ const USAGE: &str =
     "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [NAME…] |
        net [NAME…] | dns | logs | api | web-ui | volumes | gitops |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
-       http-proxy [SECONDS] [CASE…] [PEER…] | canary [VERSIONS] |
+       http-proxy [SECONDS] [CASE…] [PEER…] | canary [VERSIONS] | trust [DIRECTORY] |
        rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES] | http-wake";
 
 /// Builds the release binaries and returns this project as a system under test.
@@ -92,6 +94,9 @@ pub fn run(args: &[String]) -> Result<()> {
         }
         [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {
             return flood::run(seconds);
+        }
+        [command, dir @ ..] if command == "trust" && dir.len() < 2 => {
+            return trust::run(dir.first());
         }
         [command] if command == "node-add" => return node_add::run(),
         [command] if command == "api" => return bench_api(),

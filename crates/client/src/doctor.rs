@@ -1,6 +1,9 @@
 //! Cluster diagnostics, as shown by `swarmctl doctor` and the web UI: the checks of the nodes, and checks of the cluster state.
 
+mod registry;
+
 use std::collections::BTreeSet;
+use std::time::SystemTime;
 
 use swarm_api::quota::Resource;
 use swarm_api::volume_credentials::REDACTED;
@@ -69,6 +72,13 @@ impl Client {
             runs.for_each(|run| REDACTED.clone_into(&mut run.message));
         }
         report.findings.extend(degraded_service_findings(&services));
+        match call!(self, get_cluster, swarm_api::GetClusterRequest {}) {
+            Ok(response) => {
+                let (cluster, now) = (response.cluster.unwrap_or_default(), SystemTime::now());
+                report.findings.extend(registry::findings(&cluster, &services.services, now));
+            }
+            Err(error) => report.skipped_checks.push(format!("registry: {error}")),
+        }
         match call!(self, list_stack_quotas, ListStackQuotasRequest {}) {
             Ok(response) => report.findings.extend(response.quotas.iter().flat_map(quota_findings)),
             Err(error) => report.skipped_checks.push(format!("stack quotas: {error}")),

@@ -49,6 +49,12 @@ impl Swarmd {
         process::run(script.current_dir(workspace::root()).arg(&image_archive))?;
         Ok(Self { lab: Lab::new(&target.join("release"), LAB_NAME), image_archive, is_up: false })
     }
+
+    /// Returns a system that uses the binaries in `dir`. Only one of the two may be up at a time.
+    pub fn with_binaries(&self, dir: &Path) -> Self {
+        let image_archive = self.image_archive.clone();
+        Self { lab: Lab::new(dir, LAB_NAME), image_archive, is_up: false }
+    }
 }
 
 impl System for Swarmd {
