@@ -19,6 +19,7 @@
 //! - `usage`: resource usage reporting;
 //! - [`traffic`]: HTTP traffic of services, for autoscaling and canary releases;
 //! - `volume_schedule`: scheduled backups and verifications of volumes;
+//! - `vulnerability`: the SBOMs and vulnerabilities of the images that services use;
 //! - [`logs`]: task log streaming from nodes to clients;
 //! - [`backup`]: scheduled snapshots and cluster recovery.
 //!
@@ -59,6 +60,7 @@ pub mod simulation;
 pub mod traffic;
 mod usage;
 mod volume_schedule;
+mod vulnerability;
 
 pub use self::leader::bootstrap::ClusterSeed;
 pub use admission::ImageVerifier;

@@ -16,9 +16,10 @@ use super::status::task_counts;
 use super::volume::health;
 pub use super::volume::health::Health;
 use crate::reconcile::volume::unavailable_reason;
+pub use crate::vulnerability::ServiceVulnerabilities;
 
 /// Maximum number of services, and of volumes, with individual metrics, selected by name. Bounds label cardinality.
-const MAX_SERVICES: usize = 2_000;
+pub(crate) const MAX_SERVICES: usize = 2_000;
 
 /// Counts grouped by key.
 pub type Counts<K> = BTreeMap<K, u64>;
@@ -44,6 +45,10 @@ pub struct Metrics {
     pub followed: Vec<FollowMetrics>,
     pub certificates: Vec<CertificateMetrics>,
     pub admission: AdmissionMetrics,
+    /// Only available on the leader.
+    pub vulnerabilities: Vec<ServiceVulnerabilities>,
+    /// Build time of the vulnerability database in seconds since the epoch.
+    pub scan_database_built_at: Option<i64>,
     pub raft: RaftMetrics,
 }
 
@@ -227,6 +232,10 @@ impl Metrics {
             followed: FollowMetrics::collect(view),
             certificates: CertificateMetrics::collect(view, now),
             notification_targets: view.all().map(super::redact::notification_target).collect(),
+            vulnerabilities: Vec::new(),
+            scan_database_built_at: view
+                .cluster()
+                .and_then(|c| Some(c.scanner.as_ref()?.database.as_ref()?.built_at?.seconds)),
             raft,
         }
     }

@@ -27,6 +27,7 @@ pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     metrics.extend(follow_metrics(&stats.followed));
     metrics.extend(certificate_metrics(&stats.certificates));
     metrics.extend(admission_metrics(&stats.admission));
+    metrics.extend(super::vulnerability::metrics(stats));
     metrics.extend(raft_metrics(stats));
     metrics
 }
