@@ -32,6 +32,7 @@ pub mod rollout;
 pub mod ssh;
 pub mod stack;
 pub mod volume;
+mod vulnerability;
 pub mod watch;
 
 use std::convert::Infallible;

@@ -38,6 +38,7 @@ use crate::raft::managers;
 use crate::raft::not_ready::{NotReadyReason, PeerFailures};
 use crate::raft::peers::PeerChannels;
 use crate::raft::service::PeerTransport;
+use crate::vulnerability::Inventory;
 
 mod controllers;
 mod handover;
@@ -140,6 +141,7 @@ struct ManagerInner {
     fatal_error: watch::Sender<Option<String>>,
     audit_recorder: Recorder,
     canaries: crate::canary::CanaryStatuses,
+    inventory: Inventory,
     uploader: Option<Arc<SnapshotUploader>>,
     sops: Option<Arc<dyn Sops>>,
     admission: Admission,

@@ -10,6 +10,7 @@ mod http_proxy;
 mod metric;
 mod node;
 mod server;
+mod vulnerability;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

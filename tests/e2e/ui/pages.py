@@ -65,6 +65,8 @@ PAGES = (
     ("/nodes", "w2", ()),
     ("/clients", "viewer", ADMIN),
     ("/notifications", "notification targets", ADMIN),
+    ("/vulnerabilities", "swarmctl scan setup", ()),
+    ("/trust", "every image may run", ()),
     ("/events", "shop_web", ()),
     ("/usage", "Nodes", ()),
     ("/doctor", "Run again", ()),

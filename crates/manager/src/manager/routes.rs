@@ -18,6 +18,7 @@ use swarm_api::raft_membership_server::RaftMembershipServer;
 use swarm_api::raft_server::RaftServer;
 use swarm_api::snapshots_server::SnapshotsServer;
 use swarm_api::usage_server::UsageServer;
+use swarm_api::vulnerabilities_server::VulnerabilitiesServer;
 use swarm_api::watch_server::WatchServer;
 use tonic::service::Routes;
 
@@ -41,6 +42,7 @@ use crate::raft::managers::Managers;
 use crate::raft::membership::MembershipService;
 use crate::raft::replica_read::ReplicaReadGate;
 use crate::raft::service::{MAX_MESSAGE_SIZE, RaftService};
+use crate::vulnerability::VulnerabilityService;
 
 /// Maximum size of a client or agent request, in bytes. Fits a 1,000 KiB config or a batch of task statuses.
 const MAX_REQUEST_SIZE: usize = 8 << 20;
@@ -90,6 +92,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let logs = LogsService::new(leader_state.clone(), managers);
     let broker = LogBrokerService::new(leader_state.clone());
     let usage = UsageService { leader_state: leader_state.clone(), clock: clock.clone() };
+    let vulnerabilities = VulnerabilityService(inner.inventory.clone());
     let replica_reads = ReplicaReadGate::new(inner.replica.store(), inner.peers.clone());
     let proxies = ProxyFactory { inner, authorizer, replica_reads };
 
@@ -112,6 +115,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
         .add_service(proxies.wrap(NodeVolumesServer::new(volumes)))
         .add_service(proxies.wrap(ImageAuthorizationServer::new(images)))
         .add_service(proxies.wrap(UsageServer::new(usage)))
+        .add_service(proxies.wrap(VulnerabilitiesServer::new(vulnerabilities)))
         .add_service(proxies.wrap(LogsServer::new(logs)))
         .add_service(
             proxies

@@ -18,7 +18,7 @@ const fn link(label: &'static str, path: &'static str, details: &'static [&'stat
 }
 
 /// Entries by group title.
-const GROUPS: [(&str, &[Link]); 4] = [
+const GROUPS: [(&str, &[Link]); 5] = [
     (
         "Workloads",
         &[
@@ -42,6 +42,13 @@ const GROUPS: [(&str, &[Link]); 4] = [
         ],
     ),
     ("Cluster", &[link("Nodes", "/nodes", &["/node/"]), link("Clients", "/clients", &[])]),
+    (
+        "Security",
+        &[
+            link("Vulnerabilities", "/vulnerabilities", &["/vulnerabilities/"]),
+            link("Trust", "/trust", &[]),
+        ],
+    ),
     (
         "Monitoring",
         &[

@@ -20,7 +20,9 @@ mod route;
 mod search;
 mod service;
 mod table;
+mod trust;
 mod volume;
+mod vulnerability;
 
 use axum::Router;
 use axum::routing::{get, post};
@@ -60,6 +62,10 @@ fn panels() -> Router<Server> {
         .route("/panel/service/{name}", get(service::summary))
         .route("/panel/clients", get(api_client::list))
         .route("/panel/notifications", get(notification::list))
+        .route("/panel/vulnerabilities", get(vulnerability::list))
+        .route("/panel/vulnerabilities/{name}", get(vulnerability::of_service))
+        .route("/panel/trust", get(trust::policy))
+        .route("/panel/trust/violations", get(trust::violations))
         .route("/panel/doctor", get(doctor::run))
         .route("/panel/search", get(search::cluster_objects))
         .route("/panel/nodes/search", get(search::node_objects))

@@ -27,7 +27,7 @@ const fn page(route: &'static str, interval: Option<u32>, hint: &'static str) ->
 }
 
 /// All pages. The main panel of a page is at `/panel` followed by its path.
-pub const PAGES: [Page; 17] = [
+pub const PAGES: [Page; 20] = [
     page("/routes", Some(5), "Requests and errors are totals for all routes of a service."),
     page("/certificates", Some(5), "Certificates of HTTPS routes, which all nodes share."),
     page("/networks", Some(5), "Services on the same network reach each other by name."),
@@ -42,6 +42,9 @@ pub const PAGES: [Page; 17] = [
     page("/image/{id}", Some(30), ""),
     page("/containers", Some(10), "Standalone containers of all nodes. Tasks are under Services."),
     page("/container/{node}/{name}", Some(3), ""),
+    page("/vulnerabilities", Some(15), "The images of all services are matched again daily."),
+    page("/vulnerabilities/{name}", Some(30), ""),
+    page("/trust", Some(15), "An image is subject to the rule with the longest matching prefix."),
     page("/clients", Some(15), "People and programs with remote access to the cluster."),
     page("/notifications", Some(5), "Webhooks for failures, rollbacks and nodes that go down."),
     page("/doctor", None, "Checks the nodes, networks, volumes, services and quotas."),
@@ -64,6 +67,8 @@ pub struct PageQuery {
     q: String,
     #[serde(default)]
     node: String,
+    #[serde(default)]
+    cve: String,
 }
 
 /// Renders the frame of a list or detail page.
@@ -83,19 +88,23 @@ pub async fn show(
         Some(name) => (*name).to_owned(),
         None => capitalize(noun),
     };
-    let panel = api_path(&[&["panel", noun][..], &params[..]].concat(), &[("node", &query.node)]);
+    let has_cve_form = page.route == "/vulnerabilities";
+    let selection = if has_cve_form { ("cve", &*query.cve) } else { ("node", &*query.node) };
+    let panel = api_path(&[&["panel", noun][..], &params[..]].concat(), &[selection]);
+    let plural = format!("{}s", noun.strip_suffix('s').unwrap_or(noun));
     let has_streams = noun == "container" && user.permissions.is_admin();
     let main = html! {
         div.page-header {
             h1 {
                 @if !params.is_empty() {
-                    a.parent href={ "/" (noun) "s" } { (capitalize(noun)) "s" } " "
+                    a.parent href={ "/" (plural) } { (capitalize(&plural)) } " "
                 }
                 (title)
             }
             @if params.is_empty() && noun != "doctor" { (page::list_filter()) }
         }
         @if !page.hint.is_empty() { p.hint { (page.hint) } }
+        @if has_cve_form { (super::vulnerability::search_form(&query.cve)) }
         div.object-panel data-load=(panel) data-interval=[page.interval] {}
         (extra_panels(noun, &params, has_streams))
     };
@@ -122,6 +131,9 @@ fn extra_panels(noun: &str, params: &[&str], has_streams: bool) -> Markup {
     match noun {
         "networks" => html! {
             div.object-panel data-load="/panel/local-networks" data-interval="30" {}
+        },
+        "trust" => html! {
+            div.object-panel data-load="/panel/trust/violations" data-interval="60" {}
         },
         "volume" => html! {
             div.object-panel #backups data-once data-load=(path(&["panel", "backups", "volume"])) {}

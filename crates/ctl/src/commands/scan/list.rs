@@ -1,0 +1,121 @@
+//! `swarmctl scan`: the vulnerabilities of the cluster's services.
+
+use std::time::SystemTime;
+
+use anyhow::Result;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use swarm_api::{
+    ListVulnerabilitiesRequest, ServiceImageScan, VulnerabilityFinding, VulnerabilitySeverity,
+};
+use swarm_docker_types::display::format_ago;
+use swarm_docker_types::time::rfc3339;
+
+use crate::client::Client;
+use crate::output;
+use crate::output::listing::{Column, ListFlags, Listing};
+use crate::output::record::Record;
+
+const SUMMARY_COLUMNS: &[Column] = &[
+    ("SERVICE", "Service"),
+    ("IMAGE", "Image"),
+    ("TASKS", "Tasks"),
+    ("CRITICAL", "Critical"),
+    ("HIGH", "High"),
+    ("MEDIUM", "Medium"),
+    ("LOW", "Low"),
+    ("OTHER", "Other"),
+    ("STATE", "State"),
+    ("SCANNED", "_ScannedAt"),
+];
+const FINDING_COLUMNS: &[Column] = &[
+    ("SERVICE", "Service"),
+    ("IMAGE", "Image"),
+    ("TASKS", "Tasks"),
+    ("VULNERABILITY", "ID"),
+    ("SEVERITY", "Severity"),
+    ("PACKAGE", "Package"),
+    ("INSTALLED", "InstalledVersion"),
+    ("FIXED IN", "FixedVersion"),
+];
+
+/// Options for `scan` without a subcommand.
+#[derive(Args, Debug)]
+pub struct ScanListFlags {
+    /// List the services that have this vulnerability (e.g., CVE-2024-3094 or GHSA-jfh8-c2jp-5v3q)
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    cve: Option<String>,
+    /// List the vulnerabilities of this service
+    #[arg(long, value_name = "SERVICE", value_parser = NonEmptyStringValueParser::new())]
+    service: Option<String>,
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl ScanListFlags {
+    /// Prints one row per image of a service, or one per finding if a vulnerability or a service is selected.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let lists_findings = self.cve.is_some() || self.service.is_some();
+        let request = ListVulnerabilitiesRequest {
+            vulnerability_id: self.cve.unwrap_or_default(),
+            service: self.service.unwrap_or_default(),
+        };
+        let response = client.list_vulnerabilities(&request).await;
+        let mut response = response.map_err(|error| client.convert_error(error))?;
+        if self.list.quiet {
+            response.scans.retain(|scan| !lists_findings || !scan.findings.is_empty());
+            response.scans.dedup_by(|a, b| a.service == b.service);
+        }
+        let (scans, now) = (response.scans.iter(), SystemTime::now());
+        let (columns, rows) = if lists_findings && !self.list.quiet {
+            let rows = scans.flat_map(|s| s.findings.iter().map(move |f| finding_row(s, f)));
+            (FINDING_COLUMNS, rows.collect())
+        } else {
+            (SUMMARY_COLUMNS, scans.map(|scan| summary_row(scan, now)).collect())
+        };
+        Listing { columns, rows, quiet_field: "Service" }.print(&self.list)?;
+        for warning in &response.warnings {
+            output::diagnostic(format_args!("warning: {warning}"));
+        }
+        Ok(())
+    }
+}
+
+fn image_row(scan: &ServiceImageScan) -> Record {
+    Record::new()
+        .set("Service", &scan.service)
+        .set("Image", scan.image.split('@').next().unwrap_or_default())
+        .set("Reference", &scan.image)
+        .set("Tasks", scan.running_tasks)
+        .set("State", scan.state())
+}
+
+/// The counts of an image that was not scanned are null, not zero.
+fn summary_row(scan: &ServiceImageScan, now: SystemTime) -> Record {
+    use VulnerabilitySeverity::{Critical, High, Low, Medium, Negligible, Unknown};
+    let count = |severities: &[VulnerabilitySeverity]| {
+        let counts = severities.iter().map(|severity| scan.count(*severity));
+        scan.is_scanned().then_some(counts.sum::<u32>())
+    };
+    image_row(scan)
+        .set("Critical", count(&[Critical]))
+        .set("High", count(&[High]))
+        .set("Medium", count(&[Medium]))
+        .set("Low", count(&[Low]))
+        .set("Other", count(&[Negligible, Unknown]))
+        .set("ScannedAt", scan.matched_at.as_ref().map(|time| rfc3339(Some(time))))
+        .set("_ScannedAt", format_ago(scan.matched_at.as_ref(), now))
+        .set("Error", &scan.error)
+}
+
+fn finding_row(scan: &ServiceImageScan, finding: &VulnerabilityFinding) -> Record {
+    image_row(scan)
+        .set("ID", &finding.id)
+        .set("Aliases", &finding.aliases)
+        .set("Severity", finding.severity().name())
+        .set("Package", &finding.package)
+        .set("PackageType", &finding.package_type)
+        .set("InstalledVersion", &finding.installed_version)
+        .set("FixedVersion", finding.fixed_versions.join(", "))
+        .set("URL", &finding.url)
+}
