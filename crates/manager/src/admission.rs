@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::trust::{Evaluator, Violation};
-use swarm_api::{ImageEvidence, ScanVerdict, TrustMode, TrustPolicy, TrustRule, sanitize};
+use swarm_api::{ImageEvidence, ScanVerdict, Service, TrustMode, TrustPolicy, TrustRule, sanitize};
 use tokio::time::timeout;
 
 pub(crate) use review::Review;
@@ -38,6 +38,11 @@ pub trait ImageVerifier: Send + Sync {
 pub(crate) trait ScanVerdicts: Send + Sync {
     /// Returns the current result for an image with a digest, and scans it if necessary. Errors are messages for the user.
     async fn verdict(&self, image: &ImageQuery) -> Result<ScanVerdict, String>;
+
+    /// Returns the latest result for an image digest without scanning.
+    fn cached_verdict(&self, _digest: &str) -> Option<ScanVerdict> {
+        None
+    }
 }
 
 /// Numbers of violations, keyed by the mode of the rule and the reason.
@@ -95,6 +100,23 @@ impl Admission {
         evidence.problems.truncate(MAX_PROBLEMS);
         evidence.problems.iter_mut().for_each(|p| sanitize::truncate_middle(p, MAX_PROBLEM_LEN));
         evidence
+    }
+
+    /// Returns the violations of a service according to the latest scans, which may be newer than its stored evidence.
+    pub fn current_violations(&self, policy: &Evaluator<'_>, service: &Service) -> Vec<Violation> {
+        let violation = |image: &str| {
+            let rule = policy.rule_for(image)?;
+            let stored = service.image_evidence.get(image);
+            let rescanned = image.split_once('@').and_then(|(_, digest)| {
+                let scan = Some(self.scans.as_ref()?.cached_verdict(digest)?);
+                let unsigned = || ImageEvidence { digest: digest.into(), ..Default::default() };
+                let known = stored.cloned().or_else(|| (!rule.requires_signature()).then(unsigned));
+                known.map(|known| ImageEvidence { scan, ..known })
+            });
+            policy.rule_violation(rule, image, rescanned.as_ref().or(stored))
+        };
+        let containers = service.spec.iter().filter_map(|spec| spec.container());
+        containers.flat_map(|container| container.images()).filter_map(violation).collect()
     }
 
     /// Returns the violations in the requests that this manager has handled.

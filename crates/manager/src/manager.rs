@@ -49,6 +49,8 @@ mod tests;
 
 /// Time allowed for the first manager to become leader. It does not depend on any peer.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Directory for SBOMs and scan reports, relative to the state directory.
+const SCAN_DIR: &str = "scans";
 
 /// Configuration for a [`Manager`].
 pub struct ManagerConfig {
@@ -202,6 +204,9 @@ impl Manager {
             Mode::Bootstrap(seed) => (Some(*seed), Vec::new()),
             Mode::Join { manager_addrs } | Mode::Restart { manager_addrs } => (None, manager_addrs),
         };
+        let cancel = CancellationToken::new();
+        let (scan_dir, clock) = (config.state_dir.join(SCAN_DIR), config.clock.clone());
+        let inventory = Inventory::new(replica.store(), clock, scan_dir, cancel.clone());
         let manager = Self(Arc::new(ManagerInner {
             replica: replica.clone(),
             clock: config.clock.clone(),
@@ -209,8 +214,9 @@ impl Manager {
             sops: config.storage.as_ref().map(|s| s.sops.clone()),
             admission: Admission::new(
                 config.storage.as_ref().and_then(|s| s.verifier.clone()),
-                None,
+                Some(Arc::new(inventory.clone())),
             ),
+            inventory,
             peers: new_peers(),
             announcer: Announcer {
                 credentials: config.credentials.clone(),
@@ -230,7 +236,7 @@ impl Manager {
             fatal_error,
             audit_recorder: Recorder::new(identity.node_id.clone()),
             canaries: Default::default(),
-            cancel: CancellationToken::new(),
+            cancel,
             task_tracker: TaskTracker::new(),
         }));
         manager.spawn_replica_monitor();

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use swarm_raft_store::Store;
 
 use super::Manager;
@@ -13,8 +14,16 @@ use crate::control::registry;
 use crate::job_runner;
 use crate::leader::state::LeaderState;
 use crate::notify::{self, Delivery, WebhookSender};
+use crate::scanner::Scanner;
 
 impl Manager {
+    /// Starts the scans of the services' images, and the copying of their results while another manager is the leader.
+    pub fn start_inventory(&self, scanner: Arc<dyn Scanner>) {
+        self.0.inventory.set_scanner(scanner);
+        let run = self.0.inventory.clone().run(self.0.leader_state.clone(), self.0.peers.clone());
+        self.spawn_supervised("vulnerability inventory", self.until_cancelled(run.map(Ok)));
+    }
+
     /// Starts automatic image updates, notifications and `sync_stacks`. They run while this manager is the leader.
     pub fn start_controllers<F: Future<Output = Infallible> + Send + 'static>(
         &self,

@@ -23,6 +23,9 @@ impl Manager {
         let (view, now) = (replica.store().view(), self.0.clock.now_nanos());
         let mut metrics = Metrics::collect(&view, &usage.unwrap_or_default(), raft, now);
         metrics.admission.violations = self.0.admission.violation_counts();
+        if metrics.raft.is_leader {
+            metrics.vulnerabilities = self.0.inventory.metrics(&view);
+        }
         metrics
     }
 
@@ -40,6 +43,7 @@ impl Manager {
             crate::certificate::findings(&view, now),
             crate::control::route_status::findings(&view, now),
             notify::findings(&view),
+            self.0.inventory.findings(&view),
         ]
         .concat()
     }

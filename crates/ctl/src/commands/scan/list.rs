@@ -112,7 +112,7 @@ fn finding_row(scan: &ServiceImageScan, finding: &VulnerabilityFinding) -> Recor
     image_row(scan)
         .set("ID", &finding.id)
         .set("Aliases", &finding.aliases)
-        .set("Severity", finding.severity().name())
+        .set("Severity", finding.severity().as_str())
         .set("Package", &finding.package)
         .set("PackageType", &finding.package_type)
         .set("InstalledVersion", &finding.installed_version)

@@ -19,7 +19,7 @@ pub async fn get(
     };
     let mut status = nodes::container_violations(context).await;
     for service in view.all::<Service>() {
-        let violations = evaluator.service_violations(service);
+        let violations = context.admission.current_violations(&evaluator, service);
         status.violations.extend(violations.into_iter().map(|v| describe(service, v)));
     }
     status.violations.sort_by(|a, b| (a.kind, &a.name, &a.node).cmp(&(b.kind, &b.name, &b.node)));

@@ -46,7 +46,7 @@ fn rule_row(rule: &TrustRule, keys: &[TrustKey]) -> [Markup; 5] {
                 div { (identity.subject) " " span.muted { (identity.issuer) } }
             }
         },
-        text(rule.max_severity.map_or("", |_| rule.max_severity().name())),
+        text(rule.max_severity.map_or("", |_| rule.max_severity().as_str())),
     ]
 }
 
