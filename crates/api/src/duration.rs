@@ -59,6 +59,14 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| DurationError(text.to_owned()))
 }
 
+/// Like [`parse`], but also accepts a number of days such as `30d`.
+pub fn parse_with_days(text: &str) -> Result<Duration, String> {
+    match text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()) {
+        Some(days) => Ok(Duration::from_secs(24 * 3600) * days),
+        None => parse(text).map_err(|error| format!("{error}, or 30d")),
+    }
+}
+
 /// Formats a duration like Go: `1m30s`, `250ms`, `0s`.
 pub fn format(duration: Duration) -> String {
     let nanos = duration.as_nanos();

@@ -81,6 +81,8 @@ pub const MANAGED_REGISTRY: Feature =
     Feature { name: "creating a registry or a cache", min_level: 7 };
 /// The audit log. An older manager would discard its events.
 pub const AUDIT: Feature = Feature { name: "audit", min_level: 1 };
+/// Listing, removal and retention of the images in the cluster registry.
+pub const REGISTRY_RETENTION: Feature = Feature { name: "managing registry images", min_level: 7 };
 /// Deferred deletion of networks that tasks still use.
 pub const PENDING_DELETE: Feature = Feature { name: "deferred network removal", min_level: 1 };
 /// IPAM options and the source configuration of a network.

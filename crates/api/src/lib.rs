@@ -53,6 +53,7 @@ pub mod port;
 pub mod privileges;
 pub mod proxy_node;
 pub mod quota;
+pub mod registry_content;
 pub mod replica_read;
 pub mod request_id;
 pub mod resource;

@@ -41,6 +41,7 @@ mod operator;
 mod rebalance;
 mod redact;
 pub(crate) mod registry;
+pub(crate) mod registry_content;
 mod route;
 pub(crate) mod route_status;
 mod secret;
@@ -182,6 +183,18 @@ control! {
     remove_trust_rule(RemoveTrustRuleRequest) -> RemoveTrustRuleResponse =
         trust_policy::remove_rule;
     get_trust_status(GetTrustStatusRequest) -> GetTrustStatusResponse = trust_policy::status::get;
+    list_registry_images(ListRegistryImagesRequest) -> ListRegistryImagesResponse =
+        registry_content::list;
+    remove_registry_image(RemoveRegistryImageRequest) -> RemoveRegistryImageResponse =
+        registry_content::remove;
+    collect_registry_garbage(CollectRegistryGarbageRequest) -> CollectRegistryGarbageResponse =
+        registry_content::collect_garbage;
+    set_retention_rule(SetRetentionRuleRequest) -> RetentionResponse =
+        registry_content::retention::set_rule;
+    remove_retention_rule(RemoveRetentionRuleRequest) -> RetentionResponse =
+        registry_content::retention::remove_rule;
+    set_retention_schedule(SetRetentionScheduleRequest) -> RetentionResponse =
+        registry_content::retention::set_schedule;
 
     list_nodes(ListNodesRequest) -> ListNodesResponse = node::list;
     get_node(GetNodeRequest) -> GetNodeResponse = node::get;

@@ -9,6 +9,7 @@ mod events;
 mod http_proxy;
 mod metric;
 mod node;
+mod registry;
 mod server;
 mod vulnerability;
 

@@ -45,6 +45,13 @@ audited_resources! { view;
     RemoveRegistryCacheRequest(request) => format!("registry cache {}", request.upstream);
     SetStackQuotaRequest(request) => stack_quota::display_name(&request.stack);
     RemoveStackQuotaRequest(request) => stack_quota::display_name(&request.stack);
+    RemoveRegistryImageRequest(request) => format!("image {}", request.image);
+    CollectRegistryGarbageRequest(request) =>
+        if request.dry_run { "registry (dry run)" } else { "registry" }.into();
+    SetRetentionRuleRequest(request) =>
+        format!("retention rule {}", request.rule.as_ref().map_or("", |rule| &rule.prefix));
+    RemoveRetentionRuleRequest(request) => format!("retention rule {}", request.prefix);
+    SetRetentionScheduleRequest(_request) => "registry".into();
     ApplyStackRequest(request) =>
         describe_new::<Stack>(request.spec.as_ref().map(|spec| spec.name.as_str()));
     UploadStackFilesRequest(request) =>

@@ -42,6 +42,8 @@ pub struct Metrics {
     pub quotas: Vec<StackQuotaStatus>,
     /// Notification targets without their endpoints.
     pub notification_targets: Vec<NotificationTarget>,
+    /// Last garbage collection of the cluster registry.
+    pub registry_collection: Option<swarm_api::RegistryCollection>,
     pub followed: Vec<FollowMetrics>,
     pub certificates: Vec<CertificateMetrics>,
     pub admission: AdmissionMetrics,
@@ -229,6 +231,7 @@ impl Metrics {
             ]),
             quotas: quota::statuses(view),
             admission: AdmissionMetrics::collect(view),
+            registry_collection: super::registry_content::collection::last(view).cloned(),
             followed: FollowMetrics::collect(view),
             certificates: CertificateMetrics::collect(view, now),
             notification_targets: view.all().map(super::redact::notification_target).collect(),

@@ -21,6 +21,7 @@ mod nodes;
 mod notifications;
 mod operators;
 mod placement;
+mod registry_content;
 mod registry_controller;
 mod requests;
 mod services;

@@ -11,9 +11,11 @@ use crate::auto_update::{ImageRegistry, ImageUpdater};
 use crate::canary::CanaryAnalyzer;
 use crate::certificate;
 use crate::control::registry;
+use crate::control::registry_content::collection::GarbageCollector;
 use crate::job_runner;
 use crate::leader::state::LeaderState;
 use crate::notify::{self, Delivery, WebhookSender};
+use crate::raft::managers::Managers;
 use crate::scanner::Scanner;
 
 impl Manager {
@@ -42,6 +44,13 @@ impl Manager {
             node_id: self.0.credentials.identity().node_id.clone(),
         };
         let canaries = self.0.canaries.clone();
+        let collector = GarbageCollector::new(
+            store.clone(),
+            Managers::Replicated(self.0.replica.clone()),
+            clock.clone(),
+            self.0.credentials.clone(),
+            self.0.audit_recorder.clone(),
+        );
         let mut leader_state = self.0.leader_state.clone();
         let run = async move {
             loop {
@@ -58,6 +67,7 @@ impl Manager {
                             match never {}
                         }
                         never = registry::controller::run(&store, &clock) => match never {},
+                        never = job_runner::run(&store, &collector) => match never {},
                         never = analyzer.run() => match never {},
                         never = sync_stacks(store.clone()) => match never {},
                         Err(error) = notify::detect(&store, &clock) => {

@@ -44,6 +44,7 @@ impl Manager {
             crate::control::route_status::findings(&view, now),
             notify::findings(&view),
             self.0.inventory.findings(&view),
+            Vec::from_iter(crate::control::registry_content::collection::finding(&view)),
         ]
         .concat()
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use swarm_api::duration::parse_with_days;
 use swarm_api::time::to_proto;
 use swarm_api::{CreateApiClientRequest, ListNodesRequest, RemoveApiClientRequest};
 use swarm_ca::new_csr;
@@ -15,8 +16,6 @@ use swarm_client::endpoint::{DEFAULT_PORT, Endpoint, manager_endpoints};
 use super::Role;
 use crate::client::{Client, call};
 use crate::output;
-
-const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Options for `client create`.
 #[derive(Args, Debug)]
@@ -31,7 +30,7 @@ pub struct CreateFlags {
     #[arg(long, value_name = "PATTERN")]
     image: Vec<String>,
     /// Validity period of the certificate (e.g., 30d, 12h)
-    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
+    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_with_days)]
     expires: Duration,
     /// Cluster endpoint for the client (format: tcp://HOST[:PORT]; repeatable; default: the manager addresses)
     #[arg(long, value_name = "URL")]
@@ -42,15 +41,6 @@ pub struct CreateFlags {
     /// Client name
     #[arg(value_name = "CLIENT")]
     name: String,
-}
-
-/// Parses a duration, additionally accepting a number of days such as `30d`.
-fn parse_validity(text: &str) -> Result<Duration, String> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    match days.and_then(|days| DAY.checked_mul(days)) {
-        Some(validity) => Ok(validity),
-        None => swarm_api::duration::parse(text).map_err(|error| format!("{error}, or 30d")),
-    }
 }
 
 impl CreateFlags {
@@ -161,10 +151,10 @@ mod tests {
 
     #[test]
     fn parses_validity_in_days() {
-        assert_eq!(parse_validity("30d"), Ok(DAY * 30));
-        assert_eq!(parse_validity("90m"), Ok(Duration::from_secs(5400)));
+        assert_eq!(parse_with_days("30d"), Ok(Duration::from_secs(30 * 24 * 3600)));
+        assert_eq!(parse_with_days("90m"), Ok(Duration::from_secs(5400)));
         for bad in ["d", "-1d", "30", "1.5d", "99999999999d"] {
-            assert!(parse_validity(bad).is_err(), "{bad}");
+            assert!(parse_with_days(bad).is_err(), "{bad}");
         }
     }
 }

@@ -66,6 +66,10 @@ const RULES: &[Rule] = &[
     ("ImageAuthorization", "AuthorizeImage", Nodes, Protocol),
     ("NodeVolumes", "ReportVolumes ReleaseVolume FindReferences", Nodes, Protocol),
     ("VolumeData", "Transfer ReadBackups", Nodes, Protocol),
+    ("Control", "ListRegistryImages", Viewers, ReadOnly),
+    ("Control", "RemoveRegistryImage CollectRegistryGarbage", Admins, Audited),
+    ("Control", "SetRetentionRule RemoveRetentionRule SetRetentionSchedule", Admins, Audited),
+    ("RegistryStorage", "ListImages RemoveImage ExpireImages Sweep", Nodes, Protocol),
     ("LogBroker", "ListenSubscriptions PublishLogs", Nodes, Protocol),
     ("Raft", "Append Vote InstallSnapshot TransferLeader", RaftPeers, Protocol),
     // The joining node was just promoted, and this manager may not have applied that yet.

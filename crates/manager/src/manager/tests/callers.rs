@@ -12,7 +12,7 @@ use super::*;
 use crate::identity::authorize::{RequiredRole, required_role};
 
 /// Services that are served by the node instead of the manager.
-const NODE_SERVICES: [&str; 8] = [
+const NODE_SERVICES: [&str; 9] = [
     "NodeControl",
     "Images",
     "Signatures",
@@ -21,6 +21,7 @@ const NODE_SERVICES: [&str; 8] = [
     "ManagerDiscovery",
     "NodeEngine",
     "VolumeData",
+    "RegistryStorage",
 ];
 /// A stream that is still open after this time is considered authorized.
 const STREAM_TIMEOUT: Duration = Duration::from_millis(300);

@@ -1,0 +1,71 @@
+//! Images in the cluster registry: listing, removal and garbage collection. The leader determines which images are in use,
+//! and the node that runs the registry changes its files (ADR 95).
+
+pub(crate) mod collection;
+pub mod retention;
+mod storage;
+pub(super) mod uses;
+
+use swarm_api::*;
+use swarm_reference::ImageRef;
+
+use self::storage::Storage;
+use super::context::{ControlContext, stored_cluster};
+use crate::error::ApiError;
+
+pub async fn list(
+    context: &ControlContext,
+    _: ListRegistryImagesRequest,
+) -> Result<ListRegistryImagesResponse, ApiError> {
+    let view = context.view().await?;
+    let storage = Storage::connect(context.credentials.as_ref(), &view)?;
+    storage.wait(storage.client().list_images(storage.request(&view))).await
+}
+
+pub async fn remove(
+    context: &ControlContext,
+    request: RemoveRegistryImageRequest,
+) -> Result<RemoveRegistryImageResponse, ApiError> {
+    let view = context.view().await?;
+    let storage = Storage::connect(context.credentials.as_ref(), &view)?;
+    let image = parse_name(&request.image, hosts(stored_cluster(&view)?))?;
+    let request =
+        RemoveStoredImageRequest { storage: Some(storage.request(&view)), image: Some(image) };
+    storage.wait(storage.client().remove_image(request)).await
+}
+
+pub async fn collect_garbage(
+    context: &ControlContext,
+    request: CollectRegistryGarbageRequest,
+) -> Result<CollectRegistryGarbageResponse, ApiError> {
+    let garbage = collection::run(context, request.dry_run).await?;
+    Ok(CollectRegistryGarbageResponse { garbage: Some(garbage) })
+}
+
+/// Returns the hosts of the cluster registry, if it exists.
+fn hosts(cluster: &Cluster) -> &[String] {
+    cluster.registry.as_ref().map_or(&[], |registry| &registry.hosts)
+}
+
+/// Parses the name of an image in the cluster registry, with or without one of its `hosts`.
+pub(super) fn parse_name(text: &str, hosts: &[String]) -> Result<RegistryImageName, ApiError> {
+    let parse = |text: &str| ImageRef::parse(text).map_err(|e| ApiError::Invalid(e.to_string()));
+    let mut image = parse(text)?;
+    if !hosts.contains(&image.registry) {
+        let host = hosts.first().map_or("", String::as_str);
+        if image.registry.contains(':') {
+            let message = format!("{text} is not in the cluster registry, which is at {host}");
+            return Err(ApiError::Invalid(message));
+        }
+        image = parse(&format!("{host}/{text}"))?;
+    }
+    Ok(to_name(image))
+}
+
+fn to_name(image: ImageRef) -> RegistryImageName {
+    RegistryImageName {
+        repository: image.repository,
+        tag: image.tag.unwrap_or_default(),
+        digest: image.digest.unwrap_or_default(),
+    }
+}

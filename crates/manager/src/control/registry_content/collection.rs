@@ -1,0 +1,177 @@
+//! Garbage collection of the cluster registry, on request and on a schedule.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use swarm_api::audit::OUTCOME_DONE;
+use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::{
+    AuditEvent, Cluster, ExpireImagesRequest, Finding, Node, RegistryCollection, RegistryGarbage,
+    RegistryRetention, feature_gate, sanitize,
+};
+use swarm_ca::Credentials;
+use swarm_raft_store::{Change, Store, Transaction, View};
+
+use super::storage::Storage;
+use crate::audit::Recorder;
+use crate::clock::Clock;
+use crate::control::context::{ControlContext, stored_cluster};
+use crate::error::ApiError;
+use crate::feature_gate::is_supported;
+use crate::job_runner::Job;
+use crate::raft::managers::Managers;
+
+/// Time for deployments that resolved an image before its removal to commit, so that the sweep restores the image.
+const DEPLOYMENT_DELAY: Duration = Duration::from_secs(2);
+/// Maximum delay before a failed scheduled collection is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(600);
+/// Maximum length of a stored error in bytes.
+const MAX_ERROR_LEN: usize = 500;
+
+/// Applies the retention rules and deletes unreferenced data. A successful collection is recorded in the cluster object.
+pub(super) async fn run(
+    context: &ControlContext,
+    dry_run: bool,
+) -> Result<RegistryGarbage, ApiError> {
+    let view = context.view().await?;
+    let storage = Storage::connect(context.credentials.as_ref(), &view)?;
+    let retention = stored_cluster(&view)?.registry_retention.as_ref();
+    let rules = retention.map(|retention| retention.rules.clone()).unwrap_or_default();
+    let request = ExpireImagesRequest { storage: Some(storage.request(&view)), rules, dry_run };
+    let expired = storage.wait(storage.client().expire_images(request)).await?;
+    if dry_run {
+        return Ok(expired);
+    }
+    tokio::time::sleep(DEPLOYMENT_DELAY).await;
+    let request = storage.request(&context.view().await?);
+    let swept = storage.wait(storage.client().sweep(request)).await?;
+    let mut removed = expired.removed;
+    removed.retain(|image| !swept.restored.contains(image));
+    let garbage = RegistryGarbage { removed, ..swept.garbage.unwrap_or_default() };
+    record(context, Ok(&garbage)).await?;
+    Ok(garbage)
+}
+
+async fn record(
+    context: &ControlContext,
+    result: Result<&RegistryGarbage, &ApiError>,
+) -> Result<(), ApiError> {
+    let now = context.clock.now_nanos();
+    let write = |tx: &mut Transaction| -> Result<(), ApiError> {
+        if !is_supported(tx.view(), &feature_gate::REGISTRY_RETENTION) {
+            return Ok(());
+        }
+        let mut cluster = stored_cluster(tx.view())?.clone();
+        let retention = cluster.registry_retention.get_or_insert_default();
+        let last = retention.last_collection.get_or_insert_default();
+        last.finished_at = Some(from_nanos(now));
+        last.error = result.err().map(ToString::to_string).unwrap_or_default();
+        sanitize::truncate_middle(&mut last.error, MAX_ERROR_LEN);
+        if let Ok(garbage) = result {
+            (last.freed_bytes, last.stored_bytes) = (garbage.freed_bytes, garbage.stored_bytes);
+        }
+        tx.update(cluster)?;
+        Ok(())
+    };
+    context.store.transact(now, write).await
+}
+
+/// Returns when the next scheduled collection is due, in nanoseconds since the Unix epoch.
+pub(crate) fn next_due(retention: &RegistryRetention) -> Option<i64> {
+    let period = retention.period()?;
+    let since = retention.scheduled_since.as_ref().map_or(0, to_nanos);
+    let last = retention.last_collection.as_ref();
+    let finished_at = last.and_then(|last| last.finished_at.as_ref()).map_or(0, to_nanos);
+    let has_failed = finished_at > since && last.is_some_and(|last| !last.error.is_empty());
+    let delay = if has_failed { period.min(RETRY_DELAY) } else { period };
+    Some(since.max(finished_at).saturating_add(nanos(delay)))
+}
+
+/// Returns the retention settings if the registry exists.
+fn active_retention(view: &View) -> Option<&RegistryRetention> {
+    view.cluster().filter(|cluster| cluster.registry.is_some())?.registry_retention.as_ref()
+}
+
+/// Returns the last garbage collection of the registry.
+pub(crate) fn last(view: &View) -> Option<&RegistryCollection> {
+    active_retention(view)?.last_collection.as_ref()
+}
+
+/// Returns a `doctor` finding if the last scheduled collection failed.
+pub(crate) fn finding(view: &View) -> Option<Finding> {
+    active_retention(view)?.period()?;
+    let error = &last(view).filter(|last| !last.error.is_empty())?.error;
+    Some(Finding {
+        subject: "registry".into(),
+        problem: format!("garbage collection failed: {error}"),
+        remedy: "fix the cause, then run 'swarmctl registry gc'".into(),
+    })
+}
+
+/// The job that runs scheduled collections.
+pub(crate) struct GarbageCollector {
+    context: ControlContext,
+    recorder: Recorder,
+    node_id: String,
+}
+
+impl GarbageCollector {
+    pub(crate) fn new(
+        store: Store,
+        managers: Managers,
+        clock: Clock,
+        credentials: Credentials,
+        recorder: Recorder,
+    ) -> Self {
+        let node_id = credentials.identity().node_id.clone();
+        let mut context = ControlContext::new(store, managers, clock);
+        context.credentials = Some(credentials);
+        Self { context, recorder, node_id }
+    }
+
+    fn audit(&self, garbage: &RegistryGarbage) {
+        let view = self.context.store.view();
+        let node = view.get::<Node>(&self.node_id).map_or(&*self.node_id, Node::trusted_name);
+        self.recorder.record(AuditEvent {
+            timestamp: Some(from_nanos(self.context.clock.now_nanos())),
+            user: "system:registry-gc".into(),
+            action: "collect_registry_garbage".into(),
+            object: format!("registry (images removed: {})", garbage.removed.len()),
+            outcome: OUTCOME_DONE.into(),
+            node: node.into(),
+            ..AuditEvent::default()
+        });
+    }
+}
+
+impl Job for GarbageCollector {
+    /// See [`next_due`].
+    type Input = i64;
+    const CONCURRENCY: usize = 1;
+
+    fn is_relevant(change: &Change) -> bool {
+        change.object::<Cluster>().is_some()
+    }
+
+    fn inputs(view: &View) -> HashMap<String, i64> {
+        let due = active_retention(view).and_then(next_due);
+        due.map(|due| (String::new(), due)).into_iter().collect()
+    }
+
+    async fn run(&self, _: &str, due: i64, _: u32) -> Duration {
+        if let Ok(remaining @ 1..) = u64::try_from(due - self.context.clock.now_nanos()) {
+            return Duration::from_nanos(remaining);
+        }
+        match run(&self.context, false).await {
+            Ok(garbage) if garbage.removed.is_empty() && garbage.deleted_blobs == 0 => {}
+            Ok(garbage) => self.audit(&garbage),
+            Err(failure) => {
+                if let Err(error) = record(&self.context, Err(&failure)).await {
+                    tracing::warn!(%error, %failure, "failed to record a registry collection");
+                }
+            }
+        }
+        // Applies only if the result was not recorded. Otherwise the input changes.
+        RETRY_DELAY
+    }
+}

@@ -1,0 +1,129 @@
+//! Retention rules of the cluster registry, and the schedule of its garbage collection.
+
+use std::time::Duration;
+
+use swarm_api::registry_content::{ANY_REPOSITORY, normalize_prefix};
+use swarm_api::*;
+use swarm_raft_store::Transaction;
+use swarm_reference::ImageRef;
+
+use crate::control::context::{ControlContext, stored_cluster};
+use crate::error::ApiError;
+use crate::feature_gate::require_support;
+
+/// Maximum number of rules.
+const MAX_RULES: usize = 100;
+/// Maximum number of tag patterns in a rule.
+const MAX_PATTERNS: usize = 20;
+/// Maximum length of a tag, and of a tag pattern.
+const MAX_PATTERN_LEN: usize = 128;
+/// Minimum time between scheduled garbage collections. Each one writes to the Raft log.
+const MIN_INTERVAL: Duration = Duration::from_secs(10);
+
+pub async fn set_rule(
+    context: &ControlContext,
+    request: SetRetentionRuleRequest,
+) -> Result<RetentionResponse, ApiError> {
+    let requested = request.rule.unwrap_or_default();
+    update(context, |retention, hosts| {
+        let prefix = normalize_prefix(&requested.prefix, hosts).to_owned();
+        let rule = RetentionRule { prefix, ..requested.clone() };
+        validate(&rule)?;
+        retention.rules.retain(|existing| existing.prefix != rule.prefix);
+        if retention.rules.len() >= MAX_RULES {
+            return Err(ApiError::Invalid(format!(
+                "at most {MAX_RULES} retention rules may exist"
+            )));
+        }
+        retention.rules.push(rule);
+        retention.rules.sort_by(|a, b| a.prefix.cmp(&b.prefix));
+        Ok(())
+    })
+    .await
+}
+
+pub async fn remove_rule(
+    context: &ControlContext,
+    request: RemoveRetentionRuleRequest,
+) -> Result<RetentionResponse, ApiError> {
+    update(context, |retention, hosts| {
+        let prefix = normalize_prefix(&request.prefix, hosts);
+        let index = retention.rules.iter().position(|rule| rule.prefix == prefix);
+        let not_found = || ApiError::NotFound(format!("retention rule {prefix} not found"));
+        retention.rules.remove(index.ok_or_else(not_found)?);
+        Ok(())
+    })
+    .await
+}
+
+pub async fn set_schedule(
+    context: &ControlContext,
+    request: SetRetentionScheduleRequest,
+) -> Result<RetentionResponse, ApiError> {
+    let interval = request.interval.as_ref().map(time::to_std);
+    if interval.is_some_and(|interval| !interval.is_zero() && interval < MIN_INTERVAL) {
+        let minimum = duration::format(MIN_INTERVAL);
+        return Err(ApiError::Invalid(format!("the interval must be at least {minimum}")));
+    }
+    update(context, |retention, _| {
+        retention.interval = interval.map(time::to_proto);
+        Ok(())
+    })
+    .await
+}
+
+/// Applies `change` to the settings. Its second argument lists the hosts of the registry.
+async fn update(
+    context: &ControlContext,
+    change: impl Fn(&mut RegistryRetention, &[String]) -> Result<(), ApiError> + Send + Sync,
+) -> Result<RetentionResponse, ApiError> {
+    let now = context.clock.now_nanos();
+    let write = |tx: &mut Transaction| -> Result<(), ApiError> {
+        require_support(tx.view(), std::iter::once(&feature_gate::REGISTRY_RETENTION))?;
+        let mut cluster = stored_cluster(tx.view())?.clone();
+        let mut retention = cluster.registry_retention.take().unwrap_or_default();
+        if retention.period().is_none() {
+            retention.scheduled_since = Some(time::from_nanos(now));
+        }
+        change(&mut retention, super::hosts(&cluster))?;
+        cluster.registry_retention = Some(retention);
+        tx.update(cluster)?;
+        Ok(())
+    };
+    context.write_idempotent(write).await?;
+    let view = context.store.view();
+    Ok(RetentionResponse { retention: stored_cluster(&view)?.registry_retention.clone() })
+}
+
+fn validate(rule: &RetentionRule) -> Result<(), ApiError> {
+    let invalid = |message: String| Err(ApiError::Invalid(message));
+    let prefix = &rule.prefix;
+    let parsed = ImageRef::parse(&format!("localhost/{prefix}"));
+    if prefix != ANY_REPOSITORY && !parsed.is_ok_and(|image| image.repository == *prefix) {
+        return invalid(format!(
+            "invalid prefix \"{prefix}\": expected a repository of the cluster registry such as \
+             shop/web, its first components, or *"
+        ));
+    }
+    let period = rule.keep_within.as_ref().map(time::to_std);
+    if period.is_some_and(|period| period.is_zero()) {
+        return invalid("the period in which images are kept must be positive".into());
+    }
+    if rule.keep_last == 0 && period.is_none() {
+        return invalid("a rule must keep at least one image, or the images of a period".into());
+    }
+    if rule.keep_tags.len() > MAX_PATTERNS {
+        return invalid(format!("a rule may have at most {MAX_PATTERNS} tag patterns"));
+    }
+    let is_valid = |pattern: &str| {
+        (1..=MAX_PATTERN_LEN).contains(&pattern.len())
+            && pattern.chars().all(|c| c.is_ascii_alphanumeric() || "_.-*?".contains(c))
+    };
+    match rule.keep_tags.iter().find(|pattern| !is_valid(pattern)) {
+        Some(pattern) => invalid(format!(
+            "invalid tag pattern \"{pattern}\": expected 1 to {MAX_PATTERN_LEN} letters, digits, \
+             '_', '.', '-' and the wildcards '*' and '?'"
+        )),
+        None => Ok(()),
+    }
+}

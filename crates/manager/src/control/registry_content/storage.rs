@@ -1,0 +1,88 @@
+//! Connection to the node that runs the cluster registry.
+
+use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
+use swarm_api::registry_storage_client::RegistryStorageClient;
+use swarm_api::stack::REGISTRY_NAME;
+use swarm_api::{Node, NodeState, RegistryStorageRequest, Service, Task, TaskState, feature_gate};
+use swarm_ca::Credentials;
+use swarm_raft_store::View;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+use crate::control::context::stored_cluster;
+use crate::error::ApiError;
+use crate::feature_gate::unsupported_error;
+use crate::raft::discovery::status_cause;
+
+/// The files of one running registry task. Replicas share their storage.
+pub struct Storage {
+    channel: Channel,
+    task_id: String,
+    node_name: String,
+}
+
+impl Storage {
+    /// Selects the task with the lowest ID, so that one node serializes all changes.
+    pub fn connect(credentials: Option<&Credentials>, view: &View) -> Result<Self, ApiError> {
+        let (task, node) = find_task(view)?;
+        if !node.supports(&feature_gate::REGISTRY_RETENTION) {
+            return Err(unsupported_error(&feature_gate::REGISTRY_RETENTION, node));
+        }
+        let unconnected = || ApiError::Unsupported("this manager cannot contact nodes".into());
+        let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
+        let channel = credentials.ok_or_else(unconnected)?.peer_channel(addr, &node.id);
+        let node_name = node.hostname().to_owned();
+        let channel = channel.map_err(|error| {
+            ApiError::Conflict(format!("failed to connect to node {node_name}: {error}"))
+        })?;
+        Ok(Self { channel, task_id: task.id.clone(), node_name })
+    }
+
+    pub fn client(&self) -> RegistryStorageClient<Channel> {
+        RegistryStorageClient::new(self.channel.clone())
+            .max_decoding_message_size(MAX_STORAGE_MESSAGE_SIZE)
+    }
+
+    /// Returns a request with the images that are in use in `view`.
+    pub fn request(&self, view: &View) -> RegistryStorageRequest {
+        RegistryStorageRequest { task_id: self.task_id.clone(), uses: super::uses::collect(view) }
+    }
+
+    /// Waits for a call to the node. The error is never `Unavailable`, which would make the client repeat the request.
+    pub async fn wait<T>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, ApiError> {
+        let result = tokio::time::timeout(STORAGE_TIMEOUT, call).await;
+        let status = match result {
+            Ok(Ok(response)) => return Ok(response.into_inner()),
+            Ok(Err(status)) => status,
+            Err(_) => Status::deadline_exceeded("request timed out"),
+        };
+        let cause = status_cause(&status);
+        Err(match status.code() {
+            Code::NotFound => ApiError::NotFound(cause),
+            Code::FailedPrecondition => ApiError::Conflict(cause),
+            _ => ApiError::Conflict(format!(
+                "failed to access the registry storage on node {}: {cause}",
+                self.node_name
+            )),
+        })
+    }
+}
+
+fn find_task(view: &View) -> Result<(&Task, &Node), ApiError> {
+    if stored_cluster(view)?.registry.is_none() {
+        let message = "no cluster registry exists: create one with 'swarmctl registry create'";
+        return Err(ApiError::NotFound(message.into()));
+    }
+    let service = view.by_name::<Service>(REGISTRY_NAME);
+    let tasks = service.into_iter().flat_map(|service| view.tasks_by_service(&service.id));
+    let running = tasks.filter(|task| task.state() == TaskState::Running && task.should_run());
+    let placed = running.filter_map(|task| Some((task, view.get::<Node>(&task.node_id)?)));
+    let reachable = placed.filter(|(_, node)| node.state() != NodeState::Down);
+    reachable.min_by(|a, b| a.0.id.cmp(&b.0.id)).ok_or_else(|| {
+        let message = "the registry is not running: see 'swarmctl service ps registry'";
+        ApiError::Conflict(message.into())
+    })
+}

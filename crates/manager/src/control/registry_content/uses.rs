@@ -1,0 +1,91 @@
+//! The images of the cluster registry that services, tasks and retained revisions reference.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::object::Stored;
+use swarm_api::stack::namespace;
+use swarm_api::{ContainerSpec, RegistryImageUse, Service, ServiceSpec, StackManifest, Task};
+use swarm_raft_store::View;
+use swarm_reference::ImageRef;
+
+/// Maximum number of users that are listed for one reference.
+const MAX_USERS: usize = 5;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Service,
+    Task,
+    ServiceRevision,
+    StackRevision,
+}
+
+/// Names of the users of each reference, with the most direct kind of use.
+#[derive(Default)]
+struct Users<'a>(BTreeMap<&'a str, BTreeSet<(Kind, &'a str)>>);
+
+impl<'a> Users<'a> {
+    fn add(&mut self, container: Option<&'a ContainerSpec>, kind: Kind, name: &'a str) {
+        for image in container.into_iter().flat_map(ContainerSpec::images) {
+            let users = self.0.entry(image).or_default();
+            let is_implied = match kind {
+                Kind::Service => false,
+                Kind::Task | Kind::ServiceRevision => users.contains(&(Kind::Service, name)),
+                Kind::StackRevision => users.first().is_some_and(|user| user.0 == Kind::Service),
+            };
+            if !is_implied && users.len() < MAX_USERS {
+                users.insert((kind, name));
+            }
+        }
+    }
+
+    fn collect(view: &'a View) -> Self {
+        let mut users = Self::default();
+        let container = |spec: Option<&'a ServiceSpec>| spec.and_then(ServiceSpec::container);
+        for service in view.all::<Service>() {
+            users.add(container(service.spec.as_ref()), Kind::Service, service.name());
+        }
+        for task in view.all::<Task>().filter(|task| !task.is_terminal()) {
+            users.add(task.container(), Kind::Task, task.service_name());
+        }
+        for service in view.all::<Service>() {
+            let history = service.history.iter().map(|revision| revision.spec.as_ref());
+            for spec in history.chain([service.previous_spec.as_ref()]) {
+                users.add(container(spec), Kind::ServiceRevision, service.name());
+            }
+        }
+        for manifest in view.all::<StackManifest>() {
+            let stack = namespace(manifest.annotations.as_ref());
+            for service in &manifest.services {
+                users.add(container(service.spec.as_ref()), Kind::StackRevision, stack);
+            }
+        }
+        users
+    }
+}
+
+/// Returns the references to the cluster registry in `view`. Any host with the registry's port counts, because the host
+/// list changes with the managers, and every node publishes the port.
+pub fn collect(view: &View) -> Vec<RegistryImageUse> {
+    let hosts = view.cluster().map_or(&[][..], super::hosts);
+    let is_registry =
+        |host: &str| port(host).is_some() && hosts.iter().any(|own| port(own) == port(host));
+    let to_use = |(reference, users): (&str, BTreeSet<(Kind, &str)>)| {
+        let image = ImageRef::parse(reference).ok().filter(|image| is_registry(&image.registry))?;
+        let users = users.into_iter().map(|(kind, name)| describe(kind, name)).collect();
+        Some(RegistryImageUse { image: Some(super::to_name(image)), users })
+    };
+    Users::collect(view).0.into_iter().filter_map(to_use).collect()
+}
+
+fn port(host: &str) -> Option<&str> {
+    host.rsplit_once(':').map(|(_, port)| port)
+}
+
+fn describe(kind: Kind, name: &str) -> String {
+    match kind {
+        Kind::Service => format!("service {name}"),
+        Kind::Task => format!("a task of service {name}"),
+        Kind::ServiceRevision => format!("a revision of service {name}"),
+        Kind::StackRevision => format!("a revision of stack {name}"),
+    }
+}
