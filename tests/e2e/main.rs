@@ -83,6 +83,7 @@ mod rolling;
 mod secret_updates;
 mod secrets;
 mod service;
+mod service_admission;
 mod service_discovery;
 mod single_host_keys;
 mod singleton;

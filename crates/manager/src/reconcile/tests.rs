@@ -36,6 +36,7 @@ mod runner;
 mod singletons;
 mod sleeping;
 mod static_addresses;
+mod trust;
 mod update_availability;
 mod updates;
 mod volumes;

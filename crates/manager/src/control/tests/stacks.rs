@@ -8,6 +8,7 @@ mod follow;
 mod revisions;
 mod routes;
 mod sops_files;
+mod trust;
 mod uploads;
 
 use super::services::{create_service, spec, spec_with_port, update_request};

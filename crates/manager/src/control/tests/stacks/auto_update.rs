@@ -34,7 +34,7 @@ fn digest(digit: char) -> String {
     format!("sha256:{}", digit.to_string().repeat(64))
 }
 
-fn pinned(tag: &str, digit: char) -> String {
+pub(super) fn pinned(tag: &str, digit: char) -> String {
     format!("app:{tag}@{}", digest(digit))
 }
 
@@ -45,7 +45,7 @@ fn following(policy: &str, image: String) -> StackSpec {
     })
 }
 
-fn current_image(context: &ControlContext) -> String {
+pub(super) fn current_image(context: &ControlContext) -> String {
     container(&mut stored::<Service>(context, "shop_web").spec.unwrap()).image.clone()
 }
 
@@ -159,4 +159,17 @@ async fn rejects_images_that_cannot_be_followed() {
         let error = deploy(&context, following(policy, image)).await.unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsigned_image_is_reported_and_deployed_once_it_is_signed() {
+    let fixture = super::trust::fixture::Fixture::enforcing().await;
+    let context = &fixture.root;
+    deploy(context, following("digest", pinned("1", 'a'))).await.unwrap();
+    assert_eq!(check(context, &[("1", 'c')]).await, pinned("1", 'a'));
+    let problem = findings(&context.store.view()).remove(0).problem;
+    assert!(problem.starts_with("cannot deploy the new image: image app:1@sha256:c"), "{problem}");
+    fixture.registry.0.lock().signed.insert('c');
+    assert_eq!(check(context, &[("1", 'c')]).await, pinned("1", 'c'));
+    assert!(findings(&context.store.view()).is_empty());
 }

@@ -1,0 +1,106 @@
+//! A cluster with a trust policy, a fake registry and a fake scanner.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::*;
+use crate::admission::{Admission, ImageVerifier, ScanVerdicts};
+use crate::auto_update::ImageQuery;
+use crate::control::tests::operators::root_and_operator;
+
+/// Images are identified by the digit that makes up their digest. Tags that are not listed point to `a`.
+#[derive(Default)]
+pub struct Images {
+    pub tags: BTreeMap<String, char>,
+    /// Images that the key `release` has signed.
+    pub signed: BTreeSet<char>,
+    pub severity: Option<VulnerabilitySeverity>,
+    pub is_down: bool,
+    pub delay: Duration,
+    pub queries: Vec<ImageQuery>,
+}
+
+#[derive(Default)]
+pub struct FakeRegistry(pub Mutex<Images>);
+
+#[tonic::async_trait]
+impl ImageVerifier for FakeRegistry {
+    async fn verify(&self, image: &ImageQuery, _: &TrustPolicy) -> ImageEvidence {
+        self.0.lock().queries.push(image.clone());
+        let delay = self.0.lock().delay;
+        tokio::time::sleep(delay).await;
+        let images = self.0.lock();
+        if images.is_down {
+            return ImageEvidence { problems: vec!["no route".into()], ..Default::default() };
+        }
+        let ImageQuery { reference, .. } = image;
+        let tagged = reference.tag.as_ref().and_then(|tag| images.tags.get(tag)).copied();
+        let pinned = reference.digest.as_ref().and_then(|digest| digest.chars().next_back());
+        let digit = pinned.or(tagged).unwrap_or('a');
+        let signer = Some(image_signer::Signer::KeyFingerprint("fingerprint".into()));
+        let signers = images.signed.contains(&digit).then_some(ImageSigner { signer });
+        ImageEvidence {
+            digest: format!("sha256:{}", digit.to_string().repeat(64)),
+            signers: signers.into_iter().collect(),
+            verified_at: Some(time::from_nanos(0)),
+            ..ImageEvidence::default()
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl ScanVerdicts for FakeRegistry {
+    async fn verdict(&self, _: &ImageQuery) -> Result<ScanVerdict, String> {
+        let severity = self.0.lock().severity.ok_or("there is no database")?;
+        let (highest_severity, vulnerability_id) = (Some(severity.into()), "CVE-1".into());
+        Ok(ScanVerdict { highest_severity, vulnerability_id, ..ScanVerdict::default() })
+    }
+}
+
+pub struct Fixture {
+    pub root: ControlContext,
+    /// An operator of the stack `shop`.
+    pub operator: ControlContext,
+    pub registry: Arc<FakeRegistry>,
+}
+
+impl Fixture {
+    /// Creates a cluster without rules, in which the images `a` and `b` are signed.
+    pub async fn without_rules() -> Self {
+        let (mut root, mut operator) = root_and_operator(&["shop"]).await;
+        let registry = Arc::new(FakeRegistry::default());
+        registry.0.lock().signed = ['a', 'b'].into();
+        let admission = Admission::new(Some(registry.clone()), Some(registry.clone()));
+        root.set_admission(admission.clone());
+        operator.set_admission(admission);
+        Self { root, operator, registry }
+    }
+
+    /// Like [`Self::without_rules`], but all images require a signature.
+    pub async fn enforcing() -> Self {
+        let fixture = Self::without_rules().await;
+        fixture.set_policy(|_| {}).await;
+        fixture
+    }
+
+    /// Sets a policy that requires the key `release` for all images, after applying `change`.
+    pub async fn set_policy(&self, change: impl Fn(&mut TrustPolicy) + Sync) {
+        let rule =
+            TrustRule { prefix: "*".into(), keys: vec!["release".into()], ..Default::default() };
+        let (name, fingerprint) = ("release".into(), "fingerprint".into());
+        let key = TrustKey { name, fingerprint, ..TrustKey::default() };
+        let mut policy = TrustPolicy { rules: vec![rule], keys: vec![key], ..Default::default() };
+        change(&mut policy);
+        let write = self.root.store.transact(0, |tx| {
+            let cluster = tx.view().cluster().cloned().unwrap();
+            tx.update(Cluster { trust_policy: Some(policy.clone()), ..cluster })
+        });
+        write.await.unwrap();
+    }
+
+    pub fn query_count(&self) -> usize {
+        self.registry.0.lock().queries.len()
+    }
+}
