@@ -179,6 +179,15 @@ impl Distribution {
 
 /// Downloads a small blob into memory and verifies its digest.
 pub(super) async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> Result<Bytes> {
+    fetch_limited_blob(registry, blob, MAX_JSON_SIZE).await
+}
+
+/// Downloads a blob of at most `limit` bytes into memory and verifies its digest.
+pub(super) async fn fetch_limited_blob(
+    registry: &Registry,
+    blob: &Descriptor,
+    limit: u64,
+) -> Result<Bytes> {
     let subject = || format!("blob {}", blob.digest);
     let mut stream = registry.open_blob(blob, 0).await?;
     let mut bytes = BytesMut::new();
@@ -188,8 +197,8 @@ pub(super) async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> 
         ImageError::Registry { registry: name, reference, reason }
     };
     while let Some(chunk) = stream.next().await.map_err(registry_error)? {
-        if (bytes.len() + chunk.len()) as u64 > MAX_JSON_SIZE {
-            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON_SIZE });
+        if (bytes.len() + chunk.len()) as u64 > limit {
+            return Err(ImageError::LimitExceeded { subject: subject(), limit });
         }
         bytes.extend_from_slice(&chunk);
     }

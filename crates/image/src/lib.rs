@@ -8,6 +8,7 @@
 
 mod admission;
 mod archive;
+mod artifact;
 mod blobs;
 mod build_cache;
 mod catalog;
@@ -38,6 +39,7 @@ mod recovery;
 mod registry;
 mod relay;
 mod remove;
+mod repository;
 mod restriction;
 mod save;
 mod temp_dir;
@@ -65,11 +67,12 @@ use self::catalog::{Catalog, ImageRecord};
 use self::config::ConfigFile;
 use self::error::IoContext;
 use self::layers::{KeyedLocks, Layers};
-use self::manifest::{Descriptor, Document, Manifest};
+use self::manifest::{Document, Manifest};
 use self::names::Names;
 
 pub use self::admission::{Admission, AdmissionOptions, Candidate, PolicyViolation};
 pub use self::archive::{LoadOptions, LoadedImage};
+pub use self::artifact::{Artifact, RemoteManifest};
 pub use self::blobs::MAX_BLOB_SIZE;
 pub use self::build_cache::CachedStep;
 pub use self::compression::decompress_any;
@@ -81,7 +84,7 @@ pub use self::gc::GcCandidate;
 pub use self::index::IndexEntrySpec;
 pub use self::json::MAX_JSON_SIZE;
 pub use self::lease::{ImageParts, LayerLease};
-pub use self::manifest::{Image, Layer, Platform};
+pub use self::manifest::{Descriptor, Image, Layer, OCI_CONFIG, OCI_MANIFEST, Platform};
 pub use self::new_image::{NewImage, Origin};
 pub use self::plugin::RemotePlugin;
 pub use self::proxy::ProxySettings;
@@ -92,6 +95,9 @@ pub use self::registry::{
     TrustedRegistry, redirect_policy,
 };
 pub use self::remove::{ImageUser, Removed};
+pub use self::repository::{
+    Attachment, Repository, RepositoryAccess, attachment_subject, signature_tag,
+};
 pub use self::restriction::Restriction;
 pub use self::temp_dir::{TempDir, is_archive};
 pub use self::tree::{Node, Resolution, Tree};
@@ -120,6 +126,8 @@ struct Inner {
     /// Held while the catalog is modified and while unreferenced content is removed.
     catalog_lock: Arc<tokio::sync::Mutex<()>>,
     download_locks: KeyedLocks,
+    /// Serializes the updates of a tag in a registry.
+    remote_tag_locks: KeyedLocks,
     registries: Mutex<Arc<RegistryAccess>>,
     admission: OnceLock<Arc<dyn Admission>>,
 }
@@ -152,6 +160,7 @@ impl ImageStore {
                 leases: Mutex::default(),
                 catalog_lock: Arc::default(),
                 download_locks: KeyedLocks::default(),
+                remote_tag_locks: KeyedLocks::default(),
                 registries: Mutex::new(Arc::new(registries)),
                 admission: OnceLock::new(),
                 root,

@@ -15,9 +15,11 @@ use super::error::{ImageError, Result};
 use super::json::parse_json;
 use crate::excerpt::excerpt;
 
-pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+/// Media type of an OCI manifest.
+pub const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(super) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
-pub(super) const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+/// Media type of an OCI image configuration.
+pub const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 pub(super) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 pub(super) const DOCKER_MANIFEST_LIST: &str =
     "application/vnd.docker.distribution.manifest.list.v2+json";
@@ -57,7 +59,7 @@ pub(super) const MAX_LAYERS: usize = 500;
 /// OCI content descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Descriptor {
+pub struct Descriptor {
     #[serde(default)]
     pub media_type: String,
     pub digest: String,
@@ -66,13 +68,21 @@ pub(super) struct Descriptor {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "or_default")]
     pub annotations: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub artifact_type: Option<String>,
 }
 
 impl Descriptor {
     pub(super) fn new(media_type: &str, digest: String, size: u64) -> Self {
-        let media_type = media_type.to_owned();
-        Self { media_type, digest, size, platform: None, annotations: BTreeMap::new() }
+        let (media_type, annotations) = (media_type.to_owned(), BTreeMap::new());
+        Self { media_type, digest, size, platform: None, annotations, artifact_type: None }
+    }
+
+    /// Returns the descriptor of `content`.
+    pub fn of(media_type: &str, content: &[u8]) -> Self {
+        Self::new(media_type, digest::from_bytes(content), content.len() as u64)
     }
 
     /// Returns whether this index entry is an image. Signatures and other artifacts use the platform `unknown`.

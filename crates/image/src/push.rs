@@ -148,7 +148,7 @@ impl ImageStore {
 }
 
 /// Converts a registry error, which is worded for pulls, into [`ImageError::Push`].
-fn to_push_error(reference: &ImageRef, error: ImageError) -> ImageError {
+pub(super) fn to_push_error(reference: &ImageRef, error: ImageError) -> ImageError {
     let reason = match error {
         ImageError::Unauthorized { reason, .. } => format!("not authorized: {}", excerpt(reason)),
         ImageError::ManagersOnly { .. } => {

@@ -7,6 +7,7 @@ mod access;
 mod auth;
 mod certificate;
 mod mirror;
+mod referrers;
 mod response;
 pub(super) mod retry;
 mod tags;
@@ -127,6 +128,16 @@ impl Registry {
         auth: Option<RegistryAuth>,
         response_timeout: Option<Duration>,
     ) -> Result<(Vec<Self>, Self)> {
+        let mirrors = Self::mirrors(access, reference, response_timeout).await?;
+        Ok((mirrors, Self::for_pull(access, reference, auth, response_timeout).await?))
+    }
+
+    /// Creates pull clients for the registry's mirrors.
+    pub(super) async fn mirrors(
+        access: &RegistryAccess,
+        reference: &ImageRef,
+        response_timeout: Option<Duration>,
+    ) -> Result<Vec<Self>> {
         let mut mirrors = Vec::new();
         for route in access.mirror_routes(&reference.registry).await? {
             mirrors.push(Self::with_route(route, access, reference, None, response_timeout)?);
@@ -135,18 +146,27 @@ impl Registry {
             let (auth, route) = (cache.auth.take(), Route::trusted(cache));
             mirrors.push(Self::with_route(route, access, reference, auth, response_timeout)?);
         }
-        Ok((mirrors, Self::for_pull(access, reference, auth, response_timeout).await?))
+        Ok(mirrors)
     }
 
     /// Fetches the manifest or index identified by `digest`, or by the reference if `digest` is `None`. Returns the
     /// content and its digest.
     pub(super) async fn fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
-        retry::while_busy(|| self.try_fetch_manifest(digest)).await
-    }
-
-    async fn try_fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
         let expected = digest.or(self.reference.digest.as_deref());
         let name = expected.or(self.reference.tag.as_deref()).unwrap_or_default();
+        retry::while_busy(|| self.try_fetch_manifest(name, expected)).await
+    }
+
+    /// Fetches the manifest or index with another tag than that of the reference. Returns the content and its digest.
+    pub(super) async fn fetch_tagged_manifest(&self, tag: &str) -> Result<(Bytes, String)> {
+        retry::while_busy(|| self.try_fetch_manifest(tag, None)).await
+    }
+
+    async fn try_fetch_manifest(
+        &self,
+        name: &str,
+        expected: Option<&str>,
+    ) -> Result<(Bytes, String)> {
         let request = self.http.get(format!("{}/manifests/{name}", self.url));
         let request =
             request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.request_timeout);

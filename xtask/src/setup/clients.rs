@@ -95,6 +95,8 @@ const CLIENTS: &[(&str, Source)] = &[
         "cli-plugins-old/docker-buildx",
         Source::Plugins("trixie", &["docker-buildx", "docker-compose"]),
     ),
+    ("cosign2/usr/bin/cosign", Source::Tree { current: &[], other: Some(("trixie", &["cosign"])) }),
+    ("cosign3/usr/bin/cosign", Source::Tree { current: &[], other: Some(("forky", &["cosign"])) }),
     ("docker", Source::Debian(&["docker-cli", "docker.io"])),
     ("docker-compose/bin/python", Source::Virtualenv(COMPOSE_V1_PACKAGES)),
     (

@@ -202,6 +202,13 @@ impl RegistryAccess {
         Ok(routes)
     }
 
+    /// Returns whether two hosts name the same registry. The cluster registry has several names.
+    pub fn is_same_registry(&self, first: &str, second: &str) -> bool {
+        let address = |host| self.trusted.find(host).map(|registry| registry.address);
+        first.eq_ignore_ascii_case(second)
+            || address(first).is_some_and(|first| Some(first) == address(second))
+    }
+
     /// Returns the default credentials for requests that do not supply any.
     pub(crate) fn default_credentials(&self, registry: &str) -> Option<RegistryAuth> {
         self.trusted.find(registry)?.auth.filter(|_| self.use_node_credentials)

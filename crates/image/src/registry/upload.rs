@@ -56,9 +56,6 @@ impl Registry {
         size: u64,
         on_progress: impl Fn(u64) + Send + Sync + 'static,
     ) -> Result<()> {
-        let request = self.http.post(format!("{}/blobs/uploads/", self.url));
-        let response = self.send(request.timeout(self.request_timeout)).await?;
-        // Upload the blob in a single request, which all registries support.
         let mut uploaded = 0;
         let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(content), CHUNK_SIZE);
         let chunks = chunks.map(move |chunk: io::Result<Bytes>| {
@@ -66,12 +63,17 @@ impl Registry {
             on_progress(uploaded);
             chunk.map(Frame::data)
         });
+        self.upload(digest, Body::wrap(StreamBody::new(chunks)), size).await
+    }
+
+    /// Uploads the content of a blob in a single request, which all registries support.
+    pub async fn upload(&self, digest: &str, content: Body, size: u64) -> Result<()> {
+        let request = self.http.post(format!("{}/blobs/uploads/", self.url));
+        let response = self.send(request.timeout(self.request_timeout)).await?;
         let location = self.upload_location(&response)?;
         let request = self.http.patch(location.clone()).header(CONTENT_LENGTH, size);
         let request = request.header(CONTENT_TYPE, "application/octet-stream");
-        let response = self
-            .send_to_location(&location, request.body(Body::wrap(StreamBody::new(chunks))))
-            .await?;
+        let response = self.send_to_location(&location, request.body(content)).await?;
         let mut location = self.upload_location(&response)?;
         location.query_pairs_mut().append_pair("digest", digest);
         self.send_to_location(&location, self.http.put(location.clone()).header(CONTENT_LENGTH, 0))
@@ -79,14 +81,14 @@ impl Registry {
             .map(drop)
     }
 
-    /// Uploads a manifest or index under `digest`, or under the reference's tag if `digest` is `None`.
+    /// Uploads a manifest or index under the tag or digest `name`, or under the reference's tag if `name` is `None`.
     pub async fn put_manifest(
         &self,
-        digest: Option<&str>,
+        name: Option<&str>,
         media_type: &str,
         manifest: Vec<u8>,
     ) -> Result<()> {
-        let name = digest.or(self.reference.tag.as_deref()).unwrap_or_default();
+        let name = name.or(self.reference.tag.as_deref()).unwrap_or_default();
         let request = self.http.put(format!("{}/manifests/{name}", self.url));
         let request = request.header(CONTENT_TYPE, media_type).timeout(self.request_timeout);
         self.send(request.body(manifest)).await.map(drop)

@@ -16,6 +16,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("object_store", &["swarm-volume"]),
     ("granit*", &["swarm-compose", "swarm-engine", "swarm-sops"]),
     ("age", &["swarm-sops"]),
+    ("sigstore*", &["swarm-signature"]),
     ("libcontainer", &["swarm-engine"]),
     ("libcgroups", &["swarm-engine"]),
     (
@@ -70,6 +71,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-plugin",
     "swarm-proxy",
     "swarm-raft-store",
+    "swarm-signature",
     "swarm-sim",
     "swarm-stack-source",
     "swarm-tests",
