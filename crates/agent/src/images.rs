@@ -1,6 +1,6 @@
 //! Image distribution between nodes and the image service for local clients.
 
-mod credentials;
+pub mod credentials;
 pub mod fetch;
 pub mod registry_client;
 mod restriction;

@@ -6,6 +6,8 @@ use crate::generated::TrustKey;
 pub const MAX_KEY_FILE_SIZE: usize = 16 << 10;
 /// Maximum number of keys of a cluster or of one verification. Every node receives the public keys.
 pub const MAX_KEYS: usize = 64;
+/// Maximum size of a Sigstore trusted root, in bytes. Every node receives that of the policy.
+pub const MAX_TRUSTED_ROOT_SIZE: usize = 128 << 10;
 
 /// Error returned if a key cannot be selected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -142,9 +142,9 @@ impl Cluster {
 
     /// Returns the policy for the nodes, or `None` if the cluster has never had a key or a rule.
     pub fn node_trust_policy(&self) -> Option<NodeTrustPolicy> {
-        let evaluator = self.trust_evaluator();
-        self.trust_policy.is_some().then(|| NodeTrustPolicy {
-            policy: evaluator.map(|evaluator| evaluator.policy.clone()),
+        let (policy, evaluator) = (self.trust_policy.as_ref()?, self.trust_evaluator());
+        Some(NodeTrustPolicy {
+            policy: (evaluator.is_some() || !policy.keys.is_empty()).then(|| policy.clone()),
             registry_hosts: evaluator.map(|e| e.registry_hosts.to_vec()).unwrap_or_default(),
             version: self.trust_policy_version(),
         })
@@ -154,7 +154,8 @@ impl Cluster {
 impl NodeTrustPolicy {
     /// Returns the evaluator of the policy, or `None` if it has no rules.
     pub fn evaluator(&self) -> Option<Evaluator<'_>> {
-        Some(Evaluator { policy: self.policy.as_ref()?, registry_hosts: &self.registry_hosts })
+        let policy = self.policy.as_ref().filter(|policy| !policy.rules.is_empty())?;
+        Some(Evaluator { policy, registry_hosts: &self.registry_hosts })
     }
 }
 

@@ -86,6 +86,12 @@ impl Control {
         self
     }
 
+    /// Enables the creation and import of keys for image signatures.
+    pub(crate) fn with_key_codec(mut self, codec: Option<std::sync::Arc<dyn KeyCodec>>) -> Self {
+        self.context.key_codec = codec;
+        self
+    }
+
     /// Sets the source of the measurements of canary releases.
     pub(crate) fn with_canaries(mut self, canaries: crate::canary::CanaryStatuses) -> Self {
         self.context.canaries = canaries;

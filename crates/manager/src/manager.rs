@@ -81,6 +81,8 @@ pub struct NodeStorage {
     pub repository_client: Arc<dyn RepositoryClient>,
     /// Decryption of SOPS files.
     pub sops: Arc<dyn Sops>,
+    /// Generation and decoding of the keys for image signatures.
+    pub key_codec: Arc<dyn crate::control::KeyCodec>,
     /// Verification of image signatures.
     pub verifier: Option<Arc<dyn ImageVerifier>>,
 }
@@ -146,6 +148,7 @@ struct ManagerInner {
     inventory: Inventory,
     uploader: Option<Arc<SnapshotUploader>>,
     sops: Option<Arc<dyn Sops>>,
+    key_codec: Option<Arc<dyn crate::control::KeyCodec>>,
     admission: Admission,
     cancel: CancellationToken,
     task_tracker: TaskTracker,
@@ -212,6 +215,7 @@ impl Manager {
             clock: config.clock.clone(),
             uploader: config.storage.as_ref().map(|s| s.uploader(&replica, &config.clock)),
             sops: config.storage.as_ref().map(|s| s.sops.clone()),
+            key_codec: config.storage.as_ref().map(|s| s.key_codec.clone()),
             admission: Admission::new(
                 config.storage.as_ref().and_then(|s| s.verifier.clone()),
                 Some(Arc::new(inventory.clone())),

@@ -9,6 +9,7 @@ use swarm_agent::images::service::FetcherSource;
 use swarm_api::images_server::ImagesServer;
 use swarm_api::node_control_server::NodeControlServer;
 use swarm_api::node_engine_server::NodeEngineServer;
+use swarm_api::signatures_server::SignaturesServer;
 use swarm_budget::Budgets;
 use swarm_engine::{ContainerState, Phase};
 use swarm_plugin::Plugins;
@@ -33,11 +34,16 @@ use crate::server::{bind_local, serve_local, socket_path};
 use crate::service_manager;
 use crate::shutdown::Shutdown;
 use crate::shutdown::command::record_state_dir;
+use crate::signing::SignatureService;
 use crate::ui;
 
 /// Services on the local socket that do not require a manager.
-const LOCAL_SERVICES: [&str; 3] =
-    ["/swarm.v1.NodeControl/", "/swarm.v1.NodeEngine/", "/swarm.v1.Images/"];
+const LOCAL_SERVICES: [&str; 4] = [
+    "/swarm.v1.NodeControl/",
+    "/swarm.v1.NodeEngine/",
+    "/swarm.v1.Images/",
+    "/swarm.v1.Signatures/",
+];
 
 /// Runs the daemon until it is canceled or a fatal error occurs.
 pub async fn run(
@@ -147,17 +153,19 @@ fn spawn_network_repairs(host: &Host) -> JoinHandle<()> {
 }
 
 fn local_routes(host: &Host, membership: &Arc<Membership>, shutdown: Shutdown) -> Routes {
-    let images = ImageService::new(
+    let images = Arc::new(ImageService::new(
         host.engine.clone(),
         fetcher_source(membership),
         host.session.subscribe(),
-    );
+    ));
+    let signatures = SignatureService { membership: membership.clone(), images: images.clone() };
     let engine = EngineService::for_users(host.docker_handler.clone(), host.session.subscribe());
     let mut routes = Routes::builder();
     routes
         .add_service(NodeControlServer::new(NodeService::new(membership.clone(), shutdown)))
         .add_service(NodeEngineServer::new(engine))
-        .add_service(ImagesServer::new(images));
+        .add_service(SignaturesServer::new(signatures))
+        .add_service(ImagesServer::from_arc(images));
     routes.routes()
 }
 

@@ -39,6 +39,7 @@ mod repository_client;
 mod server;
 mod service_manager;
 mod shutdown;
+mod signing;
 mod sops;
 mod state;
 mod support;

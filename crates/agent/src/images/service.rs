@@ -132,7 +132,8 @@ fn to_manifest_entry(image: ManifestListEntry) -> IndexEntrySpec {
     IndexEntrySpec { image, os, architecture, variant }
 }
 
-fn parse_reference(reference: &str) -> Result<ImageRef, Status> {
+/// Parses the image reference of a request.
+pub fn parse_reference(reference: &str) -> Result<ImageRef, Status> {
     ImageRef::parse(reference)
         .map_err(|error| Status::invalid_argument(sanitize::error_message(&error)))
 }
@@ -140,7 +141,7 @@ fn parse_reference(reference: &str) -> Result<ImageRef, Status> {
 impl ImageService {
     /// Returns the API client that sent the request, if any. The controller of a followed stack is not in the session's list, so
     /// its in-process requests carry its rights.
-    fn calling_client(&self, extensions: &Extensions) -> Result<Option<ApiClient>, Status> {
+    pub fn calling_client(&self, extensions: &Extensions) -> Result<Option<ApiClient>, Status> {
         let Some(Caller::Client { client_id }) = extensions.get() else { return Ok(None) };
         let session = self.session.borrow();
         let listed = || session.find_api_client(|client| client.id == *client_id);
@@ -149,7 +150,7 @@ impl ImageService {
     }
 
     /// Returns the restriction that tasks with this image would have if the caller selected it.
-    async fn restriction_for_caller(
+    pub async fn restriction_for_caller(
         &self,
         client: Option<ApiClient>,
         reference: &str,
@@ -205,7 +206,7 @@ impl ImageService {
 }
 
 /// Converts an image error to a gRPC status.
-pub(crate) fn to_status(error: ImageError) -> Status {
+pub fn to_status(error: ImageError) -> Status {
     let mut message = error.to_string();
     // The message is sent in a header, which has a limited length.
     sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);

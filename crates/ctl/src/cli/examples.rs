@@ -14,6 +14,25 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "swarmctl acme dns set --rfc2136 ns1 --tsig-name acme --secret-file - example.com",
         ],
     ),
+    ("trust key create", &["swarmctl trust key create release"]),
+    (
+        "trust key import",
+        &["swarmctl trust key import vendor cosign.pub", "swarmctl trust key import ci cosign.key"],
+    ),
+    (
+        "image sign",
+        &[
+            "swarmctl image sign localhost:5000/web:1",
+            "swarmctl image sign --key cosign.key registry.example.com/web:1",
+        ],
+    ),
+    (
+        "image verify",
+        &[
+            "swarmctl image verify localhost:5000/web:1",
+            "swarmctl image verify --key cosign.pub registry.example.com/web:1",
+        ],
+    ),
     ("doctor", &["swarmctl doctor"]),
     ("support-bundle", &["swarmctl support-bundle", "swarmctl support-bundle -o w1.tar.gz w1"]),
     ("explain", &["swarmctl explain web", "swarmctl explain web.2"]),

@@ -26,6 +26,7 @@ mod registry_controller;
 mod requests;
 mod services;
 mod stacks;
+mod trust_keys;
 mod volumes;
 
 /// Returns a context for a swarm with a cluster object and an ingress network.

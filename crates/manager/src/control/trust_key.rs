@@ -166,7 +166,8 @@ fn removal_warnings(policy: &TrustPolicy, removed: &TrustKey) -> Vec<String> {
     warnings
 }
 
-fn stored_keys(view: &View) -> &[TrustKey] {
+/// Returns the public keys.
+pub fn stored_keys(view: &View) -> &[TrustKey] {
     let policy = view.cluster().and_then(|cluster| cluster.trust_policy.as_ref());
     policy.map(|policy| policy.keys.as_slice()).unwrap_or_default()
 }

@@ -129,6 +129,7 @@ fn control_server(inner: &ManagerInner) -> ControlServer<Control> {
     let control = Control::new(inner.replica.store(), managers, inner.clock.clone());
     let control = control.with_sops(inner.sops.clone()).with_canaries(inner.canaries.clone());
     let control = control.with_admission(inner.admission.clone());
+    let control = control.with_key_codec(inner.key_codec.clone());
     ControlServer::new(control.with_credentials(inner.credentials.clone()))
         .max_decoding_message_size(MAX_REQUEST_SIZE)
 }

@@ -40,6 +40,7 @@ use crate::membership::managers::KnownManagers;
 use crate::repository_client::ProcessClient;
 use crate::server::cluster_port::ClusterPort;
 use crate::server::router::Router;
+use crate::signing::CosignKeys;
 use crate::sops::SopsProcess;
 use crate::state::settings::{RequestedAddresses, Settings};
 use crate::webhook::HttpSender;
@@ -317,6 +318,7 @@ impl MemberInner {
                 snapshot_dir: state.snapshot_dir(),
                 repository_client: Arc::new(ProcessClient::new(&self.host.args)?),
                 verifier: None,
+                key_codec: Arc::new(CosignKeys),
                 sops: Arc::new(SopsProcess(self.host.stack_helper.clone())),
             }),
             address_book: self.managers.address_book().clone(),

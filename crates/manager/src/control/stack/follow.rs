@@ -10,8 +10,8 @@ use swarm_raft_store::{Transaction, View};
 use super::revision;
 use super::sync_status::{self, Transition};
 use crate::control::context::ControlContext;
-use crate::control::operator;
 use crate::control::service::warnings::trust_violations;
+use crate::control::{operator, trust_key};
 use crate::error::ApiError;
 use crate::feature_gate::require_support;
 
@@ -58,7 +58,14 @@ pub async fn follow(
                        and change what is deployed";
         response.warnings.push(warning.into());
     }
+    response.warnings.extend(unsigned_builds_warning(context));
     Ok(response)
+}
+
+fn unsigned_builds_warning(context: &ControlContext) -> Option<String> {
+    operator::restricted_client(context.client.as_ref())?;
+    signing::signing_keys(trust_key::stored_keys(&context.store.view()), "").ok()?;
+    Some("images built from this repository are not signed unless an admin follows it".into())
 }
 
 pub async fn unfollow(

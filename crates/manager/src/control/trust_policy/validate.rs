@@ -1,6 +1,7 @@
 //! Validation of a new rule.
 
 use prost::Message;
+use swarm_api::signing::MAX_TRUSTED_ROOT_SIZE;
 use swarm_api::trust::normalize_prefix;
 use swarm_api::{KeylessIdentity, TrustMode, TrustRule, VulnerabilitySeverity};
 
@@ -9,8 +10,6 @@ use crate::error::ApiError;
 
 /// Maximum encoded size of a rule in bytes.
 const MAX_RULE_SIZE: usize = 2 << 10;
-/// Maximum size of the trusted root in bytes. That of the public Sigstore instance has about 7 KiB.
-const MAX_TRUSTED_ROOT_SIZE: usize = 128 << 10;
 
 /// Validates `rule` and returns its stored form.
 pub fn normalize(mut rule: TrustRule) -> Result<TrustRule, ApiError> {

@@ -121,6 +121,17 @@ async fn operator_cannot_gain_rights_by_following() {
 }
 
 #[tokio::test]
+async fn builds_are_signed_only_if_an_admin_selected_the_repository() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    follow(&root, repository()).await.unwrap();
+    resume(&operator).await.unwrap();
+    assert!(state(&root).sign_builds);
+    follow(&operator, repository()).await.unwrap();
+    resume(&root).await.unwrap();
+    assert!(!state(&root).sign_builds);
+}
+
+#[tokio::test]
 async fn repository_needs_a_grant_to_route_every_host() {
     let root = test_context().await;
     let routed = |route: &str| {

@@ -1,0 +1,166 @@
+//! The `Signatures` service, which signs and verifies images with this node's registry configuration. See ADR 89.
+
+mod cluster_keys;
+mod codec;
+mod signers;
+
+use std::sync::Arc;
+
+use swarm_agent::ImageService;
+use swarm_agent::images::{credentials, service};
+use swarm_api::sanitize::error_message;
+use swarm_api::signatures_server::Signatures;
+use swarm_api::signing::{KeyError, signing_keys};
+use swarm_api::trust::Evaluator;
+use swarm_api::{
+    GetAutoSigningRequest, GetAutoSigningResponse, KeyFile, SignImageRequest, SignImageResponse,
+    VerifyImageRequest, VerifyImageResponse, audit,
+};
+use swarm_reference::ImageRef;
+use swarm_signature::{Key, SignatureError, SigningKey};
+use tonic::{Request, Response, Status};
+
+use self::cluster_keys::ClusterKeys;
+pub use self::codec::CosignKeys;
+use self::signers::AcceptedSigners;
+use crate::membership::Membership;
+
+/// Implementation of the [`Signatures`] gRPC service.
+pub struct SignatureService {
+    pub membership: Arc<Membership>,
+    /// Determines which images a caller may read.
+    pub images: Arc<ImageService>,
+}
+
+/// An image, and the keys that sign it.
+struct Signing {
+    /// Includes the digest.
+    image: ImageRef,
+    /// Names of the keys. Empty for a key file.
+    names: Vec<String>,
+    keys: Vec<SigningKey>,
+}
+
+impl Signing {
+    /// Returns the object of the audit event.
+    fn describe(&self) -> String {
+        let signer = if self.names.is_empty() { "file".to_owned() } else { self.names.join(", ") };
+        format!("image {} with key {signer}", self.image.familiar())
+    }
+}
+
+#[tonic::async_trait]
+impl Signatures for SignatureService {
+    async fn sign_image(
+        &self,
+        request: Request<SignImageRequest>,
+    ) -> Result<Response<SignImageResponse>, Status> {
+        let prepared = self.prepare(request.get_ref()).await;
+        audit::set_object(&request, |request| match &prepared {
+            Ok(signing) => signing.describe(),
+            Err(_) => format!("image {}", request.reference),
+        });
+        let (Signing { image, names, keys }, request) = (prepared?, request.into_inner());
+        let images = self.membership.host.engine.images();
+        for key in &keys {
+            let auth = credentials::for_image(&request.reference, request.auth.as_ref());
+            swarm_signature::sign(images, &image, auth, None, key).await.map_err(to_status)?;
+        }
+        Ok(Response::new(SignImageResponse { pinned: image.familiar(), keys: names }))
+    }
+
+    async fn verify_image(
+        &self,
+        request: Request<VerifyImageRequest>,
+    ) -> Result<Response<VerifyImageResponse>, Status> {
+        let client = self.images.calling_client(request.extensions())?;
+        let request = request.into_inner();
+        let image = service::parse_reference(&request.reference)?;
+        let restriction = self.images.restriction_for_caller(client, &request.reference).await?;
+        let cluster = ClusterKeys::load(&self.membership).await;
+        let (policy, registry_hosts) = (&cluster.policy, &cluster.registry_hosts[..]);
+        let signers = AcceptedSigners::select(&request, Evaluator { policy, registry_hosts })?;
+        let auth = credentials::for_image(&request.reference, request.auth.as_ref());
+        let (images, policy) = (self.membership.host.engine.images(), signers.to_policy());
+        let evidence =
+            swarm_signature::try_verify(images, &image, auth, restriction.as_ref(), &policy).await;
+        let evidence = evidence.map_err(to_status)?;
+        let pinned = image.pinned(&evidence.digest).familiar();
+        Ok(Response::new(VerifyImageResponse { pinned, ..signers.evaluate(evidence) }))
+    }
+
+    async fn get_auto_signing(
+        &self,
+        _request: Request<GetAutoSigningRequest>,
+    ) -> Result<Response<GetAutoSigningResponse>, Status> {
+        let cluster = ClusterKeys::load(&self.membership).await;
+        let keys = signing_keys(&cluster.policy.keys, "").unwrap_or_default();
+        let keys = keys.into_iter().map(|key| key.name.clone()).collect();
+        Ok(Response::new(GetAutoSigningResponse { keys, is_available: cluster.can_sign() }))
+    }
+}
+
+impl SignatureService {
+    /// Selects the keys and resolves the tag, so that all keys sign the same digest.
+    async fn prepare(&self, request: &SignImageRequest) -> Result<Signing, Status> {
+        let SignImageRequest { reference, auth, key, key_file } = request;
+        let mut image = service::parse_reference(reference)?;
+        let (names, keys) = match key_file.clone() {
+            Some(file) if key.is_empty() => (Vec::new(), vec![decode_private_key(file).await?]),
+            Some(_) => {
+                return Err(Status::invalid_argument("specify a key or a key file, not both"));
+            }
+            None => self.cluster_signing_keys(key).await?,
+        };
+        if image.digest.is_none() {
+            let auth = credentials::for_image(reference, auth.as_ref());
+            let digest =
+                self.membership.host.engine.images().remote_digest(&image, auth, None).await;
+            image.digest = Some(digest.map_err(service::to_status)?);
+        }
+        Ok(Signing { image, names, keys })
+    }
+
+    /// Returns the names and private keys that `name` selects.
+    async fn cluster_signing_keys(
+        &self,
+        name: &str,
+    ) -> Result<(Vec<String>, Vec<SigningKey>), Status> {
+        let cluster = ClusterKeys::load(&self.membership).await;
+        if !cluster.can_sign() {
+            return Err(Status::failed_precondition(
+                "only managers can sign with the cluster's keys: run this command on a manager, or \
+                 specify --key FILE",
+            ));
+        }
+        let selected = signing_keys(&cluster.policy.keys, name).map_err(|error| match error {
+            KeyError::NotFound(_) => Status::not_found(error.to_string()),
+            _ => Status::failed_precondition(error.to_string()),
+        })?;
+        let (mut names, mut keys) = (Vec::new(), Vec::new());
+        for key in selected {
+            let pem = cluster.private_key(key)?.to_owned();
+            keys.push(decode_private_key(KeyFile { pem, password: String::new() }).await?);
+            names.push(key.name.clone());
+        }
+        Ok((names, keys))
+    }
+}
+
+async fn decode_private_key(file: KeyFile) -> Result<SigningKey, Status> {
+    match codec::decode(file).await.map_err(Status::invalid_argument)? {
+        Key::Private(key) => Ok(key),
+        Key::Public(_) => Err(Status::invalid_argument(
+            "a public key cannot sign: specify a private key, such as cosign.key",
+        )),
+    }
+}
+
+fn to_status(error: SignatureError) -> Status {
+    let message = error_message(&error);
+    match error {
+        SignatureError::Image(error) => service::to_status(error),
+        SignatureError::Timeout(_) => Status::deadline_exceeded(message),
+        _ => Status::internal(message),
+    }
+}

@@ -1,0 +1,51 @@
+//! Generates and decodes the keys for image signatures.
+
+use swarm_api::KeyFile;
+use swarm_api::sanitize::error_message;
+use swarm_manager::control::{KeyCodec, KeyMaterial};
+use swarm_signature::{Key, PublicKey, SigningKey};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+/// Allows one decryption at a time, because deriving a key from a password uses much memory.
+static DECRYPTIONS: Semaphore = Semaphore::const_new(1);
+
+/// Implementation of [`KeyCodec`] for the formats of cosign.
+pub struct CosignKeys;
+
+#[tonic::async_trait]
+impl KeyCodec for CosignKeys {
+    async fn generate(&self) -> Result<KeyMaterial, String> {
+        Ok(private_material(&SigningKey::generate().map_err(|error| error_message(&error))?))
+    }
+
+    async fn decode(&self, file: KeyFile) -> Result<KeyMaterial, String> {
+        match decode(file).await? {
+            Key::Private(key) => Ok(private_material(&key)),
+            Key::Public(key) => Ok(public_material(&key)),
+        }
+    }
+}
+
+/// Decodes a key file on a blocking thread.
+pub async fn decode(file: KeyFile) -> Result<Key, String> {
+    let permit = DECRYPTIONS.acquire().await;
+    let decoding = spawn_blocking(move || {
+        let _permit = permit;
+        Key::from_pem(&file.pem, file.password.as_bytes())
+    });
+    decoding.await.map_err(|error| error.to_string())?.map_err(|error| error_message(&error))
+}
+
+fn private_material(key: &SigningKey) -> KeyMaterial {
+    let private_key_pem = Some(pem::encode(&pem::Pem::new("PRIVATE KEY", key.to_pkcs8())));
+    KeyMaterial { private_key_pem, ..public_material(key.public_key()) }
+}
+
+fn public_material(key: &PublicKey) -> KeyMaterial {
+    KeyMaterial {
+        public_key_pem: key.to_pem(),
+        fingerprint: key.fingerprint(),
+        private_key_pem: None,
+    }
+}

@@ -1,0 +1,151 @@
+//! The signers that a verification accepts.
+
+use swarm_api::image_signer::Signer;
+use swarm_api::sanitize::error_message;
+use swarm_api::signing::{MAX_KEYS, MAX_TRUSTED_ROOT_SIZE, find_key};
+use swarm_api::trust::Evaluator;
+use swarm_api::{
+    ImageEvidence, KeylessIdentity, TrustKey, TrustPolicy, VerifyImageRequest, VerifyImageResponse,
+};
+use swarm_signature::{PublicKey, SignatureError, validate_trusted_root};
+use tonic::Status;
+
+/// Keys and identities, one of which must have signed an image.
+#[derive(Debug)]
+pub struct AcceptedSigners {
+    keys: Vec<TrustKey>,
+    identities: Vec<KeylessIdentity>,
+    /// Keys of the cluster that were not selected. They are verified only to explain a failure.
+    other_keys: Vec<TrustKey>,
+    trusted_root: Vec<u8>,
+}
+
+impl AcceptedSigners {
+    /// Returns the signers that `request` selects.
+    pub fn select(request: &VerifyImageRequest, cluster: Evaluator<'_>) -> Result<Self, Status> {
+        let (policy, mut identities) = (cluster.policy, request.identities.clone());
+        if request.keys.len() + request.public_keys.len() + identities.len() > MAX_KEYS {
+            let message = format!("at most {MAX_KEYS} keys and identities are allowed");
+            return Err(Status::invalid_argument(message));
+        }
+        if request.trusted_root.len() > MAX_TRUSTED_ROOT_SIZE {
+            let message = format!("the trusted root exceeds {MAX_TRUSTED_ROOT_SIZE} bytes");
+            return Err(Status::invalid_argument(message));
+        }
+        let mut keys = selected_keys(request, policy)?;
+        if keys.is_empty() && identities.is_empty() {
+            keys.clone_from(&policy.keys);
+            let rule = cluster.rule_for(&request.reference);
+            identities.extend(rule.into_iter().flat_map(|rule| rule.identities.clone()));
+        }
+        if keys.is_empty() && identities.is_empty() {
+            return Err(Status::invalid_argument(
+                "the cluster has no keys: specify --key FILE, or --identity and --issuer",
+            ));
+        }
+        let is_other = |key: &&TrustKey| keys.iter().all(|k| k.fingerprint != key.fingerprint);
+        let other_keys = policy.keys.iter().filter(is_other).cloned().collect();
+        let root = &request.trusted_root;
+        if !root.is_empty() {
+            let invalid = |error: SignatureError| Status::invalid_argument(error_message(&error));
+            validate_trusted_root(root).map_err(invalid)?;
+        }
+        let trusted_root = if root.is_empty() { &policy.trusted_root } else { root }.clone();
+        Ok(Self { keys, identities, other_keys, trusted_root })
+    }
+
+    /// Returns the policy with which the evidence is collected.
+    pub fn to_policy(&self) -> TrustPolicy {
+        let keys = [self.keys.clone(), self.other_keys.clone()].concat();
+        TrustPolicy { rules: Vec::new(), keys, trusted_root: self.trusted_root.clone() }
+    }
+
+    /// Returns the accepted signers in `evidence`, and describes the other ones as problems.
+    pub fn evaluate(&self, evidence: ImageEvidence) -> VerifyImageResponse {
+        let mut response = VerifyImageResponse::default();
+        for signer in evidence.signers.into_iter().filter_map(|signer| signer.signer) {
+            match signer {
+                Signer::KeyFingerprint(fingerprint) => {
+                    let signed = |key: &&TrustKey| key.fingerprint == fingerprint;
+                    response.keys.extend(self.keys.iter().find(signed).cloned());
+                    let other = self.other_keys.iter().find(signed);
+                    response
+                        .problems
+                        .extend(other.map(|key| format!("signed by key {}", key.name)));
+                }
+                Signer::Identity(found) if self.identities.iter().any(|i| i.matches(&found)) => {
+                    response.identities.push(found);
+                }
+                Signer::Identity(KeylessIdentity { issuer, subject }) => {
+                    response.problems.push(format!("signed by identity {subject} of {issuer}"));
+                }
+            }
+        }
+        response.problems.extend(evidence.problems);
+        response
+    }
+}
+
+fn selected_keys(
+    request: &VerifyImageRequest,
+    policy: &TrustPolicy,
+) -> Result<Vec<TrustKey>, Status> {
+    let stored = request.keys.iter().map(|name| {
+        find_key(&policy.keys, name).cloned().map_err(|error| Status::not_found(error.to_string()))
+    });
+    let files = request.public_keys.iter().map(|(name, pem)| {
+        let key = PublicKey::from_pem(pem).map_err(|error| {
+            Status::invalid_argument(format!("{name:.256}: {}", error_message(&error)))
+        })?;
+        let (public_key_pem, fingerprint) = (key.to_pem(), key.fingerprint());
+        Ok(TrustKey { name: name.clone(), public_key_pem, fingerprint, ..TrustKey::default() })
+    });
+    stored.chain(files).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{ImageSigner, TrustRule};
+
+    use super::*;
+
+    fn identity(subject: &str) -> KeylessIdentity {
+        KeylessIdentity { issuer: "https://issuer.test".into(), subject: subject.into() }
+    }
+
+    /// Verifies an image that key `a` and `ci@shop.test` have signed. The cluster also has key `b`.
+    fn verify(request: &VerifyImageRequest) -> Result<VerifyImageResponse, Status> {
+        let key =
+            |n: &str| TrustKey { name: n.into(), fingerprint: n.into(), ..Default::default() };
+        let identities = vec![identity("*@shop.test")];
+        let rule = TrustRule { prefix: "r.test/shop".into(), identities, ..TrustRule::default() };
+        let policy =
+            TrustPolicy { rules: vec![rule], keys: vec![key("a"), key("b")], ..Default::default() };
+        let signers =
+            [Signer::KeyFingerprint("a".into()), Signer::Identity(identity("ci@shop.test"))];
+        let signers = signers.map(|signer| ImageSigner { signer: Some(signer) }).into();
+        let cluster = Evaluator { policy: &policy, registry_hosts: &[] };
+        let evidence = ImageEvidence { signers, ..ImageEvidence::default() };
+        Ok(AcceptedSigners::select(request, cluster)?.evaluate(evidence))
+    }
+
+    #[test]
+    fn only_selected_signers_are_accepted() {
+        let shop = VerifyImageRequest { reference: "r.test/shop/web".into(), ..Default::default() };
+        let accepted = |request: VerifyImageRequest| {
+            let response = verify(&request).unwrap();
+            (response.keys.len(), response.identities.len())
+        };
+        assert_eq!(accepted(shop.clone()), (1, 1));
+        let bank = VerifyImageRequest { reference: "r.test/bank".into(), ..shop.clone() };
+        assert_eq!(accepted(bank), (1, 0));
+        let identities = vec![identity("ci@bank.test")];
+        assert_eq!(accepted(VerifyImageRequest { identities, ..shop.clone() }), (0, 0));
+
+        let with_key = |name: &str| VerifyImageRequest { keys: vec![name.into()], ..shop.clone() };
+        assert_eq!(accepted(with_key("a")), (1, 0));
+        assert_eq!(accepted(with_key("b")), (0, 0));
+        assert_eq!(verify(&with_key("b")).unwrap().problems[0], "signed by key a");
+        assert_eq!(verify(&with_key("c")).unwrap_err().code(), tonic::Code::NotFound);
+    }
+}
