@@ -59,6 +59,7 @@ pub async fn run(
         .await
         .with_context(|| format!("failed to bind {}", socket_file.display()))?;
     record_state_dir(&host.args);
+    crate::trust::enforce(&host).await;
     let repairs = spawn_network_repairs(&host);
     let log_forwarding = crate::logs::spawn(host.clone());
     // Register the plugins before any container is resumed.

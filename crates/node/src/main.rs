@@ -44,6 +44,7 @@ mod sops;
 mod state;
 mod support;
 mod traces;
+mod trust;
 mod ui;
 mod validate;
 mod webhook;

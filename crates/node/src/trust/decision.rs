@@ -1,0 +1,133 @@
+//! Selects the rules that apply to a local image.
+//!
+//! Anyone who can run a container can also name an image, so a name alone only ever causes a rejection. An image is
+//! accepted under a repository if it was pulled from it, is signed for it, or exists in it. Otherwise it is subject to the
+//! rules of the repositories that it came from, and to the rule for all images.
+
+#[cfg(test)]
+mod tests;
+
+use swarm_api::trust::{ANY_IMAGE, Evaluator, Violation};
+use swarm_api::{ImageEvidence, TrustRule};
+use swarm_image::{AdmissionOptions, Candidate};
+use swarm_reference::ImageRef;
+
+/// Maximum number of repositories that are considered for an image. Each one may require requests to its registry.
+const MAX_REPOSITORIES: usize = 8;
+const UNKNOWN_ORIGIN: &str = "the image did not come from a registry that has its own rule";
+
+/// Source of facts about the content of the candidate.
+#[tonic::async_trait]
+pub(super) trait Facts: Sync {
+    /// Returns the evidence that `rule` requires for the content in the repository of `name`.
+    async fn evidence(&self, name: &ImageRef, rule: &TrustRule) -> ImageEvidence;
+
+    /// Returns whether the repository of `name` has the content.
+    async fn is_in_registry(&self, name: &ImageRef) -> bool;
+}
+
+/// A repository whose rule allows the image, but that is not known to be its source.
+struct Claim<'a> {
+    name: &'a ImageRef,
+    rule: Option<&'a TrustRule>,
+    warning: Option<Violation>,
+}
+
+/// Returns the violation by `candidate`, if any. An enforced violation takes precedence over a warning.
+pub(super) async fn decide(
+    evaluator: Evaluator<'_>,
+    candidate: &Candidate,
+    options: &AdmissionOptions,
+    facts: &impl Facts,
+) -> Option<Violation> {
+    let (mut violations, mut claims) = (Vec::new(), Vec::<Claim<'_>>::new());
+    for name in repositories(candidate) {
+        let rule = evaluator.rule_for(&name.tagged_name());
+        let violation = match rule {
+            Some(rule) if rule.is_enforced() || !options.skip_warnings => {
+                evaluate(evaluator, rule, candidate, name, facts).await
+            }
+            _ => None,
+        };
+        let is_requested = candidate.reference.as_ref() == Some(name);
+        // An image that the node already had does not depend on the repositories that also have it.
+        let is_relevant = is_requested || candidate.reference.is_none() || !candidate.predates_pull;
+        match violation {
+            Some(violation) if violation.is_enforced() && is_requested => return Some(violation),
+            Some(violation) if violation.is_enforced() => {
+                violations.extend(is_relevant.then_some(violation));
+            }
+            violation => {
+                let warning = violation.filter(|_| is_relevant);
+                if is_source(candidate, name, rule) {
+                    return first_warning(claims).or(warning);
+                }
+                claims.push(Claim { name, rule, warning });
+            }
+        }
+    }
+    if !claims.iter().any(|claim| claim.rule.is_some_and(|rule| rule.prefix == ANY_IMAGE)) {
+        violations.extend(unnamed_violation(evaluator, candidate));
+    }
+    violations.retain(|violation| violation.is_enforced() || !options.skip_warnings);
+    let Some(violation) = violations.into_iter().next() else { return first_warning(claims) };
+    for claim in claims {
+        if claim.rule.is_some() && facts.is_in_registry(claim.name).await {
+            return claim.warning;
+        }
+    }
+    Some(violation)
+}
+
+/// Returns one name in each repository to consider, starting with the requested one.
+fn repositories(candidate: &Candidate) -> Vec<&ImageRef> {
+    let other_names = candidate.names.iter().filter(|_| candidate.reference.is_none());
+    let mut names: Vec<&ImageRef> = Vec::new();
+    for name in candidate.reference.iter().chain(&candidate.pulled_from).chain(other_names) {
+        if names.len() < MAX_REPOSITORIES && !names.iter().any(|n| is_same_repository(n, name)) {
+            names.push(name);
+        }
+    }
+    names
+}
+
+pub(super) fn is_same_repository(a: &ImageRef, b: &ImageRef) -> bool {
+    a.registry == b.registry && a.repository == b.repository
+}
+
+/// Returns whether the image, which `rule` does not reject, is known to come from the repository of `name`.
+fn is_source(candidate: &Candidate, name: &ImageRef, rule: Option<&TrustRule>) -> bool {
+    rule.is_some_and(|rule| rule.is_enforced() && rule.requires_signature())
+        || candidate.pulled_from.iter().any(|source| is_same_repository(source, name))
+}
+
+async fn evaluate(
+    evaluator: Evaluator<'_>,
+    rule: &TrustRule,
+    candidate: &Candidate,
+    name: &ImageRef,
+    facts: &impl Facts,
+) -> Option<Violation> {
+    let evidence = match rule.requires_evidence() {
+        true => Some(facts.evidence(name, rule).await),
+        false => None,
+    };
+    // The evidence may describe an index that lists the requested digest.
+    let violation = evaluator.rule_violation(rule, &name.tagged_name(), evidence.as_ref())?;
+    let image = match candidate.reference.as_ref() == Some(name) {
+        true => candidate.name.clone(),
+        false => format!("{} ({})", candidate.name, name.familiar_name()),
+    };
+    Some(Violation { image, ..violation })
+}
+
+/// Applies the rule for all images to content that belongs to no repository.
+fn unnamed_violation(evaluator: Evaluator<'_>, candidate: &Candidate) -> Option<Violation> {
+    let rule = evaluator.policy.rules.iter().find(|rule| rule.prefix == ANY_IMAGE)?;
+    let evidence = ImageEvidence { problems: vec![UNKNOWN_ORIGIN.into()], ..Default::default() };
+    evaluator.rule_violation(rule, &candidate.name, Some(&evidence))
+}
+
+fn first_warning(claims: Vec<Claim<'_>>) -> Option<Violation> {
+    claims.into_iter().find_map(|claim| claim.warning)
+}

@@ -1,0 +1,110 @@
+//! Tests of the rules that apply to images with various names and origins.
+
+use swarm_api::image_signer::Signer;
+use swarm_api::{ImageSigner, TrustKey, TrustMode, TrustPolicy};
+
+use super::*;
+
+/// The repositories that have the content, and whether it is signed in each one.
+struct Registries(&'static [(&'static str, bool)]);
+
+impl Registries {
+    fn find(&self, name: &ImageRef) -> Option<bool> {
+        self.0.iter().find(|entry| entry.0 == name.familiar_name()).map(|entry| entry.1)
+    }
+}
+
+#[tonic::async_trait]
+impl Facts for Registries {
+    async fn evidence(&self, name: &ImageRef, _rule: &TrustRule) -> ImageEvidence {
+        let Some(is_signed) = self.find(name) else { return ImageEvidence::default() };
+        let signer = ImageSigner { signer: Some(Signer::KeyFingerprint("f".into())) };
+        let signers = is_signed.then_some(signer).into_iter().collect();
+        ImageEvidence { digest: "sha256:1".into(), signers, ..ImageEvidence::default() }
+    }
+
+    async fn is_in_registry(&self, name: &ImageRef) -> bool {
+        self.find(name).is_some()
+    }
+}
+
+/// Describes an image that is requested as `name`, or by ID if that is empty.
+fn image(name: &str, pulled_from: &[&str], other_names: &[&str]) -> Candidate {
+    let parse = |names: &[&str]| names.iter().map(|n| ImageRef::parse(n).unwrap()).collect();
+    Candidate {
+        name: name.into(),
+        reference: ImageRef::parse(name).ok(),
+        names: parse(other_names),
+        pulled_from: parse(pulled_from),
+        ..Candidate::default()
+    }
+}
+
+/// Returns the mode and the prefix of the violated rule, or "ok".
+async fn outcome(deny_others: bool, candidate: Candidate, registries: Registries) -> String {
+    let rule = |prefix: &str| TrustRule { prefix: prefix.into(), ..TrustRule::default() };
+    let signed = |prefix: &str| TrustRule { keys: vec!["release".into()], ..rule(prefix) };
+    let mut rules = vec![
+        signed("signed.io"),
+        rule("allowed.io"),
+        TrustRule { deny: true, ..rule("denied.io") },
+        TrustRule { mode: TrustMode::Warn.into(), ..signed("warn.io") },
+    ];
+    rules.extend(deny_others.then(|| TrustRule { deny: true, ..rule("*") }));
+    let key = TrustKey { name: "release".into(), fingerprint: "f".into(), ..TrustKey::default() };
+    let policy = TrustPolicy { rules, keys: vec![key], ..TrustPolicy::default() };
+    let evaluator = Evaluator { policy: &policy, registry_hosts: &[] };
+    let violation = decide(evaluator, &candidate, &AdmissionOptions::default(), &registries).await;
+    violation.map_or("ok".into(), |v| format!("{} {}", v.mode.name(), v.prefix))
+}
+
+#[tokio::test]
+async fn requested_name_must_satisfy_its_rule() {
+    const NAME: &str = "signed.io/a";
+    let pulled = || image(NAME, &[NAME], &[]);
+    assert_eq!(outcome(true, pulled(), Registries(&[(NAME, true)])).await, "ok");
+    assert_eq!(outcome(false, pulled(), Registries(&[(NAME, false)])).await, "enforce signed.io");
+    let loaded = || image(NAME, &[], &[]);
+    assert_eq!(outcome(true, loaded(), Registries(&[(NAME, true)])).await, "ok");
+    assert_eq!(outcome(false, loaded(), Registries(&[])).await, "enforce signed.io");
+    let renamed = image("signed.io/b", &[NAME], &[]);
+    assert_eq!(outcome(false, renamed, Registries(&[(NAME, true)])).await, "enforce signed.io");
+    let unsigned = image("warn.io/a", &["warn.io/a"], &[]);
+    assert_eq!(outcome(true, unsigned, Registries(&[])).await, "warn warn.io");
+}
+
+#[tokio::test]
+async fn another_name_does_not_hide_the_origin() {
+    for name in ["", "other", "allowed.io/a", "warn.io/a"] {
+        let retagged = image(name, &["denied.io/a"], &["other"]);
+        assert_eq!(outcome(false, retagged, Registries(&[])).await, "enforce denied.io", "{name}");
+    }
+    for name in ["", "other"] {
+        let retagged = image(name, &["signed.io/a"], &[]);
+        assert_eq!(outcome(false, retagged, Registries(&[("signed.io/a", true)])).await, "ok");
+    }
+    let by_id = image("", &[], &["signed.io/a"]);
+    assert_eq!(outcome(false, by_id, Registries(&[])).await, "enforce signed.io");
+}
+
+#[tokio::test]
+async fn an_allowed_name_requires_an_allowed_origin() {
+    for name in ["", "allowed.io/a", "warn.io/a"] {
+        let loaded = image(name, &[], &["allowed.io/a"]);
+        assert_eq!(outcome(true, loaded, Registries(&[])).await, "enforce *", "{name}");
+    }
+    let pushed = image("allowed.io/a", &["denied.io/a"], &[]);
+    assert_eq!(outcome(true, pushed, Registries(&[("allowed.io/a", false)])).await, "ok");
+    let pulled = image("", &["allowed.io/a"], &[]);
+    assert_eq!(outcome(true, pulled, Registries(&[])).await, "ok");
+}
+
+#[tokio::test]
+async fn images_without_a_rule_are_unaffected_by_their_other_names() {
+    let built = image("app", &[], &["signed.io/a"]);
+    assert_eq!(outcome(false, built, Registries(&[])).await, "ok");
+    let pulled_back = Candidate { predates_pull: true, ..image("app", &["signed.io/a"], &[]) };
+    assert_eq!(outcome(false, pulled_back, Registries(&[])).await, "ok");
+    let pulled_twice = image("alpine", &["signed.io/a", "alpine"], &[]);
+    assert_eq!(outcome(false, pulled_twice, Registries(&[])).await, "ok");
+}

@@ -1,0 +1,139 @@
+//! The node's copy of the trust policy, which also applies while no manager is reachable.
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use prost::Message;
+use swarm_agent::session_state::SessionState;
+use swarm_api::trust::ANY_IMAGE;
+use swarm_api::{NodeTrustPolicy, SessionMessage, TrustPolicy, TrustRule};
+use tokio::sync::watch;
+
+use crate::state::StateDir;
+
+/// File in the agent's directory, which is deleted when the node leaves the cluster.
+const FILE: &str = "trust-policy";
+
+/// Provides the policy of the latest session, including that of an earlier daemon.
+pub(super) struct PolicyStore {
+    state_dir: StateDir,
+    session: watch::Receiver<SessionState>,
+    /// The last policy received. `None` if it has no rules.
+    last: Mutex<Option<NodeTrustPolicy>>,
+}
+
+impl std::fmt::Debug for PolicyStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PolicyStore").finish_non_exhaustive()
+    }
+}
+
+impl PolicyStore {
+    /// Loads the stored policy. If it is unreadable, all images are rejected until a manager sends the policy.
+    pub(super) async fn open(state_dir: StateDir, session: watch::Receiver<SessionState>) -> Self {
+        let last = match tokio::fs::read(path(&state_dir)).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            result => Some(result.and_then(|bytes| decode(&bytes)).unwrap_or_else(|error| {
+                tracing::error!(%error, "failed to read the trust policy, rejecting all images");
+                deny_all()
+            })),
+        };
+        Self { state_dir, session, last: Mutex::new(last) }
+    }
+
+    /// Returns the policy, or `None` if there are no rules.
+    pub(super) fn current(&self) -> Option<NodeTrustPolicy> {
+        if let Some(message) = &self.session.borrow().message {
+            return with_rules(message);
+        }
+        self.last.lock().clone().filter(|_| self.state_dir.has_membership())
+    }
+
+    /// Stores each policy that a session delivers. A failed write is repeated with the next change of the session.
+    pub(super) async fn persist_changes(self: Arc<Self>) {
+        let mut session = self.session.clone();
+        // `None` if the content of the file is unknown.
+        let mut stored: Option<Option<NodeTrustPolicy>> = None;
+        loop {
+            let received = session.borrow_and_update().message.as_ref().map(with_rules);
+            match received {
+                None => stored = None,
+                Some(policy) if stored.as_ref() == Some(&policy) => {}
+                Some(policy) => {
+                    self.last.lock().clone_from(&policy);
+                    stored = match self.write(policy.clone()).await {
+                        Ok(()) => Some(policy),
+                        Err(error) => {
+                            tracing::warn!(%error, "failed to store the trust policy");
+                            None
+                        }
+                    };
+                }
+            }
+            if session.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn write(&self, policy: Option<NodeTrustPolicy>) -> io::Result<()> {
+        let (dir, path) = (self.state_dir.agent_dir(), path(&self.state_dir));
+        let write = move || match policy {
+            Some(policy) => swarm_disk::with_reserved_space(&dir, || {
+                swarm_disk::write_atomic(&path, 0o600, &policy.encode_to_vec()).map(drop)
+            }),
+            None if path.exists() => std::fs::remove_file(&path),
+            None => Ok(()),
+        };
+        tokio::task::spawn_blocking(write).await?
+    }
+}
+
+fn path(state_dir: &StateDir) -> PathBuf {
+    state_dir.agent_dir().join(FILE)
+}
+
+fn with_rules(message: &SessionMessage) -> Option<NodeTrustPolicy> {
+    let policy = message.trust_policy.as_ref().filter(|policy| policy.policy.is_some())?;
+    Some(NodeTrustPolicy { version: 0, ..policy.clone() })
+}
+
+fn decode(bytes: &[u8]) -> io::Result<NodeTrustPolicy> {
+    let policy = NodeTrustPolicy::decode(bytes).ok().filter(|policy| policy.policy.is_some());
+    policy.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the file is corrupt"))
+}
+
+fn deny_all() -> NodeTrustPolicy {
+    let rules = vec![TrustRule { prefix: ANY_IMAGE.into(), deny: true, ..TrustRule::default() }];
+    let policy = Some(TrustPolicy { rules, ..TrustPolicy::default() });
+    NodeTrustPolicy { policy, ..NodeTrustPolicy::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn policy_outlives_the_daemon_but_not_the_membership() {
+        let dir = tempfile::tempdir().unwrap();
+        let state_dir = StateDir::new(dir.path());
+        std::fs::create_dir_all(state_dir.agent_dir()).unwrap();
+        let open = || PolicyStore::open(state_dir.clone(), watch::channel(Default::default()).1);
+        assert_eq!(open().await.current(), None);
+
+        let policy = NodeTrustPolicy { registry_hosts: vec!["m1:5000".into()], ..deny_all() };
+        let message = SessionMessage { trust_policy: Some(policy.clone()), ..Default::default() };
+        let state = SessionState { message: Some(message), ..SessionState::default() };
+        let session = watch::channel(state).1;
+        Arc::new(PolicyStore::open(state_dir.clone(), session).await).persist_changes().await;
+        assert_eq!(open().await.current(), Some(policy));
+
+        std::fs::write(path(&state_dir), "").unwrap();
+        let store = open().await;
+        assert_eq!(store.current(), Some(deny_all()), "a corrupt file must fail closed");
+        std::fs::remove_dir_all(state_dir.agent_dir()).unwrap();
+        assert_eq!(store.current(), None);
+    }
+}
