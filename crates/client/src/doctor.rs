@@ -1,6 +1,7 @@
 //! Cluster diagnostics, as shown by `swarmctl doctor` and the web UI: the checks of the nodes, and checks of the cluster state.
 
 mod registry;
+mod trust;
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -46,6 +47,7 @@ impl Client {
             && let Ok(services) = call!(self, list_services, request)
         {
             self.check_cluster_state(services, task_errors, &mut diagnosis).await;
+            trust::check(self, &mut diagnosis).await;
         } else {
             let message = "service replica counts: requires a manager in a cluster with a leader";
             diagnosis.report.skipped_checks.push(message.into());

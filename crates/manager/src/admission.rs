@@ -128,7 +128,8 @@ impl Admission {
         *self.violations.lock().entry((violation.mode, violation.reason.label())).or_default() += 1;
     }
 
-    async fn verify(&self, image: &ImageQuery, policy: &TrustPolicy) -> ImageEvidence {
+    /// Returns the signers of an image, without a scan result.
+    pub async fn verify(&self, image: &ImageQuery, policy: &TrustPolicy) -> ImageEvidence {
         let Some(verifier) = &self.verifier else {
             return unresolved("this manager has no registry client");
         };

@@ -188,6 +188,8 @@ control! {
     add_trust_rule(AddTrustRuleRequest) -> AddTrustRuleResponse = trust_policy::add_rule;
     remove_trust_rule(RemoveTrustRuleRequest) -> RemoveTrustRuleResponse =
         trust_policy::remove_rule;
+    test_trust_policy(TestTrustPolicyRequest) -> TestTrustPolicyResponse =
+        trust_policy::evidence::test;
     get_trust_status(GetTrustStatusRequest) -> GetTrustStatusResponse = trust_policy::status::get;
     list_registry_images(ListRegistryImagesRequest) -> ListRegistryImagesResponse =
         registry_content::list;

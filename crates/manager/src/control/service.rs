@@ -22,7 +22,7 @@ pub(super) mod batch;
 pub(super) mod canary;
 pub(super) mod canonical;
 pub(super) mod declarative;
-mod image_access;
+pub(super) mod image_access;
 pub(super) mod ports;
 mod resolve;
 mod validate;

@@ -1,5 +1,6 @@
 //! Handlers for the rules of the image trust policy. A change affects no running task or container.
 
+pub mod evidence;
 pub mod nodes;
 pub mod status;
 mod validate;

@@ -13,6 +13,7 @@ use swarm_api::log_broker_server::LogBrokerServer;
 use swarm_api::logs_server::LogsServer;
 use swarm_api::node_ca_server::NodeCaServer;
 use swarm_api::node_recovery_server::NodeRecoveryServer;
+use swarm_api::node_trust_server::NodeTrustServer;
 use swarm_api::node_volumes_server::NodeVolumesServer;
 use swarm_api::raft_membership_server::RaftMembershipServer;
 use swarm_api::raft_server::RaftServer;
@@ -101,6 +102,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
         .add_service(AuthService::new(engine_proxy, proxies.authorizer.clone()))
         .add_service(proxies.wrap(RaftMembershipServer::new(membership)))
         .add_service(proxies.wrap(control_server(inner)))
+        .add_service(proxies.wrap(NodeTrustServer::new(control(inner))))
         .add_service(proxies.wrap(AuditServer::new(audit)))
         .add_service(proxies.wrap(NodeCaServer::from_arc(ca)))
         .add_service(proxies.wrap(WatchServer::new(watch)))
@@ -125,13 +127,16 @@ pub fn routes(inner: &ManagerInner) -> Routes {
 }
 
 fn control_server(inner: &ManagerInner) -> ControlServer<Control> {
+    ControlServer::new(control(inner)).max_decoding_message_size(MAX_REQUEST_SIZE)
+}
+
+fn control(inner: &ManagerInner) -> Control {
     let managers = Managers::Replicated(inner.replica.clone());
     let control = Control::new(inner.replica.store(), managers, inner.clock.clone());
     let control = control.with_sops(inner.sops.clone()).with_canaries(inner.canaries.clone());
     let control = control.with_admission(inner.admission.clone());
     let control = control.with_key_codec(inner.key_codec.clone());
-    ControlServer::new(control.with_credentials(inner.credentials.clone()))
-        .max_decoding_message_size(MAX_REQUEST_SIZE)
+    control.with_credentials(inner.credentials.clone())
 }
 
 /// Factory for [`LeaderProxy`] wrappers.

@@ -15,6 +15,10 @@ pub struct CosignKeys;
 
 #[tonic::async_trait]
 impl KeyCodec for CosignKeys {
+    fn validate_trusted_root(&self, json: &[u8]) -> Result<(), String> {
+        swarm_signature::validate_trusted_root(json).map_err(|error| error_message(&error))
+    }
+
     async fn generate(&self) -> Result<KeyMaterial, String> {
         Ok(private_material(&SigningKey::generate().map_err(|error| error_message(&error))?))
     }

@@ -80,7 +80,8 @@ mod tests {
             ..ImageEvidence::default()
         };
         let entries = (0..MAX_ENTRIES).map(|n| (n.to_string(), evidence(MAX_ENTRIES - n)));
-        std::fs::write(&path, EvidenceCache { entries: entries.collect() }.encode_to_vec()).unwrap();
+        std::fs::write(&path, EvidenceCache { entries: entries.collect() }.encode_to_vec())
+            .unwrap();
         Cache::new(path.clone()).insert("new".into(), evidence(0)).await;
 
         let cache = Cache::new(path);

@@ -52,13 +52,19 @@ impl Facts for Collector<'_> {
     async fn evidence(&self, name: &ImageRef, rule: &TrustRule) -> ImageEvidence {
         let cached = self.cached(name).await;
         let mut evidence = match &cached {
-            _ if !rule.requires_signature() => cached.clone().unwrap_or_else(|| self.unverified()),
-            Some(cached) if !self.options.refresh && self.is_sufficient(Some(rule), cached) => {
+            _ if !self.needs_registry(name, rule) => {
+                cached.clone().unwrap_or_else(|| self.unverified())
+            }
+            Some(cached)
+                if !self.options.refresh
+                    && cached.verified_at.is_some()
+                    && self.is_sufficient(Some(rule), cached) =>
+            {
                 cached.clone()
             }
             _ => self.look_up(name, Some(rule), cached.as_ref()).await,
         };
-        let is_signed = !rule.requires_signature() || self.is_sufficient(Some(rule), &evidence);
+        let is_signed = self.is_sufficient(Some(rule), &evidence);
         if is_signed && rule.max_severity.is_some() && !evidence.digest.is_empty() {
             self.update_scan(name, &mut evidence).await;
         }
@@ -99,7 +105,7 @@ impl Collector<'_> {
         }
     }
 
-    /// Returns evidence that identifies the content, for a rule that requires only a scan.
+    /// Returns evidence that identifies the content, without a request to the registry.
     fn unverified(&self) -> ImageEvidence {
         let Candidate { manifests, indexes, .. } = self.candidate;
         let digest = indexes.first().or(manifests.first()).cloned().unwrap_or_default();
@@ -107,7 +113,14 @@ impl Collector<'_> {
     }
 
     fn is_sufficient(&self, rule: Option<&TrustRule>, evidence: &ImageEvidence) -> bool {
-        rule.is_none_or(|rule| self.evaluator.is_signed(rule, evidence))
+        rule.is_none_or(|r| !r.requires_signature() || self.evaluator.is_signed(r, evidence))
+    }
+
+    /// Returns whether `rule` requires a signature, or a proof of origin that no pull has provided.
+    fn needs_registry(&self, name: &ImageRef, rule: &TrustRule) -> bool {
+        let requires_origin = TrustRule { max_severity: None, ..rule.clone() }.requires_evidence();
+        let was_pulled = self.candidate.pulled_from.iter().any(|s| is_same_repository(s, name));
+        rule.requires_signature() || (requires_origin && !was_pulled)
     }
 
     /// Looks up the content in the registry. If that fails, returns `cached` with the reason.
@@ -126,7 +139,8 @@ impl Collector<'_> {
                 ImageEvidence { scan, verified_at, ..evidence }
             }
             Err(problem) => {
-                ImageEvidence { problems: vec![problem], ..cached.cloned().unwrap_or_default() }
+                let verified = cached.filter(|cached| cached.verified_at.is_some());
+                ImageEvidence { problems: vec![problem], ..verified.cloned().unwrap_or_default() }
             }
         };
         evidence.problems.truncate(MAX_PROBLEMS);
@@ -188,7 +202,8 @@ impl Collector<'_> {
         if !reference.digest.as_ref().is_some_and(is_local) {
             return Err(differs(reference));
         }
-        let channel = self.managers.clone().ok_or_else(|| LookupError::Failed(NO_MANAGER.into()))?;
+        let channel =
+            self.managers.clone().ok_or_else(|| LookupError::Failed(NO_MANAGER.into()))?;
         let request = GetImageEvidenceRequest { reference: reference.to_string() };
         let response = NodeTrustClient::new(channel).get_image_evidence(request).await;
         let response = response.map_err(|status| LookupError::Failed(status.message().into()))?;
@@ -205,7 +220,8 @@ impl Collector<'_> {
             return evidence.problems.push(NO_MANAGER.into());
         };
         let auth = self.options.auth.as_ref().map(|auth| to_api_auth(auth, name));
-        let request = GetScanVerdictRequest { image: name.pinned(&evidence.digest).familiar(), auth };
+        let request =
+            GetScanVerdictRequest { image: name.pinned(&evidence.digest).familiar(), auth };
         let mut client = VulnerabilitiesClient::new(channel);
         match timeout(SCAN_TIMEOUT, client.get_scan_verdict(request)).await {
             Ok(Ok(verdict)) => evidence.scan = Some(verdict.into_inner()),

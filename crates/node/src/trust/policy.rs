@@ -96,12 +96,12 @@ fn path(state_dir: &StateDir) -> PathBuf {
 }
 
 fn with_rules(message: &SessionMessage) -> Option<NodeTrustPolicy> {
-    let policy = message.trust_policy.as_ref().filter(|policy| policy.policy.is_some())?;
+    let policy = message.trust_policy.as_ref().filter(|policy| policy.evaluator().is_some())?;
     Some(NodeTrustPolicy { version: 0, ..policy.clone() })
 }
 
 fn decode(bytes: &[u8]) -> io::Result<NodeTrustPolicy> {
-    let policy = NodeTrustPolicy::decode(bytes).ok().filter(|policy| policy.policy.is_some());
+    let policy = NodeTrustPolicy::decode(bytes).ok().filter(|policy| policy.evaluator().is_some());
     policy.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the file is corrupt"))
 }
 

@@ -2,6 +2,7 @@
 
 mod add;
 mod ls;
+mod test;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -21,6 +22,8 @@ pub enum PolicyCommand {
     /// Remove rules
     #[command(alias = "remove")]
     Rm(RmFlags),
+    /// Check whether the policy allows images, without running them
+    Test(test::TestFlags),
 }
 
 /// Arguments of `trust policy rm`.
@@ -37,6 +40,7 @@ impl PolicyCommand {
         match self {
             Self::Add(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
+            Self::Test(flags) => flags.run(client).await,
             Self::Rm(RmFlags { prefixes }) => {
                 batch::apply(&prefixes, async |prefix| remove(client, prefix).await).await
             }

@@ -21,4 +21,7 @@ pub trait KeyCodec: Send + Sync {
 
     /// Decodes a public or private key.
     async fn decode(&self, file: KeyFile) -> Result<KeyMaterial, String>;
+
+    /// Validates a Sigstore `trusted_root.json`, which contains the keys for keyless signatures.
+    fn validate_trusted_root(&self, json: &[u8]) -> Result<(), String>;
 }

@@ -85,7 +85,8 @@ fn record_operator_image(
     Ok(())
 }
 
-fn image_rule(view: &View) -> Result<ImagePolicy<'_>, ApiError> {
+/// Returns the rules for the access of operators to repositories.
+pub fn image_rule(view: &View) -> Result<ImagePolicy<'_>, ApiError> {
     let cluster = stored_cluster(view)?;
     Ok(ImagePolicy {
         registry_hosts: cluster.registry.as_ref().map_or(&[], |registry| &registry.hosts),

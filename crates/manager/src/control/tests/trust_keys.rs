@@ -9,6 +9,10 @@ struct FakeCodec;
 
 #[tonic::async_trait]
 impl KeyCodec for FakeCodec {
+    fn validate_trusted_root(&self, _json: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
     async fn generate(&self) -> Result<KeyMaterial, String> {
         self.decode(KeyFile { pem: id::random_id(), password: String::new() }).await
     }

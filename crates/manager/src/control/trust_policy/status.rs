@@ -1,13 +1,25 @@
 //! Lists the services and standalone containers that violate the trust policy.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
 use swarm_api::object::Stored;
-use swarm_api::trust::Violation;
+use swarm_api::trust::{Evaluator, Violation, ViolationReason};
 use swarm_api::workload_violation::Kind;
 use swarm_api::*;
+use swarm_raft_store::View;
+use tokio::time::{Instant, timeout_at};
 
 use super::nodes;
+use crate::auto_update::ImageQuery;
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
+
+/// Time to verify the images whose stored evidence does not satisfy the policy.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum number of images that are verified concurrently.
+const MAX_CONCURRENCY: usize = 8;
 
 pub async fn get(
     context: &ControlContext,
@@ -17,13 +29,51 @@ pub async fn get(
     let Some(evaluator) = stored_cluster(&view)?.trust_evaluator() else {
         return Ok(GetTrustStatusResponse::default());
     };
-    let mut status = nodes::container_violations(context).await;
+    let (mut status, verified) =
+        tokio::join!(nodes::container_violations(context), verify(context, evaluator, &view));
     for service in view.all::<Service>() {
-        let violations = context.admission.current_violations(&evaluator, service);
+        let mut violations = context.admission.current_violations(&evaluator, service);
+        let fresh = violations.iter().filter_map(|v| verified.get_key_value(&v.image));
+        let fresh: Vec<_> = fresh.map(|(image, found)| (image.clone(), found.clone())).collect();
+        if !fresh.is_empty() {
+            let mut service = service.clone();
+            service.image_evidence.extend(fresh);
+            violations = context.admission.current_violations(&evaluator, &service);
+        }
         status.violations.extend(violations.into_iter().map(|v| describe(service, v)));
     }
     status.violations.sort_by(|a, b| (a.kind, &a.name, &a.node).cmp(&(b.kind, &b.name, &b.node)));
     Ok(status)
+}
+
+/// Verifies the pinned images that may have been deployed before their rule was added, or signed after their deployment.
+/// Images that cannot be verified in time are omitted.
+async fn verify(
+    context: &ControlContext,
+    evaluator: Evaluator<'_>,
+    view: &View,
+) -> BTreeMap<String, ImageEvidence> {
+    use ViolationReason::{NotSigned, NotVerified, Unresolved};
+    let mut queries = BTreeMap::new();
+    for service in view.all::<Service>() {
+        for Violation { image, reason, .. } in evaluator.service_violations(service) {
+            if matches!(reason, NotVerified | Unresolved | NotSigned { .. })
+                && let Some(query) = ImageQuery::for_service(service, &image)
+                && query.reference.digest.is_some()
+            {
+                queries.insert(image, query);
+            }
+        }
+    }
+    let (deadline, mut lookups) = (Instant::now() + VERIFY_TIMEOUT, Vec::new());
+    for (image, query) in queries {
+        lookups.push(async move {
+            let evidence = timeout_at(deadline, context.admission.verify(&query, evaluator.policy));
+            Some((image, evidence.await.ok()?))
+        });
+    }
+    let results: Vec<_> = stream::iter(lookups).buffer_unordered(MAX_CONCURRENCY).collect().await;
+    results.into_iter().flatten().collect()
 }
 
 fn describe(service: &Service, violation: Violation) -> WorkloadViolation {

@@ -52,12 +52,14 @@ fn identity(KeylessIdentity { issuer, subject }: &KeylessIdentity) -> Result<(),
 }
 
 /// Validates a Sigstore trusted root. An empty one selects the public instance.
-pub fn trusted_root(_context: &ControlContext, root: &[u8]) -> Result<(), ApiError> {
+pub fn trusted_root(context: &ControlContext, root: &[u8]) -> Result<(), ApiError> {
     if root.len() > MAX_TRUSTED_ROOT_SIZE {
         let message = format!("the trusted root exceeds {MAX_TRUSTED_ROOT_SIZE} bytes");
         return Err(ApiError::Invalid(message));
     }
-    Ok(())
+    let missing = || ApiError::Unsupported("this manager does not support signatures".into());
+    let codec = context.key_codec.as_deref().ok_or_else(missing)?;
+    codec.validate_trusted_root(root).map_err(ApiError::Invalid)
 }
 
 #[cfg(test)]

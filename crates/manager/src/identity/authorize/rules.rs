@@ -35,6 +35,8 @@ const RULES: &[Rule] = &[
     ("Control", "ListTrustKeys", Viewers, ReadOnly),
     ("Control", "CreateTrustKey UpdateTrustKey RemoveTrustKey", Admins, Audited),
     ("Control", "AddTrustRule RemoveTrustRule", Admins, Audited),
+    ("Control", "TestTrustPolicy", Operators, ReadOnly),
+    ("NodeTrust", "GetImageEvidence", Nodes, Protocol),
     ("Control", "GetTrustStatus", Viewers, ReadOnly),
     ("Control", "CreateRegistry CreateRegistryCache RemoveRegistryCache", Admins, Audited),
     ("Snapshots", "SaveSnapshot UploadSnapshot", Admins, Audited),

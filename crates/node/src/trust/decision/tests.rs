@@ -46,7 +46,7 @@ async fn outcome(deny_others: bool, candidate: Candidate, registries: Registries
     let signed = |prefix: &str| TrustRule { keys: vec!["release".into()], ..rule(prefix) };
     let mut rules = vec![
         signed("signed.io"),
-        rule("allowed.io"),
+        rule("docker.io/team"),
         TrustRule { deny: true, ..rule("denied.io") },
         TrustRule { mode: TrustMode::Warn.into(), ..signed("warn.io") },
     ];
@@ -75,7 +75,7 @@ async fn requested_name_must_satisfy_its_rule() {
 
 #[tokio::test]
 async fn another_name_does_not_hide_the_origin() {
-    for name in ["", "other", "allowed.io/a", "warn.io/a"] {
+    for name in ["", "other", "team/a", "warn.io/a"] {
         let retagged = image(name, &["denied.io/a"], &["other"]);
         assert_eq!(outcome(false, retagged, Registries(&[])).await, "enforce denied.io", "{name}");
     }
@@ -89,13 +89,13 @@ async fn another_name_does_not_hide_the_origin() {
 
 #[tokio::test]
 async fn an_allowed_name_requires_an_allowed_origin() {
-    for name in ["", "allowed.io/a", "warn.io/a"] {
-        let loaded = image(name, &[], &["allowed.io/a"]);
+    for name in ["", "team/a", "warn.io/a"] {
+        let loaded = image(name, &[], &["team/a"]);
         assert_eq!(outcome(true, loaded, Registries(&[])).await, "enforce *", "{name}");
     }
-    let pushed = image("allowed.io/a", &["denied.io/a"], &[]);
-    assert_eq!(outcome(true, pushed, Registries(&[("allowed.io/a", false)])).await, "ok");
-    let pulled = image("", &["allowed.io/a"], &[]);
+    let pushed = image("team/a", &["denied.io/a"], &[]);
+    assert_eq!(outcome(true, pushed, Registries(&[("team/a", false)])).await, "ok");
+    let pulled = image("", &["team/a"], &[]);
     assert_eq!(outcome(true, pulled, Registries(&[])).await, "ok");
 }
 

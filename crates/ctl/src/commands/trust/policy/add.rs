@@ -26,7 +26,7 @@ pub struct AddFlags {
     #[arg(long, value_name = "FILE", requires = "identity")]
     trusted_root: Option<String>,
     /// Highest vulnerability severity to allow: negligible, low, medium, high or critical
-    #[arg(long, value_name = "SEVERITY", value_parser = parse_severity)]
+    #[arg(long, value_name = "SEVERITY")]
     max_severity: Option<VulnerabilitySeverity>,
     /// Allow no image with the prefix, except those that have a more specific rule
     #[arg(long, conflicts_with_all = ["key", "identity", "max_severity"])]
@@ -69,10 +69,4 @@ impl AddFlags {
 fn parse_mode(text: &str) -> Result<TrustMode> {
     let mut modes = [TrustMode::Enforce, TrustMode::Warn].into_iter();
     modes.find(|mode| mode.name() == text).context("expected enforce or warn")
-}
-
-fn parse_severity(text: &str) -> Result<VulnerabilitySeverity> {
-    let name = format!("VULNERABILITY_SEVERITY_{}", text.to_ascii_uppercase());
-    VulnerabilitySeverity::from_str_name(&name)
-        .context("expected negligible, low, medium, high or critical")
 }

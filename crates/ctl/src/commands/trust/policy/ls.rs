@@ -39,11 +39,11 @@ fn row(rule: &TrustRule, keys: &[TrustKey]) -> Record {
     };
     let identity = |i: &KeylessIdentity| format!("{} ({})", i.subject, i.issuer);
     let signers = rule.keys.iter().map(key).chain(rule.identities.iter().map(identity));
-    let severity = rule.max_severity.map_or("", |_| rule.max_severity().as_str_name());
+    let severity = rule.max_severity.map_or("", |_| rule.max_severity().as_str());
     Record::new()
         .set("Prefix", &rule.prefix)
         .set("Mode", rule.mode().name())
         .set("Action", if rule.deny { "deny" } else { "allow" })
         .set("Signers", signers.collect::<Vec<_>>().join(", "))
-        .set("MaxSeverity", severity.trim_start_matches("VULNERABILITY_SEVERITY_").to_lowercase())
+        .set("MaxSeverity", severity)
 }

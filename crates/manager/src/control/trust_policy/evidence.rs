@@ -1,0 +1,77 @@
+//! Evidence about single images: for `trust policy test`, and for workers, which cannot read the cluster registry.
+
+use std::time::Duration;
+
+use swarm_api::*;
+use swarm_reference::ImageRef;
+use tokio::time::timeout;
+use tonic::{Request, Response, Status};
+
+use crate::auto_update::ImageQuery;
+use crate::control::context::{ControlContext, stored_cluster};
+use crate::control::service::image_access::image_rule;
+use crate::control::{Control, operator};
+use crate::error::ApiError;
+
+/// Maximum time for a test, which may include a scan. Shorter than the timeout of the client.
+const TEST_TIMEOUT: Duration = Duration::from_secs(170);
+
+/// Evaluates an image in the same way as a deployment by the caller.
+pub async fn test(
+    context: &ControlContext,
+    request: TestTrustPolicyRequest,
+) -> Result<TestTrustPolicyResponse, ApiError> {
+    let (view, reference) = (context.view().await?, parse(&request.reference)?);
+    let (name, evaluator) = (reference.familiar(), stored_cluster(&view)?.trust_evaluator());
+    let Some((evaluator, rule)) = evaluator.and_then(|e| Some((e, e.rule_for(&name)?))) else {
+        return Ok(TestTrustPolicyResponse::default());
+    };
+    let access = match operator::restricted_client(context.client.as_ref()) {
+        Some(operator) => image_rule(&view)?.access(operator, &reference),
+        None => ImageAccess::Any,
+    };
+    let mut evidence = None;
+    if rule.requires_evidence() {
+        let query = ImageQuery { reference, auth: request.auth, access, stack: String::new() };
+        let collect = Box::pin(context.admission.collect(&evaluator, &query, None));
+        let timed_out =
+            |_| ApiError::Conflict(format!("the scan of {name} is still running: retry"));
+        evidence = Some(timeout(TEST_TIMEOUT, collect).await.map_err(timed_out)?);
+    }
+    let violation = evaluator.rule_violation(rule, &name, evidence.as_ref());
+    let violation = violation.map(|violation| violation.to_string()).unwrap_or_default();
+    Ok(TestTrustPolicyResponse { rule: Some(rule.clone()), evidence, violation })
+}
+
+#[tonic::async_trait]
+impl node_trust_server::NodeTrust for Control {
+    async fn get_image_evidence(
+        &self,
+        request: Request<GetImageEvidenceRequest>,
+    ) -> Result<Response<GetImageEvidenceResponse>, Status> {
+        let evidence = for_node(&self.context, &request.into_inner().reference).await?;
+        Ok(Response::new(GetImageEvidenceResponse { evidence: Some(evidence) }))
+    }
+}
+
+/// Verifies an image for a node. A worker must not direct the manager to other hosts, or learn the digests of tags.
+async fn for_node(context: &ControlContext, reference: &str) -> Result<ImageEvidence, ApiError> {
+    let (view, reference) = (context.view().await?, parse(reference)?);
+    let evaluator = stored_cluster(&view)?.trust_evaluator().filter(|evaluator| {
+        reference.digest.is_some()
+            && evaluator.registry_hosts.contains(&reference.registry)
+            && evaluator.rule_for(&reference.familiar()).is_some()
+    });
+    let Some(evaluator) = evaluator else {
+        let message = "a node may request evidence only for a digest in the cluster registry that \
+                       is subject to a rule";
+        return Err(ApiError::Denied(message.into()));
+    };
+    let query =
+        ImageQuery { reference, auth: None, access: ImageAccess::Any, stack: String::new() };
+    Ok(context.admission.verify(&query, evaluator.policy).await)
+}
+
+fn parse(reference: &str) -> Result<ImageRef, ApiError> {
+    ImageRef::parse(reference).map_err(|error| ApiError::Invalid(error.to_string()))
+}
