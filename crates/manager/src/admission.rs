@@ -106,6 +106,9 @@ impl Admission {
     pub fn current_violations(&self, policy: &Evaluator<'_>, service: &Service) -> Vec<Violation> {
         let violation = |image: &str| {
             let rule = policy.rule_for(image)?;
+            if !image.contains('@') {
+                return policy.service_violation(service, image);
+            }
             let stored = service.image_evidence.get(image);
             let rescanned = image.split_once('@').and_then(|(_, digest)| {
                 let scan = Some(self.scans.as_ref()?.cached_verdict(digest)?);
