@@ -3,7 +3,7 @@
 pub mod credentials;
 pub mod fetch;
 pub mod registry_client;
-mod restriction;
+pub mod restriction;
 mod scan;
 pub mod service;
 pub(crate) mod source;

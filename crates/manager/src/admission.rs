@@ -20,7 +20,7 @@ pub(crate) use review::Review;
 use crate::auto_update::ImageQuery;
 
 /// Maximum time to verify the signatures of one image.
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of problems that are stored for one image.
 const MAX_PROBLEMS: usize = 3;
 /// Maximum length of a stored problem in bytes.

@@ -84,7 +84,7 @@ pub struct NodeStorage {
     /// Generation and decoding of the keys for image signatures.
     pub key_codec: Arc<dyn crate::control::KeyCodec>,
     /// Verification of image signatures.
-    pub verifier: Option<Arc<dyn ImageVerifier>>,
+    pub verifier: Arc<dyn ImageVerifier>,
 }
 
 impl NodeStorage {
@@ -217,7 +217,7 @@ impl Manager {
             sops: config.storage.as_ref().map(|s| s.sops.clone()),
             key_codec: config.storage.as_ref().map(|s| s.key_codec.clone()),
             admission: Admission::new(
-                config.storage.as_ref().and_then(|s| s.verifier.clone()),
+                config.storage.as_ref().map(|s| s.verifier.clone()),
                 Some(Arc::new(inventory.clone())),
             ),
             inventory,

@@ -1,12 +1,13 @@
-//! Registry access for the manager's automatic image updates, through this node's registry configuration.
+//! Registry access for the manager's automatic image updates and trust policy, through this node's registry configuration.
 
 use swarm_agent::images::registry_client::RegistryClient;
-use swarm_api::Platform;
+use swarm_agent::images::{credentials, restriction};
 use swarm_api::sanitize::error_message;
+use swarm_api::{ImageEvidence, Platform, TrustPolicy};
 use swarm_engine::Engine;
-use swarm_manager::{ImageQuery, ImageRegistry};
+use swarm_manager::{ImageQuery, ImageRegistry, ImageVerifier};
 
-/// Implementation of [`ImageRegistry`] that uses the engine's image store.
+/// Implementation of [`ImageRegistry`] and [`ImageVerifier`] that uses the engine's image store.
 pub struct EngineRegistry(pub Engine);
 
 impl EngineRegistry {
@@ -28,5 +29,16 @@ impl ImageRegistry for EngineRegistry {
 
     async fn platforms(&self, image: &ImageQuery) -> Result<Vec<Platform>, String> {
         self.client(image).platforms().await.map_err(|error| error_message(&error))
+    }
+}
+
+#[tonic::async_trait]
+impl ImageVerifier for EngineRegistry {
+    async fn verify(&self, image: &ImageQuery, policy: &TrustPolicy) -> ImageEvidence {
+        let ImageQuery { reference, auth, access, stack } = image;
+        let auth = credentials::for_image(&reference.familiar(), auth.as_ref());
+        let restriction = restriction::from_access(*access, stack);
+        swarm_signature::verify(self.0.images(), reference, auth, restriction.as_ref(), policy)
+            .await
     }
 }

@@ -20,7 +20,7 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of problems in the evidence, which is stored with services.
 const MAX_PROBLEMS: usize = 4;
 
-/// Like [`try_verify`], but reports an error as evidence without signers.
+/// Like [`try_verify`], but reports an error as evidence without a digest.
 pub async fn verify(
     images: &ImageStore,
     reference: &ImageRef,
@@ -31,7 +31,7 @@ pub async fn verify(
     let result = try_verify(images, reference, auth, restriction, policy).await;
     result.unwrap_or_else(|error| ImageEvidence {
         problems: vec![error.to_string()],
-        ..empty_evidence(reference.digest.clone().unwrap_or_default())
+        ..empty_evidence(String::new())
     })
 }
 
@@ -75,7 +75,12 @@ async fn download_from(
 ) -> Result<(Subject, Download)> {
     let download = async {
         let digest = repository.digest().await?;
-        Ok((Subject::new(reference, &digest), Download::all(repository, &digest).await?))
+        let download = Download::all(repository, &digest).await?;
+        // A digest in the evidence means that the repository has the image, and no response has shown that yet.
+        if download.layers.is_empty() && reference.digest.is_some() {
+            repository.image_manifest().await?;
+        }
+        Ok((Subject::new(reference, &digest), download))
     };
     let result = timeout(DOWNLOAD_TIMEOUT, download).await;
     result.unwrap_or_else(|_| Err(SignatureError::Timeout(reference.familiar())))

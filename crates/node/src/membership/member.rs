@@ -317,7 +317,7 @@ impl MemberInner {
                 key_store: Arc::new(key_store),
                 snapshot_dir: state.snapshot_dir(),
                 repository_client: Arc::new(ProcessClient::new(&self.host.args)?),
-                verifier: None,
+                verifier: Arc::new(EngineRegistry(self.host.engine.clone())),
                 key_codec: Arc::new(CosignKeys),
                 sops: Arc::new(SopsProcess(self.host.stack_helper.clone())),
             }),
