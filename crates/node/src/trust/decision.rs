@@ -1,8 +1,8 @@
 //! Selects the rules that apply to a local image.
 //!
-//! Anyone who can run a container can also name an image, so a name alone only ever causes a rejection. An image is
-//! accepted under a repository if it was pulled from it, is signed for it, or exists in it. Otherwise it is subject to the
-//! rules of the repositories that it came from, and to the rule for all images.
+//! Anyone who can run a container can also name an image. The requested name must satisfy its rule, but that is final only
+//! if the image was pulled from that repository, is signed for it, or exists in it. Otherwise the image is also subject to
+//! the rules of the repositories that it came from. An image without any name is subject to the rule for all images.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +14,7 @@ use swarm_reference::ImageRef;
 
 /// Maximum number of repositories that are considered for an image. Each one may require requests to its registry.
 const MAX_REPOSITORIES: usize = 8;
-const UNKNOWN_ORIGIN: &str = "the image did not come from a registry that has its own rule";
+const UNKNOWN_ORIGIN: &str = "the image has no name that another rule allows";
 
 /// Source of facts about the content of the candidate.
 #[tonic::async_trait]
@@ -66,7 +66,7 @@ pub(super) async fn decide(
             }
         }
     }
-    if !claims.iter().any(|claim| claim.rule.is_some_and(|rule| rule.prefix == ANY_IMAGE)) {
+    if !claims.iter().any(|claim| claim.rule.is_some()) {
         violations.extend(unnamed_violation(evaluator, candidate));
     }
     violations.retain(|violation| violation.is_enforced() || !options.skip_warnings);

@@ -88,11 +88,11 @@ async fn another_name_does_not_hide_the_origin() {
 }
 
 #[tokio::test]
-async fn an_allowed_name_requires_an_allowed_origin() {
-    for name in ["", "team/a", "warn.io/a"] {
-        let loaded = image(name, &[], &["team/a"]);
-        assert_eq!(outcome(true, loaded, Registries(&[])).await, "enforce *", "{name}");
-    }
+async fn rule_for_all_images_covers_unnamed_images_and_unknown_origins() {
+    assert_eq!(outcome(true, image("", &[], &[]), Registries(&[])).await, "enforce *");
+    assert_eq!(outcome(true, image("team/a", &[], &[]), Registries(&[])).await, "ok");
+    let retagged = image("team/a", &["unknown.io/a"], &[]);
+    assert_eq!(outcome(true, retagged, Registries(&[])).await, "enforce *");
     let pushed = image("team/a", &["denied.io/a"], &[]);
     assert_eq!(outcome(true, pushed, Registries(&[("team/a", false)])).await, "ok");
     let pulled = image("", &["team/a"], &[]);
