@@ -26,6 +26,7 @@ mod gitops;
 mod host;
 mod image_gc;
 mod image_registry;
+mod key_codec;
 mod logging;
 mod logs;
 mod membership;

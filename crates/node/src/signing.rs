@@ -1,7 +1,6 @@
 //! The `Signatures` service, which signs and verifies images with this node's registry configuration. See ADR 89.
 
 mod cluster_keys;
-mod codec;
 mod signers;
 
 use std::sync::Arc;
@@ -21,8 +20,8 @@ use swarm_signature::{Key, SignatureError, SigningKey};
 use tonic::{Request, Response, Status};
 
 use self::cluster_keys::ClusterKeys;
-pub use self::codec::CosignKeys;
 use self::signers::AcceptedSigners;
+use crate::key_codec;
 use crate::membership::Membership;
 
 /// Implementation of the [`Signatures`] gRPC service.
@@ -148,7 +147,7 @@ impl SignatureService {
 }
 
 async fn decode_private_key(file: KeyFile) -> Result<SigningKey, Status> {
-    match codec::decode(file).await.map_err(Status::invalid_argument)? {
+    match key_codec::decode(file).await.map_err(Status::invalid_argument)? {
         Key::Private(key) => Ok(key),
         Key::Public(_) => Err(Status::invalid_argument(
             "a public key cannot sign: specify a private key, such as cosign.key",

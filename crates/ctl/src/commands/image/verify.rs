@@ -26,7 +26,7 @@ pub struct VerifyFlags {
     /// OpenID Connect issuer of the identity
     #[arg(long, value_name = "URL", requires = "identity", alias = "certificate-oidc-issuer")]
     issuer: Option<String>,
-    /// trusted_root.json of a Sigstore instance (default: the root of the trust policy)
+    /// File with the trusted root of a Sigstore instance (default: the root of the trust policy)
     #[arg(long, value_name = "FILE")]
     trusted_root: Option<String>,
     #[command(flatten)]
