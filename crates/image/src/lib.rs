@@ -96,7 +96,7 @@ pub use self::registry::{
 };
 pub use self::remove::{ImageUser, Removed};
 pub use self::repository::{
-    Attachment, Repository, RepositoryAccess, attachment_subject, signature_tag,
+    Attachment, CopyResult, Repository, RepositoryAccess, attachment_subject, signature_tag,
 };
 pub use self::restriction::Restriction;
 pub use self::temp_dir::{TempDir, is_archive};

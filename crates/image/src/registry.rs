@@ -73,6 +73,11 @@ pub(super) struct BlobStream {
 }
 
 impl BlobStream {
+    /// Converts the stream into the body of an upload.
+    pub(super) fn into_body(self) -> reqwest::Body {
+        self.response.into()
+    }
+
     /// Returns the next chunk, or `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
         self.response.chunk().await.map_err(|error| response::failure_reason(&error))

@@ -1,11 +1,13 @@
 //! Direct access to the manifests and small blobs of a repository in a registry. Does not modify the store.
 
 mod attachment;
+mod copy;
 
 use bytes::Bytes;
 use swarm_reference::ImageRef;
 
 pub use self::attachment::{Attachment, attachment_subject, signature_tag};
+pub use self::copy::CopyResult;
 use super::artifact::RemoteManifest;
 use super::distribution::fetch_limited_blob;
 use super::error::{ImageError, Result};

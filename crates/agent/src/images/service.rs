@@ -7,14 +7,14 @@ use swarm_api::image_access::ImagePolicy;
 use swarm_api::images_server::Images;
 use swarm_api::sanitize;
 use swarm_api::{
-    ApiClient, CheckRegistryAuthRequest, CheckRegistryAuthResponse, CreateManifestListRequest,
-    CreateManifestListResponse, ErrorReason, GetManifestRequest, GetManifestResponse,
-    ManifestListEntry, ResolveImageRequest, ResolveImageResponse, ScanImageRequest,
-    ScanImageResponse,
+    ApiClient, CheckRegistryAuthRequest, CheckRegistryAuthResponse, CopyImageRequest,
+    CopyImageResponse, CreateManifestListRequest, CreateManifestListResponse, ErrorReason,
+    GetManifestRequest, GetManifestResponse, ManifestListEntry, ResolveImageRequest,
+    ResolveImageResponse, ScanImageRequest, ScanImageResponse,
 };
 use swarm_ca::Caller;
 use swarm_engine::Engine;
-use swarm_image::{ImageError, IndexEntrySpec, Restriction};
+use swarm_image::{CopyResult, ImageError, IndexEntrySpec, RepositoryAccess, Restriction};
 use swarm_reference::ImageRef;
 use tokio::sync::watch;
 use tonic::{Code, Extensions, Request, Response, Status};
@@ -111,6 +111,30 @@ impl Images for ImageService {
         let images = images.into_iter().map(to_manifest_entry).collect();
         let digest = self.engine.images().create_index(&name, images, amend).await;
         Ok(Response::new(CreateManifestListResponse { digest: digest.map_err(to_status)? }))
+    }
+
+    async fn copy_image(
+        &self,
+        request: Request<CopyImageRequest>,
+    ) -> Result<Response<CopyImageResponse>, Status> {
+        swarm_api::audit::set_object(&request, |request| {
+            format!("image {} to {}", request.source, request.destination)
+        });
+        let request = request.into_inner();
+        let source = parse_reference(&request.source)?;
+        let destination = parse_reference(&request.destination)?;
+        let copy = async {
+            let images = self.engine.images();
+            let auth = credentials::for_image(&request.source, request.source_auth.as_ref());
+            let source = images.repository(&source, auth, None, RepositoryAccess::Pull).await?;
+            let auth = request.destination_auth.as_ref();
+            let auth = credentials::for_image(&request.destination, auth);
+            let target =
+                images.repository(&destination, auth, None, RepositoryAccess::Push).await?;
+            source.copy_to(&target, Some(request.tag.as_str()).filter(|tag| !tag.is_empty())).await
+        };
+        let CopyResult { digest, artifacts } = copy.await.map_err(to_status)?;
+        Ok(Response::new(CopyImageResponse { digest, artifacts }))
     }
 
     async fn get_manifest(

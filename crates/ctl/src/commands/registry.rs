@@ -5,6 +5,7 @@ mod cache;
 mod create;
 mod inspect;
 mod ls;
+mod promote;
 mod rm;
 mod service_flags;
 
@@ -23,6 +24,8 @@ pub enum RegistryCommand {
     Create(create::CreateFlags),
     /// Display the hostnames, certificate and credentials needed by external clients
     Inspect(inspect::InspectFlags),
+    /// Copy an image with its platforms, signatures and attestations to another repository
+    Promote(promote::PromoteFlags),
     /// Show the built-in registry
     #[command(alias = "list")]
     Ls(ls::LsFlags),
@@ -37,6 +40,7 @@ impl RegistryCommand {
         match self {
             Self::Cache(command) => command.run(client).await,
             Self::Create(flags) => flags.run(client).await,
+            Self::Promote(flags) => flags.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,

@@ -9,7 +9,7 @@ use futures::StreamExt;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
-use reqwest::{Body, RequestBuilder, Response, Url};
+use reqwest::{Body, RequestBuilder, Response, StatusCode, Url};
 use swarm_reference::ImageRef;
 use tokio_util::io::ReaderStream;
 
@@ -46,6 +46,13 @@ impl Registry {
             Err(ImageError::NotInRegistry { .. }) => Ok(false),
             response => response.map(|_| true),
         }
+    }
+
+    /// Links a blob of the repository `from` in the same registry. Returns false if the blob must be uploaded instead.
+    pub async fn mount_blob(&self, digest: &str, from: &str) -> bool {
+        let url = format!("{}/blobs/uploads/?mount={digest}&from={from}", self.url);
+        let response = self.send(self.http.post(url).timeout(self.request_timeout)).await;
+        response.is_ok_and(|response| response.status() == StatusCode::CREATED)
     }
 
     /// Uploads a blob. Calls `on_progress` with the total number of bytes sent.

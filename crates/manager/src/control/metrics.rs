@@ -42,6 +42,8 @@ pub struct Metrics {
     pub quotas: Vec<StackQuotaStatus>,
     /// Notification targets without their endpoints.
     pub notification_targets: Vec<NotificationTarget>,
+    /// Expiry of the certificate of the cluster registry, in seconds since the Unix epoch.
+    pub registry_certificate_expiry: Option<i64>,
     /// Last garbage collection of the cluster registry.
     pub registry_collection: Option<swarm_api::RegistryCollection>,
     pub followed: Vec<FollowMetrics>,
@@ -231,6 +233,7 @@ impl Metrics {
             ]),
             quotas: quota::statuses(view),
             admission: AdmissionMetrics::collect(view),
+            registry_certificate_expiry: super::registry::certificate_expiry(view),
             registry_collection: super::registry_content::collection::last(view).cloned(),
             followed: FollowMetrics::collect(view),
             certificates: CertificateMetrics::collect(view, now),

@@ -79,6 +79,11 @@ pub async fn set(
     commit.await.map(|_| SetRegistryResponse {})
 }
 
+/// Returns the expiry of the registry's certificate in seconds since the Unix epoch.
+pub fn certificate_expiry(view: &View) -> Option<i64> {
+    Some(view.cluster()?.registry.as_ref()?.certificate_expires_at?.seconds)
+}
+
 fn reject_existing(view: &View) -> Result<(), ApiError> {
     let Some(existing) = &stored_cluster(view)?.registry else { return Ok(()) };
     let host = existing.hosts.first().map_or("", String::as_str);

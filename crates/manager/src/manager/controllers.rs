@@ -10,7 +10,7 @@ use super::Manager;
 use crate::auto_update::{ImageRegistry, ImageUpdater};
 use crate::canary::CanaryAnalyzer;
 use crate::certificate;
-use crate::control::registry;
+use crate::control::registry::controller;
 use crate::control::registry_content::collection::GarbageCollector;
 use crate::job_runner;
 use crate::leader::state::LeaderState;
@@ -66,7 +66,9 @@ impl Manager {
                         never = certificate::run(&store, &clock, &services.dispatcher) => {
                             match never {}
                         }
-                        never = registry::controller::run(&store, &clock) => match never {},
+                        never = controller::run(&store, &clock, &updater.admission) => {
+                            match never {}
+                        }
                         never = job_runner::run(&store, &collector) => match never {},
                         never = analyzer.run() => match never {},
                         never = sync_stacks(store.clone()) => match never {},

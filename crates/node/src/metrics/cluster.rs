@@ -24,6 +24,7 @@ pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     metrics.extend(backup_metrics(stats));
     metrics.extend(quota_metrics(&stats.quotas));
     metrics.extend(notification_metrics(&stats.notification_targets));
+    metrics.push(super::registry::certificate_expiry(stats.registry_certificate_expiry));
     metrics.extend(super::registry::metrics(stats.registry_collection.as_ref()));
     metrics.extend(follow_metrics(&stats.followed));
     metrics.extend(certificate_metrics(&stats.certificates));

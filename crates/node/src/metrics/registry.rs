@@ -1,10 +1,17 @@
-//! Metrics of the cluster registry. They have no samples before its first garbage collection.
+//! Metrics of the cluster registry.
 
 use swarm_api::RegistryCollection;
 
 use super::metric::Metric;
 
-/// Returns the metrics for the `last` garbage collection.
+/// Returns the metric for the expiry of the certificate, which has no sample without a registry.
+pub fn certificate_expiry(seconds: Option<i64>) -> Metric {
+    let help = "Time at which the certificate of the cluster registry expires.";
+    Metric::gauge("swarm_registry_certificate_expiry_timestamp_seconds", help)
+        .with_optional_value(seconds.map(|seconds| seconds as f64))
+}
+
+/// Returns the metrics for the `last` garbage collection. They have no samples before the first one.
 pub fn metrics(last: Option<&RegistryCollection>) -> Vec<Metric> {
     let gauge = |name, help, value: fn(&RegistryCollection) -> f64| {
         Metric::gauge(name, help).with_optional_value(last.map(value))

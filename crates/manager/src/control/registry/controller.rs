@@ -12,6 +12,7 @@ use swarm_raft_store::{Change, Store, View};
 
 use super::hosts;
 use super::instance::Instance;
+use crate::admission::Admission;
 use crate::changes::affects;
 use crate::clock::Clock;
 use crate::control::context::ControlContext;
@@ -28,9 +29,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Reconciles all registries until the future is dropped.
-pub async fn run(store: &Store, clock: &Clock) -> Infallible {
+pub async fn run(store: &Store, clock: &Clock, admission: &Admission) -> Infallible {
     // Only reads use the managers, and the controller reads in transactions.
-    let context = ControlContext::new(store.clone(), Managers::Standalone, clock.clone());
+    let mut context = ControlContext::new(store.clone(), Managers::Standalone, clock.clone());
+    context.set_admission(admission.clone());
     job_runner::run(store, &Controller(context)).await
 }
 

@@ -89,7 +89,7 @@ const RULES: &[Rule] = &[
     ("Images", "CheckRegistryAuth ResolveImage GetManifest", Operators, ReadOnly),
     ("Signatures", "VerifyImage GetAutoSigning", Operators, ReadOnly),
     ("Signatures", "SignImage", Admins, Audited),
-    ("Images", "CreateManifestList", Admins, Audited),
+    ("Images", "CopyImage CreateManifestList", Admins, Audited),
 ];
 
 const READ_METHODS: &str = "\
