@@ -171,7 +171,7 @@ impl TrustRule {
     }
 
     /// Returns whether the decision depends on more than the image's name. A rule for a registry requires that the image is
-    /// there, because any local image can be tagged with its name. Docker Hub is exempt: its names are also those of local images.
+    /// there, because any local image can be tagged with its name. Docker Hub is exempt: local images share its names.
     pub fn requires_evidence(&self) -> bool {
         let names_registry = prefix::names_registry(&self.prefix);
         !self.deny && (names_registry || self.requires_signature() || self.max_severity.is_some())

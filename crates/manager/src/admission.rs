@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 pub(crate) use review::Review;
 
-use crate::auto_update::ImageQuery;
+use crate::image_query::ImageQuery;
 
 /// Maximum time to verify the signatures of one image.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,19 +8,17 @@ use std::time::Duration;
 use swarm_api::audit::OUTCOME_DONE;
 use swarm_api::auto_update::{self, TagVersion};
 use swarm_api::object::Stored;
+use swarm_api::sanitize;
 use swarm_api::time::from_nanos;
-use swarm_api::{
-    AuditEvent, AutoUpdate, Finding, ImageAccess, Node, Platform, RegistryAuth, Service,
-};
-use swarm_api::{sanitize, stack};
+use swarm_api::{AuditEvent, AutoUpdate, Finding, Node, Platform, Service};
 use swarm_raft_store::{Change, Store, Transaction, View};
-use swarm_reference::ImageRef;
 
 use crate::admission::{Admission, Review};
 use crate::audit::Recorder;
 use crate::clock::Clock;
-use crate::control::service::auto_update::update_image;
+use crate::control::service::auto_update::{failure, update_image};
 use crate::error::ApiError;
+use crate::image_query::ImageQuery;
 use crate::job_runner::Job;
 
 /// Maximum duration of one check.
@@ -31,28 +29,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 const MAX_ERROR_LEN: usize = 1000;
 /// Maximum number of services that `doctor` reports.
 const MAX_FINDINGS: usize = 50;
-
-/// An image reference, with the access that its service has to the registry.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ImageQuery {
-    pub reference: ImageRef,
-    pub auth: Option<RegistryAuth>,
-    pub access: ImageAccess,
-    /// Stack of the service, or empty.
-    pub stack: String,
-}
-
-impl ImageQuery {
-    /// Returns the query for one of the service's images, or `None` if it is an image ID.
-    pub(crate) fn for_service(service: &Service, image: &str) -> Option<Self> {
-        Some(Self {
-            reference: ImageRef::parse(image).ok().filter(|_| !image.starts_with("sha256:"))?,
-            auth: service.registry_auth.clone(),
-            access: service.image_access_for(image),
-            stack: stack::namespace(service.spec.as_ref()?.annotations.as_ref()).to_owned(),
-        })
-    }
-}
 
 /// Read access to image registries. Errors are messages for the user.
 #[tonic::async_trait]
@@ -235,22 +211,6 @@ impl ImageUpdater {
         };
         self.store.transact(self.clock.now_nanos(), write).await
     }
-}
-
-/// Describes why the last check of the service failed, and returns the remedy.
-pub(crate) fn failure(service: &Service) -> Option<(String, &'static str)> {
-    let (error, status) = (service.auto_update_error()?, service.auto_update_status.as_ref()?);
-    Some(match status.rejected_image.is_empty() {
-        true => (
-            format!("cannot check for a new image: {error}"),
-            "check the range and that the managers can reach the registry; deploy with \
-             --with-registry-auth if it requires credentials",
-        ),
-        false => (
-            format!("cannot deploy the new image: {error}"),
-            "the next check deploys the image once it satisfies the trust policy",
-        ),
-    })
 }
 
 /// Returns a `doctor` finding for each service whose last check failed.

@@ -47,6 +47,7 @@ pub mod error;
 mod feature_gate;
 mod http_settings;
 pub mod identity;
+mod image_query;
 mod job_runner;
 mod leader;
 mod notify;
@@ -65,7 +66,8 @@ mod vulnerability;
 pub use self::leader::bootstrap::ClusterSeed;
 pub use admission::ImageVerifier;
 pub use audit::{PendingEvent, Recorder};
-pub use auto_update::{ImageQuery, ImageRegistry};
+pub use auto_update::ImageRegistry;
+pub use image_query::ImageQuery;
 pub use manager::{Manager, ManagerConfig, ManagerError, Mode, NodeStorage};
 pub use notify::{SendError, WebhookSender};
 pub use swarm_raft_store::{

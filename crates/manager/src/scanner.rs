@@ -4,7 +4,7 @@
 
 use swarm_api::{ScanReport, ScannerConfig};
 
-use crate::auto_update::ImageQuery;
+use crate::image_query::ImageQuery;
 
 /// Runs Syft and Grype on this manager. Calls wait in a queue, have a timeout, and stop their container when dropped.
 #[tonic::async_trait]

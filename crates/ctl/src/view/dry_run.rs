@@ -19,7 +19,7 @@ pub fn batch(changes: impl IntoIterator<Item = Change>) -> Change {
 pub async fn simulate_and_print(client: &Client, change: Change) -> Result<()> {
     let request = SimulateChangeRequest { change: Some(change), validate_only: false };
     let response = call!(client, simulate_change, request)?;
-    crate::commands::service::print_warnings(&response.warnings);
+    response.warnings.iter().for_each(output::diagnostic);
     Ok(output::multiline(&format_result(response))?)
 }
 

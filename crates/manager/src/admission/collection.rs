@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Admission, unresolved};
-use crate::auto_update::ImageQuery;
 use crate::error::ApiError;
+use crate::image_query::ImageQuery;
 
 /// Maximum number of images that one request verifies concurrently.
 const CONCURRENCY: usize = 8;
@@ -85,7 +85,7 @@ async fn collect_one(
 pub(super) struct Suspended(Mutex<HashMap<String, (Instant, Collection)>>);
 
 impl Suspended {
-    /// Stores `collection`, or returns it if there is no room.
+    /// Stores `collection`, or returns it if the limit is reached.
     pub fn insert(&self, key: &str, collection: Collection) -> Option<Collection> {
         let mut entries = self.0.lock();
         entries.retain(|_, (since, _)| since.elapsed() < RETRY_WINDOW);

@@ -130,7 +130,7 @@ impl Collector {
     }
 
     fn add_service(&mut self, view: &View, service: &Service) {
-        if let Some((message, _)) = crate::auto_update::failure(service) {
+        if let Some((message, _)) = super::service::auto_update::failure(service) {
             self.add(EventType::AutoUpdateFailed, service, "", message);
         }
         for alert in service.critical_vulnerabilities.iter().flat_map(|known| &known.alerts) {

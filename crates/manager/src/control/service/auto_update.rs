@@ -73,3 +73,19 @@ pub fn record_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Resu
     }
     Ok(())
 }
+
+/// Describes why the last check of the service failed, and returns the remedy.
+pub fn failure(service: &Service) -> Option<(String, &'static str)> {
+    let (error, status) = (service.auto_update_error()?, service.auto_update_status.as_ref()?);
+    Some(match status.rejected_image.is_empty() {
+        true => (
+            format!("cannot check for a new image: {error}"),
+            "check the range and that the managers can reach the registry; deploy with \
+             --with-registry-auth if it requires credentials",
+        ),
+        false => (
+            format!("cannot deploy the new image: {error}"),
+            "the next check deploys the image once it satisfies the trust policy",
+        ),
+    })
+}

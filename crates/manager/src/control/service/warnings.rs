@@ -32,7 +32,7 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
 pub fn trust_violations(view: &View, service: &Service) -> Vec<String> {
     let evaluator = view.cluster().and_then(Cluster::trust_evaluator);
     let violations = evaluator.into_iter().flat_map(|policy| policy.service_violations(service));
-    violations.map(|violation| violation.to_string()).collect()
+    violations.map(|violation| format!("warning: {violation}")).collect()
 }
 
 /// Warns about nodes whose firewall drops the traffic to published ports.

@@ -7,11 +7,11 @@ use swarm_reference::ImageRef;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use crate::auto_update::ImageQuery;
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::control::service::image_access::image_rule;
 use crate::control::{Control, operator};
 use crate::error::ApiError;
+use crate::image_query::ImageQuery;
 
 /// Maximum time for a test, which may include a scan. Shorter than the timeout of the client.
 const TEST_TIMEOUT: Duration = Duration::from_secs(170);

@@ -12,9 +12,9 @@ use swarm_raft_store::View;
 use tokio::time::{Instant, timeout_at};
 
 use super::nodes;
-use crate::auto_update::ImageQuery;
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
+use crate::image_query::ImageQuery;
 
 /// Time to verify the images whose stored evidence does not satisfy the policy.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(15);

@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::audit::Recorder;
-use crate::auto_update::{ImageQuery, ImageRegistry, ImageUpdater, findings};
+use crate::auto_update::{ImageRegistry, ImageUpdater, findings};
+use crate::image_query::ImageQuery;
 use crate::job_runner::Job;
 
 /// Maps each tag to the digit that makes up its digest.

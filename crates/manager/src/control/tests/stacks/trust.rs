@@ -3,6 +3,7 @@
 pub(super) mod fixture;
 
 use fixture::Fixture;
+use tokio::time::Instant;
 
 use super::auto_update::{current_image, pinned};
 use super::*;
@@ -198,7 +199,7 @@ async fn severity_limit_uses_a_current_scan_of_an_image_without_a_registry() {
 #[tokio::test(start_paused = true)]
 async fn key_that_is_removed_during_the_verification_is_rejected() {
     let fixture = Fixture::enforcing().await;
-    fixture.registry.0.lock().delay = Duration::from_secs(2);
+    fixture.registry.0.lock().responds_at = Some(Instant::now() + Duration::from_secs(2));
     let remove_key = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
         fixture.set_policy(|policy| policy.keys.clear()).await;
@@ -210,7 +211,7 @@ async fn key_that_is_removed_during_the_verification_is_rejected() {
 #[tokio::test(start_paused = true)]
 async fn retry_resumes_a_slow_verification() {
     let fixture = Fixture::enforcing().await;
-    fixture.registry.0.lock().delay = Duration::from_secs(10);
+    fixture.registry.0.lock().responds_at = Some(Instant::now() + Duration::from_secs(10));
     let attempt = || with_request_id(&fixture.root, "create_service", "r1");
     for _ in 0..2 {
         let error = create_service(&attempt(), spec("web")).await.unwrap_err();

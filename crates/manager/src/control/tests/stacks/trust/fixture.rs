@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
 
 use super::*;
 use crate::admission::{Admission, ImageVerifier, ScanVerdicts};
-use crate::auto_update::ImageQuery;
 use crate::control::tests::operators::root_and_operator;
+use crate::image_query::ImageQuery;
 
 /// Images are identified by the digit that makes up their digest. Tags that are not listed point to `a`.
 #[derive(Default)]
@@ -18,7 +19,8 @@ pub struct Images {
     pub signed: BTreeSet<char>,
     pub severity: Option<VulnerabilitySeverity>,
     pub is_down: bool,
-    pub delay: Duration,
+    /// Time on the paused clock before which the registry does not respond.
+    pub responds_at: Option<Instant>,
     pub queries: Vec<ImageQuery>,
 }
 
@@ -29,8 +31,10 @@ pub struct FakeRegistry(pub Mutex<Images>);
 impl ImageVerifier for FakeRegistry {
     async fn verify(&self, image: &ImageQuery, _: &TrustPolicy) -> ImageEvidence {
         self.0.lock().queries.push(image.clone());
-        let delay = self.0.lock().delay;
-        tokio::time::sleep(delay).await;
+        let responds_at = self.0.lock().responds_at;
+        if let Some(time) = responds_at {
+            sleep_until(time).await;
+        }
         let images = self.0.lock();
         if images.is_down {
             return ImageEvidence { problems: vec!["no route".into()], ..Default::default() };
