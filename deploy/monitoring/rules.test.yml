@@ -354,3 +354,45 @@ tests:
               host: example.com
             exp_annotations:
               summary: The certificate of example.com expires within a day
+  - name: vulnerabilities
+    interval: 1m
+    input_series:
+      - series: swarm_service_vulnerabilities{service="web",severity="critical"}
+        values: 0x9 1x120
+      - series: swarm_service_vulnerabilities{service="web",severity="high"}
+        values: 3x130
+      - series: swarm_service_unscanned_images{service="db"}
+        values: 1x130
+      - series: swarm_scan_database_built_timestamp_seconds
+        values: -431400x130
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwarmCriticalVulnerability
+      - eval_time: 5m
+        alertname: SwarmServiceNotScanned
+      - eval_time: 5m
+        alertname: SwarmScanDatabaseOutdated
+      - eval_time: 15m
+        alertname: SwarmCriticalVulnerability
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              service: web
+            exp_annotations:
+              summary: Service web has critical vulnerabilities
+              description: "Run 'swarmctl scan --service web' for details."
+      - eval_time: 15m
+        alertname: SwarmScanDatabaseOutdated
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+            exp_annotations:
+              summary: The vulnerability database is more than five days old
+      - eval_time: 125m
+        alertname: SwarmServiceNotScanned
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              service: db
+            exp_annotations:
+              summary: Service db has no current vulnerability scan

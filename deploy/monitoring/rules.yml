@@ -185,3 +185,26 @@ groups:
           severity: critical
         annotations:
           summary: The certificate of {{ $labels.host }} expires within a day
+
+  - name: swarm-vulnerabilities
+    rules:
+      - alert: SwarmCriticalVulnerability
+        expr: max by (service) (swarm_service_vulnerabilities{severity="critical"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Service {{ $labels.service }} has critical vulnerabilities
+          description: "Run 'swarmctl scan --service {{ $labels.service }}' for details."
+      - alert: SwarmServiceNotScanned
+        expr: max by (service) (swarm_service_unscanned_images) > 0
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: Service {{ $labels.service }} has no current vulnerability scan
+      - alert: SwarmScanDatabaseOutdated
+        expr: time() - max(swarm_scan_database_built_timestamp_seconds) > 5 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: The vulnerability database is more than five days old

@@ -113,7 +113,9 @@ impl Admission {
             let rescanned = image.split_once('@').and_then(|(_, digest)| {
                 let scan = Some(self.scans.as_ref()?.cached_verdict(digest)?);
                 let unsigned = || ImageEvidence { digest: digest.into(), ..Default::default() };
-                let known = stored.cloned().or_else(|| (!rule.requires_signature()).then(unsigned));
+                let only_scan =
+                    !TrustRule { max_severity: None, ..rule.clone() }.requires_evidence();
+                let known = stored.cloned().or_else(|| only_scan.then(unsigned));
                 known.map(|known| ImageEvidence { scan, ..known })
             });
             policy.rule_violation(rule, image, rescanned.as_ref().or(stored))
