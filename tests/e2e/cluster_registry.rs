@@ -28,6 +28,38 @@ fn skopeo(cluster: &Cluster, args: &[&str]) -> Outcome {
     Outcome::run(command.args(args).env("TMPDIR", "/var/tmp"))
 }
 
+/// Checks access through `host` with a `certificate` that was installed before that manager joined.
+fn external_clients_need_credentials(
+    cluster: &Cluster,
+    host: &str,
+    certificate: &str,
+    password: &str,
+) {
+    let image = "localhost:5000/tools/busybox:1";
+    let certificates = TempDir::new().expect("failed to create temp directory");
+    fs::write(certificates.path().join("ca.crt"), certificate).expect("failed to write ca.crt");
+    let certificates = certificates.path().display().to_string();
+    let (name, credentials) =
+        (format!("docker://{host}/tools/busybox:1"), format!("swarm:{password}"));
+    let inspect_args = ["inspect", "--format", "{{.Digest}}", &name];
+    let anonymous = skopeo(cluster, &[&inspect_args[..], &["--cert-dir", &certificates]].concat());
+    assert!(anonymous.stderr.contains("authentication required"), "{anonymous:?}");
+    let untrusted = skopeo(cluster, &[&inspect_args[..], &["--creds", &credentials]].concat());
+    assert!(untrusted.stderr.contains("certificate"), "{untrusted:?}");
+    let authorized =
+        [&inspect_args[..], &["--cert-dir", &certificates, "--creds", &credentials]].concat();
+    assert_eq!(skopeo(cluster, &authorized).ok(), digest(cluster, "m2", image));
+
+    // Images pushed by external clients keep their digest on the nodes.
+    let copy = "docker://localhost:5000/copied:2";
+    let flags = ["--preserve-digests", "--src-creds", &credentials, "--dest-creds", &credentials];
+    let cert_args =
+        ["--src-cert-dir", &certificates, "--dest-cert-dir", &certificates, &name, copy];
+    skopeo(cluster, &[&["copy"][..], &flags, &cert_args].concat()).ok();
+    cluster.ctl("m1", &["pull", "localhost:5000/copied:2"]).ok();
+    assert_eq!(digest(cluster, "m1", "localhost:5000/copied:2"), digest(cluster, "m2", image));
+}
+
 #[test]
 fn registry_access_requires_manager_role_or_credentials() {
     find_tool("docker-registry");
@@ -47,7 +79,17 @@ fn registry_access_requires_manager_role_or_credentials() {
     let image = "localhost:5000/tools/busybox:1";
     cluster.ctl("m2", &["image", "tag", "busybox", image]).ok();
     cluster.ctl("m2", &["push", image]).ok();
+    let inspect = |field: &str| {
+        cluster.ctl("m1", &["registry", "inspect", "--format", &format!("{{{{.{field}}}}}")]).ok()
+    };
+    let certificate = inspect("Certificate");
     join(&cluster, "m3");
+    let new_host = format!("{}:5000", cluster.address("m3"));
+    eventually("the certificate is replaced for the new manager", || {
+        let secrets = cluster.ctl("m1", &["secret", "ls", "-q"]).ok();
+        let is_done = inspect("Hosts").contains(&new_host) && secrets.lines().count() == 3;
+        if is_done { Ok(()) } else { Err(secrets) }
+    });
     // Pull by tag, because an image that is requested by digest could be fetched from a peer instead.
     eventually("the new node pulls from the registry", || {
         let pulled = cluster.ctl("m3", &["pull", image]);
@@ -55,33 +97,7 @@ fn registry_access_requires_manager_role_or_credentials() {
     });
     assert_eq!(digest(&cluster, "m3", image), digest(&cluster, "m2", image));
 
-    // External clients need the certificate and the credentials, and get the same images.
-    let inspect = |field: &str| {
-        cluster.ctl("m1", &["registry", "inspect", "--format", &format!("{{{{.{field}}}}}")]).ok()
-    };
-    let certificates = TempDir::new().expect("failed to create temp directory");
-    fs::write(certificates.path().join("ca.crt"), inspect("Certificate"))
-        .expect("failed to write ca.crt");
-    let certificates = certificates.path().display().to_string();
-    let (name, credentials) =
-        (format!("docker://{image}"), format!("swarm:{}", inspect("Password")));
-    let inspect_args = ["inspect", "--format", "{{.Digest}}", &name];
-    let anonymous = skopeo(&cluster, &[&inspect_args[..], &["--cert-dir", &certificates]].concat());
-    assert!(anonymous.stderr.contains("authentication required"), "{anonymous:?}");
-    let untrusted = skopeo(&cluster, &[&inspect_args[..], &["--creds", &credentials]].concat());
-    assert!(untrusted.stderr.contains("certificate"), "{untrusted:?}");
-    let authorized =
-        [&inspect_args[..], &["--cert-dir", &certificates, "--creds", &credentials]].concat();
-    assert_eq!(skopeo(&cluster, &authorized).ok(), digest(&cluster, "m2", image));
-
-    // Images pushed by external clients keep their digest on the nodes.
-    let copy = "docker://localhost:5000/copied:2";
-    let flags = ["--preserve-digests", "--src-creds", &credentials, "--dest-creds", &credentials];
-    let cert_args =
-        ["--src-cert-dir", &certificates, "--dest-cert-dir", &certificates, &name, copy];
-    skopeo(&cluster, &[&["copy"][..], &flags, &cert_args].concat()).ok();
-    cluster.ctl("m1", &["pull", "localhost:5000/copied:2"]).ok();
-    assert_eq!(digest(&cluster, "m1", "localhost:5000/copied:2"), digest(&cluster, "m2", image));
+    external_clients_need_credentials(&cluster, &new_host, &certificate, &inspect("Password"));
 
     cluster.ctl("m1", &["node", "demote", "m2"]).ok();
     eventually("the demoted manager cannot push", || {

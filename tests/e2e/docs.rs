@@ -156,7 +156,9 @@ fn volumes_guide_commands_succeed() {
 
 #[test]
 fn images_guide_commands_succeed() {
-    run_page("docs/guide/images.md", &Cluster::with_busybox(1, 1));
+    let cluster = Cluster::with_busybox(1, 1);
+    run_page("docs/guide/images.md", &cluster);
+    run_page("docs/guide/registry.md", &cluster);
 }
 
 #[test]

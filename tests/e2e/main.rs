@@ -78,6 +78,7 @@ mod proxy;
 mod prune;
 mod recovery;
 mod redaction;
+mod registry_promotion;
 mod remote;
 mod repair;
 mod resources;
