@@ -27,7 +27,9 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
     // Any update resumes a paused one, and runs a job again.
     let starts_tasks =
         stored.is_update_paused() || (stored.is_job() && stored.schedule().is_none());
-    starts_tasks || !stored.spec.as_ref().is_some_and(is_same)
+    let is_stopped = stored.replicas() == Some(0) && !stored.is_sleeping();
+    let is_started = is_stopped && spec.mode != Some(stored.mode());
+    starts_tasks || is_started || !stored.spec.as_ref().is_some_and(is_same)
 }
 
 /// Admits the images of a service that is about to be written. `view` still shows its stored version, if any.

@@ -154,6 +154,17 @@ async fn service_that_predates_its_rule_can_be_scaled_and_redeployed_unchanged()
 }
 
 #[tokio::test]
+async fn stopped_service_cannot_be_started_with_an_unsigned_image() {
+    let fixture = Fixture::without_rules().await;
+    deploy(&fixture.root, shop_running(&pinned("1", 'c'))).await.unwrap();
+    fixture.set_policy(|_| {}).await;
+    let mode = |replicas| Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
+    update(&fixture.root, |spec| spec.mode = mode(0)).await.unwrap();
+    let error = update(&fixture.root, |spec| spec.mode = mode(1)).await.unwrap_err();
+    assert!(error.contains(NOT_SIGNED), "{error}");
+}
+
+#[tokio::test]
 async fn update_collects_the_evidence_for_its_automatic_rollback() {
     let fixture = Fixture::without_rules().await;
     deploy(&fixture.root, shop_running(&pinned("1", 'a'))).await.unwrap();
