@@ -42,6 +42,7 @@ mod remove;
 mod repository;
 mod restriction;
 mod save;
+mod summary;
 mod temp_dir;
 #[cfg(test)]
 mod tests;
@@ -99,6 +100,7 @@ pub use self::repository::{
     Attachment, CopyResult, Repository, RepositoryAccess, attachment_subject, signature_tag,
 };
 pub use self::restriction::Restriction;
+pub use self::summary::ImageSummary;
 pub use self::temp_dir::{TempDir, is_archive};
 pub use self::tree::{Node, Resolution, Tree};
 
@@ -130,20 +132,6 @@ struct Inner {
     remote_tag_locks: KeyedLocks,
     registries: Mutex<Arc<RegistryAccess>>,
     admission: OnceLock<Arc<dyn Admission>>,
-}
-
-/// Summary of an image for listings.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ImageSummary {
-    pub id: String,
-    pub digest: String,
-    pub repo_tags: Vec<String>,
-    pub repo_digests: Vec<String>,
-    /// Creation time in RFC 3339 format, if the configuration specifies it.
-    pub created: Option<String>,
-    /// Total stored size of all blobs in bytes.
-    pub size: u64,
-    pub labels: BTreeMap<String, String>,
 }
 
 impl ImageStore {
@@ -180,48 +168,6 @@ impl ImageStore {
     /// Replaces the registry settings. Operations in progress keep the previous settings.
     pub fn set_registries(&self, registries: RegistryAccess) {
         *self.inner.registries.lock() = Arc::new(registries);
-    }
-
-    /// Lists all images, sorted by tag.
-    pub async fn list(&self) -> Result<Vec<ImageSummary>> {
-        self.with_inner(|inner| {
-            let records = inner.catalog.records();
-            let mut list = Vec::with_capacity(records.images.len());
-            for record in &records.images {
-                let image = match inner.load_image(record) {
-                    Ok(image) => image,
-                    Err(error) => {
-                        tracing::warn!(image = record.digest, %error, "failed to read image");
-                        continue;
-                    }
-                };
-                list.push(ImageSummary {
-                    id: image.id,
-                    digest: image.digest,
-                    repo_tags: image.repo_tags,
-                    repo_digests: image.repo_digests,
-                    created: image.created,
-                    size: image.size,
-                    labels: image.config.labels,
-                });
-            }
-            list.sort_by(|a, b| (&a.repo_tags, &a.id).cmp(&(&b.repo_tags, &b.id)));
-            Ok(list)
-        })
-        .await
-    }
-
-    /// Returns the number of images and the total size of their unique layers in bytes.
-    pub async fn count_and_size(&self) -> Result<(usize, u64)> {
-        self.with_inner(|inner| {
-            let records = inner.catalog.records();
-            // Skip unreadable images, which `list` reports.
-            let images = records.images.iter().filter_map(|record| inner.load_image(record).ok());
-            let layers: BTreeMap<String, u64> =
-                images.flat_map(|image| image.layers).map(|l| (l.digest, l.size)).collect();
-            Ok((records.images.len(), layers.values().sum()))
-        })
-        .await
     }
 
     /// Finds an image by name (`web`, `web:1`), `name[:tag]@digest`, digest, ID or ID prefix.

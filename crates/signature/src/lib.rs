@@ -11,6 +11,8 @@ mod key;
 mod keyless;
 mod sign;
 mod subject;
+#[cfg(test)]
+mod tests;
 mod verifier;
 mod verify;
 

@@ -53,7 +53,7 @@ impl Signer for SigningKey {
     }
 }
 
-/// Signatures that were created elsewhere. [`sign`] fails if they are for another subject.
+/// Signatures that were created in advance. [`sign`] fails if they are for another subject.
 impl Signer for ImageSignature {
     async fn sign_image(&self, _: &Subject) -> Result<ImageSignature> {
         Ok(self.clone())

@@ -1,4 +1,4 @@
-//! What a signature is bound to.
+//! The repository and digest that a signature is bound to.
 
 use std::fmt;
 

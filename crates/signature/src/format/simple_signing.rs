@@ -1,11 +1,12 @@
 //! The format of cosign 2: the layer is the signed payload, and its annotations contain the signature.
 
 use serde::{Deserialize, Serialize};
+use sigstore_verify::crypto::sha256;
 use sigstore_verify::types::{
-    Bundle, CanonicalizedBody, CertificateContent, DerCertificate, InclusionPromise, KindVersion,
-    LogId, LogIndex, LogKeyId, MediaType, MessageSignature, Rfc3161Timestamp, Sha256Hash,
-    SignatureBytes, SignatureContent, SignedTimestamp, TimestampToken, TransparencyLogEntry,
-    VerificationMaterial, VerificationMaterialContent,
+    Bundle, CanonicalizedBody, CertificateContent, DerCertificate, HashAlgorithm, InclusionPromise,
+    KindVersion, LogId, LogIndex, LogKeyId, MediaType, MessageDigest, MessageSignature,
+    Rfc3161Timestamp, Sha256Hash, SignatureBytes, SignatureContent, SignedTimestamp,
+    TimestampToken, TransparencyLogEntry, VerificationMaterial, VerificationMaterialContent,
 };
 use swarm_image::Descriptor;
 
@@ -158,8 +159,10 @@ fn to_bundle(
     // Version 0.1 requires the promise of a log, and later versions require a proof of inclusion instead.
     let version =
         if material.tlog_entries.is_empty() { MediaType::Bundle0_3 } else { MediaType::Bundle0_1 };
-    let content = SignatureContent::MessageSignature(MessageSignature::new(signature));
-    Ok(Bundle::new(version, material, content))
+    let digest =
+        MessageDigest::new(HashAlgorithm::Sha2256, sha256(&layer.content).as_slice().into());
+    let signature = MessageSignature::new(signature).with_message_digest(digest);
+    Ok(Bundle::new(version, material, SignatureContent::MessageSignature(signature)))
 }
 
 fn log_entry(annotation: &str) -> Result<TransparencyLogEntry, Rejection> {

@@ -1,5 +1,6 @@
 //! Public keys.
 
+use aws_lc_rs::signature::{ECDSA_P521_SHA256_ASN1, UnparsedPublicKey};
 use pem::{EncodeConfig, LineEnding, Pem};
 use sigstore_verify::crypto::{
     KeyAlgorithm, SigningScheme, VerificationKey, sha256, validate_raw_public_key, verify_signature,
@@ -67,6 +68,10 @@ impl PublicKey {
     pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         let signature = SignatureBytes::from_bytes(signature);
         let is_valid = |scheme| verify_signature(&self.der, message, &signature, scheme).is_ok();
+        // cosign 2 uses SHA-256 with every curve, but the Sigstore library has no such scheme for P-521.
+        let p521 = UnparsedPublicKey::new(&ECDSA_P521_SHA256_ASN1, self.der.as_bytes());
         self.schemes.iter().copied().any(is_valid)
+            || (self.schemes.contains(&SigningScheme::EcdsaP521Sha512)
+                && p521.verify(message, signature.as_bytes()).is_ok())
     }
 }

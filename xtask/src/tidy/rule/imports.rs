@@ -135,6 +135,7 @@ const AGENT_DEPS: &[&str] = &[
 
 /// Crates that parse untrusted input.
 const FUZZ_DEPS: &[&str] = &[
+    "swarm-signature",
     "swarm-sops",
     "swarm-plugin",
     "swarm-api",
@@ -155,6 +156,7 @@ const FUZZ_DEPS: &[&str] = &[
 
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
+    "swarm-signature",
     "swarm-http-proxy",
     "swarm-gitops",
     "swarm-log-forwarder",
