@@ -105,8 +105,8 @@ fn registry_access_requires_manager_role_or_credentials() {
         if pushed.stderr.contains("workers cannot push") { Ok(()) } else { Err(pushed.stderr) }
     });
 
-    cluster.ctl("m1", &["registry", "rm"]).ok();
-    assert_eq!(cluster.ctl("m1", &["registry", "ls", "-q"]).ok(), "");
+    cluster.ctl("m1", &["registry", "destroy"]).ok();
+    assert_eq!(cluster.ctl("m1", &["registry", "status", "-q"]).ok(), "");
     assert_eq!(cluster.ctl("m1", &["secret", "ls", "-q"]).ok(), "");
     let error = cluster.ctl("m3", &["pull", "localhost:5000/copied:2"]).failure();
     assert!(error.contains("localhost:5000"), "{error}");

@@ -104,6 +104,12 @@ impl Client {
         }
     }
 
+    /// Returns a client for requests that read all files of the cluster registry. A garbage collection makes two such calls.
+    pub fn with_registry_timeout(&self) -> Self {
+        let timeout = 3 * swarm_api::registry_content::STORAGE_TIMEOUT;
+        Client { daemon: self.daemon.clone().with_attempt_timeout(timeout), ..self.clone() }
+    }
+
     /// Returns the daemon's version and its node and cluster information.
     pub async fn info(&self) -> Result<InfoResponse> {
         let result = self.node().info(InfoRequest {}).await;

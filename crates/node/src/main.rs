@@ -35,6 +35,7 @@ mod network;
 mod node_service;
 mod recover;
 mod registry;
+mod registry_storage;
 mod reload;
 mod repository_client;
 mod server;

@@ -46,10 +46,11 @@ use crate::state::settings::{RequestedAddresses, Settings};
 use crate::webhook::HttpSender;
 
 /// Services available to other nodes even if this node is not a manager.
-const PEER_SERVICES: [&str; 4] = [
+const PEER_SERVICES: [&str; 5] = [
     "/swarm.v1.Peer/",
     "/swarm.v1.ManagerDiscovery/",
     "/swarm.v1.NodeEngine/",
+    "/swarm.v1.RegistryStorage/",
     "/swarm.v1.VolumeData/",
 ];
 const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view \
@@ -196,6 +197,7 @@ impl Member {
         let routes = Routes::new(PeerServer::new(peer))
             .add_service(ManagerDiscoveryServer::new(announce))
             .add_service(NodeEngineServer::new(engine))
+            .add_service(crate::registry_storage::server(host.engine.clone(), agent.session()))
             .add_service(VolumeDataServer::new(agent.volumes().service()));
         let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone());
         let router = router.with_metrics(host.rpc_metrics.clone());

@@ -39,6 +39,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &["swarm-api", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-sandbox"],
     ),
     ("swarm-log-forwarder", &["swarm-api", "swarm-disk", "swarm-engine"]),
+    ("swarm-registry-storage", &["swarm-api", "swarm-dockerfile", "swarm-image", "swarm-reference"]),
     ("swarm-plugin", PLUGIN_DEPS),
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),
@@ -157,6 +158,7 @@ const FUZZ_DEPS: &[&str] = &[
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
     "swarm-signature",
+    "swarm-registry-storage",
     "swarm-http-proxy",
     "swarm-gitops",
     "swarm-log-forwarder",

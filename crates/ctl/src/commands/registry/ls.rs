@@ -1,44 +1,75 @@
 //! `swarmctl registry ls`.
 
+use std::time::SystemTime;
+
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{GetRegistryRequest, GetServiceRequest};
+use swarm_api::registry_content::{ANY_REPOSITORY, has_prefix, normalize_prefix};
+use swarm_api::size::format_decimal;
+use swarm_api::{GetClusterRequest, ListRegistryImagesRequest, RegistryImage};
+use swarm_docker_types::display::format_ago;
+use swarm_docker_types::time::rfc3339;
 
 use crate::client::{Client, call};
-use crate::error::is_not_found;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
-use crate::registry_auth::cluster::REGISTRY_SERVICE;
 
-const COLUMNS: &[Column] =
-    &[("REGISTRY", "Registry"), ("SERVICE", "Service"), ("REPLICAS", "Replicas")];
+const COLUMNS: &[Column] = &[
+    ("REPOSITORY", "Repository"),
+    ("TAG", "Tag"),
+    ("DIGEST", "_Digest"),
+    ("PUSHED", "_Pushed"),
+    ("SIZE", "Size"),
+    ("SIGNED", "_Signed"),
+    ("USED BY", "_UsedBy"),
+];
+/// Length of `sha256:` and the first 12 digits.
+const SHORT_DIGEST_LEN: usize = 19;
 
 /// Options for `registry ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]
     list: ListFlags,
+    /// Do not truncate digests
+    #[arg(long)]
+    no_trunc: bool,
+    /// Only list this repository and the repositories below it
+    #[arg(value_name = "REPOSITORY")]
+    repository: Option<String>,
 }
 
 impl LsFlags {
-    /// Lists the cluster registry, if one exists.
+    /// Lists the images in the cluster registry.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut rows = Vec::new();
-        if let Some(registry) = call!(client, get_registry, GetRegistryRequest {})?.registry {
-            let request = GetServiceRequest { service: REGISTRY_SERVICE.to_owned() };
-            let counts = match call!(client, get_service, request) {
-                Ok(response) => response.counts.unwrap_or_default(),
-                // The registry service was removed manually.
-                Err(error) if is_not_found(&error) => swarm_api::ServiceCounts::default(),
-                Err(error) => return Err(error),
-            };
-            rows.push(
-                Record::new()
-                    .set("Registry", registry.hosts.first())
-                    .set("Service", REGISTRY_SERVICE)
-                    .set("Replicas", format!("{}/{}", counts.running, counts.desired)),
-            );
-        }
-        Listing { columns: COLUMNS, rows, quiet_field: "Registry" }.print(&self.list)
+        let client = client.with_registry_timeout();
+        let images = call!(client, list_registry_images, ListRegistryImagesRequest {})?.images;
+        let cluster = call!(client, get_cluster, GetClusterRequest {})?.cluster;
+        let hosts = cluster.and_then(|cluster| cluster.registry).unwrap_or_default().hosts;
+        let prefix = normalize_prefix(self.repository.as_deref().unwrap_or(ANY_REPOSITORY), &hosts);
+        let is_selected =
+            |image: &&RegistryImage| image.name.iter().any(|n| has_prefix(&n.repository, prefix));
+        let host = hosts.first().map_or("", String::as_str);
+        let rows = images.iter().filter(is_selected).map(|image| self.row(host, image)).collect();
+        Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
+    }
+
+    fn row(&self, host: &str, image: &RegistryImage) -> Record {
+        let name = image.name.clone().unwrap_or_default();
+        let short_digest = name.digest.get(..SHORT_DIGEST_LEN).filter(|_| !self.no_trunc);
+        Record::new()
+            .set("Name", format!("{host}/{}", name.short()))
+            .set("Repository", &name.repository)
+            .set("Tag", if name.tag.is_empty() { "<none>" } else { &name.tag })
+            .set("Digest", &name.digest)
+            .set("_Digest", short_digest.unwrap_or(&name.digest))
+            .set("PushedAt", rfc3339(image.pushed_at.as_ref()))
+            .set("_Pushed", format_ago(image.pushed_at.as_ref(), SystemTime::now()))
+            .set("Size", format_decimal(image.size_bytes))
+            .set("SizeBytes", image.size_bytes)
+            .set("Signed", image.is_signed)
+            .set("_Signed", if image.is_signed { "yes" } else { "no" })
+            .set("UsedBy", &image.users)
+            .set("_UsedBy", image.users.join(", "))
     }
 }

@@ -1,5 +1,6 @@
 //! The files that a registry container receives as secrets.
 
+pub use swarm_api::registry_content::STORAGE_PATH;
 use swarm_api::{RegistryAuth, id};
 
 use crate::error::ApiError;
@@ -14,8 +15,6 @@ pub const HTPASSWD: &str = "registry.users";
 pub const UPSTREAM_CA: &str = "registry.upstream";
 /// Directory in which the container finds the files.
 pub const DIRECTORY: &str = "/run/secrets";
-/// Directory in which the container stores images.
-pub const STORAGE_PATH: &str = "/var/lib/registry";
 /// Port on which the container listens.
 pub const CONTAINER_PORT: u32 = 5000;
 /// Time in seconds for which a stopping registry completes the requests in progress.

@@ -80,7 +80,7 @@ fn find_task(view: &View) -> Result<(&Task, &Node), ApiError> {
     let tasks = service.into_iter().flat_map(|service| view.tasks_by_service(&service.id));
     let running = tasks.filter(|task| task.state() == TaskState::Running && task.should_run());
     let placed = running.filter_map(|task| Some((task, view.get::<Node>(&task.node_id)?)));
-    let reachable = placed.filter(|(_, node)| node.state() != NodeState::Down);
+    let reachable = placed.filter(|(_, node)| node.state() != NodeState::NodeDown);
     reachable.min_by(|a, b| a.0.id.cmp(&b.0.id)).ok_or_else(|| {
         let message = "the registry is not running: see 'swarmctl service ps registry'";
         ApiError::Conflict(message.into())

@@ -1,0 +1,22 @@
+//! `swarmctl registry destroy`.
+
+use anyhow::Result;
+use clap::Args;
+use swarm_api::SetRegistryRequest;
+
+use crate::client::{Client, call};
+use crate::output;
+use crate::registry_auth::cluster::{REGISTRY_SERVICE, cluster_registry};
+
+/// Options for `registry destroy`.
+#[derive(Args, Debug)]
+pub struct DestroyFlags {}
+
+impl DestroyFlags {
+    /// Removes the registry. Services keep running because nodes can fetch images from each other.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let existing = cluster_registry(client).await?;
+        call!(client, set_registry, SetRegistryRequest { registry: None })?;
+        Ok(output::line(existing.hosts.first().map_or(REGISTRY_SERVICE, String::as_str))?)
+    }
+}

@@ -1,0 +1,135 @@
+//! The `RegistryStorage` gRPC service, through which the leader lists and changes the files of the cluster registry's task.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use swarm_agent::session_state::SessionState;
+use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_PATH};
+use swarm_api::registry_storage_server::{RegistryStorage, RegistryStorageServer};
+use swarm_api::{
+    ExpireImagesRequest, ListRegistryImagesResponse, RegistryGarbage, RegistryStorageRequest,
+    RemoveRegistryImageResponse, RemoveStoredImageRequest, SweepResponse, TASK_LABEL, sanitize,
+};
+use swarm_ca::Caller;
+use swarm_engine::{ContainerState, Engine};
+use swarm_registry_storage::{Storage, StorageError};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
+use tonic::{Request, Response, Status};
+
+/// Maximum number of concurrent listings. Each holds a snapshot of the storage in memory.
+const MAX_LISTINGS: usize = 2;
+
+/// Implementation of the [`RegistryStorage`] gRPC service.
+pub struct RegistryStorageService {
+    engine: Engine,
+    session: watch::Receiver<SessionState>,
+    listings: Arc<Semaphore>,
+    /// Has one permit.
+    changes: Arc<Semaphore>,
+}
+
+/// Returns the service for the registry tasks in `engine`.
+pub fn server(
+    engine: Engine,
+    session: watch::Receiver<SessionState>,
+) -> RegistryStorageServer<RegistryStorageService> {
+    let (listings, changes) = (Arc::new(Semaphore::new(MAX_LISTINGS)), Arc::new(Semaphore::new(1)));
+    RegistryStorageServer::new(RegistryStorageService { engine, session, listings, changes })
+        .max_decoding_message_size(MAX_STORAGE_MESSAGE_SIZE)
+}
+
+impl RegistryStorageService {
+    /// Returns the message of a request from a manager.
+    fn authorize<T>(&self, request: Request<T>) -> Result<T, Status> {
+        let is_manager = match request.extensions().get::<Caller>() {
+            Some(Caller::Node { node_id, .. }) => self.session.borrow().is_manager(node_id),
+            _ => false,
+        };
+        if !is_manager {
+            return Err(Status::permission_denied("only managers may access the registry storage"));
+        }
+        Ok(request.into_inner())
+    }
+
+    /// Returns the source and subpath of the mount in which a running task stores its images.
+    fn find_mount(&self, task_id: &str) -> Result<(PathBuf, PathBuf), Status> {
+        let is_task = |container: &ContainerState| {
+            let id = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
+            container.pid.is_some() && id.is_some_and(|id| id == task_id)
+        };
+        let container = self.engine.list().into_iter().find(is_task);
+        let container = container.ok_or_else(|| Status::aborted("the registry task has stopped"))?;
+        let mut mounts = container.mounts().into_iter().filter(|m| m.source.is_absolute());
+        let listed = mounts.find(|listed| listed.mount.target == Path::new(STORAGE_PATH));
+        let listed = listed.ok_or_else(|| {
+            Status::aborted(format!("no volume or directory is mounted at {STORAGE_PATH}"))
+        })?;
+        Ok((listed.source, listed.mount.options.subpath))
+    }
+
+    /// Runs `operation` to completion with one of `permits`, even if the request is canceled.
+    async fn run<T: Send + 'static>(
+        &self,
+        permits: &Arc<Semaphore>,
+        request: RegistryStorageRequest,
+        operation: impl FnOnce(&Storage) -> Result<T, StorageError> + Send + 'static,
+    ) -> Result<Response<T>, Status> {
+        let permit = permits.clone().acquire_owned().await;
+        let (path, subpath) = self.find_mount(&request.task_id)?;
+        let result = spawn_blocking(move || {
+            let _until_finished = permit;
+            operation(&Storage::open(&path, &subpath, request.uses)?)
+        });
+        let result = result.await.map_err(|error| Status::internal(error.to_string()))?;
+        result.map(Response::new).map_err(|error| to_status(&error))
+    }
+}
+
+#[tonic::async_trait]
+impl RegistryStorage for RegistryStorageService {
+    async fn list_images(
+        &self,
+        request: Request<RegistryStorageRequest>,
+    ) -> Result<Response<ListRegistryImagesResponse>, Status> {
+        self.run(&self.listings, self.authorize(request)?, Storage::list).await
+    }
+
+    async fn remove_image(
+        &self,
+        request: Request<RemoveStoredImageRequest>,
+    ) -> Result<Response<RemoveRegistryImageResponse>, Status> {
+        let RemoveStoredImageRequest { storage, image } = self.authorize(request)?;
+        let remove = move |storage: &Storage| storage.remove(&image.unwrap_or_default());
+        self.run(&self.changes, storage.unwrap_or_default(), remove).await
+    }
+
+    async fn expire_images(
+        &self,
+        request: Request<ExpireImagesRequest>,
+    ) -> Result<Response<RegistryGarbage>, Status> {
+        let ExpireImagesRequest { storage, rules, dry_run } = self.authorize(request)?;
+        let expire = move |storage: &Storage| storage.expire(&rules, dry_run, SystemTime::now());
+        self.run(&self.changes, storage.unwrap_or_default(), expire).await
+    }
+
+    async fn sweep(
+        &self,
+        request: Request<RegistryStorageRequest>,
+    ) -> Result<Response<SweepResponse>, Status> {
+        let sweep = |storage: &Storage| storage.sweep(SystemTime::now());
+        self.run(&self.changes, self.authorize(request)?, sweep).await
+    }
+}
+
+fn to_status(error: &StorageError) -> Status {
+    let message = sanitize::error_message(error);
+    match error {
+        StorageError::NotFound(_) => Status::not_found(message),
+        StorageError::InUse { .. } | StorageError::Referenced(_) => {
+            Status::failed_precondition(message)
+        }
+        StorageError::TooLarge(_) | StorageError::Io { .. } => Status::internal(message),
+    }
+}

@@ -1,0 +1,93 @@
+//! Selection of the entries that a sweep deletes.
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use swarm_api::{RegistryGarbage, RegistryImageUse};
+
+use crate::graph::{Digests, GRACE_PERIOD, Graph, PUSH_IDLE_TIME, is_within};
+use crate::inventory::{Inventory, State};
+
+/// Entries of the storage that nothing needs. Links are pairs of a repository and a digest.
+#[derive(Debug, Default)]
+pub struct Garbage<'a> {
+    pub manifests: BTreeSet<(&'a str, &'a str)>,
+    pub layers: BTreeSet<(&'a str, &'a str)>,
+    pub blobs: Digests<'a>,
+    /// Repositories with a push in progress, which have no garbage.
+    pub busy: BTreeSet<&'a str>,
+}
+
+impl<'a> Garbage<'a> {
+    pub fn find(inventory: &'a Inventory, uses: &'a [RegistryImageUse], now: SystemTime) -> Self {
+        let mut garbage = Self::default();
+        let (mut needed, mut released) = (Digests::new(), Digests::new());
+        for (name, repository) in &inventory.repositories {
+            let graph = Graph::new(name, repository, uses);
+            let kept = garbage.add_repository(&graph, now);
+            let linked = repository.layers.keys().chain(repository.manifests.keys());
+            released.extend(linked.map(String::as_str).filter(|digest| !kept.contains(digest)));
+            needed.extend(kept);
+        }
+        // A push writes a blob before it links it.
+        let unneeded = inventory.blobs.iter().filter(|(digest, blob)| {
+            let is_new = !blob.is_hidden && is_within(blob.written_at, PUSH_IDLE_TIME, now);
+            !needed.contains(digest.as_str()) && (released.contains(digest.as_str()) || !is_new)
+        });
+        garbage.blobs = unneeded.map(|(digest, _)| digest.as_str()).collect();
+        garbage
+    }
+
+    /// Adds the links of a repository that are garbage, and returns the digests that it needs.
+    fn add_repository(&mut self, graph: &Graph<'a>, now: SystemTime) -> Digests<'a> {
+        let (name, repository) = (graph.name, graph.repository);
+        let layers = repository.layers.keys().map(String::as_str);
+        let manifests = repository.manifests.keys().map(String::as_str);
+        if graph.is_busy(now) {
+            self.busy.insert(name);
+            return graph.content(layers.chain(manifests));
+        }
+        let mut kept = needed_content(graph);
+        kept.extend(revived(graph));
+        let is_opaque = |digest: &&str| {
+            let manifest = repository.manifests.get(*digest);
+            manifest.is_some_and(|m| m.state != State::Deleted && m.document.is_none())
+        };
+        let has_unknown_references = kept.iter().any(is_opaque);
+        let protected = repository.layers.iter().filter(|(digest, link)| {
+            let time = link.written_at;
+            has_unknown_references
+                || (graph.is_unfinished(digest, time) && is_within(time, GRACE_PERIOD, now))
+        });
+        kept.extend(protected.map(|(digest, _)| digest.as_str()));
+        self.layers.extend(layers.filter(|d| !kept.contains(d)).map(|digest| (name, digest)));
+        self.manifests.extend(manifests.filter(|d| !kept.contains(d)).map(|d| (name, d)));
+        kept
+    }
+
+    /// Returns the result of deleting the garbage.
+    pub fn report(&self, inventory: &Inventory) -> RegistryGarbage {
+        let freed_bytes = inventory.size(self.blobs.iter().copied());
+        RegistryGarbage {
+            removed: Vec::new(),
+            deleted_blobs: self.blobs.len() as u64,
+            freed_bytes,
+            stored_bytes: inventory.total_size().saturating_sub(freed_bytes),
+            busy_repositories: self.busy.iter().map(|name| (*name).to_owned()).collect(),
+        }
+    }
+}
+
+/// Returns the hidden manifests that are needed again, with their content and signatures.
+pub fn revived<'a>(graph: &Graph<'a>) -> Digests<'a> {
+    let needed = needed_content(graph).into_iter();
+    graph.closure(needed.filter(|digest| graph.state(digest) == Some(State::Hidden)))
+}
+
+/// Returns the content of the visible manifests and tags, and of the images in use, even if they are hidden.
+fn needed_content<'a>(graph: &Graph<'a>) -> Digests<'a> {
+    let visible = graph.manifests(State::Visible).map(|(digest, _)| digest);
+    let tagged = graph.visible_tags().map(|tag| tag.digest.as_str());
+    let roots = visible.chain(tagged).chain(graph.users.keys().copied());
+    graph.content(roots.filter(|digest| graph.state(digest) != Some(State::Deleted)))
+}
