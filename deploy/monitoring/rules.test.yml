@@ -214,6 +214,8 @@ tests:
         values: 0x20
       - series: swarm_volume_overdue{node="m1",volume="data",operation="verification"}
         values: 0x4 1x15
+      - series: swarm_registry_gc_failed{node="m1"}
+        values: 0x4 1x15
       - series: swarm_snapshot_upload_failed{node="m1",target="s3"}
         values: 0x4 1x15
     alert_rule_test:
@@ -260,6 +262,15 @@ tests:
               target: s3
             exp_annotations:
               summary: Cluster snapshots cannot be uploaded to backup target s3
+      - eval_time: 4m
+        alertname: SwarmRegistryGcFailed
+      - eval_time: 16m
+        alertname: SwarmRegistryGcFailed
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+            exp_annotations:
+              summary: The garbage collection of the cluster registry has failed
   - name: dropped log lines
     interval: 1m
     input_series:

@@ -133,6 +133,13 @@ groups:
           severity: warning
         annotations:
           summary: Cluster snapshots cannot be uploaded to backup target {{ $labels.target }}
+      - alert: SwarmRegistryGcFailed
+        expr: max(swarm_registry_gc_failed) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The garbage collection of the cluster registry has failed
       - alert: SwarmLogsDropped
         expr: sum by (node, driver) (increase(swarm_log_dropped_lines_total[15m])) > 0
         labels:

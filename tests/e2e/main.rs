@@ -79,6 +79,7 @@ mod prune;
 mod recovery;
 mod redaction;
 mod registry_promotion;
+mod registry_retention;
 mod remote;
 mod repair;
 mod resources;

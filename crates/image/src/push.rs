@@ -59,25 +59,42 @@ impl ImageStore {
         let document = Document::parse(&bytes)?;
         let push = async {
             let registry = Registry::for_push(&self.registries(), &reference, auth).await?;
-            let media_type = match document {
-                Document::Manifest(manifest) => {
-                    self.upload_content(&registry, &manifest, &progress).await?;
-                    manifest.media_type.unwrap_or_else(|| OCI_MANIFEST.to_owned())
+            match self.upload_document(&registry, &document, &bytes, &progress).await {
+                // Garbage collection may have removed a blob that existed when the push checked it.
+                Err(ImageError::Registry { .. }) if registry.is_cluster_registry() => {
+                    self.upload_document(&registry, &document, &bytes, &progress).await
                 }
-                Document::Index(index) => {
-                    for entry in &index.manifests {
-                        self.upload_index_entry(&registry, entry, &progress).await?;
-                    }
-                    index.media_type.unwrap_or_else(|| OCI_INDEX.to_owned())
-                }
-            };
-            registry.put_manifest(None, &media_type, bytes).await
+                result => result,
+            }
         };
         push.await.map_err(|error| to_push_error(&reference, error))?;
         let mut names = Names::from_reference(&reference, &digest);
         names.index_digest = Some(digest.clone()).filter(|digest| *digest != manifest_digest);
         self.with_catalog_lock(move |inner| inner.register_image(&manifest_digest, &names)).await?;
         Ok(PushResult { digest, size })
+    }
+
+    /// Uploads a manifest or index with its content, and tags it.
+    async fn upload_document(
+        &self,
+        registry: &Registry,
+        document: &Document,
+        bytes: &[u8],
+        progress: &(impl Fn(PushProgress) + Clone + Send + Sync + 'static),
+    ) -> Result<()> {
+        let media_type = match document {
+            Document::Manifest(manifest) => {
+                self.upload_content(registry, manifest, progress).await?;
+                manifest.media_type.as_deref().unwrap_or(OCI_MANIFEST)
+            }
+            Document::Index(index) => {
+                for entry in &index.manifests {
+                    self.upload_index_entry(registry, entry, progress).await?;
+                }
+                index.media_type.as_deref().unwrap_or(OCI_INDEX)
+            }
+        };
+        registry.put_manifest(None, media_type, bytes.to_vec()).await
     }
 
     /// Uploads an index member by digest, without a tag.

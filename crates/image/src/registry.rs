@@ -205,6 +205,10 @@ impl Registry {
         Ok(BlobStream { resumed: response.status() == StatusCode::PARTIAL_CONTENT, response })
     }
 
+    pub(super) fn is_cluster_registry(&self) -> bool {
+        self.is_cluster_registry
+    }
+
     pub(super) fn reference(&self) -> &ImageRef {
         &self.reference
     }

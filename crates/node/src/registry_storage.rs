@@ -60,7 +60,8 @@ impl RegistryStorageService {
             container.pid.is_some() && id.is_some_and(|id| id == task_id)
         };
         let container = self.engine.list().into_iter().find(is_task);
-        let container = container.ok_or_else(|| Status::aborted("the registry task has stopped"))?;
+        let container =
+            container.ok_or_else(|| Status::aborted("the registry task has stopped"))?;
         let mut mounts = container.mounts().into_iter().filter(|m| m.source.is_absolute());
         let listed = mounts.find(|listed| listed.mount.target == Path::new(STORAGE_PATH));
         let listed = listed.ok_or_else(|| {

@@ -101,7 +101,10 @@ impl<'a> Graph<'a> {
         self.visible_tags().filter(|tag| self.subject_of(tag).is_none())
     }
 
-    pub fn manifests(&self, state: State) -> impl Iterator<Item = (&'a str, &'a Manifest)> + use<'a> {
+    pub fn manifests(
+        &self,
+        state: State,
+    ) -> impl Iterator<Item = (&'a str, &'a Manifest)> + use<'a> {
         let all = self.repository.manifests.iter();
         all.filter(move |(_, m)| m.state == state).map(|(digest, m)| (digest.as_str(), m))
     }

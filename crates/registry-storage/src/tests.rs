@@ -89,7 +89,8 @@ fn rule_keeps_newest_recent_and_matching_tags() {
         registry.expire(true).removed.iter().map(RegistryImageName::short).collect()
     };
     assert_eq!(expired(&registry), ["web:a"]);
-    (registry.rules[0].keep_last, registry.rules[0].keep_within) = (1, Some(to_proto(GRACE_PERIOD)));
+    (registry.rules[0].keep_last, registry.rules[0].keep_within) =
+        (1, Some(to_proto(GRACE_PERIOD)));
     assert_eq!(expired(&registry), ["web:b", "web:a"]);
     assert_eq!(registry.expire(true).freed_bytes / LAYER_SIZE, 2);
     assert_eq!(registry.tags().len(), 9);

@@ -62,6 +62,7 @@ PAGES = (
     ("/configs", "shop_site", OPERATORS),
     ("/config/shop_site", XSS_PAYLOAD, OPERATORS),
     ("/images", "busybox", ADMIN),
+    ("/registry", "swarmctl registry create", ()),
     ("/nodes", "w2", ()),
     ("/clients", "viewer", ADMIN),
     ("/notifications", "notification targets", ADMIN),

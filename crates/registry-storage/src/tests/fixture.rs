@@ -6,7 +6,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
-use swarm_api::{RegistryGarbage, RegistryImage, RegistryImageName, RegistryImageUse, RetentionRule};
+use swarm_api::{
+    RegistryGarbage, RegistryImage, RegistryImageName, RegistryImageUse, RetentionRule,
+};
 use tempfile::TempDir;
 
 use crate::layout::{self, Entry, repository_path};
@@ -50,7 +52,8 @@ impl Registry {
     }
 
     pub fn blob(&self, content: &[u8]) -> String {
-        let digest = format!("sha256:{:064x}", self.next_digest.replace(self.next_digest.get() + 1));
+        let digest =
+            format!("sha256:{:064x}", self.next_digest.replace(self.next_digest.get() + 1));
         self.write(&Entry::blob(&digest).visible, content);
         digest
     }

@@ -39,6 +39,7 @@ const GROUPS: [(&str, &[Link]); 5] = [
             link("Secrets", "/secrets", &["/secret/"]),
             link("Configs", "/configs", &["/config/"]),
             link("Images", "/images", &["/image/"]),
+            link("Registry", "/registry", &[]),
         ],
     ),
     ("Cluster", &[link("Nodes", "/nodes", &["/node/"]), link("Clients", "/clients", &[])]),

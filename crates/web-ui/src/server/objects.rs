@@ -16,6 +16,7 @@ mod frame;
 mod image;
 mod network;
 mod notification;
+mod registry;
 mod route;
 mod search;
 mod service;
@@ -57,6 +58,7 @@ fn panels() -> Router<Server> {
         .route("/panel/config/{name}", get(file::details::<Configs>))
         .route("/panel/images", get(image::list))
         .route("/panel/image/{id}", get(image::details))
+        .route("/panel/registry", get(registry::overview))
         .route("/panel/containers", get(container::list))
         .route("/panel/container/{node}/{name}", get(container::details))
         .route("/panel/service/{name}", get(service::summary))
@@ -93,6 +95,8 @@ fn actions() -> Router<Server> {
         .route("/images/pull", post(image::action::pull))
         .route("/images/prune", post(image::action::prune))
         .route("/images/remove", post(image::action::remove))
+        .route("/registry/remove", post(registry::remove))
+        .route("/registry/prune", post(registry::collect_garbage))
         .route("/containers/{action}", post(container::run_action))
         .route("/notifications/create", post(notification::create))
         .route("/notifications/test", post(notification::test))

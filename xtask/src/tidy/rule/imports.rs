@@ -39,7 +39,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &["swarm-api", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-sandbox"],
     ),
     ("swarm-log-forwarder", &["swarm-api", "swarm-disk", "swarm-engine"]),
-    ("swarm-registry-storage", &["swarm-api", "swarm-dockerfile", "swarm-image", "swarm-reference"]),
+    (
+        "swarm-registry-storage",
+        &["swarm-api", "swarm-dockerfile", "swarm-image", "swarm-reference"],
+    ),
     ("swarm-plugin", PLUGIN_DEPS),
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),

@@ -95,9 +95,12 @@ impl AddFlags {
             keep_within: self.keep_within.map(to_proto),
             keep_tags: self.keep_tag,
         };
-        let response = call!(client, set_retention_rule, SetRetentionRuleRequest { rule: Some(rule) })?;
+        let response =
+            call!(client, set_retention_rule, SetRetentionRuleRequest { rule: Some(rule) })?;
         let schedule = describe_schedule(&response.retention.unwrap_or_default());
-        output::diagnostic(format_args!("{schedule} Preview the result with 'swarmctl registry gc --dry-run'."));
+        output::diagnostic(format_args!(
+            "{schedule} Preview the result with 'swarmctl registry gc --dry-run'."
+        ));
         Ok(output::line(self.prefix)?)
     }
 }

@@ -27,7 +27,7 @@ const fn page(route: &'static str, interval: Option<u32>, hint: &'static str) ->
 }
 
 /// All pages. The main panel of a page is at `/panel` followed by its path.
-pub const PAGES: [Page; 20] = [
+pub const PAGES: [Page; 21] = [
     page("/routes", Some(5), "Requests and errors are totals for all routes of a service."),
     page("/certificates", Some(5), "Certificates of HTTPS routes, which all nodes share."),
     page("/networks", Some(5), "Services on the same network reach each other by name."),
@@ -40,6 +40,7 @@ pub const PAGES: [Page; 20] = [
     page("/config/{name}", Some(15), ""),
     page("/images", Some(30), "Each node stores its own images."),
     page("/image/{id}", Some(30), ""),
+    page("/registry", Some(30), "Images that services, tasks or revisions use are never removed."),
     page("/containers", Some(10), "Standalone containers of all nodes. Tasks are under Services."),
     page("/container/{node}/{name}", Some(3), ""),
     page("/vulnerabilities", Some(15), "The images of all services are matched again daily."),
