@@ -31,7 +31,7 @@ pub trait Admission: Debug + Send + Sync {
 pub struct PolicyViolation {
     /// Prefix of the violated rule.
     pub rule: String,
-    /// What is wrong, without the image and the rule.
+    /// Description of the problem, without the image and the rule.
     pub problem: String,
     /// Names the image, the rule and the remedy.
     pub message: String,
@@ -58,7 +58,7 @@ pub struct Candidate {
     pub predates_pull: bool,
 }
 
-/// How the registry is accessed to look up signatures.
+/// Options for the lookup of signatures.
 #[derive(Clone, Debug, Default)]
 pub struct AdmissionOptions {
     pub auth: Option<RegistryAuth>,

@@ -55,9 +55,8 @@ pub async fn run(
 ) -> Result<()> {
     let host = Arc::new(Host::open(args, config, budgets, cancel.clone()).await?);
     let socket_file = socket_path(&host.args.host).map_err(anyhow::Error::msg)?;
-    let listener = bind_local(&socket_file)
-        .await
-        .with_context(|| format!("failed to bind {}", socket_file.display()))?;
+    let listener = bind_local(&socket_file).await;
+    let listener = listener.with_context(|| format!("failed to bind {}", socket_file.display()))?;
     record_state_dir(&host.args);
     crate::trust::enforce(&host).await;
     let repairs = spawn_network_repairs(&host);

@@ -34,7 +34,7 @@ impl Cache {
             return;
         }
         content.entries.remove(&key);
-        make_room(&mut content);
+        evict_if_full(&mut content);
         content.entries.insert(key, evidence);
         let (path, bytes) = (self.path.clone(), content.encode_to_vec());
         let write = move || swarm_disk::write_atomic(&path, 0o600, &bytes).map(drop);
@@ -55,7 +55,7 @@ impl Cache {
     }
 }
 
-fn make_room(cache: &mut EvidenceCache) {
+fn evict_if_full(cache: &mut EvidenceCache) {
     if cache.entries.len() < MAX_ENTRIES {
         return;
     }
