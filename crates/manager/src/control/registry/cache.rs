@@ -1,4 +1,4 @@
-//! Pull-through caches. A registry in proxy mode has one upstream registry and rejects pushes, so each cache is a separate service.
+//! Pull-through caches. A registry in proxy mode has one upstream registry and rejects pushes, so each has its own service.
 
 use swarm_api::stack::REGISTRY_CACHE_PREFIX;
 use swarm_api::*;
