@@ -10,7 +10,7 @@ use crate::inventory::{Manifest, Repository, State, Tag};
 
 /// A repository with unfinished work that is younger than this has a push in progress.
 pub const PUSH_IDLE_TIME: Duration = Duration::from_secs(15 * 60);
-/// How long the layers and manifests of an unfinished push are kept. Separate jobs may push the platforms of one index.
+/// Time for which the content of an unfinished push is kept. Separate jobs may push the platforms of one index.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 pub type Digests<'a> = BTreeSet<&'a str>;

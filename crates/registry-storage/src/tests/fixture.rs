@@ -136,10 +136,10 @@ impl Registry {
         self.storage().expire(&self.rules, dry_run, self.now.get()).unwrap()
     }
 
-    /// Runs a sweep that calls `meanwhile` while the garbage is hidden, and returns the number of deleted layers.
-    pub fn sweep(&self, meanwhile: impl FnOnce()) -> u64 {
+    /// Runs a sweep that calls `concurrently` while the garbage is hidden, and returns the number of deleted layers.
+    pub fn sweep(&self, concurrently: impl FnOnce()) -> u64 {
         let before = self.stored_layers();
-        let response = sweep::run(&self.storage().files, &self.uses, self.now.get(), meanwhile);
+        let response = sweep::run(&self.storage().files, &self.uses, self.now.get(), concurrently);
         let deleted = response.unwrap().garbage.unwrap().freed_bytes / LAYER_SIZE;
         assert_eq!(self.stored_layers(), before - deleted);
         deleted

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
+use swarm_api::duration::parse_with_days;
 use swarm_api::time::{to_proto, to_std};
 use swarm_api::{
     GetClusterRequest, RegistryRetention, RemoveRetentionRuleRequest, RetentionRule,
@@ -53,7 +54,7 @@ pub struct AddFlags {
     #[arg(long, value_name = "N", group = "limits")]
     keep_last: Option<u32>,
     /// Keep the images that were pushed within this period (e.g., 30d)
-    #[arg(long, value_name = "DURATION", group = "limits", value_parser = duration::parse_with_days)]
+    #[arg(long, value_name = "DURATION", group = "limits", value_parser = parse_with_days)]
     keep_within: Option<Duration>,
     /// Also keep the tags that match this pattern (e.g., "v*")
     #[arg(long, value_name = "PATTERN")]
@@ -133,7 +134,7 @@ fn parse_schedule(text: &str) -> Result<SetRetentionScheduleRequest, String> {
     let interval = match text {
         "default" => None,
         "off" => Some(Duration::ZERO),
-        _ => Some(duration::parse_with_days(text)?),
+        _ => Some(parse_with_days(text)?),
     };
     Ok(SetRetentionScheduleRequest { interval: interval.map(to_proto) })
 }
