@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use swarm_api::sanitize::error_message;
 use swarm_api::scanner::MAX_SBOM_SIZE;
 use swarm_api::scanner_control_client::ScannerControlClient;
@@ -48,7 +48,8 @@ pub async fn run(
         ready(data.map(|data| ScanArchiveRequest { data, ..Default::default() }))
     });
     let header = ScanArchiveRequest { image: exported.name, output, ..Default::default() };
-    let response = client.scan_archive(stream::iter([header]).chain(chunks).boxed()).await;
+    // The call is boxed, because the compiler cannot prove that an enclosing future that holds it is `Send`.
+    let response = client.scan_archive(stream::iter([header]).chain(chunks).boxed()).boxed().await;
     match export_error.get() {
         Some(error) => Err(Status::internal(format!("failed to export {reference}: {error}"))),
         None => Ok(response?.into_inner()),
