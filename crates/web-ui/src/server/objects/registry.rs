@@ -4,8 +4,8 @@ use axum::extract::Query;
 use maud::{Markup, html};
 use swarm_api::time::to_std;
 use swarm_api::{
-    CollectRegistryGarbageRequest, GetClusterRequest, ListRegistryImagesRequest, RegistryImage,
-    RegistryRetention, RemoveRegistryImageRequest, RetentionRule, duration,
+    CollectRegistryGarbageRequest, GetClusterRequest, ListRegistryImagesRequest, RegistryCache,
+    RegistryImage, RegistryRetention, RemoveRegistryImageRequest, RetentionRule, duration,
 };
 use swarm_client::call;
 
@@ -24,7 +24,10 @@ pub async fn overview(context: Context) -> Panel {
     let cluster = cluster.unwrap_or_default();
     let Some(registry) = cluster.registry else {
         let message = "The cluster has no registry. To create one:";
-        return Ok(fragment_response(empty(message, "swarmctl registry create")));
+        return Ok(fragment_response(html! {
+            (empty(message, "swarmctl registry create"))
+            (cache_section(&cluster.registry_caches))
+        }));
     };
     let retention = cluster.registry_retention.unwrap_or_default();
     let is_admin = context.permissions.is_admin();
@@ -49,7 +52,14 @@ pub async fn overview(context: Context) -> Panel {
         (summary(host, listing.stored_bytes, &retention))
         (section("Images", &images))
         (section("Retention rules", &rules))
+        (cache_section(&cluster.registry_caches))
     }))
+}
+
+fn cache_section(caches: &[RegistryCache]) -> Markup {
+    let rows = caches.iter().map(|c| [text(&c.upstream), text(&c.url), text(&c.service)]);
+    let list = table(["Registry", "URL", "Service"], rows);
+    html! { @if !caches.is_empty() { (section("Pull-through caches", &list)) } }
 }
 
 fn summary(host: &str, stored_bytes: u64, retention: &RegistryRetention) -> Markup {
