@@ -16,7 +16,6 @@ use super::status::task_counts;
 use super::volume::health;
 pub use super::volume::health::Health;
 use crate::reconcile::volume::unavailable_reason;
-pub use crate::vulnerability::ServiceVulnerabilities;
 
 /// Maximum number of services, and of volumes, with individual metrics, selected by name. Bounds label cardinality.
 pub(crate) const MAX_SERVICES: usize = 2_000;
@@ -130,6 +129,19 @@ pub struct ServiceMetrics {
     /// Percentage of requests that the version under test receives. `None` without a canary release in progress.
     pub canary_percent: Option<u32>,
     pub is_canary_paused: bool,
+}
+
+/// Numbers of findings, indexed by [`swarm_api::VulnerabilitySeverity`].
+pub type SeverityCounts = [u32; swarm_api::VulnerabilitySeverity::Critical as usize + 1];
+
+/// Vulnerability metrics for one service.
+#[derive(Debug, Default)]
+pub struct ServiceVulnerabilities {
+    pub name: String,
+    /// Sums over the images. `None` if no image has a result.
+    pub counts: Option<SeverityCounts>,
+    /// Number of images without a result of the current database.
+    pub unscanned_images: u32,
 }
 
 /// Metrics for one managed volume.
