@@ -156,10 +156,8 @@ async fn decode_private_key(file: KeyFile) -> Result<SigningKey, Status> {
 }
 
 fn to_status(error: SignatureError) -> Status {
-    let message = error_message(&error);
     match error {
         SignatureError::Image(error) => service::to_status(error),
-        SignatureError::Timeout(_) => Status::deadline_exceeded(message),
-        _ => Status::internal(message),
+        other => Status::internal(error_message(&other)),
     }
 }

@@ -84,7 +84,7 @@ fn is_unknown_service(status: &Status) -> bool {
 }
 
 fn to_error(name: &str, status: &Status) -> ImageError {
-    let message = format!("{name} was pushed, but not signed: {}", status.message());
+    let message = format!("failed to sign {name} after the push: {}", status.message());
     if is_transient(status) {
         ImageError::Interrupted(message)
     } else {
