@@ -5,6 +5,10 @@ use std::time::{Duration, SystemTime};
 use crate::generated::{ScanDatabase, ScanReport, ScanVerdict, ScannerConfig, ScannerFile};
 use crate::time;
 
+/// Name of the program that creates SBOMs.
+pub const SYFT: &str = "syft";
+/// Name of the program that matches SBOMs against the database.
+pub const GRYPE: &str = "grype";
 /// Age at which a vulnerability database is outdated. Grype uses the same limit.
 pub const MAX_DATABASE_AGE: Duration = Duration::from_secs(5 * DAY_SECS);
 /// Size of the chunks in which images, programs and databases are sent, in bytes.

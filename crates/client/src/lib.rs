@@ -49,6 +49,7 @@ use swarm_api::diagnostics_client::DiagnosticsClient;
 use swarm_api::images_client::ImagesClient;
 use swarm_api::logs_client::LogsClient;
 use swarm_api::node_control_client::NodeControlClient;
+use swarm_api::scanner_control_client::ScannerControlClient;
 use swarm_api::signatures_client::SignaturesClient;
 use swarm_api::snapshots_client::SnapshotsClient;
 use swarm_api::usage_client::UsageClient;
@@ -191,6 +192,11 @@ impl Client {
     /// Returns a client for signing and verifying images on the connected node.
     pub fn signatures(&self) -> SignaturesClient<Transport> {
         SignaturesClient::new(self.transport.clone())
+    }
+
+    /// Returns a client for the setup of the image scanners.
+    pub fn scanner(&self) -> ScannerControlClient<Transport> {
+        ScannerControlClient::new(self.transport.clone())
     }
 
     /// Returns a client for network diagnostics.

@@ -32,6 +32,7 @@ use crate::commands::notification::NotificationCommand;
 use crate::commands::plugin::PluginCommand;
 use crate::commands::registry::RegistryCommand;
 use crate::commands::route::RouteCommand;
+use crate::commands::scan::ScanFlags;
 use crate::commands::secret::SecretCommand;
 use crate::commands::service::ServiceCommand;
 use crate::commands::stack::StackCommand;
@@ -129,6 +130,8 @@ enum Command {
     /// Manage signing keys and the policy that decides which images may run
     #[command(subcommand)]
     Trust(TrustCommand),
+    /// List the vulnerabilities of services, and manage the image scanners
+    Scan(ScanFlags),
     /// Manage the webhooks that receive notifications of failures
     #[command(subcommand)]
     Notification(NotificationCommand),
@@ -246,6 +249,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Certificate(command) => command.run(client).await,
         Command::Acme(command) => command.run(client).await,
         Command::Trust(command) => command.run(client).await,
+        Command::Scan(flags) => flags.run(client).await,
         Command::Notification(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
         // Handled in `run`, because these commands do not always require a daemon.

@@ -23,6 +23,7 @@ pub mod notification;
 pub mod plugin;
 pub mod registry;
 pub mod route;
+pub mod scan;
 pub mod secret;
 pub mod service;
 pub mod stack;

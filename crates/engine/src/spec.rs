@@ -145,8 +145,8 @@ pub enum Owner {
     Task,
     /// A standalone container. It is set up on every start, so it can be restarted.
     User,
-    /// The container of a managed plugin. It is set up when it starts, is not listed, emits no events, and can be looked up
-    /// only by its full ID.
+    /// The container of a managed plugin or an image scanner. It is set up when it starts, is not listed, emits no events,
+    /// and can be looked up only by its full ID.
     Plugin,
 }
 

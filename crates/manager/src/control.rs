@@ -44,6 +44,7 @@ pub(crate) mod registry;
 pub(crate) mod registry_content;
 mod route;
 pub(crate) mod route_status;
+pub(crate) mod scanner;
 mod secret;
 mod secret_config;
 pub(crate) mod service;

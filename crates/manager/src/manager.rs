@@ -38,6 +38,7 @@ use crate::raft::managers;
 use crate::raft::not_ready::{NotReadyReason, PeerFailures};
 use crate::raft::peers::PeerChannels;
 use crate::raft::service::PeerTransport;
+use crate::scanner::{ClusterScanner, ScannerHost};
 use crate::vulnerability::Inventory;
 
 mod controllers;
@@ -81,6 +82,8 @@ pub struct NodeStorage {
     pub repository_client: Arc<dyn RepositoryClient>,
     /// Decryption of SOPS files.
     pub sops: Arc<dyn Sops>,
+    /// The image scanners.
+    pub scanner: Arc<dyn ScannerHost>,
     /// Generation and decoding of the keys for image signatures.
     pub key_codec: Arc<dyn crate::control::KeyCodec>,
     /// Verification of image signatures.
@@ -88,6 +91,23 @@ pub struct NodeStorage {
 }
 
 impl NodeStorage {
+    fn cluster_scanner(
+        &self,
+        replica: &Replica,
+        peers: PeerChannels,
+        node_id: &str,
+        clock: &Clock,
+    ) -> ClusterScanner {
+        ClusterScanner {
+            host: self.scanner.clone(),
+            replica: replica.clone(),
+            peers,
+            node_id: node_id.to_owned(),
+            clock: clock.clone(),
+            update_lock: Arc::default(),
+        }
+    }
+
     fn uploader(&self, replica: &Replica, clock: &Clock) -> Arc<SnapshotUploader> {
         let (client, dir) = (self.repository_client.clone(), self.snapshot_dir.clone());
         Arc::new(SnapshotUploader::new(replica.clone(), clock.clone(), client, dir))
@@ -148,6 +168,7 @@ struct ManagerInner {
     inventory: Inventory,
     uploader: Option<Arc<SnapshotUploader>>,
     sops: Option<Arc<dyn Sops>>,
+    scanner: Option<ClusterScanner>,
     key_codec: Option<Arc<dyn crate::control::KeyCodec>>,
     admission: Admission,
     cancel: CancellationToken,
@@ -215,6 +236,9 @@ impl Manager {
             clock: config.clock.clone(),
             uploader: config.storage.as_ref().map(|s| s.uploader(&replica, &config.clock)),
             sops: config.storage.as_ref().map(|s| s.sops.clone()),
+            scanner: config.storage.as_ref().map(|s| {
+                s.cluster_scanner(&replica, new_peers(), &identity.node_id, &config.clock)
+            }),
             key_codec: config.storage.as_ref().map(|s| s.key_codec.clone()),
             admission: Admission::new(
                 config.storage.as_ref().map(|s| s.verifier.clone()),

@@ -2,9 +2,29 @@
 //!
 //! `Cluster.scanner` holds the configuration and identifies the database. Errors are messages for the user.
 
-use swarm_api::{ScanReport, ScannerConfig};
+mod replication;
+mod update;
 
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use swarm_api::{
+    ScanDatabase, ScanImageResponse, ScanOutput, ScanReport, ScannerConfig, ScannerFile,
+    ScannerTool,
+};
+use swarm_raft_store::{Replica, View};
+use tokio::sync::Mutex;
+
+use crate::clock::Clock;
 use crate::image_query::ImageQuery;
+use crate::job_runner;
+use crate::leader::state::{LeaderState, LeaderWatch};
+use crate::raft::peers::PeerChannels;
+
+/// Content of a file.
+pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// Runs Syft and Grype on this manager. Calls wait in a queue, have a timeout, and stop their container when dropped.
 #[tonic::async_trait]
@@ -20,4 +40,85 @@ pub trait Scanner: Send + Sync {
     /// Lists the vulnerabilities of the packages in an SBOM. Fails without a database, but not with an outdated one.
     async fn match_sbom(&self, config: &ScannerConfig, sbom: Vec<u8>)
     -> Result<ScanReport, String>;
+}
+
+/// Stores the files of the scanners on this manager, and runs the scanners for their setup.
+#[tonic::async_trait]
+pub trait ScannerHost: Scanner {
+    /// Stores a file under its digest.
+    async fn store_file(&self, data: ByteStream) -> Result<ScannerFile, String>;
+    /// Returns the content of a stored file.
+    async fn open_file(&self, file: &ScannerFile) -> Result<ByteStream, String>;
+    /// Returns the digests of the stored files.
+    async fn list_files(&self) -> Result<Vec<String>, String>;
+    /// Deletes the files that `config` does not refer to, except for recent ones.
+    async fn remove_unused(&self, config: &ScannerConfig) -> Result<(), String>;
+    /// Stores an archive of an image. The version of the result is empty.
+    async fn store_image(&self, image: &ImageQuery) -> Result<ScannerTool, String>;
+    /// Returns the version of a scanner. Fails unless it is the program `name`.
+    async fn tool_version(&self, name: &'static str, tool: &ScannerTool) -> Result<String, String>;
+    /// Unpacks a database archive. Fails if `grype` does not accept it.
+    async fn install_database(
+        &self,
+        grype: &ScannerTool,
+        file: &ScannerFile,
+    ) -> Result<ScanDatabase, String>;
+    /// Stores the latest database archive at `url`. Returns `None` if it is not newer than `current`.
+    async fn download_database(
+        &self,
+        url: &str,
+        current: Option<&ScanDatabase>,
+    ) -> Result<Option<ScannerFile>, String>;
+    /// Scans an archive of the image named `image`.
+    async fn scan_archive(
+        &self,
+        config: &ScannerConfig,
+        image: String,
+        output: ScanOutput,
+        archive: ByteStream,
+    ) -> Result<ScanImageResponse, String>;
+}
+
+/// This manager's scanners, and its connections to the other managers.
+#[derive(Clone)]
+pub(crate) struct ClusterScanner {
+    pub host: Arc<dyn ScannerHost>,
+    pub replica: Replica,
+    /// Used for nothing else, so that a transfer does not delay other requests.
+    pub peers: PeerChannels,
+    /// ID of the local node.
+    pub node_id: String,
+    pub clock: Clock,
+    /// Held during a database update.
+    pub update_lock: Arc<Mutex<()>>,
+}
+
+impl ClusterScanner {
+    /// Replicates the files, and updates the database while this manager is the leader. Runs until the manager stops.
+    pub async fn maintain(self, mut leader_state: LeaderWatch) {
+        let store = self.replica.store();
+        let updates = async {
+            loop {
+                let state = leader_state.borrow_and_update().clone();
+                if let LeaderState::Local { term_ended, .. } = state {
+                    tokio::select! {
+                        () = term_ended.cancelled() => {}
+                        never = job_runner::run(&store, &self) => match never {},
+                    }
+                }
+                if leader_state.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = updates => {}
+            never = self.replicate() => match never {},
+        }
+    }
+}
+
+/// Returns the configuration, or `None` if the scanners are not set up.
+pub(crate) fn stored_config(view: &View) -> Option<&ScannerConfig> {
+    view.cluster()?.scanner.as_ref()
 }

@@ -38,6 +38,7 @@ mod registry;
 mod registry_storage;
 mod reload;
 mod repository_client;
+mod scanner;
 mod server;
 mod service_manager;
 mod shutdown;

@@ -71,6 +71,11 @@ impl StateDir {
         self.root.join("snapshots")
     }
 
+    /// Returns the directory of the image scanners and their database.
+    pub fn scanner_dir(&self) -> PathBuf {
+        self.root.join("scanner")
+    }
+
     /// Returns the directory of the Raft store.
     pub fn raft_dir(&self) -> PathBuf {
         self.root.join("raft")
@@ -138,6 +143,7 @@ impl StateDir {
     pub fn remove_manager_state(&self) -> Result<(), VaultError> {
         remove_tree(&self.raft_dir())?;
         remove_tree(&self.snapshot_dir())?;
+        remove_tree(&self.scanner_dir())?;
         self.vault.remove(data_keys::FILE)?;
         self.vault.remove(RECOVERY_KEY_FILE)?;
         self.vault.set_autolock(self.vault.version()?, None)

@@ -33,6 +33,19 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "swarmctl image verify --key cosign.pub registry.example.com/web:1",
         ],
     ),
+    ("image sbom", &["swarmctl image sbom --format cyclonedx -o web.cdx.json web:1"]),
+    (
+        "image scan",
+        &["swarmctl image scan web:1", "swarmctl image scan --fail-on high -o json web:1"],
+    ),
+    ("scan", &["swarmctl scan", "swarmctl scan --cve CVE-2024-3094"]),
+    (
+        "scan setup",
+        &[
+            "swarmctl scan setup",
+            "swarmctl scan setup --offline --syft ./syft --grype ./grype --db db.tar.zst",
+        ],
+    ),
     ("doctor", &["swarmctl doctor"]),
     ("support-bundle", &["swarmctl support-bundle", "swarmctl support-bundle -o w1.tar.gz w1"]),
     ("explain", &["swarmctl explain web", "swarmctl explain web.2"]),

@@ -24,7 +24,7 @@ pub const GROUPS: [(&str, &str); 8] = [
          unpause wait rm rename port diff export commit container",
     ),
     ("Image Commands", "build images pull push login logout image manifest registry"),
-    ("Security Commands", "client audit ca certificate acme trust unlock unlock-key"),
+    ("Security Commands", "client audit ca certificate acme trust scan unlock unlock-key"),
     ("Client Commands", "context completion version"),
     ("Development Commands", "lab"),
 ];

@@ -11,6 +11,8 @@ mod pull;
 mod push;
 mod rm;
 mod save;
+mod sbom;
+mod scan;
 mod sign;
 mod tag;
 pub mod transfer;
@@ -73,6 +75,10 @@ pub enum ImageCommand {
     Sign(sign::SignFlags),
     /// Verify the signatures of images in their registry
     Verify(verify::VerifyFlags),
+    /// Write the software bill of materials (SBOM) of an image
+    Sbom(sbom::SbomFlags),
+    /// List the vulnerabilities of an image
+    Scan(scan::ScanFlags),
 }
 
 /// Top-level aliases for image commands, as in Docker.
@@ -118,6 +124,8 @@ impl ImageCommand {
             Self::Import(flags) => flags.run(client).await,
             Self::Sign(flags) => flags.run(client).await,
             Self::Verify(flags) => flags.run(client).await,
+            Self::Sbom(flags) => flags.run(client).await,
+            Self::Scan(flags) => flags.run(client).await,
         }
     }
 }

@@ -16,12 +16,14 @@ use crate::job_runner;
 use crate::leader::state::LeaderState;
 use crate::notify::{self, Delivery, WebhookSender};
 use crate::raft::managers::Managers;
-use crate::scanner::Scanner;
 
 impl Manager {
-    /// Starts the scans of the services' images, and the copying of their results while another manager is the leader.
-    pub fn start_inventory(&self, scanner: Arc<dyn Scanner>) {
-        self.0.inventory.set_scanner(scanner);
+    /// Starts the database updates, the scans of the services' images, and the copying of their files between the managers.
+    fn start_scans(&self) {
+        let Some(scanner) = self.0.scanner.clone() else { return };
+        self.0.inventory.set_scanner(scanner.host.clone());
+        let run = scanner.maintain(self.0.leader_state.clone());
+        self.spawn_supervised("scanner files", self.until_cancelled(run.map(Ok)));
         let run = self.0.inventory.clone().run(self.0.leader_state.clone(), self.0.peers.clone());
         self.spawn_supervised("vulnerability inventory", self.until_cancelled(run.map(Ok)));
     }
@@ -33,6 +35,7 @@ impl Manager {
         sender: Arc<dyn WebhookSender>,
         sync_stacks: impl Fn(Store) -> F + Send + Sync + 'static,
     ) {
+        self.start_scans();
         let (store, clock) = (self.store(), self.0.clock.clone());
         let delivery = Delivery { store: store.clone(), clock: clock.clone(), sender };
         let updater = ImageUpdater {

@@ -17,6 +17,8 @@ use swarm_api::node_trust_server::NodeTrustServer;
 use swarm_api::node_volumes_server::NodeVolumesServer;
 use swarm_api::raft_membership_server::RaftMembershipServer;
 use swarm_api::raft_server::RaftServer;
+use swarm_api::scanner_control_server::ScannerControlServer;
+use swarm_api::scanner_replica_server::ScannerReplicaServer;
 use swarm_api::snapshots_server::SnapshotsServer;
 use swarm_api::usage_server::UsageServer;
 use swarm_api::vulnerabilities_server::VulnerabilitiesServer;
@@ -31,6 +33,7 @@ use crate::control::diagnose::DiagnosticsService;
 use crate::control::image_authorization::ImageAuthorizationService;
 use crate::control::node_proxy::EngineProxyService;
 use crate::control::node_volumes::NodeVolumesService;
+use crate::control::scanner::ScannerService;
 use crate::control::snapshot::SnapshotService;
 use crate::control::watch::WatchService;
 use crate::identity::authorize::{AuthService, Authorizer};
@@ -97,7 +100,8 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let replica_reads = ReplicaReadGate::new(inner.replica.store(), inner.peers.clone());
     let proxies = ProxyFactory { inner, authorizer, replica_reads };
 
-    Routes::new(AuthService::new(raft, proxies.authorizer.clone()))
+    proxies
+        .add_scanner(Routes::new(AuthService::new(raft, proxies.authorizer.clone())))
         .add_service(AuthService::new(recovery, proxies.authorizer.clone()))
         .add_service(AuthService::new(engine_proxy, proxies.authorizer.clone()))
         .add_service(proxies.wrap(RaftMembershipServer::new(membership)))
@@ -147,6 +151,15 @@ struct ProxyFactory<'a> {
 }
 
 impl ProxyFactory<'_> {
+    /// Adds the services of the image scanners, if this manager can run them.
+    fn add_scanner(&self, routes: Routes) -> Routes {
+        let Some(scanner) = self.inner.scanner.clone() else { return routes };
+        let service = ScannerService::new(control(self.inner), scanner.clone());
+        routes.add_service(self.wrap(ScannerControlServer::new(service))).add_service(
+            AuthService::new(ScannerReplicaServer::new(scanner), self.authorizer.clone()),
+        )
+    }
+
     /// Wraps `service` in a leader proxy.
     fn wrap<S>(&self, service: S) -> LeaderProxy<S> {
         let ManagerInner { leader_state, peers, not_ready, .. } = self.inner;

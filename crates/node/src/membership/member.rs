@@ -39,6 +39,7 @@ use crate::membership::cleanup::clean_up;
 use crate::membership::key_store::NodeKeyStore;
 use crate::membership::managers::KnownManagers;
 use crate::repository_client::ProcessClient;
+use crate::scanner::EngineScanner;
 use crate::server::cluster_port::ClusterPort;
 use crate::server::router::Router;
 use crate::sops::SopsProcess;
@@ -307,6 +308,7 @@ impl MemberInner {
     async fn start_manager(&self, mode: Mode) -> Result<()> {
         let state = &self.host.state_dir;
         let key_store = NodeKeyStore::new(state.clone(), self.certificate_renewer.clone());
+        let scanner = EngineScanner::new(self.host.engine.clone(), self.agent.fetcher(), state)?;
         let config = ManagerConfig {
             credentials: self.credentials.clone(),
             state_dir: state.raft_dir(),
@@ -321,6 +323,7 @@ impl MemberInner {
                 repository_client: Arc::new(ProcessClient::new(&self.host.args)?),
                 verifier: Arc::new(EngineRegistry(self.host.engine.clone())),
                 key_codec: Arc::new(CosignKeys),
+                scanner: Arc::new(scanner),
                 sops: Arc::new(SopsProcess(self.host.stack_helper.clone())),
             }),
             address_book: self.managers.address_book().clone(),

@@ -44,6 +44,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &["swarm-api", "swarm-dockerfile", "swarm-image", "swarm-reference"],
     ),
     ("swarm-plugin", PLUGIN_DEPS),
+    ("swarm-scan", &["swarm-api", "swarm-disk", "swarm-engine", "swarm-image"]),
     ("swarm-docker-api", DOCKER_API_DEPS),
     ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),
     (
@@ -160,6 +161,7 @@ const FUZZ_DEPS: &[&str] = &[
 
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
+    "swarm-scan",
     "swarm-signature",
     "swarm-registry-storage",
     "swarm-http-proxy",

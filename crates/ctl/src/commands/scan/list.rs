@@ -68,7 +68,8 @@ impl ScanListFlags {
         }
         let (scans, now) = (response.scans.iter(), SystemTime::now());
         let (columns, rows) = if lists_findings && !self.list.quiet {
-            let rows = scans.flat_map(|s| s.findings.iter().map(move |f| finding_row(s, f)));
+            let rows =
+                scans.flat_map(|s| s.findings.iter().map(move |f| with_finding(image_row(s), f)));
             (FINDING_COLUMNS, rows.collect())
         } else {
             (SUMMARY_COLUMNS, scans.map(|scan| summary_row(scan, now)).collect())
@@ -108,9 +109,9 @@ fn summary_row(scan: &ServiceImageScan, now: SystemTime) -> Record {
         .set("Error", &scan.error)
 }
 
-fn finding_row(scan: &ServiceImageScan, finding: &VulnerabilityFinding) -> Record {
-    image_row(scan)
-        .set("ID", &finding.id)
+/// Adds the fields of a finding to a row.
+pub fn with_finding(row: Record, finding: &VulnerabilityFinding) -> Record {
+    row.set("ID", &finding.id)
         .set("Aliases", &finding.aliases)
         .set("Severity", finding.severity().as_str())
         .set("Package", &finding.package)

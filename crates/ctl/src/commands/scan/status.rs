@@ -1,0 +1,135 @@
+//! `swarmctl scan status` and `swarmctl scan db status`.
+
+use std::time::SystemTime;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
+use swarm_api::{
+    GetScannerStatusRequest, GetScannerStatusResponse, ScanDatabase, ScannerConfig,
+    ScannerReplicaStatus, ScannerTool,
+};
+use swarm_docker_types::display::format_ago;
+use swarm_docker_types::time::rfc3339;
+
+use crate::client::Client;
+use crate::output::listing::{Listing, TableFlags};
+use crate::output::record::Record;
+use crate::output::{self, table};
+
+/// Options for `scan status`.
+#[derive(Args, Debug)]
+pub struct StatusFlags {
+    #[command(flatten)]
+    table: TableFlags,
+}
+
+impl StatusFlags {
+    /// Prints the status, and a warning if the database is missing or outdated.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        let GetScannerStatusResponse { config, managers } = fetch(client).await?;
+        let (config, now) = (config.context(NOT_SET_UP)?, SystemTime::now());
+        if self.table.is_default_table() {
+            output::write_bytes(table::align(&to_lines(&config, &managers, now)).as_bytes())?;
+        } else {
+            let rows = vec![to_record(&config, &managers, now)];
+            Listing { columns: &[], rows, quiet_field: "Syft" }.print(&self.table.into())?;
+        }
+        let outdated = |database: &ScanDatabase| database.outdated_warning(now);
+        if let Some(warning) = config.database.as_ref().map_or(Some(NO_DATABASE.into()), outdated) {
+            output::diagnostic(format_args!("warning: {warning}"));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the status. Waits for a leader, so other commands call it before a request that is not retried.
+pub async fn fetch(client: &Client) -> Result<GetScannerStatusResponse> {
+    let attempt = |_| {
+        let mut scanner = client.scanner();
+        async move { scanner.get_scanner_status(GetScannerStatusRequest {}).await }
+    };
+    client.call("get_scanner_status", attempt).await
+}
+
+/// Like [`fetch`], but fails if the scanners are not set up.
+pub async fn fetch_config(client: &Client) -> Result<ScannerConfig> {
+    fetch(client).await?.config.context(NOT_SET_UP)
+}
+
+/// Returns the version and the origin of a scanner.
+pub fn describe_tool(tool: Option<&ScannerTool>) -> String {
+    let ScannerTool { file, image, version } = tool.cloned().unwrap_or_default();
+    match image.as_str() {
+        "" => format!("{version} (program {})", file.unwrap_or_default().digest),
+        image => format!("{version} (image {image})"),
+    }
+}
+
+/// Returns the schema and the age of a database.
+pub fn describe_database(database: &ScanDatabase, now: SystemTime) -> String {
+    let age = format_ago(database.built_at.as_ref(), now).to_lowercase();
+    format!("schema {}, built {age}", database.schema_version)
+}
+
+fn manager_state(manager: &ScannerReplicaStatus) -> &'static str {
+    match (manager.is_reachable, manager.is_complete) {
+        (false, _) => "unreachable",
+        (true, false) => "incomplete",
+        (true, true) => "ready",
+    }
+}
+
+fn to_lines(
+    config: &ScannerConfig,
+    managers: &[ScannerReplicaStatus],
+    now: SystemTime,
+) -> Vec<String> {
+    let database = config.database.as_ref().map(|database| describe_database(database, now));
+    let managers = managers.iter().map(|m| format!("{} ({})", m.hostname, manager_state(m)));
+    let updates = match config.database_url.as_str() {
+        "" => "disabled".to_owned(),
+        url => format!("daily from {url}"),
+    };
+    let mut fields = vec![
+        ("Syft", describe_tool(config.syft.as_ref())),
+        ("Grype", describe_tool(config.grype.as_ref())),
+        ("Database", database.unwrap_or_else(|| "none".into())),
+        ("Updates", updates),
+    ];
+    if let Some(time) = &config.update_checked_at {
+        let result =
+            if config.update_error.is_empty() { "succeeded" } else { &config.update_error };
+        fields.push(("Last update", format!("{}: {result}", format_ago(Some(time), now))));
+    }
+    fields.push(("Managers", managers.collect::<Vec<_>>().join(", ")));
+    let line = |(name, value): (&str, String)| {
+        format!("{name}:\t{}", swarm_api::sanitize::escape_single_line(&value))
+    };
+    fields.into_iter().map(line).collect()
+}
+
+fn to_record(config: &ScannerConfig, managers: &[ScannerReplicaStatus], now: SystemTime) -> Record {
+    let tool = |tool: &ScannerTool| {
+        let digest = tool.file.as_ref().map(|file| &file.digest);
+        Record::new().set("Version", &tool.version).set("Image", &tool.image).set("Digest", digest)
+    };
+    let database = |database: &ScanDatabase| {
+        Record::new()
+            .set("BuiltAt", rfc3339(database.built_at.as_ref()))
+            .set("Schema", &database.schema_version)
+            .set("Digest", database.digest())
+            .set("Outdated", database.outdated_warning(now).is_some())
+    };
+    let manager = |manager: &ScannerReplicaStatus| {
+        Record::new().set("Hostname", &manager.hostname).set("State", manager_state(manager))
+    };
+    Record::new()
+        .set("Syft", config.syft.as_ref().map(tool))
+        .set("Grype", config.grype.as_ref().map(tool))
+        .set("Database", config.database.as_ref().map(database))
+        .set("UpdateURL", &config.database_url)
+        .set("UpdateCheckedAt", config.update_checked_at.as_ref().map(|time| rfc3339(Some(time))))
+        .set("UpdateError", &config.update_error)
+        .set("Managers", managers.iter().map(manager).collect::<Vec<_>>())
+}

@@ -1,0 +1,160 @@
+//! The gRPC service of the image scanners. Their setup is in [`setup`].
+
+mod setup;
+
+use std::io;
+
+use futures::{StreamExt, TryStreamExt};
+use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
+use swarm_api::scanner_control_server::ScannerControl;
+use swarm_api::*;
+use swarm_ca::Caller;
+use swarm_raft_store::View;
+use swarm_reference::{ImageRef, is_image_id};
+use tokio::sync::Semaphore;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::Control;
+use super::context::ControlContext;
+use crate::error::ApiError;
+use crate::scanner::{ClusterScanner, stored_config};
+
+/// Maximum number of scans in progress for the clients of managers, and separately for those of workers.
+const MAX_PENDING_SCANS: usize = 16;
+
+/// Serves [`ScannerControl`].
+pub struct ScannerService {
+    context: ControlContext,
+    scanner: ClusterScanner,
+    manager_scans: Semaphore,
+    worker_scans: Semaphore,
+}
+
+impl ScannerService {
+    pub(crate) fn new(control: Control, scanner: ClusterScanner) -> Self {
+        Self {
+            context: control.context,
+            scanner,
+            manager_scans: Semaphore::new(MAX_PENDING_SCANS),
+            worker_scans: Semaphore::new(MAX_PENDING_SCANS),
+        }
+    }
+
+    /// Returns the context of a request that changes the configuration.
+    fn begin<T>(&self, rpc: &str, request: &Request<T>) -> Result<ControlContext, Status> {
+        audit::set_object(request, |_| "scanner".into());
+        self.context.for_request(rpc, request)
+    }
+}
+
+#[tonic::async_trait]
+impl ScannerControl for ScannerService {
+    async fn get_scanner_status(
+        &self,
+        _: Request<GetScannerStatusRequest>,
+    ) -> Result<Response<GetScannerStatusResponse>, Status> {
+        let view = self.context.view().await?;
+        let config = stored_config(&view).cloned();
+        let managers = match &config {
+            Some(config) => self.scanner.replica_statuses(&view, config).await,
+            None => Vec::new(),
+        };
+        Ok(Response::new(GetScannerStatusResponse { config, managers }))
+    }
+
+    async fn upload_scanner_file(
+        &self,
+        request: Request<Streaming<ScannerChunk>>,
+    ) -> Result<Response<ScannerFile>, Status> {
+        audit::set_object(&request, |_| "scanner".into());
+        let data =
+            request.into_inner().map_ok(|chunk| chunk.data).map_err(io::Error::other).boxed();
+        let file = self.scanner.host.store_file(data).await.map_err(ApiError::Conflict)?;
+        Ok(Response::new(file))
+    }
+
+    async fn setup_scanner(
+        &self,
+        request: Request<SetupScannerRequest>,
+    ) -> Result<Response<ScannerConfig>, Status> {
+        let context = self.begin("setup_scanner", &request)?;
+        Ok(Response::new(setup::apply(&context, &*self.scanner.host, request.into_inner()).await?))
+    }
+
+    async fn remove_scanner(
+        &self,
+        request: Request<RemoveScannerRequest>,
+    ) -> Result<Response<RemoveScannerResponse>, Status> {
+        let context = self.begin("remove_scanner", &request)?;
+        setup::remove(&context).await?;
+        Ok(Response::new(RemoveScannerResponse {}))
+    }
+
+    async fn import_scan_database(
+        &self,
+        request: Request<ImportScanDatabaseRequest>,
+    ) -> Result<Response<ScanDatabase>, Status> {
+        let context = self.begin("import_scan_database", &request)?;
+        stored_config(&context.view().await?)
+            .ok_or_else(|| ApiError::Conflict(NOT_SET_UP.into()))?;
+        let database = Some(request.into_inner().file.unwrap_or_default());
+        let request = SetupScannerRequest { database, ..Default::default() };
+        let config = setup::apply(&context, &*self.scanner.host, request).await?;
+        Ok(Response::new(config.database.unwrap_or_default()))
+    }
+
+    async fn update_scan_database(
+        &self,
+        request: Request<UpdateScanDatabaseRequest>,
+    ) -> Result<Response<UpdateScanDatabaseResponse>, Status> {
+        audit::set_object(&request, |_| "scanner".into());
+        Ok(Response::new(self.scanner.update_database().await?))
+    }
+
+    async fn check_scanner(
+        &self,
+        request: Request<CheckScannerRequest>,
+    ) -> Result<Response<CheckScannerResponse>, Status> {
+        usable_config(&self.context.view().await?, parse_output(request.get_ref().output)?)?;
+        Ok(Response::new(CheckScannerResponse {}))
+    }
+
+    async fn scan_archive(
+        &self,
+        request: Request<Streaming<ScanArchiveRequest>>,
+    ) -> Result<Response<ScanImageResponse>, Status> {
+        let scans = match request.extensions().get::<Caller>() {
+            Some(Caller::Node { role: NodeRole::Manager, .. }) => &self.manager_scans,
+            _ => &self.worker_scans,
+        };
+        // The request does not wait, because its unread data would stall the other streams of its connection.
+        let _pending = scans.try_acquire().map_err(|_| {
+            ApiError::RateLimited(format!("{MAX_PENDING_SCANS} scans are in progress: retry later"))
+        })?;
+        let mut messages = request.into_inner();
+        let header = messages.message().await?.unwrap_or_default();
+        if !is_image_id(&header.image) {
+            ImageRef::parse(&header.image).map_err(|e| ApiError::Invalid(e.to_string()))?;
+        }
+        let output = parse_output(header.output)?;
+        let config = usable_config(&self.context.store.view(), output)?;
+        let archive = messages.map_ok(|message| message.data).map_err(io::Error::other).boxed();
+        let response = self.scanner.host.scan_archive(&config, header.image, output, archive).await;
+        Ok(Response::new(response.map_err(ApiError::Conflict)?))
+    }
+}
+
+fn parse_output(output: i32) -> Result<ScanOutput, ApiError> {
+    ScanOutput::try_from(output).map_err(|_| ApiError::Invalid(format!("unknown output {output}")))
+}
+
+/// Returns the configuration, if the scanners can produce `output` with it.
+fn usable_config(view: &View, output: ScanOutput) -> Result<ScannerConfig, ApiError> {
+    match stored_config(view) {
+        None => Err(ApiError::Conflict(NOT_SET_UP.into())),
+        Some(config) if output == ScanOutput::Report && config.database.is_none() => {
+            Err(ApiError::Conflict(NO_DATABASE.into()))
+        }
+        Some(config) => Ok(config.clone()),
+    }
+}

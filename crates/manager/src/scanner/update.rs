@@ -1,0 +1,142 @@
+//! Updates of the vulnerability database, daily and on request.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use swarm_api::scanner::NOT_SET_UP;
+use swarm_api::{Cluster, ScanDatabase, ScannerConfig, UpdateScanDatabaseResponse, time};
+use swarm_raft_store::{Change, Transaction, View};
+
+use super::{ClusterScanner, stored_config};
+use crate::changes::affects;
+use crate::error::ApiError;
+use crate::job_runner::Job;
+
+const UPDATE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// Delay after a failed update.
+const RETRY_DELAY: Duration = Duration::from_secs(3600);
+
+type Download = Result<Option<ScanDatabase>, String>;
+
+impl ClusterScanner {
+    /// Downloads and activates a newer database, and records the outcome in the configuration.
+    pub async fn update_database(&self) -> Result<UpdateScanDatabaseResponse, ApiError> {
+        let _updating = self.update_lock.lock().await;
+        let store = self.replica.store();
+        let config = stored_config(&store.view()).cloned();
+        let config = config.ok_or_else(|| ApiError::Conflict(NOT_SET_UP.into()))?;
+        if config.database_url.is_empty() {
+            return Err(ApiError::Conflict(
+                "database updates are disabled: run 'swarmctl scan db import FILE', or enable \
+                 them with 'swarmctl scan setup --db-url URL'"
+                    .into(),
+            ));
+        }
+        let download = self.download(&config).await;
+        let now = self.clock.now_nanos();
+        let commit = |tx: &mut Transaction| -> Result<Option<ScanDatabase>, ApiError> {
+            let mut cluster = tx.view().cluster().ok_or_else(ApiError::initializing)?.clone();
+            let stored = cluster.scanner.as_mut().filter(|c| c.database_url == config.database_url);
+            let changed =
+                || ApiError::Conflict("the scanner setup changed during the update".into());
+            let stored = stored.ok_or_else(changed)?;
+            record(stored, &download, now);
+            let database = stored.database.clone();
+            tx.update(cluster)?;
+            Ok(database)
+        };
+        let database = store.transact(now, commit).await?;
+        let is_updated = download.map_err(ApiError::Conflict)?.is_some();
+        Ok(UpdateScanDatabaseResponse { database, is_updated })
+    }
+
+    async fn download(&self, config: &ScannerConfig) -> Download {
+        let download = self.host.download_database(&config.database_url, config.database.as_ref());
+        let Some(file) = download.await? else { return Ok(None) };
+        self.host.install_database(config.grype.as_ref().ok_or(NOT_SET_UP)?, &file).await.map(Some)
+    }
+}
+
+/// Stores the outcome of an update. A download never replaces a newer database, which may have been imported meanwhile.
+fn record(config: &mut ScannerConfig, download: &Download, now: i64) {
+    config.update_checked_at = Some(time::from_nanos(now));
+    config.update_error = download.as_ref().err().cloned().unwrap_or_default();
+    let built_at = |database: &ScanDatabase| database.built_at.as_ref().map(time::to_nanos);
+    if let Ok(Some(database)) = download
+        && built_at(database) > config.database.as_ref().and_then(built_at)
+    {
+        config.database = Some(database.clone());
+    }
+}
+
+/// Returns the time until the next update.
+fn time_until_due(config: &ScannerConfig, now: i64) -> Duration {
+    let Some(checked_at) = &config.update_checked_at else { return Duration::ZERO };
+    let elapsed = now.saturating_sub(time::to_nanos(checked_at)).unsigned_abs();
+    let interval = if config.update_error.is_empty() { UPDATE_INTERVAL } else { RETRY_DELAY };
+    interval.saturating_sub(Duration::from_nanos(elapsed))
+}
+
+impl Job for ClusterScanner {
+    /// The URL of the database.
+    type Input = String;
+    const CONCURRENCY: usize = 1;
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Cluster>(change)
+    }
+
+    fn inputs(view: &View) -> HashMap<String, String> {
+        let url = stored_config(view).map(|config| config.database_url.clone());
+        url.filter(|url| !url.is_empty()).map(|url| (String::new(), url)).into_iter().collect()
+    }
+
+    async fn run(&self, _: &str, _: String, _: u32) -> Duration {
+        let config = stored_config(&self.replica.store().view()).cloned().unwrap_or_default();
+        let remaining = time_until_due(&config, self.clock.now_nanos());
+        if !remaining.is_zero() {
+            // An update on request may fail in the meantime, and is then retried earlier.
+            return remaining.min(RETRY_DELAY);
+        }
+        match self.update_database().await {
+            Ok(response) if response.is_updated => {
+                tracing::info!("updated the vulnerability database")
+            }
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "failed to update the vulnerability database"),
+        }
+        RETRY_DELAY
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn built(nanos: i64) -> ScanDatabase {
+        ScanDatabase { built_at: Some(time::from_nanos(nanos)), ..Default::default() }
+    }
+
+    #[test]
+    fn updates_daily_and_retries_hourly() {
+        let (mut config, hour) = (ScannerConfig::default(), time::nanos(RETRY_DELAY));
+        assert_eq!(time_until_due(&config, 0), Duration::ZERO);
+        record(&mut config, &Ok(Some(built(2))), 0);
+        assert_eq!(time_until_due(&config, hour), UPDATE_INTERVAL - RETRY_DELAY);
+        assert_eq!(time_until_due(&config, 25 * hour), Duration::ZERO);
+        record(&mut config, &Err("no route to host".into()), 25 * hour);
+        assert_eq!(time_until_due(&config, 25 * hour), RETRY_DELAY);
+        assert_eq!(config.database, Some(built(2)));
+        record(&mut config, &Ok(None), 26 * hour);
+        assert_eq!(config.update_error, "");
+    }
+
+    #[test]
+    fn download_does_not_replace_newer_database() {
+        let mut config = ScannerConfig { database: Some(built(2)), ..Default::default() };
+        record(&mut config, &Ok(Some(built(1))), 0);
+        assert_eq!(config.database, Some(built(2)));
+        record(&mut config, &Ok(Some(built(3))), 0);
+        assert_eq!(config.database, Some(built(3)));
+    }
+}

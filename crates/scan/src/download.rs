@@ -1,0 +1,161 @@
+//! Downloads the vulnerability database. The daemon does it, so that Grype needs no network access.
+
+use std::io;
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use reqwest::{Client, Url};
+use serde::Deserialize;
+use swarm_api::{ScanDatabase, ScannerFile, time};
+use swarm_image::{ProxySettings, redirect_policy};
+
+use crate::database::{SCHEMA, parse_time};
+use crate::error::{Result, ScanError};
+use crate::files::{ByteStream, FileStore};
+
+/// Timeout for connecting and for each read.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for a complete download.
+const TIMEOUT: Duration = Duration::from_secs(3600);
+/// Maximum size of `latest.json` in bytes.
+const MAX_LISTING_SIZE: usize = 1 << 20;
+
+/// Content of `latest.json`.
+#[derive(Deserialize)]
+struct Listing {
+    built: String,
+    /// Path of the archive, relative to the listing.
+    path: String,
+    checksum: String,
+}
+
+impl FileStore {
+    /// Stores the latest database archive at `url`. Returns `None` if it is not newer than `current`.
+    pub async fn download_database(
+        &self,
+        url: &str,
+        current: Option<&ScanDatabase>,
+    ) -> Result<Option<ScannerFile>> {
+        let failed = |reason: String| ScanError::Download { url: url.to_owned(), reason };
+        let client = ProxySettings::from_env().client_builder().redirect(redirect_policy());
+        let client = client.connect_timeout(IDLE_TIMEOUT).read_timeout(IDLE_TIMEOUT);
+        let client = client.timeout(TIMEOUT).build().map_err(|e| failed(root_cause(&e)))?;
+        let listing_url = listing_url(url).ok_or_else(|| failed("invalid URL".into()))?;
+        let listing = get_listing(&client, listing_url.clone()).await.map_err(failed)?;
+        let built_at = parse_time(&listing.built);
+        let built_at =
+            built_at.ok_or_else(|| failed("invalid build time in the listing".into()))?;
+        let current = current.and_then(|database| database.built_at.as_ref());
+        if current.is_some_and(|current| time::to_nanos(current) >= built_at) {
+            return Ok(None);
+        }
+        let archive_url = archive_url(&listing_url, &listing.path);
+        let archive_url =
+            archive_url.ok_or_else(|| failed("invalid path in the listing".into()))?;
+        let archive = get(&client, archive_url).await.map_err(failed)?;
+        let file = self.store(archive).await.map_err(|error| failed(error.to_string()))?;
+        if file.digest != listing.checksum {
+            return Err(failed("the archive does not match the checksum in the listing".into()));
+        }
+        Ok(Some(file))
+    }
+}
+
+/// Returns the URL of the listing. As in Grype, `url` is that URL or the root of a mirror.
+fn listing_url(url: &str) -> Option<Url> {
+    match url.ends_with(".json") {
+        true => url.parse().ok(),
+        false => format!("{}/v{SCHEMA}/latest.json", url.trim_end_matches('/')).parse().ok(),
+    }
+}
+
+/// Resolves the path in a listing. It contains colons, which must not be parsed as the end of a scheme.
+fn archive_url(listing_url: &Url, path: &str) -> Option<Url> {
+    listing_url.join(&format!("./{}", path.trim_start_matches('/'))).ok()
+}
+
+async fn get_listing(client: &Client, url: Url) -> std::result::Result<Listing, String> {
+    let (mut chunks, mut body) = (get(client, url).await?, Vec::new());
+    while let Some(chunk) = chunks.try_next().await.map_err(|error| error.to_string())? {
+        body.extend_from_slice(&chunk);
+        if body.len() > MAX_LISTING_SIZE {
+            return Err(format!("the listing exceeds {MAX_LISTING_SIZE} bytes"));
+        }
+    }
+    serde_json::from_slice(&body).map_err(|error| format!("invalid listing: {error}"))
+}
+
+async fn get(client: &Client, url: Url) -> std::result::Result<ByteStream, String> {
+    let response = client.get(url).send().await.map_err(|error| root_cause(&error))?;
+    if !response.status().is_success() {
+        return Err(format!("HTTP status {}", response.status()));
+    }
+    let chunks = stream::try_unfold(response, |mut response| async move {
+        let chunk = response.chunk().await.map_err(|error| io::Error::other(root_cause(&error)))?;
+        io::Result::Ok(chunk.map(|chunk| (chunk, response)))
+    });
+    Ok(chunks.boxed())
+}
+
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = std::iter::successors(Some(error), |&error| error.source());
+    causes.last().unwrap_or(error).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    const ARCHIVE: &str = "vulnerability-db_v6.1.4_2026-12-01T00:00:00Z.tar.zst";
+    /// SHA-256 of `abc`.
+    const CHECKSUM: &str =
+        "sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+
+    /// Serves a mirror whose archive has this content, and returns its URL.
+    async fn mirror(archive: &'static str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/databases/", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            loop {
+                let (mut connection, _) = listener.accept().await.unwrap();
+                let mut lines = BufReader::new(&mut connection).lines();
+                let request = lines.next_line().await.unwrap().unwrap();
+                while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+                let built = "2026-12-01T00:00:00Z";
+                let listing =
+                    format!(r#"{{"built":"{built}","path":"{ARCHIVE}","checksum":"{CHECKSUM}"}}"#);
+                let path = request.split(' ').nth(1).unwrap().strip_prefix("/databases/v6/");
+                let (status, body) = match path {
+                    Some("latest.json") => (200, listing.as_str()),
+                    Some(ARCHIVE) => (200, archive),
+                    _ => (404, ""),
+                };
+                let response = format!("HTTP/1.0 {status} X\r\n\r\n{body}");
+                connection.write_all(response.as_bytes()).await.unwrap();
+            }
+        });
+        url
+    }
+
+    #[tokio::test]
+    async fn downloads_only_newer_archives_with_the_listed_checksum() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = FileStore::new(dir.path().to_owned());
+        let built = |text| ScanDatabase {
+            built_at: parse_time(text).map(time::from_nanos),
+            ..Default::default()
+        };
+        let (older, same) = (built("2026-11-30T00:00:00Z"), built("2026-12-01T00:00:00Z"));
+        let url = mirror("abc").await;
+        let file = store.download_database(&url, Some(&older)).await.unwrap().unwrap();
+        assert_eq!(file.digest, CHECKSUM);
+        assert_eq!(store.download_database(&url, Some(&same)).await.unwrap(), None);
+        let error = store.download_database(&format!("{url}x"), None).await.unwrap_err();
+        assert!(error.to_string().contains("HTTP status 404"), "{error}");
+        let error = store.download_database(&mirror("abd").await, None).await.unwrap_err();
+        assert!(error.to_string().contains("does not match the checksum"), "{error}");
+    }
+}
