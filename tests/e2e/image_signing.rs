@@ -14,7 +14,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         find_tool("docker-registry");
-        let cluster = Cluster::new(1, 1);
+        let cluster = Cluster::with_flags(1, 1, "--docker-api-tcp 0.0.0.0:2376");
         let git = GitServer::start(&cluster, "m1");
         git.write("app/Dockerfile", "FROM scratch\nCOPY Dockerfile /\n");
         git.push("app", BUILT_SERVICE);
