@@ -88,7 +88,6 @@ const REQUIREMENTS: &[Requirement] = &[
     require(Test, "skopeo", Binary("skopeo"), "third-party registry client"),
     require(Test, "umoci", Binary("umoci"), "OCI layout modification"),
     require(Test, "buildah", Binary("buildah"), "third-party image builder"),
-    require(Test, "sqlite3", Binary("sqlite3"), "vulnerability database"),
     require(Test, "rpm", Binary("rpmbuild"), "RPM package"),
     require(Test, "xfsprogs", File("/sbin/mkfs.xfs"), "filesystem with reflinks"),
     require(Bench, "rsync", Binary("rsync"), "volume move baseline"),

@@ -4,6 +4,5 @@ pub mod credentials;
 pub mod fetch;
 pub mod registry_client;
 pub mod restriction;
-mod scan;
 pub mod service;
 pub(crate) mod source;

@@ -19,8 +19,6 @@ use tokio::sync::Mutex;
 
 use crate::clock::Clock;
 use crate::image_query::ImageQuery;
-use crate::job_runner;
-use crate::leader::state::{LeaderState, LeaderWatch};
 use crate::raft::peers::PeerChannels;
 
 /// Content of a file.
@@ -91,31 +89,6 @@ pub(crate) struct ClusterScanner {
     pub clock: Clock,
     /// Held during a database update.
     pub update_lock: Arc<Mutex<()>>,
-}
-
-impl ClusterScanner {
-    /// Replicates the files, and updates the database while this manager is the leader. Runs until the manager stops.
-    pub async fn maintain(self, mut leader_state: LeaderWatch) {
-        let store = self.replica.store();
-        let updates = async {
-            loop {
-                let state = leader_state.borrow_and_update().clone();
-                if let LeaderState::Local { term_ended, .. } = state {
-                    tokio::select! {
-                        () = term_ended.cancelled() => {}
-                        never = job_runner::run(&store, &self) => match never {},
-                    }
-                }
-                if leader_state.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
-        tokio::select! {
-            () = updates => {}
-            never = self.replicate() => match never {},
-        }
-    }
 }
 
 /// Returns the configuration, or `None` if the scanners are not set up.

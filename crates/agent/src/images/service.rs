@@ -1,6 +1,8 @@
 //! Image operations for local clients that the Docker API does not cover: resolving references, validating registry
 //! credentials and creating manifest lists.
 
+mod scan;
+
 use std::sync::Arc;
 
 use swarm_api::image_access::ImagePolicy;
@@ -21,7 +23,7 @@ use tonic::{Code, Extensions, Request, Response, Status};
 
 use crate::images::fetch::Fetcher;
 use crate::images::registry_client::to_api_platform;
-use crate::images::{credentials, restriction, scan};
+use crate::images::{credentials, restriction};
 use crate::session_state::SessionState;
 
 /// Callback that returns the fetcher while the node is a cluster member.

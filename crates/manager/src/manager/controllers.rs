@@ -13,16 +13,17 @@ use crate::certificate;
 use crate::control::registry::controller;
 use crate::control::registry_content::collection::GarbageCollector;
 use crate::job_runner;
-use crate::leader::state::LeaderState;
+use crate::leader::state::{LeaderState, LeaderWatch};
 use crate::notify::{self, Delivery, WebhookSender};
 use crate::raft::managers::Managers;
+use crate::scanner::ClusterScanner;
 
 impl Manager {
     /// Starts the database updates, the scans of the services' images, and the copying of their files between the managers.
     fn start_scans(&self) {
         let Some(scanner) = self.0.scanner.clone() else { return };
         self.0.inventory.set_scanner(scanner.host.clone());
-        let run = scanner.maintain(self.0.leader_state.clone());
+        let run = maintain_scanner(scanner, self.0.leader_state.clone());
         self.spawn_supervised("scanner files", self.until_cancelled(run.map(Ok)));
         let run = self.0.inventory.clone().run(self.0.leader_state.clone(), self.0.peers.clone());
         self.spawn_supervised("vulnerability inventory", self.until_cancelled(run.map(Ok)));
@@ -86,5 +87,28 @@ impl Manager {
             }
         };
         self.spawn_supervised("controllers", self.until_cancelled(run));
+    }
+}
+
+/// Replicates the files of the scanners, and updates their database while this manager is the leader.
+async fn maintain_scanner(scanner: ClusterScanner, mut leader_state: LeaderWatch) {
+    let store = scanner.replica.store();
+    let updates = async {
+        loop {
+            let state = leader_state.borrow_and_update().clone();
+            if let LeaderState::Local { term_ended, .. } = state {
+                tokio::select! {
+                    () = term_ended.cancelled() => {}
+                    never = job_runner::run(&store, &scanner) => match never {},
+                }
+            }
+            if leader_state.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        () = updates => {}
+        never = scanner.replicate() => match never {},
     }
 }

@@ -30,7 +30,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
 
 impl ClusterScanner {
     /// Keeps this manager's files in sync with the configuration.
-    pub(super) async fn replicate(&self) -> Infallible {
+    pub async fn replicate(&self) -> Infallible {
         let store = self.replica.store();
         let mut commits = store.subscribe();
         loop {

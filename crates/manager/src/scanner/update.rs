@@ -57,7 +57,7 @@ impl ClusterScanner {
     }
 }
 
-/// Stores the outcome of an update. A download never replaces a newer database, which may have been imported meanwhile.
+/// Stores the outcome of an update. A download never replaces a newer database, which may have been imported concurrently.
 fn record(config: &mut ScannerConfig, download: &Download, now: i64) {
     config.update_checked_at = Some(time::from_nanos(now));
     config.update_error = download.as_ref().err().cloned().unwrap_or_default();

@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::fetch::{FetchError, Fetcher};
-use super::service::to_status;
+use super::to_status;
+use crate::images::fetch::{FetchError, Fetcher};
 
 /// Timeout for a manager's response, after which the next one is tried. Covers an election.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
