@@ -3,6 +3,7 @@ mod fixture;
 use std::fs;
 
 use serde_json::json;
+use swarm_api::RegistryImage;
 use swarm_api::time::to_proto;
 
 use self::fixture::{LAYER_SIZE, Registry, name};
