@@ -105,7 +105,11 @@ fn forgeries_are_rejected(fixture: &Fixture<'_>) {
         }
     }
     let modified = fixture.images.with_modified_layer("shop/modified").reference;
-    assert!(fixture.run(&format!("{RUN} {modified} true")).failure().contains("digest mismatch"));
+    let outcome = fixture.run(&format!("{RUN} {modified} true"));
+    assert!(
+        outcome.code == Some(125) && outcome.stderr.contains("digest mismatch"),
+        "{outcome:#?}"
+    );
 }
 
 fn local_images_cannot_borrow_a_signed_name(fixture: &Fixture<'_>) {
