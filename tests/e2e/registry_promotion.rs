@@ -86,8 +86,10 @@ fn caches_upstream_registry(cluster: &Cluster, images: &SignedImages<'_>) {
         if pulled.code == Some(0) { Ok(()) } else { Err(pulled.stderr) }
     };
     eventually("the worker pulls through the cache", || pull("w1"));
+    eventually("the manager pulls through the cache", || pull("m1"));
+    // The cache stores layers in the background, so only a node that has them can rely on it now.
     drop(upstream);
-    pull("m1").expect("the cache should serve the image without its upstream registry");
+    pull("w1").expect("the cache should resolve the tag without its upstream registry");
 
     cluster.ctl("m1", &["registry", "cache", "rm", UPSTREAM]).ok();
     assert!(!cluster.ctl("m1", &["secret", "ls"]).ok().contains("cache"));

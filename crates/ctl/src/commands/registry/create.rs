@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use swarm_api::{
     CheckRegistryAuthRequest, CreateRegistryRequest, RegistryAuth, RegistryServiceOptions,
@@ -40,6 +40,12 @@ pub struct CreateFlags {
 impl CreateFlags {
     /// Creates the registry, waits until it responds, and prints the prefix for its image names.
     pub async fn run(self, client: &Client) -> Result<()> {
+        // Fail before the image is built.
+        ensure!(
+            self.replicas <= 1 || self.service.volume.is_some(),
+            "--replicas requires shared storage: use --volume to specify a volume shared by all \
+             nodes"
+        );
         let image = match &self.service.image {
             Some(image) => image.as_str(),
             None if resolve_local(client, IMAGE).await.is_some() => IMAGE,

@@ -20,7 +20,7 @@ pub struct ServiceFlags {
     /// Image storage: a volume name, a directory shared by all nodes (e.g., /mnt/shared), or a mount specification as in
     /// 'service create --mount' (default: a node-local volume with the name of the service)
     #[arg(long, value_name = "VOLUME")]
-    volume: Option<String>,
+    pub volume: Option<String>,
     /// Registry image (default: built locally from the Debian package)
     #[arg(long, value_name = "IMAGE")]
     pub image: Option<String>,
