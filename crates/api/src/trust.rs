@@ -19,8 +19,8 @@ pub use violation::{Violation, ViolationReason};
 
 use crate::generated::image_signer::Signer;
 use crate::generated::{
-    Cluster, ImageEvidence, KeylessIdentity, NodeTrustPolicy, Service, TrustMode, TrustPolicy,
-    TrustRule, VulnerabilitySeverity,
+    Cluster, ImageEvidence, ImageSigner, KeylessIdentity, NodeTrustPolicy, Service, TrustMode,
+    TrustPolicy, TrustRule, VulnerabilitySeverity,
 };
 
 /// Maximum time to verify and scan the images of one request.
@@ -43,7 +43,8 @@ impl<'a> Evaluator<'a> {
             Some((length, rule))
         };
         // Two rules have the same length if they use different names of one registry. The stricter one applies.
-        let strictness = |r: &TrustRule| (r.is_enforced(), r.deny, r.requires_signature());
+        let strictness =
+            |r: &TrustRule| (r.is_enforced(), r.deny, r.requires_signature(), r.require_repository);
         let matches = self.policy.rules.iter().filter_map(rank);
         matches.max_by_key(|(length, rule)| (*length, strictness(rule))).map(|(_, rule)| rule)
     }
@@ -95,8 +96,13 @@ impl<'a> Evaluator<'a> {
     /// Returns whether one of the rule's keys or identities signed the image. A key that was removed from the policy, or
     /// replaced under the same name, no longer matches.
     pub fn is_signed(&self, rule: &TrustRule, evidence: &ImageEvidence) -> bool {
+        let is_bound = |signer: &&ImageSigner| signer.names_repository || !rule.require_repository;
+        evidence.signers.iter().filter(is_bound).any(|signer| self.is_listed(rule, signer))
+    }
+
+    fn is_listed(&self, rule: &TrustRule, signer: &ImageSigner) -> bool {
         let keys = || self.policy.keys.iter().filter(|key| rule.keys.contains(&key.name));
-        evidence.signers.iter().filter_map(|s| s.signer.as_ref()).any(|signer| match signer {
+        signer.signer.as_ref().is_some_and(|signer| match signer {
             Signer::KeyFingerprint(fingerprint) => keys().any(|k| k.fingerprint == *fingerprint),
             Signer::Identity(identity) => rule.identities.iter().any(|i| i.matches(identity)),
         })
@@ -115,6 +121,9 @@ impl<'a> Evaluator<'a> {
             return Some(ViolationReason::Unresolved);
         }
         if rule.requires_signature() && !self.is_signed(rule, evidence) {
+            if evidence.signers.iter().any(|signer| self.is_listed(rule, signer)) {
+                return Some(ViolationReason::RepositoryNotSigned);
+            }
             return Some(ViolationReason::NotSigned { signers: rule.signer_names() });
         }
         // A severity that this release does not know allows no vulnerability of a known severity.

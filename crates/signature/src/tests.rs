@@ -18,5 +18,5 @@ fn policy_with(keys: &[&PublicKey]) -> TrustPolicy {
 }
 
 fn signer(key: &PublicKey) -> ImageSigner {
-    ImageSigner { signer: Some(Signer::KeyFingerprint(key.fingerprint())) }
+    ImageSigner { signer: Some(Signer::KeyFingerprint(key.fingerprint())), names_repository: true }
 }

@@ -38,11 +38,12 @@ impl Verifier {
         subject: &Subject,
     ) -> Result<ImageSigner, Rejection> {
         let claim = layer.parse()?;
-        self.check_binding(&claim.images, subject)?;
-        Ok(ImageSigner { signer: Some(self.find_signer(claim, subject)?) })
+        let names_repository = self.check_binding(&claim.images, subject)?;
+        Ok(ImageSigner { signer: Some(self.find_signer(claim, subject)?), names_repository })
     }
 
-    fn check_binding(&self, images: &[ClaimedImage], subject: &Subject) -> Result<(), Rejection> {
+    /// Checks that one of `images` is `subject`, and returns whether it names the repository.
+    fn check_binding(&self, images: &[ClaimedImage], subject: &Subject) -> Result<bool, Rejection> {
         let first = images.first().ok_or_else(|| Rejection::malformed("no image is named"))?;
         let mut rejection = Rejection::OtherImage(first.digest.clone());
         for image in images.iter().filter(|image| image.digest == subject.digest) {
@@ -50,7 +51,7 @@ impl Verifier {
                 Some(name) if !self.is_repository_of(name, subject) => {
                     rejection = Rejection::OtherRepository(name.clone());
                 }
-                _ => return Ok(()),
+                name => return Ok(name.is_some()),
             }
         }
         Err(rejection)

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::{ImageEvidence, TrustPolicy};
+use swarm_api::{ImageEvidence, ImageSigner, TrustPolicy};
 use swarm_image::{
     ImageError, ImageStore, RegistryAuth, Repository, RepositoryAccess, Restriction,
 };
@@ -91,7 +91,7 @@ fn evaluate(verifier: &Verifier, subject: &Subject, download: Download) -> Image
     let mut problems = download.problems;
     for layer in &download.layers {
         match verifier.verify(layer, subject) {
-            Ok(signer) => push_unique(&mut evidence.signers, signer),
+            Ok(signer) => add_signer(&mut evidence.signers, signer),
             Err(rejection) => problems.push(rejection.to_string()),
         }
     }
@@ -100,6 +100,14 @@ fn evaluate(verifier: &Verifier, subject: &Subject, download: Download) -> Image
     }
     evidence.problems.truncate(MAX_PROBLEMS);
     evidence
+}
+
+/// Lists each signer once. One signature that names the repository suffices.
+fn add_signer(signers: &mut Vec<ImageSigner>, new: ImageSigner) {
+    match signers.iter_mut().find(|known| known.signer == new.signer) {
+        Some(known) => known.names_repository |= new.names_repository,
+        None => signers.push(new),
+    }
 }
 
 fn push_unique<T: PartialEq>(items: &mut Vec<T>, item: T) {

@@ -1,7 +1,7 @@
 //! Tests of rule matching and evaluation.
 
 use super::*;
-use crate::generated::{ImageSigner, ScanVerdict, TrustKey};
+use crate::generated::{ScanVerdict, TrustKey};
 
 fn rule(prefix: &str) -> TrustRule {
     TrustRule { prefix: normalize_prefix(prefix).unwrap(), ..TrustRule::default() }
@@ -12,7 +12,7 @@ fn digest(digit: &str) -> String {
 }
 
 fn signed_by(signer: Signer) -> ImageEvidence {
-    let signers = vec![ImageSigner { signer: Some(signer) }];
+    let signers = vec![ImageSigner { signer: Some(signer), names_repository: false }];
     ImageEvidence { digest: digest("a"), signers, ..ImageEvidence::default() }
 }
 
@@ -94,6 +94,23 @@ fn signature_must_be_by_a_current_key_of_the_rule_and_for_the_digest() {
     let unresolved = ImageEvidence { digest: String::new(), ..by_key("release") };
     assert_eq!(reason(&rule, &unresolved), Some("unresolved"));
     assert_eq!(reason(&TrustRule { deny: true, ..rule }, &by_key("release")), Some("denied"));
+}
+
+#[test]
+fn rule_can_require_that_its_own_signer_names_the_repository() {
+    let keys = vec!["release".into()];
+    let rule = TrustRule { keys, require_repository: true, ..rule("ghcr.io") };
+    let signer = |name: &str, names_repository| ImageSigner {
+        signer: Some(Signer::KeyFingerprint(format!("{name}-fingerprint"))),
+        names_repository,
+    };
+    let check = |signers| {
+        let evidence = ImageEvidence { digest: digest("a"), signers, ..ImageEvidence::default() };
+        evaluate(&rule, Some(&evidence)).map(|violation| violation.reason)
+    };
+    assert_eq!(check(vec![signer("release", true)]), None);
+    let signers = vec![signer("release", false), signer("test", true)];
+    assert_eq!(check(signers), Some(ViolationReason::RepositoryNotSigned));
 }
 
 #[test]

@@ -31,6 +31,8 @@ pub enum ViolationReason {
     Unresolved,
     /// None of the rule's `signers` signed the image.
     NotSigned { signers: Vec<String> },
+    /// The rule requires a signature that names the repository, and its signers signed only the digest.
+    RepositoryNotSigned,
     /// The rule limits the severity, and there is no scan result.
     NotScanned,
     /// The vulnerability `id` exceeds the rule's limit.
@@ -44,7 +46,7 @@ impl ViolationReason {
             Self::Denied => "denied",
             Self::NotVerified => "not_verified",
             Self::Unresolved => "unresolved",
-            Self::NotSigned { .. } => "not_signed",
+            Self::NotSigned { .. } | Self::RepositoryNotSigned => "not_signed",
             Self::NotScanned => "not_scanned",
             Self::Vulnerable { .. } => "vulnerable",
         }
@@ -65,6 +67,9 @@ impl Violation {
             ViolationReason::Unresolved => "it cannot be verified in its registry".to_owned(),
             ViolationReason::NotSigned { signers } => {
                 format!("it has no valid signature by {}", signers.join(" or "))
+            }
+            ViolationReason::RepositoryNotSigned => {
+                "its signature does not name the repository".to_owned()
             }
             ViolationReason::NotScanned => "it has no vulnerability scan".to_owned(),
             ViolationReason::Vulnerable { id, severity, limit } => format!(
@@ -97,6 +102,9 @@ impl Violation {
             }
             ViolationReason::NotSigned { .. } => {
                 "sign it with 'swarmctl image sign' or cosign, or use a signed image"
+            }
+            ViolationReason::RepositoryNotSigned => {
+                "sign it with 'swarmctl image sign' or 'cosign sign -a docker-reference=REPOSITORY'"
             }
             ViolationReason::NotScanned => {
                 "run 'swarmctl scan setup' if there is no scanner, and check that 'swarmctl image \

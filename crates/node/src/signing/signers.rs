@@ -123,7 +123,9 @@ mod tests {
             TrustPolicy { rules: vec![rule], keys: vec![key("a"), key("b")], ..Default::default() };
         let signers =
             [Signer::KeyFingerprint("a".into()), Signer::Identity(identity("ci@shop.test"))];
-        let signers = signers.map(|signer| ImageSigner { signer: Some(signer) }).into();
+        let signers = signers
+            .map(|signer| ImageSigner { signer: Some(signer), names_repository: true })
+            .into();
         let cluster = Evaluator { policy: &policy, registry_hosts: &[] };
         let evidence = ImageEvidence { signers, ..ImageEvidence::default() };
         Ok(AcceptedSigners::select(request, cluster)?.evaluate(evidence))

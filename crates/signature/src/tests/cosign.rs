@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use swarm_api::ImageSigner;
 use swarm_image::signature_tag;
 use swarm_reference::ImageRef;
 
@@ -85,7 +86,8 @@ async fn signatures_of_cosign_are_verified() {
         assert_eq!(lab.verify(&image, &[&key]).await.signers, []);
         lab.cosign_sign(version, &image);
         let evidence = lab.verify(&image, &[&key]).await;
-        assert_eq!(evidence.signers, [signer(&key)], "{image}: {:?}", evidence.problems);
+        let expected = ImageSigner { names_repository: version == 2, ..signer(&key) };
+        assert_eq!(evidence.signers, [expected], "{image}: {:?}", evidence.problems);
         assert_eq!(evidence.digest, manifest.descriptor.digest);
     }
 
@@ -95,6 +97,9 @@ async fn signatures_of_cosign_are_verified() {
     lab.cosign_sign(3, format!("-a docker-reference={REGISTRY}/other {bound}"));
     let problems = lab.verify(&bound, &[&key]).await.problems;
     assert_eq!(problems, [format!("signature is for another repository: {REGISTRY}/other")]);
+    lab.cosign_sign(3, format!("-a docker-reference={REGISTRY}/{} {bound}", bound.repository));
+    lab.cosign_sign(3, &bound);
+    assert_eq!(lab.verify(&bound, &[&key]).await.signers, [signer(&key)]);
 }
 
 #[tokio::test]

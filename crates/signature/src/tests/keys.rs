@@ -151,7 +151,8 @@ fn only_unmodified_signature_statements_count() {
     };
     let remove_name: fn(&mut Value) = |statement| statement["subject"][0]["name"] = json!("");
     assert_eq!(with_statement(remove_name, false), Err(Rejection::UnknownKey));
-    assert_eq!(with_statement(remove_name, true), Ok(signer(key.public_key())));
+    let unbound = ImageSigner { names_repository: false, ..signer(key.public_key()) };
+    assert_eq!(with_statement(remove_name, true), Ok(unbound));
     let attestation = with_statement(|statement| statement["predicateType"] = json!("sbom"), true);
     assert_eq!(attestation, Err(Rejection::Attestation("sbom".into())));
     let empty = with_statement(|statement| statement["subject"] = json!([]), true);

@@ -27,6 +27,9 @@ pub fn normalize(mut rule: TrustRule) -> Result<TrustRule, ApiError> {
     if rule.deny && (rule.requires_signature() || rule.max_severity.is_some()) {
         return invalid("a rule that denies all images cannot have signers or a maximum severity");
     }
+    if rule.require_repository && !rule.requires_signature() {
+        return invalid("--require-repository applies to signatures: add --key or --identity");
+    }
     rule.identities.iter().try_for_each(identity)?;
     rule.keys.sort();
     rule.keys.dedup();
@@ -78,6 +81,7 @@ mod tests {
         for rule in [
             TrustRule::default(),
             TrustRule { prefix: "ghcr.io/team/web:1".into(), ..valid() },
+            TrustRule { require_repository: true, ..valid() },
             TrustRule { mode: 7, ..valid() },
             TrustRule { max_severity: Some(9), ..valid() },
             TrustRule { deny: true, keys: vec!["release".into()], ..valid() },

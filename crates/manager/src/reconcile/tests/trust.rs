@@ -14,7 +14,10 @@ fn fail_update(image: &str, fingerprint: &str) -> String {
     world.set_image("web", image);
     world.advance_secs(60);
     world.set_image("web", "bad:1");
-    let signers = vec![ImageSigner { signer: Some(Signer::KeyFingerprint("old".into())) }];
+    let signers = vec![ImageSigner {
+        signer: Some(Signer::KeyFingerprint("old".into())),
+        names_repository: true,
+    }];
     let evidence = ImageEvidence { digest: "sha256:a".into(), signers, ..Default::default() };
     world.edit::<Service>("web", |s| s.image_evidence = [(image.into(), evidence.clone())].into());
     let key = TrustKey { name: "k".into(), fingerprint: fingerprint.into(), ..Default::default() };

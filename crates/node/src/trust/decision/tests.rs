@@ -18,7 +18,10 @@ impl Registries {
 impl Facts for Registries {
     async fn evidence(&self, name: &ImageRef, _rule: &TrustRule) -> ImageEvidence {
         let Some(is_signed) = self.find(name) else { return ImageEvidence::default() };
-        let signer = ImageSigner { signer: Some(Signer::KeyFingerprint("f".into())) };
+        let signer = ImageSigner {
+            signer: Some(Signer::KeyFingerprint("f".into())),
+            names_repository: true,
+        };
         let signers = is_signed.then_some(signer).into_iter().collect();
         ImageEvidence { digest: "sha256:1".into(), signers, ..ImageEvidence::default() }
     }

@@ -45,6 +45,7 @@ fn rule_row(rule: &TrustRule, keys: &[TrustKey]) -> [Markup; 5] {
             @for identity in &rule.identities {
                 div { (identity.subject) " " span.muted { (identity.issuer) } }
             }
+            @if rule.require_repository { div.muted { "must name the repository" } }
         },
         text(rule.max_severity.map_or("", |_| rule.max_severity().as_str())),
     ]

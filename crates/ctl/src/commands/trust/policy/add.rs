@@ -25,6 +25,9 @@ pub struct AddFlags {
     /// instance again)
     #[arg(long, value_name = "FILE", requires = "identity")]
     trusted_root: Option<String>,
+    /// Reject signatures that do not name the image's repository, such as the default ones of cosign 3
+    #[arg(long)]
+    require_repository: bool,
     /// Highest vulnerability severity to allow: negligible, low, medium, high or critical
     #[arg(long, value_name = "SEVERITY")]
     max_severity: Option<VulnerabilitySeverity>,
@@ -58,6 +61,7 @@ impl AddFlags {
             keys: self.key,
             identities: self.identity.into_iter().map(identity).collect(),
             max_severity: self.max_severity.map(Into::into),
+            require_repository: self.require_repository,
         };
         let request = AddTrustRuleRequest { rule: Some(rule), replace: self.replace, trusted_root };
         let response = call!(client, add_trust_rule, request)?;

@@ -13,6 +13,7 @@ const COLUMNS: &[Column] = &[
     ("MODE", "Mode"),
     ("ACTION", "Action"),
     ("SIGNERS", "Signers"),
+    ("REQUIRE REPOSITORY", "RequireRepository"),
     ("MAX SEVERITY", "MaxSeverity"),
 ];
 
@@ -45,5 +46,6 @@ fn row(rule: &TrustRule, keys: &[TrustKey]) -> Record {
         .set("Mode", rule.mode().name())
         .set("Action", if rule.deny { "deny" } else { "allow" })
         .set("Signers", signers.collect::<Vec<_>>().join(", "))
+        .set("RequireRepository", if rule.require_repository { "yes" } else { "no" })
         .set("MaxSeverity", severity)
 }

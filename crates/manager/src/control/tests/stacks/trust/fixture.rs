@@ -44,7 +44,10 @@ impl ImageVerifier for FakeRegistry {
         let pinned = reference.digest.as_ref().and_then(|digest| digest.chars().next_back());
         let digit = pinned.or(tagged).unwrap_or('a');
         let signer = Some(image_signer::Signer::KeyFingerprint("fingerprint".into()));
-        let signers = images.signed.contains(&digit).then_some(ImageSigner { signer });
+        let signers = images
+            .signed
+            .contains(&digit)
+            .then_some(ImageSigner { signer, names_repository: true });
         ImageEvidence {
             digest: format!("sha256:{}", digit.to_string().repeat(64)),
             signers: signers.into_iter().collect(),
