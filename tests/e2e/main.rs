@@ -106,3 +106,4 @@ mod update;
 mod userns;
 mod volume_plugins;
 mod volumes;
+mod vulnerabilities;

@@ -15,6 +15,7 @@ mod git_server;
 mod http;
 mod image;
 mod isolation;
+mod planted;
 mod receiver;
 mod registry;
 mod relay;

@@ -53,7 +53,7 @@ use system::{Swarmd, System};
 
 const USAGE: &str =
     "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [NAME…] |
-       net [NAME…] | dns | logs | api | web-ui | volumes | gitops |
+       net [NAME…] | dns | logs | api | web-ui | volumes | gitops | scan |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        http-proxy [SECONDS] [CASE…] [PEER…] | canary [VERSIONS] | trust [DIRECTORY] |
        rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES] | http-wake";
@@ -82,7 +82,7 @@ pub fn run(args: &[String]) -> Result<()> {
             return example::run_lab_example(command, Report::default());
         }
         [command]
-            if matches!(command.as_str(), "dns" | "gitops" | "http-wake" | "logs" | "web-ui") =>
+            if matches!(command.as_str(), "dns" | "gitops" | "http-wake" | "logs" | "scan" | "web-ui") =>
         {
             return example::run_lab_example(command, Report::default());
         }
