@@ -50,6 +50,11 @@ fn names_the_affected_service_across_a_leader_change() {
     let count = format!("find {} -name '*.sbom' -o -name '*.report' | wc -l", dir.display());
     wait_for(&cluster, "m2", &count, "4");
     cluster.shell("m2", "swarmctl node demote m1").ok();
-    wait_for(&cluster, "m2", "swarmctl node ls --format '{{.Hostname}} {{.ManagerStatus}}'", "m2 Leader");
+    wait_for(
+        &cluster,
+        "m2",
+        "swarmctl node ls --format '{{.Hostname}} {{.ManagerStatus}}'",
+        "m2 Leader",
+    );
     wait_for(&cluster, "m2", scanned_at, &before);
 }

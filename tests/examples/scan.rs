@@ -39,7 +39,8 @@ fn deploy(cluster: &Cluster) {
     }
     for service in 0..SERVICES {
         let (name, image) = (format!("s{service}"), format!("app{}", service % IMAGES));
-        let create = ["service", "create", "-d", "--replicas", "0", "--name", &name, &image, "true"];
+        let create =
+            ["service", "create", "-d", "--replicas", "0", "--name", &name, &image, "true"];
         cluster.ctl("m1", &create).ok();
     }
 }

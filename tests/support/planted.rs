@@ -8,11 +8,15 @@ use tempfile::TempDir;
 use crate::{Cluster, Outcome, find_tool};
 
 const SCHEMA: &str = include_str!("vulnerability_db.sql");
-const RUN_SQL: &str = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])";
+const RUN_SQL: &str =
+    "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])";
 const FILES: [(&str, &str); 3] = [
     ("Dockerfile", "FROM busybox\nCOPY os-release /etc/\nCOPY status /var/lib/dpkg/\n"),
     ("os-release", "ID=debian\nVERSION_ID=\"12\"\nVERSION_CODENAME=bookworm\n"),
-    ("status", "Package: planted\nStatus: install ok installed\nVersion: 1.0-1\nArchitecture: all\n"),
+    (
+        "status",
+        "Package: planted\nStatus: install ok installed\nVersion: 1.0-1\nArchitecture: all\n",
+    ),
 ];
 
 impl Cluster {

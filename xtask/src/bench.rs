@@ -82,7 +82,10 @@ pub fn run(args: &[String]) -> Result<()> {
             return example::run_lab_example(command, Report::default());
         }
         [command]
-            if matches!(command.as_str(), "dns" | "gitops" | "http-wake" | "logs" | "scan" | "web-ui") =>
+            if matches!(
+                command.as_str(),
+                "dns" | "gitops" | "http-wake" | "logs" | "scan" | "web-ui"
+            ) =>
         {
             return example::run_lab_example(command, Report::default());
         }

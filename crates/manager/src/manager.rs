@@ -45,6 +45,7 @@ mod controllers;
 mod handover;
 mod monitoring;
 mod routes;
+mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -88,30 +89,6 @@ pub struct NodeStorage {
     pub key_codec: Arc<dyn crate::control::KeyCodec>,
     /// Verification of image signatures.
     pub verifier: Arc<dyn ImageVerifier>,
-}
-
-impl NodeStorage {
-    fn cluster_scanner(
-        &self,
-        replica: &Replica,
-        peers: PeerChannels,
-        node_id: &str,
-        clock: &Clock,
-    ) -> ClusterScanner {
-        ClusterScanner {
-            host: self.scanner.clone(),
-            replica: replica.clone(),
-            peers,
-            node_id: node_id.to_owned(),
-            clock: clock.clone(),
-            update_lock: Arc::default(),
-        }
-    }
-
-    fn uploader(&self, replica: &Replica, clock: &Clock) -> Arc<SnapshotUploader> {
-        let (client, dir) = (self.repository_client.clone(), self.snapshot_dir.clone());
-        Arc::new(SnapshotUploader::new(replica.clone(), clock.clone(), client, dir))
-    }
 }
 
 /// Manager startup mode.
@@ -175,33 +152,6 @@ struct ManagerInner {
     task_tracker: TaskTracker,
 }
 
-/// Opens the store. A corrupted store is moved aside if other managers are known, because they can replicate the data
-/// again. The manager then rejoins with a new Raft ID, because its previous votes are lost.
-async fn open_store(
-    config: ReplicaConfig,
-    transport: Arc<PeerTransport>,
-    mode: &Mode,
-) -> Result<Replica, StoreError> {
-    let result = Replica::open(config.clone(), transport.clone()).await;
-    let has_peers = matches!(mode, Mode::Restart { manager_addrs } if !manager_addrs.is_empty());
-    let reason = match result {
-        Err(StoreError::Corrupted(reason)) if has_peers => reason,
-        result => return result,
-    };
-    let backup_dir = config.dir.with_extension(format!("corrupt-{}", new_raft_id()));
-    let (from, to) = (config.dir.clone(), backup_dir.clone());
-    let rename_result = tokio::task::spawn_blocking(move || swarm_disk::rename(&from, &to)).await;
-    if let Err(error) = rename_result.map_err(std::io::Error::other).flatten() {
-        return Err(StoreError::Corrupted(format!(
-            "{reason}; failed to move the store aside: {error}"
-        )));
-    }
-    let backup_dir = backup_dir.display();
-    tracing::warn!(reason, %backup_dir,
-        "moved corrupted store aside; restoring from other managers");
-    Replica::open(config, transport).await
-}
-
 impl Manager {
     /// Opens the store and starts the manager. When bootstrapping, returns once the cluster exists. Otherwise the caller
     /// must start serving and then call [`Manager::wait_until_ready`], because joining requires the other managers to
@@ -218,7 +168,7 @@ impl Manager {
             config.advertise_addr.clone(),
             config.data_keys,
         );
-        let replica = open_store(replica_config, Arc::new(transport), &mode).await?;
+        let replica = storage::open_store(replica_config, Arc::new(transport), &mode).await?;
         let leader_state = watch::Sender::new(LeaderState::Unknown);
         let needs_join = matches!(mode, Mode::Join { .. } | Mode::Restart { .. });
         let join_status =
@@ -231,6 +181,7 @@ impl Manager {
         let cancel = CancellationToken::new();
         let (scan_dir, clock) = (config.state_dir.join(SCAN_DIR), config.clock.clone());
         let inventory = Inventory::new(replica.store(), clock, scan_dir, cancel.clone());
+        let verifier = config.storage.as_ref().map(|s| s.verifier.clone());
         let manager = Self(Arc::new(ManagerInner {
             replica: replica.clone(),
             clock: config.clock.clone(),
@@ -240,10 +191,7 @@ impl Manager {
                 s.cluster_scanner(&replica, new_peers(), &identity.node_id, &config.clock)
             }),
             key_codec: config.storage.as_ref().map(|s| s.key_codec.clone()),
-            admission: Admission::new(
-                config.storage.as_ref().map(|s| s.verifier.clone()),
-                Some(Arc::new(inventory.clone())),
-            ),
+            admission: Admission::new(verifier, Some(Arc::new(inventory.clone()))),
             inventory,
             peers: new_peers(),
             announcer: Announcer {
@@ -269,11 +217,7 @@ impl Manager {
         }));
         manager.spawn_replica_monitor();
         manager.spawn_storage_tasks(config.storage);
-        let revocation = revoke::run(manager.store(), config.credentials.clone());
-        manager.spawn_supervised("revocation", manager.until_cancelled(revocation));
-        manager.spawn_audit_forwarder(new_peers());
-        let limits = log_limits::run(manager.0.replica.clone());
-        manager.spawn_supervised("log limits", manager.until_cancelled(limits));
+        manager.spawn_store_tasks(new_peers());
         manager.spawn_address_book_sync(config.address_book);
         manager.spawn_term_runner(seed, leader_state);
         if !needs_join {
@@ -281,6 +225,14 @@ impl Manager {
         }
         manager.spawn_joiner(join_status);
         Ok(manager)
+    }
+
+    fn spawn_store_tasks(&self, peers: PeerChannels) {
+        let revocation = revoke::run(self.store(), self.0.credentials.clone());
+        self.spawn_supervised("revocation", self.until_cancelled(revocation));
+        self.spawn_audit_forwarder(peers);
+        let limits = log_limits::run(self.0.replica.clone());
+        self.spawn_supervised("log limits", self.until_cancelled(limits));
     }
 
     fn spawn_audit_forwarder(&self, peers: PeerChannels) {

@@ -64,9 +64,6 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let managers = Managers::Replicated(inner.replica.clone());
     let leader_state = &inner.leader_state;
 
-    let raft = RaftServer::new(RaftService::new(inner.replica.clone()))
-        .max_decoding_message_size(MAX_MESSAGE_SIZE)
-        .max_encoding_message_size(MAX_MESSAGE_SIZE);
     let membership = MembershipService::new(store.clone(), managers.clone(), clock.clone());
     let audit = AuditService {
         store: store.clone(),
@@ -101,7 +98,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let proxies = ProxyFactory { inner, authorizer, replica_reads };
 
     proxies
-        .add_scanner(Routes::new(AuthService::new(raft, proxies.authorizer.clone())))
+        .add_scanner(Routes::new(AuthService::new(raft_server(inner), proxies.authorizer.clone())))
         .add_service(AuthService::new(recovery, proxies.authorizer.clone()))
         .add_service(AuthService::new(engine_proxy, proxies.authorizer.clone()))
         .add_service(proxies.wrap(RaftMembershipServer::new(membership)))
@@ -128,6 +125,12 @@ pub fn routes(inner: &ManagerInner) -> Routes {
                 .wrap(LogBrokerServer::new(broker).max_decoding_message_size(MAX_LOG_MESSAGE_SIZE)),
         )
         .prepare()
+}
+
+fn raft_server(inner: &ManagerInner) -> RaftServer<RaftService> {
+    RaftServer::new(RaftService::new(inner.replica.clone()))
+        .max_decoding_message_size(MAX_MESSAGE_SIZE)
+        .max_encoding_message_size(MAX_MESSAGE_SIZE)
 }
 
 fn control_server(inner: &ManagerInner) -> ControlServer<Control> {
