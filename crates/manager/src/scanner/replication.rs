@@ -13,7 +13,7 @@ use swarm_api::{
     Cluster, ListScannerFilesRequest, ListScannerFilesResponse, Node, ScannerChunk, ScannerConfig,
     ScannerFile, ScannerReplicaStatus,
 };
-use swarm_raft_store::{Member, View};
+use swarm_raft_store::{Leadership, Member, View};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -32,8 +32,10 @@ impl ClusterScanner {
     /// Keeps this manager's files in sync with the configuration.
     pub async fn replicate(&self) -> Infallible {
         let store = self.replica.store();
-        let mut commits = store.subscribe();
+        let (mut commits, mut leadership) = (store.subscribe(), self.replica.watch_leadership());
         loop {
+            // Cannot fail, because the replica owns the sender.
+            let _ = leadership.wait_for(|state| has_current_state(state, &self.node_id)).await;
             // A manager that is still loading or joining does not know which files are in use.
             let config = store.view().cluster().map(|c| c.scanner.clone().unwrap_or_default());
             let result = match &config {
@@ -135,6 +137,12 @@ impl ClusterScanner {
     fn client(&self, member: &Member) -> Result<ScannerReplicaClient<Channel>, String> {
         self.peers.channel(member).map(ScannerReplicaClient::new).map_err(|e| e.to_string())
     }
+}
+
+/// Returns whether files may be deleted. Until an election, a restarted manager may lack the last committed entries, and
+/// would delete the only copy of a database that they activate. A follower can copy it from the leader again.
+fn has_current_state(state: &Leadership, node_id: &str) -> bool {
+    state.is_leader || state.leader.as_ref().is_some_and(|leader| leader.node_id != node_id)
 }
 
 #[tonic::async_trait]

@@ -51,7 +51,11 @@ impl ClusterScanner {
     }
 
     async fn download(&self, config: &ScannerConfig) -> Download {
-        let download = self.host.download_database(&config.database_url, config.database.as_ref());
+        // The archive is missing after a restore, or if the previous leader failed before it was copied.
+        let stored = self.host.list_files().await?;
+        let is_stored = |database: &&ScanDatabase| stored.iter().any(|d| d == database.digest());
+        let current = config.database.as_ref().filter(is_stored);
+        let download = self.host.download_database(&config.database_url, current);
         let Some(file) = download.await? else { return Ok(None) };
         self.host.install_database(config.grype.as_ref().ok_or(NOT_SET_UP)?, &file).await.map(Some)
     }

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use swarm_api::{Cluster, Node, NodeRole, Service, name};
+use swarm_api::{Cluster, Node, NodeRole, name};
 use swarm_raft_store::View;
 use swarm_reference::ImageRef;
+
+use crate::control::registry_content::uses;
 
 /// Names that reach the registry on every node.
 pub const LOOPBACK_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
@@ -70,14 +72,9 @@ pub fn desired_names(view: &View, cluster: &Cluster, extra_names: &[String]) -> 
     names
 }
 
-/// Returns whether a trust rule or the image of a service revision names `host`.
+/// Returns whether a trust rule, or the image of a service, task or retained revision, names `host`.
 fn is_in_use(view: &View, cluster: &Cluster, host: &str) -> bool {
     let rules = cluster.trust_policy.iter().flat_map(|policy| &policy.rules);
-    let specs = view.all::<Service>().flat_map(|service| {
-        let history = service.history.iter().flat_map(|revision| &revision.spec);
-        service.spec.iter().chain(&service.previous_spec).chain(history)
-    });
-    let images = specs.filter_map(|spec| spec.container()).flat_map(|c| c.images());
-    let mut references = rules.map(|rule| rule.prefix.as_str()).chain(images);
+    let mut references = rules.map(|rule| rule.prefix.as_str()).chain(uses::references(view));
     references.any(|reference| reference.split('/').next() == Some(host))
 }

@@ -1,8 +1,9 @@
 //! Connection to the node that runs the cluster registry.
 
+use swarm_api::object::Stored;
 use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
 use swarm_api::registry_storage_client::RegistryStorageClient;
-use swarm_api::stack::REGISTRY_NAME;
+use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::{Node, NodeState, RegistryStorageRequest, Service, Task, TaskState, feature_gate};
 use swarm_ca::Credentials;
 use swarm_raft_store::View;
@@ -76,7 +77,7 @@ fn find_task(view: &View) -> Result<(&Task, &Node), ApiError> {
         let message = "no cluster registry exists: create one with 'swarmctl registry create'";
         return Err(ApiError::NotFound(message.into()));
     }
-    let service = view.by_name::<Service>(REGISTRY_NAME);
+    let service = view.by_name::<Service>(REGISTRY_NAME).filter(|s| is_system(s.labels()));
     let tasks = service.into_iter().flat_map(|service| view.tasks_by_service(&service.id));
     let running = tasks.filter(|task| task.state() == TaskState::Running && task.should_run());
     let placed = running.filter_map(|task| Some((task, view.get::<Node>(&task.node_id)?)));

@@ -10,6 +10,9 @@ use swarm_reference::ImageRef;
 
 /// Maximum number of users that are listed for one reference.
 const MAX_USERS: usize = 5;
+/// Port of a registry host that has none.
+const HTTPS_PORT: &str = "443";
+const DOCKER_HUB: &str = "docker.io";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
@@ -63,12 +66,15 @@ impl<'a> Users<'a> {
     }
 }
 
-/// Returns the references to the cluster registry in `view`. Any host with the registry's port counts, because the host
-/// list changes with the managers, and every node publishes the port.
+/// Returns the image references in `view`, for all registries.
+pub fn references(view: &View) -> impl Iterator<Item = &str> {
+    Users::collect(view).0.into_keys()
+}
+
+/// Returns the references to the cluster registry in `view`.
 pub fn collect(view: &View) -> Vec<RegistryImageUse> {
     let hosts = view.cluster().map_or(&[][..], super::hosts);
-    let is_registry =
-        |host: &str| port(host).is_some() && hosts.iter().any(|own| port(own) == port(host));
+    let is_registry = |host: &str| hosts.iter().any(|own| is_alias(host, own));
     let to_use = |(reference, users): (&str, BTreeSet<(Kind, &str)>)| {
         let image = ImageRef::parse(reference).ok().filter(|image| is_registry(&image.registry))?;
         let users = users.into_iter().map(|(kind, name)| describe(kind, name)).collect();
@@ -77,8 +83,13 @@ pub fn collect(view: &View) -> Vec<RegistryImageUse> {
     Users::collect(view).0.into_iter().filter_map(to_use).collect()
 }
 
-fn port(host: &str) -> Option<&str> {
-    host.rsplit_once(':').map(|(_, port)| port)
+/// Returns whether `host` may reach the registry at `own`. Any name with its port does, because every node publishes the
+/// port. Its name without a port does if the registry, or a proxy for it, listens on port 443.
+fn is_alias(host: &str, own: &str) -> bool {
+    let Some((name, port)) = own.rsplit_once(':') else { return host == own };
+    host.eq_ignore_ascii_case(name)
+        || host.rsplit_once(':').is_some_and(|(_, other)| other == port)
+        || (port == HTTPS_PORT && !host.contains(':') && host != DOCKER_HUB)
 }
 
 fn describe(kind: Kind, name: &str) -> String {
@@ -87,5 +98,18 @@ fn describe(kind: Kind, name: &str) -> String {
         Kind::Task => format!("a task of service {name}"),
         Kind::ServiceRevision => format!("a revision of service {name}"),
         Kind::StackRevision => format!("a revision of stack {name}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_without_a_port_can_be_the_registry() {
+        assert!(is_alias("worker:5000", "m1:5000") && !is_alias("m1:5001", "m1:5000"));
+        assert!(is_alias("registry.example.com", "registry.example.com:5000"));
+        assert!(!is_alias("ghcr.io", "registry.example.com:5000"));
+        assert!(is_alias("worker.example.com", "m1:443") && !is_alias("docker.io", "m1:443"));
     }
 }
