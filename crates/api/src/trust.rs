@@ -94,7 +94,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Returns whether one of the rule's keys or identities signed the image. A key that was removed from the policy, or
-    /// replaced under the same name, no longer matches.
+    /// replaced under the same name, no longer matches. Neither does an identity that an earlier trusted root certified.
     pub fn is_signed(&self, rule: &TrustRule, evidence: &ImageEvidence) -> bool {
         let is_bound = |signer: &&ImageSigner| signer.names_repository || !rule.require_repository;
         evidence.signers.iter().filter(is_bound).any(|signer| self.is_listed(rule, signer))
@@ -102,9 +102,12 @@ impl<'a> Evaluator<'a> {
 
     fn is_listed(&self, rule: &TrustRule, signer: &ImageSigner) -> bool {
         let keys = || self.policy.keys.iter().filter(|key| rule.keys.contains(&key.name));
+        let has_current_root = signer.trusted_root_id == self.policy.trusted_root_id;
         signer.signer.as_ref().is_some_and(|signer| match signer {
             Signer::KeyFingerprint(fingerprint) => keys().any(|k| k.fingerprint == *fingerprint),
-            Signer::Identity(identity) => rule.identities.iter().any(|i| i.matches(identity)),
+            Signer::Identity(identity) => {
+                has_current_root && rule.identities.iter().any(|i| i.matches(identity))
+            }
         })
     }
 
@@ -165,6 +168,16 @@ impl NodeTrustPolicy {
     pub fn evaluator(&self) -> Option<Evaluator<'_>> {
         let policy = self.policy.as_ref().filter(|policy| !policy.rules.is_empty())?;
         Some(Evaluator { policy, registry_hosts: &self.registry_hosts })
+    }
+}
+
+impl TrustPolicy {
+    /// Replaces the trusted root at the time `now`, in nanoseconds. Identities must then be verified again.
+    pub fn set_trusted_root(&mut self, root: &[u8], now: i64) {
+        if self.trusted_root != root {
+            self.trusted_root_id = if root.is_empty() { 0 } else { now };
+            self.trusted_root = root.to_vec();
+        }
     }
 }
 

@@ -21,6 +21,8 @@ use crate::tier::{Limits, Pool, SHARED_BYTES, SHARED_REQUESTS, SharedLimit, Tier
 
 /// Maximum number of concurrently runnable tasks for one CPU-limited caller.
 const MAX_RUNNABLE_TASKS: usize = 2;
+/// Maximum number of concurrent [`crate::acquire_slot`] operations for one CPU-limited caller.
+pub(crate) const MAX_WORK_SLOTS: usize = 8;
 /// Minimum table size at which unused accounts are removed. The table is swept each time it doubles.
 const MIN_SWEEP_SIZE: usize = 256;
 
@@ -58,6 +60,7 @@ struct AccountState {
     response_bytes: Counter,
     cpu: Option<Mutex<CpuBucket>>,
     run_slots: Arc<Semaphore>,
+    work_slots: Option<Arc<Semaphore>>,
 }
 
 impl Budgets {
@@ -101,6 +104,7 @@ impl Budgets {
                 response_bytes: Counter::default(),
                 cpu: cpu_percent.map(|percent| Mutex::new(CpuBucket::new(percent, cpu_burst, now))),
                 run_slots: Arc::new(Semaphore::new(MAX_RUNNABLE_TASKS)),
+                work_slots: cpu_percent.map(|_| Arc::new(Semaphore::new(MAX_WORK_SLOTS))),
             })
         });
         Account { state: state.clone(), budgets: self.clone() }
@@ -153,6 +157,11 @@ impl Account {
     /// Returns the registry that this account belongs to.
     pub fn budgets(&self) -> &Budgets {
         &self.budgets
+    }
+
+    /// Returns the slots of [`crate::acquire_slot`], or `None` if the caller has no limit.
+    pub(crate) fn work_slots(&self) -> Option<Arc<Semaphore>> {
+        self.state.work_slots.clone()
     }
 
     /// Admits one request, which is counted until the reservation is dropped.

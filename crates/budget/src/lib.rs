@@ -28,5 +28,5 @@ pub use connections::{Activity, ConnectionLimit, Permit};
 pub use exceeded::{Exceeded, Rejections, Resource, is_exceeded};
 pub use middleware::{Protocol, RequestBody, ResponseBody};
 pub use runtimes::Runtimes;
-pub use task::{current, reserve, spawn, spawn_blocking};
+pub use task::{acquire_slot, current, reserve, spawn, spawn_blocking};
 pub use tier::{Limits, Pool, Tier};

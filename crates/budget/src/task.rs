@@ -10,6 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -30,6 +31,14 @@ pub fn current() -> Option<Account> {
 /// Reserves memory in the budget of the current caller, if there is one.
 pub fn reserve(bytes: usize) -> Result<Option<Reservation>, Exceeded> {
     current().map(|account| account.reserve_request_bytes(bytes)).transpose()
+}
+
+/// Waits until the current caller, if there is one, may start work whose size a third party determines, such as a download
+/// from a registry. The slot is released when the result is dropped.
+pub async fn acquire_slot() -> Option<(Account, OwnedSemaphorePermit)> {
+    let account = current()?;
+    let permit = account.work_slots()?.acquire_owned().await.ok()?;
+    Some((account, permit))
 }
 
 /// Like [`tokio::spawn`], but the task belongs to the current caller.

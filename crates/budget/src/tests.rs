@@ -162,6 +162,19 @@ async fn worker_over_cpu_budget_is_throttled_not_rejected() {
 }
 
 #[tokio::test]
+async fn slots_are_limited_for_each_caller() {
+    let budgets = budgets();
+    let acquire =
+        |tier, name| account(&budgets, tier, name).enter(|| acquire_slot().now_or_never());
+    let slots = (0..crate::account::MAX_WORK_SLOTS).map(|_| acquire(Tier::Operator, "a").unwrap());
+    let mut slots: Vec<_> = slots.collect();
+    assert!(acquire(Tier::Operator, "a").is_none());
+    assert!(acquire(Tier::Operator, "b").is_some());
+    slots.pop();
+    assert!(acquire(Tier::Operator, "a").is_some());
+}
+
+#[tokio::test]
 async fn task_flood_does_not_delay_other_callers() {
     let (budgets, order) = (budgets(), Arc::new(Mutex::new(Vec::new())));
     let names = std::iter::repeat_n("flood", 500).chain(["other"]);

@@ -8,10 +8,14 @@ use std::sync::Arc;
 use swarm_image::Restriction;
 use swarm_reference::ImageRef;
 
+use crate::cache_key::CacheKey;
+
 /// Limits a build to the rights of one stack.
 #[derive(Clone)]
 pub struct StackRestriction {
     pub stack: String,
+    /// Whether an admin selected the source, so that the result may be signed.
+    pub is_trusted: bool,
     /// Returns whether the stack may use the node's cached images and credentials for a repository.
     pub allows_repository: Arc<dyn Fn(&ImageRef) -> bool + Send + Sync>,
 }
@@ -21,5 +25,24 @@ impl StackRestriction {
     pub(crate) fn for_image(&self, image: &ImageRef) -> Restriction {
         let repository_allowed = (self.allows_repository)(image);
         Restriction { stack: self.stack.clone(), repository_allowed }
+    }
+
+    /// Returns the scope of the build's cache keys. An operator must not prepare the cache of a build that is signed.
+    pub(crate) fn cache_scope(&self) -> CacheKey {
+        CacheKey::new(if self.is_trusted { "trusted stack" } else { "stack" }).with(&self.stack)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trusted_builds_have_their_own_cache() {
+        let scope = |is_trusted| {
+            let allows_repository = Arc::new(|_: &ImageRef| false);
+            StackRestriction { stack: "shop".into(), is_trusted, allows_repository }.cache_scope()
+        };
+        assert_ne!(scope(true).finish(), scope(false).finish());
     }
 }

@@ -84,7 +84,7 @@ impl BuildSession {
     /// Makes a key specific to the stack of a restricted build, which must neither read nor poison the caches of others.
     pub fn scope_key(&self, key: CacheKey) -> CacheKey {
         match &self.request.restriction {
-            Some(restriction) => CacheKey::new("stack").with(&restriction.stack).with(key.finish()),
+            Some(restriction) => restriction.cache_scope().with(key.finish()),
             None => key,
         }
     }

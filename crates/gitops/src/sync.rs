@@ -195,9 +195,10 @@ impl Run<'_> {
         let mut _build_slot = None;
         if !stack.builds.is_empty() {
             _build_slot = Some(build_slots.acquire().await);
-            let restriction = Some(BuildRestriction::for_stack(admin, name, &spec.images).await?);
+            let restriction = BuildRestriction::for_stack(admin, name, &spec.images).await?;
             let (services, contexts) = (&stack.builds[..], &checkout);
             let sign = self.target.follow.sign_builds;
+            let restriction = Some(BuildRestriction { is_trusted: sign, ..restriction });
             pipeline.builds =
                 Some(StackBuilds { client: admin, services, contexts, restriction, sign });
         }

@@ -64,12 +64,7 @@ impl ImageStore {
     /// Returns the index for `name`, or the image manifest if the name does not refer to an index.
     pub async fn read_document(&self, name: &str) -> Result<Vec<u8>> {
         let name = name.to_owned();
-        self.with_inner(move |inner| {
-            let records = inner.catalog.records();
-            let digest = &records.find(&name)?.digest;
-            inner.blobs.read_json(records.index_digest(&name).unwrap_or(digest))
-        })
-        .await
+        Ok(self.with_inner(move |inner| inner.document(&name)).await?.1)
     }
 }
 
@@ -85,6 +80,13 @@ impl Records {
 }
 
 impl Inner {
+    /// Returns the manifest digest of the image `name`, and the manifest or index that the name refers to.
+    pub(super) fn document(&self, name: &str) -> Result<(String, Vec<u8>)> {
+        let records = self.catalog.records();
+        let digest = &records.find(name)?.digest;
+        Ok((digest.clone(), self.blobs.read_json(records.index_digest(name).unwrap_or(digest))?))
+    }
+
     /// Creates or amends a manifest list. The caller must hold `catalog_lock`.
     fn create_index(
         &self,

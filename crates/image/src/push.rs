@@ -53,8 +53,8 @@ impl ImageStore {
     ) -> Result<PushResult> {
         let reference = ImageRef::parse(name)?;
         let name = reference.tagged_name();
-        let manifest_digest = self.get(&name).await?.digest;
-        let bytes = self.read_document(&name).await?;
+        // One lookup, because a tag that moves in between would give one image the digest of another.
+        let (manifest_digest, bytes) = self.with_inner(move |inner| inner.document(&name)).await?;
         let (digest, size) = (digest::from_bytes(&bytes), bytes.len() as u64);
         let document = Document::parse(&bytes)?;
         let push = async {

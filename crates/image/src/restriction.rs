@@ -2,8 +2,8 @@
 //!
 //! The store shares blobs and unpacked layers between all images, and digests are not secret, so possession of a digest
 //! must not grant access to cached content. A restricted task uses a cached image only if an admin stored it in a
-//! repository that the task may use, or if the task's stack has already received all of its content. Otherwise the
-//! content must be fetched again.
+//! repository that the task may use, or if the task's stack has already received it from that repository. Otherwise
+//! the content must be fetched again.
 
 use std::collections::HashSet;
 
@@ -113,8 +113,9 @@ impl Records {
             let mut names = record.tags.iter().chain(&record.digests);
             let is_in_repository = names.any(|name| strip_tag(name) == requested_repository)
                 || record.former_repositories.contains(&requested_repository);
-            record.stacks.contains(&restriction.stack)
-                || (restriction.repository_allowed && is_in_repository)
+            // Even an image of the stack cannot borrow the name of another repository, which the trust policy may allow.
+            is_in_repository
+                && (restriction.repository_allowed || record.stacks.contains(&restriction.stack))
         };
         let result = self.images.iter().filter(matches_name).find(is_allowed);
         result.ok_or_else(|| ImageError::NotFound(name.to_owned()))

@@ -12,6 +12,8 @@ use crate::format::{SignatureLayer, bundle, is_signature_type, simple_signing};
 pub(crate) const MAX_SIGNATURES: usize = 100;
 /// Maximum size in bytes of a signature, and of its annotations. A keyless signature has about 10 KiB.
 const MAX_SIGNATURE_SIZE: usize = 128 << 10;
+/// Maximum total size in bytes of the signatures in one location.
+const MAX_TOTAL_SIZE: usize = 2 << 20;
 /// Maximum number of concurrent requests for one image and location.
 const MAX_CONCURRENT_REQUESTS: usize = 4;
 
@@ -59,7 +61,7 @@ impl Download {
         let mut layers = Vec::new();
         while let Some(result) = results.next().await {
             layers.extend(download.tolerate(result)?.unwrap_or_default());
-            download.keep_newest(&mut layers);
+            download.limit_layers(&mut layers);
         }
         download.read_layers(repository, layers).await?;
         Ok(download)
@@ -70,7 +72,7 @@ impl Download {
         repository: &Repository,
         mut layers: Vec<Descriptor>,
     ) -> Result<(), ImageError> {
-        self.keep_newest(&mut layers);
+        self.limit_layers(&mut layers);
         // In the format of cosign 2, signatures by different keys share a blob.
         let mut blobs = layers.clone();
         blobs.sort_by(|a, b| a.digest.cmp(&b.digest));
@@ -109,6 +111,22 @@ impl Download {
         }
     }
 
+    /// Keeps the newest layers, within the limits on their number and total size.
+    fn limit_layers(&mut self, layers: &mut Vec<Descriptor>) {
+        self.keep_newest(layers);
+        let totals = layers.iter().rev().scan(0, |total: &mut usize, layer| {
+            *total += content_size(layer) + annotations_size(layer);
+            Some(*total)
+        });
+        let count = totals.take_while(|total| *total <= MAX_TOTAL_SIZE).count();
+        if count < layers.len() {
+            layers.drain(..layers.len() - count);
+            let problem =
+                format!("only the last {MAX_TOTAL_SIZE} bytes of signatures were checked");
+            self.problems.push(problem);
+        }
+    }
+
     fn keep_newest(&mut self, entries: &mut Vec<Descriptor>) {
         if entries.len() > MAX_SIGNATURES {
             entries.drain(..entries.len() - MAX_SIGNATURES);
@@ -134,17 +152,41 @@ async fn signature_layers(
     let mut artifact = manifest.artifact()?;
     let is_attestation = bundle::is_attestation(&artifact.annotations);
     artifact.layers.retain(|layer| {
-        let size: usize =
-            layer.annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let size = annotations_size(layer);
         !is_attestation && is_signature_type(&layer.media_type) && size <= MAX_SIGNATURE_SIZE
     });
     Ok(artifact.layers)
+}
+
+fn annotations_size(layer: &Descriptor) -> usize {
+    layer.annotations.iter().map(|(key, value)| key.len() + value.len()).sum()
+}
+
+/// Returns the number of bytes that may be read from a layer.
+fn content_size(layer: &Descriptor) -> usize {
+    usize::try_from(layer.size).unwrap_or(usize::MAX).min(MAX_SIGNATURE_SIZE)
 }
 
 async fn read_blob(
     repository: &Repository,
     blob: Descriptor,
 ) -> Result<(String, Bytes), ImageError> {
-    let content = repository.blob(&blob, MAX_SIGNATURE_SIZE as u64).await?;
+    let content = repository.blob(&blob, content_size(&blob) as u64).await?;
     Ok((blob.digest, content))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn newest_layers_are_kept_within_the_total_size() {
+        let large = Descriptor { size: u64::MAX, ..Descriptor::of(bundle::MEDIA_TYPE, b"large") };
+        let mut layers = vec![large; MAX_SIGNATURES - 1];
+        layers.push(Descriptor::of(bundle::MEDIA_TYPE, b"newest"));
+        let mut download = Download::default();
+        download.limit_layers(&mut layers);
+        assert_eq!((layers.len(), download.problems.len()), (16, 1));
+        assert_eq!(layers[15].size, 6);
+    }
 }

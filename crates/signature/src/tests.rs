@@ -18,5 +18,9 @@ fn policy_with(keys: &[&PublicKey]) -> TrustPolicy {
 }
 
 fn signer(key: &PublicKey) -> ImageSigner {
-    ImageSigner { signer: Some(Signer::KeyFingerprint(key.fingerprint())), names_repository: true }
+    ImageSigner {
+        signer: Some(Signer::KeyFingerprint(key.fingerprint())),
+        names_repository: true,
+        trusted_root_id: 0,
+    }
 }

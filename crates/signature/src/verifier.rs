@@ -17,6 +17,7 @@ use crate::subject::Subject;
 pub struct Verifier {
     keys: Vec<PublicKey>,
     trusted_root: Vec<u8>,
+    trusted_root_id: i64,
     /// Loaded for the first keyless signature.
     authorities: OnceCell<Result<Authorities>>,
     /// Knows the alternative names of the cluster registry.
@@ -28,7 +29,13 @@ impl Verifier {
     pub fn new(policy: &TrustPolicy, registries: RegistryAccess) -> Self {
         let keys = policy.keys.iter().flat_map(|key| PublicKey::from_pem(&key.public_key_pem));
         let trusted_root = policy.trusted_root.to_vec();
-        Self { keys: keys.collect(), trusted_root, authorities: OnceCell::new(), registries }
+        Self {
+            keys: keys.collect(),
+            trusted_root,
+            trusted_root_id: policy.trusted_root_id,
+            authorities: OnceCell::new(),
+            registries,
+        }
     }
 
     /// Returns the signer if `layer` is a valid signature of `subject`.
@@ -39,7 +46,11 @@ impl Verifier {
     ) -> Result<ImageSigner, Rejection> {
         let claim = layer.parse()?;
         let names_repository = self.check_binding(&claim.images, subject)?;
-        Ok(ImageSigner { signer: Some(self.find_signer(claim, subject)?), names_repository })
+        Ok(ImageSigner {
+            signer: Some(self.find_signer(claim, subject)?),
+            names_repository,
+            trusted_root_id: self.trusted_root_id,
+        })
     }
 
     /// Checks that one of `images` is `subject`, and returns whether it names the repository.

@@ -7,7 +7,6 @@ use swarm_image::{
     ImageError, ImageStore, RegistryAuth, Repository, RepositoryAccess, Restriction,
 };
 use swarm_reference::ImageRef;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::download::Download;
@@ -44,10 +43,15 @@ pub async fn try_verify(
     restriction: Option<&Restriction>,
     policy: &TrustPolicy,
 ) -> Result<ImageEvidence> {
+    let slot = swarm_budget::acquire_slot().await;
     let (subject, download) = download(images, reference, auth, restriction).await?;
     let verifier = Verifier::new(policy, images.registries().as_ref().clone());
-    let evidence = spawn_blocking(move || evaluate(&verifier, &subject, download)).await;
-    Ok(evidence.map_err(ImageError::from)?)
+    let evidence = swarm_budget::spawn_blocking(move || {
+        // The evaluation continues if the request is canceled.
+        let _slot = slot;
+        evaluate(&verifier, &subject, download)
+    });
+    Ok(evidence.await.map_err(ImageError::from)?)
 }
 
 /// Downloads the signatures from the registry. Mirrors are only a fallback, because they may lack recent signatures.

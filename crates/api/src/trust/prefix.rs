@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use swarm_reference::{ImageRef, is_image_id, is_valid_host};
+use swarm_reference::{ImageRef, is_valid_host};
 
 /// Prefix of the rule for all images.
 pub const ANY_IMAGE: &str = "*";
@@ -39,9 +39,9 @@ pub(super) fn names_registry(prefix: &str) -> bool {
     !matches!(prefix.split('/').next(), Some(ANY_IMAGE | DOCKER_HUB))
 }
 
-/// Returns the normalized registry and repository of `image`, or `None` if it is an ID or invalid.
+/// Returns the normalized registry and repository of `image`, or `None` if it is an ID, a prefix of one, or invalid.
 pub(super) fn repository_name(image: &str, registry_hosts: &[String]) -> Option<String> {
-    if image.strip_prefix("sha256:").is_some_and(is_image_id) {
+    if image.starts_with("sha256:") {
         return None;
     }
     let ImageRef { registry, repository, .. } = ImageRef::parse(image).ok()?;

@@ -12,7 +12,7 @@ fn digest(digit: &str) -> String {
 }
 
 fn signed_by(signer: Signer) -> ImageEvidence {
-    let signers = vec![ImageSigner { signer: Some(signer), names_repository: false }];
+    let signers = vec![ImageSigner { signer: Some(signer), ..ImageSigner::default() }];
     ImageEvidence { digest: digest("a"), signers, ..ImageEvidence::default() }
 }
 
@@ -66,7 +66,10 @@ fn longest_prefix_applies_to_every_name_of_a_registry() {
     for (prefix, images) in [
         (
             "*",
-            format!("team/web {id} Invalid localhost:5001/shop localhost:5000/shopping").as_str(),
+            format!(
+                "team/web {id} sha256:ab12 Invalid localhost:5001/shop localhost:5000/shopping"
+            )
+            .as_str(),
         ),
         ("docker.io/library", "nginx registry-1.docker.io/nginx Docker.io/library/nginx:1"),
         ("ghcr.io", "ghcr.io/teams/web ghcr.io/web"),
@@ -103,6 +106,7 @@ fn rule_can_require_that_its_own_signer_names_the_repository() {
     let signer = |name: &str, names_repository| ImageSigner {
         signer: Some(Signer::KeyFingerprint(format!("{name}-fingerprint"))),
         names_repository,
+        trusted_root_id: 0,
     };
     let check = |signers| {
         let evidence = ImageEvidence { digest: digest("a"), signers, ..ImageEvidence::default() };
@@ -141,6 +145,20 @@ fn identity_patterns_match_the_whole_subject() {
     let rule = TrustRule { identities: vec![identity("i", "*")], ..rule("*") };
     assert_eq!(reason(&rule, &signed_by(Signer::Identity(identity("i", "a")))), None);
     assert!(reason(&rule, &signed_by(Signer::Identity(identity("j", "a")))).is_some());
+}
+
+#[test]
+fn identity_is_valid_only_with_the_root_that_certified_it() {
+    let identity = KeylessIdentity { issuer: "i".into(), subject: "a".into() };
+    let rule = TrustRule { identities: vec![identity.clone()], ..rule("*") };
+    let (mut policy, mut evidence) =
+        (TrustPolicy::default(), signed_by(Signer::Identity(identity)));
+    evidence.signers[0].trusted_root_id = 1;
+    for (now, root, expected) in [(1, "a", true), (2, "a", true), (3, "b", false), (4, "", false)] {
+        policy.set_trusted_root(root.as_bytes(), now);
+        let evaluator = Evaluator { policy: &policy, registry_hosts: &[] };
+        assert_eq!(evaluator.is_signed(&rule, &evidence), expected, "{now}");
+    }
 }
 
 #[test]

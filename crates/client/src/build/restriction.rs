@@ -21,6 +21,9 @@ pub struct BuildRestriction {
     pub known_stacks: Vec<String>,
     /// Names of the cluster registry.
     pub registry_hosts: Vec<String>,
+    /// Whether an admin selected the source. Such a build shares no cache with those of the stack's operators.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_trusted: bool,
 }
 
 impl BuildRestriction {
@@ -37,6 +40,7 @@ impl BuildRestriction {
             images: images.to_vec(),
             known_stacks: stacks.into_iter().map(|stack| stack.name).collect(),
             registry_hosts: registry.unwrap_or_default().hosts,
+            is_trusted: false,
         })
     }
 

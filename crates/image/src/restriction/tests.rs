@@ -60,6 +60,8 @@ async fn restricted_fetch_grants_stack_access_without_tagging() {
     assert!(image.repo_tags.is_empty());
     let name = format!("app@{digest}");
     assert!(store.get_allowed(&name, Some(&shop_restriction(false))).await.is_ok());
+    let borrowed = format!("nginx@{digest}");
+    assert!(store.get_allowed(&borrowed, Some(&shop_restriction(true))).await.is_err());
     let blog = Restriction { stack: "blog".into(), ..shop_restriction(false) };
     assert!(store.get_allowed(&name, Some(&blog)).await.is_err());
     assert!(store.stack_blobs("shop").await.unwrap().contains(&image.id));

@@ -49,7 +49,7 @@ impl Collection {
         let policy: TrustPolicy = cluster.trust_policy.clone().unwrap_or_default();
         let hosts = cluster.registry.as_ref().map(|r| r.hosts.clone()).unwrap_or_default();
         let deadline = Instant::now() + MAX_ADMISSION_TIME;
-        Self(AbortOnDropHandle::new(tokio::spawn(async move {
+        Self(AbortOnDropHandle::new(swarm_budget::spawn(async move {
             let evaluator = Evaluator { policy: &policy, registry_hosts: &hosts };
             let mut pending = Vec::new();
             for (image, lookup) in lookups {

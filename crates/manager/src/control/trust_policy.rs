@@ -31,7 +31,10 @@ pub async fn add_rule(
         let mut cluster = stored_cluster(tx.view())?.clone();
         insert(&mut cluster, rule.clone(), request.replace)?;
         if let Some(root) = &request.trusted_root {
-            cluster.trust_policy.get_or_insert_default().trusted_root.clone_from(root);
+            cluster
+                .trust_policy
+                .get_or_insert_default()
+                .set_trusted_root(root, context.clock.now_nanos());
         }
         Ok(tx.update(cluster)?)
     });

@@ -57,7 +57,7 @@ impl AcceptedSigners {
     /// Returns the policy with which the evidence is collected.
     pub fn to_policy(&self) -> TrustPolicy {
         let keys = [self.keys.clone(), self.other_keys.clone()].concat();
-        TrustPolicy { rules: Vec::new(), keys, trusted_root: self.trusted_root.clone() }
+        TrustPolicy { keys, trusted_root: self.trusted_root.clone(), ..TrustPolicy::default() }
     }
 
     /// Returns the accepted signers in `evidence`, and describes the other ones as problems.
@@ -124,7 +124,7 @@ mod tests {
         let signers =
             [Signer::KeyFingerprint("a".into()), Signer::Identity(identity("ci@shop.test"))];
         let signers = signers
-            .map(|signer| ImageSigner { signer: Some(signer), names_repository: true })
+            .map(|signer| ImageSigner { signer: Some(signer), ..ImageSigner::default() })
             .into();
         let cluster = Evaluator { policy: &policy, registry_hosts: &[] };
         let evidence = ImageEvidence { signers, ..ImageEvidence::default() };

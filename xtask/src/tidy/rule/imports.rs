@@ -31,7 +31,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-docker-types", &["swarm-api", "swarm-reference"]),
     ("swarm-dockerfile", &[]),
     ("swarm-sops", &[]),
-    ("swarm-signature", &["swarm-api", "swarm-image", "swarm-reference"]),
+    ("swarm-signature", &["swarm-api", "swarm-budget", "swarm-image", "swarm-reference"]),
     ("swarm-builder", BUILDER_DEPS),
     ("swarm-sandbox", &["swarm-overlay-net", "swarm-dns", "swarm-disk"]),
     (

@@ -185,6 +185,7 @@ fn parse_restriction(headers: &HeaderMap) -> Result<Option<StackRestriction>> {
         .map_err(|error| Error::invalid(format!("invalid header {RESTRICTION_HEADER}: {error}")))?;
     Ok(Some(StackRestriction {
         stack: restriction.stack.clone(),
+        is_trusted: restriction.is_trusted,
         allows_repository: Arc::new(move |image: &ImageRef| restriction.allows_repository(image)),
     }))
 }

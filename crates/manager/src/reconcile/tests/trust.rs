@@ -16,7 +16,7 @@ fn fail_update(image: &str, fingerprint: &str) -> String {
     world.set_image("web", "bad:1");
     let signers = vec![ImageSigner {
         signer: Some(Signer::KeyFingerprint("old".into())),
-        names_repository: true,
+        ..ImageSigner::default()
     }];
     let evidence = ImageEvidence { digest: "sha256:a".into(), signers, ..Default::default() };
     world.edit::<Service>("web", |s| s.image_evidence = [(image.into(), evidence.clone())].into());

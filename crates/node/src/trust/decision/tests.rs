@@ -20,7 +20,7 @@ impl Facts for Registries {
         let Some(is_signed) = self.find(name) else { return ImageEvidence::default() };
         let signer = ImageSigner {
             signer: Some(Signer::KeyFingerprint("f".into())),
-            names_repository: true,
+            ..ImageSigner::default()
         };
         let signers = is_signed.then_some(signer).into_iter().collect();
         ImageEvidence { digest: "sha256:1".into(), signers, ..ImageEvidence::default() }

@@ -47,7 +47,7 @@ impl ImageVerifier for FakeRegistry {
         let signers = images
             .signed
             .contains(&digit)
-            .then_some(ImageSigner { signer, names_repository: true });
+            .then_some(ImageSigner { signer, ..ImageSigner::default() });
         ImageEvidence {
             digest: format!("sha256:{}", digit.to_string().repeat(64)),
             signers: signers.into_iter().collect(),
