@@ -15,8 +15,10 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
     let Some(stored) = stored else { return true };
     let template = |spec: &ServiceSpec| without_empty_sections(spec.clone()).task;
     let is_same = |other: &ServiceSpec| template(other) == template(spec);
+    let is_stopped = stored.replicas() == Some(0) && !stored.is_sleeping();
     // The stable version of a canary release is still running.
-    if stored.canary.is_some() && stored.previous_spec.as_ref().is_some_and(is_same) {
+    if !is_stopped && stored.canary.is_some() && stored.previous_spec.as_ref().is_some_and(is_same)
+    {
         return false;
     }
     // The leader must be able to renew the certificate of the cluster registry.
@@ -27,8 +29,9 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
     // Any update resumes a paused one, and runs a job again.
     let starts_tasks =
         stored.is_update_paused() || (stored.is_job() && stored.schedule().is_none());
-    let is_stopped = stored.replicas() == Some(0) && !stored.is_sleeping();
-    let is_started = is_stopped && spec.mode != Some(stored.mode());
+    // With autoscaling, a request starts the service.
+    let is_started = is_stopped
+        && (spec.mode != Some(stored.mode()) || spec.autoscale.as_ref() != stored.autoscale());
     starts_tasks || is_started || !stored.spec.as_ref().is_some_and(is_same)
 }
 

@@ -162,6 +162,13 @@ async fn stopped_service_cannot_be_started_with_an_unsigned_image() {
     update(&fixture.root, |spec| spec.mode = mode(0)).await.unwrap();
     let error = update(&fixture.root, |spec| spec.mode = mode(1)).await.unwrap_err();
     assert!(error.contains(NOT_SIGNED), "{error}");
+    let wake_on_request = |spec: &mut ServiceSpec| {
+        spec.routes = vec![swarm_api::route::parse("web.example.com:80").unwrap()];
+        let autoscale = spec.autoscale.get_or_insert_default();
+        (autoscale.max, autoscale.requests_per_second) = (2, 10);
+    };
+    let error = update(&fixture.root, wake_on_request).await.unwrap_err();
+    assert!(error.contains(NOT_SIGNED), "{error}");
 }
 
 #[tokio::test]
