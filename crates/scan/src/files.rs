@@ -56,7 +56,8 @@ impl FileStore {
     async fn store_through(&self, partial: &Path, data: ByteStream) -> Result<ScannerFile> {
         let mut hash = Context::new(&SHA256);
         let file = write_stream(partial, data, |chunk| hash.update(chunk)).await?;
-        file.set_permissions(Permissions::from_mode(0o555)).await?;
+        // Grype copies an SQLite file with its mode, and then writes to the copy.
+        file.set_permissions(Permissions::from_mode(0o755)).await?;
         file.sync_all().await?;
         let (name, size_bytes) = (hex::encode(hash.finish()), file.metadata().await?.len());
         // A program cannot be executed while it is open for writing.
@@ -166,6 +167,8 @@ mod tests {
         assert!(used.digest.starts_with("sha256:ba7816bf") && used.size_bytes == 3, "{used:?}");
         let chunks: Vec<Bytes> = store.open(&used).await.unwrap().try_collect().await.unwrap();
         assert_eq!(chunks.concat(), b"abc");
+        let metadata = std::fs::metadata(store.path(&used).await.unwrap()).unwrap();
+        assert_eq!(metadata.permissions().mode() & 0o777, 0o755);
         store.store(content("unused")).await.unwrap();
         let database = Some(ScanDatabase { file: Some(used.clone()), ..Default::default() });
         let config = ScannerConfig { database, ..Default::default() };
