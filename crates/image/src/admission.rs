@@ -3,6 +3,7 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
 use swarm_reference::ImageRef;
@@ -88,7 +89,7 @@ impl ImageStore {
         options: &AdmissionOptions,
     ) -> Result<Option<String>> {
         let manifest = Some(image.digest.clone());
-        enforce(self.find_violation(name, &image.id, manifest, options).await?)
+        self.enforce(self.find_violation(name, &image.id, manifest, options).await?)
     }
 
     /// Like [`Self::admit`], for content that is not in the store, such as a plugin.
@@ -98,7 +99,23 @@ impl ImageStore {
         options: &AdmissionOptions,
     ) -> Result<Option<String>> {
         let Some(admission) = self.active_admission() else { return Ok(None) };
-        enforce(admission.check(self, candidate, options).await)
+        self.enforce(admission.check(self, candidate, options).await)
+    }
+
+    /// Fails with [`ImageError::Rejected`] and counts the rejection if `violation` is enforced. Otherwise returns its warning.
+    pub fn enforce(&self, violation: Option<PolicyViolation>) -> Result<Option<String>> {
+        match violation {
+            Some(violation) if violation.is_enforced => {
+                self.inner.rejections.fetch_add(1, Ordering::Relaxed);
+                Err(ImageError::Rejected(violation.message))
+            }
+            violation => Ok(violation.map(|violation| violation.message)),
+        }
+    }
+
+    /// Returns how often the policy has rejected an image since the store was opened.
+    pub fn rejection_count(&self) -> u64 {
+        self.inner.rejections.load(Ordering::Relaxed)
     }
 
     /// Returns the violation by the image with this ID, which `name` resolved to at some time. Without `manifest`, all
@@ -181,13 +198,6 @@ fn requested_reference(name: &str, id: &str, records: &[&ImageRecord]) -> Option
 fn lists_any(document: &[u8], manifests: &[String]) -> bool {
     let Ok(Document::Index(index)) = Document::parse(document) else { return false };
     index.manifests.iter().any(|entry| manifests.contains(&entry.digest))
-}
-
-fn enforce(violation: Option<PolicyViolation>) -> Result<Option<String>> {
-    match violation {
-        Some(violation) if violation.is_enforced => Err(ImageError::Rejected(violation.message)),
-        violation => Ok(violation.map(|violation| violation.message)),
-    }
 }
 
 #[cfg(test)]

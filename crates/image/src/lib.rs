@@ -52,6 +52,7 @@ mod unpack;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -132,6 +133,7 @@ struct Inner {
     remote_tag_locks: KeyedLocks,
     registries: Mutex<Arc<RegistryAccess>>,
     admission: OnceLock<Arc<dyn Admission>>,
+    rejections: AtomicU64,
 }
 
 impl ImageStore {
@@ -151,6 +153,7 @@ impl ImageStore {
                 remote_tag_locks: KeyedLocks::default(),
                 registries: Mutex::new(Arc::new(registries)),
                 admission: OnceLock::new(),
+                rejections: AtomicU64::new(0),
                 root,
             };
             inner.recover_records()?;

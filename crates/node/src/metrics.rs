@@ -101,6 +101,7 @@ impl Exporter {
             events: self.events.snapshot(),
             images,
             image_bytes,
+            rejected_images: host.engine.images().rejection_count(),
             rpc_stats: host.rpc_metrics.snapshot(),
             rejections: host.budgets.rejections().snapshot(),
             networks,

@@ -1,6 +1,6 @@
 //! Applies the node's trust policy to standalone containers. The managers admit the images of tasks.
 
-use swarm_image::{AdmissionOptions, Image, ImageError, PolicyViolation};
+use swarm_image::{AdmissionOptions, Image, PolicyViolation};
 
 use super::Engine;
 use crate::spec::{ContainerSpec, MountKind, Owner};
@@ -25,12 +25,8 @@ impl Engine {
     pub async fn admit_container(&self, container: &ContainerState) -> Result<(), EngineError> {
         let options = AdmissionOptions { skip_warnings: true, ..AdmissionOptions::default() };
         let violations = self.find_violations(container, &options).await?;
-        match violations.into_iter().find(|(_, violation)| violation.is_enforced) {
-            Some((_, violation)) => {
-                Err(EngineError::Image(ImageError::Rejected(violation.message)))
-            }
-            None => Ok(()),
-        }
+        let enforced = violations.into_iter().map(|(_, found)| found).find(|v| v.is_enforced);
+        self.images().enforce(enforced).map(drop).map_err(EngineError::Image)
     }
 
     /// Returns the names of the images of a standalone container that violate the policy, including mounted images.

@@ -30,6 +30,7 @@ pub struct NodeMetrics {
     pub events: BTreeMap<&'static str, u64>,
     pub images: usize,
     pub image_bytes: u64,
+    pub rejected_images: u64,
     pub rpc_stats: Vec<(&'static str, Code, RpcStats)>,
     /// Number of times a budget was exceeded, by caller class and resource.
     pub rejections: Vec<(&'static str, swarm_budget::Resource, u64)>,
@@ -163,6 +164,11 @@ impl NodeMetrics {
                 .with_value(self.images as f64),
             Metric::gauge("swarm_image_bytes", "Total size of unique image layers in bytes.")
                 .with_value(self.image_bytes as f64),
+            Metric::counter(
+                "swarm_trust_node_rejections_total",
+                "Images that the trust policy rejected for containers, builds and plugins.",
+            )
+            .with_value(self.rejected_images as f64),
         ]
     }
 
