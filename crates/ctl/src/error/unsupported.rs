@@ -4,11 +4,14 @@
 const REPLACEMENTS: &[(&str, &str)] = &[
     ("df", "'swarmctl system df'"),
     ("rollback", "'swarmctl service rollback SERVICE'"),
+    ("sbom", "'swarmctl image sbom IMAGE'"),
     ("scale", "'swarmctl service scale SERVICE=N'"),
+    ("sign", "'swarmctl image sign IMAGE'"),
+    ("verify", "'swarmctl image verify IMAGE'"),
 ];
 
 /// Docker commands without an equivalent.
-const UNSUPPORTED: &[&str] = &["builder", "buildx", "checkpoint", "compose", "search", "trust"];
+const UNSUPPORTED: &[&str] = &["builder", "buildx", "checkpoint", "compose", "search"];
 
 /// Returns the error message for `command`, or `None` if the command is not recognized.
 pub fn message(command: &str) -> Option<String> {

@@ -1,10 +1,12 @@
 //! Cluster registry lookup for commands that use it implicitly.
 
-use anyhow::{Context, Result};
-use swarm_api::{ClusterRegistry, GetRegistryRequest};
+use anyhow::{Context, Error, Result, anyhow};
+use swarm_api::{ClusterRegistry, GetClusterRequest, GetRegistryRequest};
 use swarm_client::image::registry::{has_registry, push_reference};
+use tonic::Code;
 
 use crate::client::{Client, call};
+use crate::error::DaemonError;
 
 /// Name of the registry service and of its image volume.
 pub const REGISTRY_SERVICE: &str = swarm_api::stack::REGISTRY_NAME;
@@ -13,6 +15,21 @@ pub const REGISTRY_SERVICE: &str = swarm_api::stack::REGISTRY_NAME;
 pub async fn cluster_registry(client: &Client) -> Result<ClusterRegistry> {
     let registry = call!(client, get_registry, GetRegistryRequest {})?.registry;
     registry.context("no cluster registry exists: create one with 'swarmctl registry create'")
+}
+
+/// Adds a hint to the error for an image of Docker Hub that `build --push` would have pushed to the cluster registry.
+pub async fn suggest_cluster_registry(client: &Client, image: &str, error: Error) -> Error {
+    let code = error.downcast_ref::<DaemonError>().map(|error| error.code);
+    if code == Some(Code::InvalidArgument) || has_registry(image).unwrap_or(true) {
+        return error;
+    }
+    let cluster = call!(client, get_cluster, GetClusterRequest {}).ok().and_then(|r| r.cluster);
+    match cluster.and_then(|cluster| cluster.registry).unwrap_or_default().hosts.first() {
+        Some(host) => anyhow!(
+            "{error:#}; {image} refers to Docker Hub: for the cluster registry, use {host}/{image}"
+        ),
+        None => error,
+    }
 }
 
 /// An image reference that includes a registry host.

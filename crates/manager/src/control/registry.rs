@@ -88,7 +88,7 @@ fn reject_existing(view: &View) -> Result<(), ApiError> {
     let Some(existing) = &stored_cluster(view)?.registry else { return Ok(()) };
     let host = existing.hosts.first().map_or("", String::as_str);
     Err(ApiError::AlreadyExists(format!(
-        "the swarm already has a registry at {host}: remove it first"
+        "the swarm already has a registry at {host}: remove it with 'swarmctl registry destroy'"
     )))
 }
 

@@ -22,10 +22,13 @@ pub async fn add_rule(
     request: AddTrustRuleRequest,
 ) -> Result<AddTrustRuleResponse, ApiError> {
     let rule = request.rule.ok_or_else(|| ApiError::Invalid("a rule is required".into()))?;
+    let written_prefix = rule.prefix.clone();
     let rule = validate::normalize(rule)?;
     if let Some(root) = &request.trusted_root {
         validate::trusted_root(context, root)?;
     }
+    let view = context.view().await?;
+    let mut warnings = rule_warnings(stored_cluster(&view)?, &written_prefix, &rule);
     let commit = context.write_idempotent(|tx| {
         require_support(tx.view(), std::iter::once(&TRUST_POLICY))?;
         let mut cluster = stored_cluster(tx.view())?.clone();
@@ -39,7 +42,33 @@ pub async fn add_rule(
         Ok(tx.update(cluster)?)
     });
     commit.await?;
-    Ok(AddTrustRuleResponse { prefix: rule.prefix, warnings: nodes::await_policy(context).await })
+    warnings.extend(nodes::await_policy(context).await);
+    Ok(AddTrustRuleResponse { prefix: rule.prefix, warnings })
+}
+
+/// Returns warnings for a valid rule that may not have the intended effect.
+fn rule_warnings(cluster: &Cluster, written_prefix: &str, rule: &TrustRule) -> Vec<String> {
+    let mut warnings = Vec::new();
+    // `build --push` and the `registry` commands use such a name for the cluster registry.
+    let omits_registry = rule.prefix.starts_with("docker.io/")
+        && written_prefix.split('/').next().is_some_and(|first| !first.contains('.'));
+    let host = cluster.registry.as_ref().and_then(|registry| registry.hosts.first());
+    if let Some(host) = host.filter(|_| omits_registry) {
+        warnings.push(format!(
+            "the rule applies to {}, not to the cluster registry, whose prefix would be \
+             {host}/{written_prefix}",
+            rule.prefix
+        ));
+    }
+    let has_database = cluster.scanner.as_ref().is_some_and(|config| config.database.is_some());
+    if rule.max_severity.is_some() && !has_database {
+        warnings.push(
+            "every image violates the rule until there is a vulnerability database: run \
+             'swarmctl scan setup'"
+                .to_owned(),
+        );
+    }
+    warnings
 }
 
 /// Removes a rule, and waits until the nodes no longer enforce it.
@@ -114,6 +143,24 @@ mod tests {
         let rules = cluster.trust_policy.unwrap().rules;
         let prefixes: Vec<&str> = rules.iter().map(|rule| rule.prefix.as_str()).collect();
         assert_eq!(prefixes, ["*", "localhost:5000", "m1:5000/shop"]);
+    }
+
+    #[test]
+    fn warns_about_an_omitted_registry_and_a_missing_database() {
+        let hosts = vec!["localhost:5000".into()];
+        let registry = Some(ClusterRegistry { hosts, ..ClusterRegistry::default() });
+        let cluster = Cluster { registry, ..Cluster::default() };
+        let warnings = |cluster: &Cluster, prefix: &str| {
+            rule_warnings(cluster, prefix, &rule(&normalize_prefix(prefix).unwrap(), &[]))
+        };
+        assert!(warnings(&cluster, "shop/web")[0].ends_with("localhost:5000/shop/web"));
+        assert!(warnings(&Cluster::default(), "shop/web").is_empty());
+        for prefix in ["*", "docker.io/shop", "localhost:5000/shop", "ghcr.io"] {
+            assert!(warnings(&cluster, prefix).is_empty(), "{prefix}");
+        }
+        let max_severity = Some(VulnerabilitySeverity::High.into());
+        let limited = TrustRule { max_severity, ..rule("*", &[]) };
+        assert!(rule_warnings(&cluster, "*", &limited)[0].contains("scan setup"));
     }
 
     #[test]

@@ -250,7 +250,7 @@ impl From<ImageError> for LookupError {
 
 fn differs(reference: &ImageRef) -> LookupError {
     let name = reference.familiar_name();
-    LookupError::Absent(format!("the image of this node differs from that in {name}"))
+    LookupError::Absent(format!("the image of this node differs from that in {name}: pull it"))
 }
 
 fn cache_key(name: &ImageRef, manifest: &str) -> String {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use swarm_api::ScanOutput;
 
@@ -25,7 +25,7 @@ pub struct SbomFlags {
     #[arg(long, value_name = "FORMAT", default_value = "spdx", ignore_case = true)]
     format: SbomFormat,
     /// Output file (default: STDOUT)
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE", value_parser = parse_output)]
     output: Option<PathBuf>,
     /// Image on this node or in a registry
     image: String,
@@ -39,7 +39,7 @@ impl SbomFlags {
             SbomFormat::Cyclonedx => ScanOutput::CyclonedxJson,
         };
         let sbom = request_scan(client, self.image, format).await?.sbom;
-        match &self.output {
+        match self.output.as_ref().filter(|path| path.as_os_str() != "-") {
             Some(path) => tokio::fs::write(path, sbom)
                 .await
                 .with_context(|| format!("failed to write {}", path.display())),
@@ -49,5 +49,25 @@ impl SbomFlags {
             }
             None => Ok(output::write_bytes(&sbom)?),
         }
+    }
+}
+
+/// Rejects the values with which `-o` selects a format in other commands.
+fn parse_output(text: &str) -> Result<PathBuf> {
+    ensure!(
+        !matches!(text, "json" | "yaml"),
+        "expected a file, such as sbom.json; without this option, JSON is written to STDOUT"
+    );
+    Ok(text.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn output_is_a_file_and_not_a_format() {
+        assert!(parse_output("json").is_err());
+        assert_eq!(parse_output("./json").unwrap(), PathBuf::from("./json"));
     }
 }

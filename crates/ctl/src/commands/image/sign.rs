@@ -8,6 +8,7 @@ use swarm_api::{SignImageRequest, name};
 
 use crate::client::{Client, into_local_response};
 use crate::input::key_file::PasswordFlag;
+use crate::registry_auth::cluster::suggest_cluster_registry;
 use crate::{batch, registry_auth};
 
 /// Options for `image sign`.
@@ -39,7 +40,10 @@ impl SignFlags {
         batch::print_each(&self.images, async |image| {
             let auth = registry_auth::try_auth_for(image).await;
             let request = SignImageRequest { reference: image.into(), auth, ..template.clone() };
-            Ok(into_local_response(client.signatures().sign_image(request).await)?.pinned)
+            match into_local_response(client.signatures().sign_image(request).await) {
+                Ok(response) => Ok(response.pinned),
+                Err(error) => Err(suggest_cluster_registry(client, image, error).await),
+            }
         })
         .await
     }

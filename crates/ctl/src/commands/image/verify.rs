@@ -10,6 +10,7 @@ use crate::error::join_errors;
 use crate::input::key_file::read_pem;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
+use crate::registry_auth::cluster::suggest_cluster_registry;
 use crate::{batch, input, registry_auth};
 
 const COLUMNS: &[Column] = &[("IMAGE", "Image"), ("SIGNED BY", "SignedBy")];
@@ -43,7 +44,10 @@ impl VerifyFlags {
         let (rows, errors) = batch::find_all(&self.images, async |image| {
             let auth = registry_auth::try_auth_for(image).await;
             let request = VerifyImageRequest { reference: image.into(), auth, ..template.clone() };
-            to_row(&into_local_response(client.signatures().verify_image(request).await)?)
+            match into_local_response(client.signatures().verify_image(request).await) {
+                Ok(response) => to_row(&response),
+                Err(error) => Err(suggest_cluster_registry(client, image, error).await),
+            }
         })
         .await;
         if !rows.is_empty() {

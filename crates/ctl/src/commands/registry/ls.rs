@@ -9,6 +9,7 @@ use swarm_api::size::format_decimal;
 use swarm_api::{GetClusterRequest, ListRegistryImagesRequest, RegistryImage};
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
+use swarm_reference::strip_tag;
 
 use crate::client::{Client, call};
 use crate::output::listing::{Column, ListFlags, Listing};
@@ -24,7 +25,7 @@ const COLUMNS: &[Column] = &[
     ("USED BY", "_UsedBy"),
 ];
 /// Length of `sha256:` and the first 12 digits.
-const SHORT_DIGEST_LEN: usize = 19;
+pub(super) const SHORT_DIGEST_LEN: usize = 19;
 
 /// Options for `registry ls`.
 #[derive(Args, Debug)]
@@ -47,8 +48,9 @@ impl LsFlags {
         let cluster = call!(client, get_cluster, GetClusterRequest {})?.cluster;
         let hosts = cluster.and_then(|cluster| cluster.registry).unwrap_or_default().hosts;
         let prefix = normalize_prefix(self.repository.as_deref().unwrap_or(ANY_REPOSITORY), &hosts);
-        let is_selected =
-            |image: &&RegistryImage| image.name.iter().any(|n| has_prefix(&n.repository, prefix));
+        let is_selected = |image: &&RegistryImage| {
+            image.name.iter().any(|name| matches(&name.repository, &name.tag, &name.digest, prefix))
+        };
         let host = hosts.first().map_or("", String::as_str);
         let rows = images.iter().filter(is_selected).map(|image| self.row(host, image)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
@@ -71,5 +73,30 @@ impl LsFlags {
             .set("_Signed", if image.is_signed { "yes" } else { "no" })
             .set("UsedBy", &image.users)
             .set("_UsedBy", image.users.join(", "))
+    }
+}
+
+/// Returns whether `filter` selects an image by a repository prefix, its tag or the start of its digest.
+fn matches(repository: &str, tag: &str, digest: &str, filter: &str) -> bool {
+    match (filter.split_once('@'), filter.split_once(':')) {
+        (Some((name, start)), _) => strip_tag(name) == repository && digest.starts_with(start),
+        (None, Some(tagged)) => tagged == (repository, tag),
+        (None, None) => has_prefix(repository, filter),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selects_by_prefix_tag_or_digest() {
+        let is_selected = |filter| matches("shop/web", "1", "sha256:abcd", filter);
+        for filter in ["*", "shop", "shop/web:1", "shop/web@sha256:ab", "shop/web:2@sha256:abcd"] {
+            assert!(is_selected(filter), "{filter}");
+        }
+        for filter in ["sho", "shop:1", "shop/web:2", "shop/web@sha256:b"] {
+            assert!(!is_selected(filter), "{filter}");
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_api::{
@@ -43,7 +43,7 @@ const FINDING_COLUMNS: &[Column] = &[
 #[derive(Args, Debug)]
 pub struct ScanListFlags {
     /// List the services that have this vulnerability (e.g., CVE-2024-3094 or GHSA-jfh8-c2jp-5v3q)
-    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
     cve: Option<String>,
     /// List the vulnerabilities of this service
     #[arg(long, value_name = "SERVICE", value_parser = NonEmptyStringValueParser::new())]
@@ -80,6 +80,16 @@ impl ScanListFlags {
         }
         Ok(())
     }
+}
+
+/// Rejects text that cannot be an ID, because its empty result would look like a clean one.
+fn parse_id(text: &str) -> Result<String> {
+    let id = text.trim();
+    let is_valid = id.starts_with(|c: char| c.is_ascii_alphabetic())
+        && id.trim_end_matches('-').contains('-')
+        && id.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
+    ensure!(is_valid, "expected one complete ID, such as CVE-2024-3094 or GHSA-jfh8-c2jp-5v3q");
+    Ok(id.to_owned())
 }
 
 fn image_row(scan: &ServiceImageScan) -> Record {
@@ -119,4 +129,19 @@ pub fn with_finding(row: Record, finding: &VulnerabilityFinding) -> Record {
         .set("InstalledVersion", &finding.installed_version)
         .set("FixedVersion", finding.fixed_versions.join(", "))
         .set("URL", &finding.url)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_only_vulnerability_ids() {
+        for id in ["cve-2024-3094", "GHSA-jfh8-c2jp-5v3q", "RHSA-2024:1234", " CVE-2024-3094 "] {
+            assert_eq!(parse_id(id).unwrap(), id.trim());
+        }
+        for text in ["", "2024-3094", "openssl", "CVE-", "CVE-2024-*", "CVE-1,CVE-2"] {
+            assert!(parse_id(text).is_err(), "{text}");
+        }
+    }
 }

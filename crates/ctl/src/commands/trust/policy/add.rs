@@ -1,6 +1,6 @@
 //! `swarmctl trust policy add`.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_api::{
     AddTrustRuleRequest, KeylessIdentity, TrustMode, TrustRule, VulnerabilitySeverity,
@@ -48,6 +48,12 @@ pub struct AddFlags {
 impl AddFlags {
     /// Adds the rule and prints its normalized prefix.
     pub async fn run(self, client: &Client) -> Result<()> {
+        if let Some(file) = self.key.iter().find(|key| key.contains('/')) {
+            bail!(
+                "--key expects the name of a key: add the file with 'swarmctl trust key import \
+                 NAME {file}'"
+            );
+        }
         let trusted_root = match &self.trusted_root {
             Some(file) => Some(input::read(file).await?),
             None => None,
