@@ -49,6 +49,7 @@ mod host_shutdown;
 mod http;
 mod identity;
 mod image_policy_nodes;
+mod image_scan;
 mod image_signing;
 mod image_tools;
 mod image_trust;

@@ -1,0 +1,36 @@
+//! `image scan` and `image sbom` with the real Syft and Grype.
+
+use support::Cluster;
+
+#[test]
+fn scans_an_image_that_only_a_worker_has() {
+    let cluster = Cluster::new(1, 1);
+    cluster.load_busybox("w1");
+    cluster.build_planted_image("w1", "app");
+    let succeed = |node, line: &str| cluster.shell(node, line).ok();
+    let assert_fails = |node, line: &str, expected: &str| {
+        let error = cluster.shell(node, line).failure();
+        assert!(error.contains(expected), "{line}: {error}");
+    };
+    assert_fails("w1", "swarmctl image sbom app", "swarmctl scan setup");
+    assert_fails("m1", "swarmctl scan setup --syft /bin/true", "did not report a version of syft");
+    cluster.set_up_local_scanners("m1");
+    assert_fails("w1", "swarmctl image scan app", "no vulnerability database");
+    for (format, marker) in [("spdx", "spdxVersion"), ("cyclonedx", "bomFormat")] {
+        let sbom = succeed("w1", &format!("swarmctl image sbom --format {format} app"));
+        assert!(sbom.contains(marker) && sbom.contains("pkg:deb/debian/planted@1.0-1"), "{sbom}");
+    }
+
+    cluster.import_planted_database("m1", &[("CVE-2099-0001", "high")]);
+    assert_fails("m1", "swarmctl scan db import /bin/true", "invalid database");
+    let template = "'{{.ID}} {{.Severity}} {{.Package}} {{.FixedVersion}}'";
+    let rows =
+        succeed("w1", &format!("swarmctl image scan --fail-on critical --format {template} app"));
+    assert_eq!(rows.trim(), "CVE-2099-0001 high planted 1.0-2");
+    assert_fails(
+        "w1",
+        "swarmctl image scan --fail-on high app",
+        "1 vulnerability of severity high",
+    );
+    assert!(succeed("m1", "swarmctl scan db status").contains("m1 (ready)"));
+}
