@@ -19,6 +19,7 @@ fn scans_an_image_that_only_a_worker_has() {
     for (format, marker) in [("spdx", "spdxVersion"), ("cyclonedx", "bomFormat")] {
         let sbom = succeed("w1", &format!("swarmctl image sbom --format {format} app"));
         assert!(sbom.contains(marker) && sbom.contains("pkg:deb/debian/planted@1.0-1"), "{sbom}");
+        assert!(sbom.contains("pkg:deb/debian/busybox-static@"), "{sbom}");
     }
 
     cluster.import_planted_database("m1", &[("CVE-2099-0001", "high")]);

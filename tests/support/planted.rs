@@ -1,6 +1,5 @@
 //! A planted vulnerable package: an image that has it, and databases in which the real Grype finds it.
 
-use std::fs;
 use std::process::Command;
 
 use tempfile::TempDir;
@@ -10,22 +9,13 @@ use crate::{Cluster, Outcome, find_tool};
 const SCHEMA: &str = include_str!("vulnerability_db.sql");
 const RUN_SQL: &str =
     "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])";
-const FILES: [(&str, &str); 3] = [
-    ("Dockerfile", "FROM busybox\nCOPY os-release /etc/\nCOPY status /var/lib/dpkg/\n"),
-    ("os-release", "ID=debian\nVERSION_ID=\"12\"\nVERSION_CODENAME=bookworm\n"),
-    (
-        "status",
-        "Package: planted\nStatus: install ok installed\nVersion: 1.0-1\nArchitecture: all\n",
-    ),
-];
+const CREATE_CONTEXT: &str = include_str!("planted.sh");
 
 impl Cluster {
     /// Builds an image that has version 1.0-1 of the Debian package `planted`. The node must have the busybox image.
     pub fn build_planted_image(&self, node: &str, name: &str) {
         let dir = TempDir::new().expect("failed to create temp directory");
-        for (file, content) in FILES {
-            fs::write(dir.path().join(file), content).expect("failed to write the build context");
-        }
+        Outcome::run(Command::new("sh").args(["-c", CREATE_CONTEXT]).current_dir(&dir)).ok();
         self.ctl(node, &["build", "-t", name, &dir.path().display().to_string()]).ok();
     }
 
