@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 const RULE: &str = "127.0.0.1:5000/shop";
 const VIOLATION: &str = "violates the trust policy rule for";
+const METRICS_ADDR: &str = "127.0.0.1:9323";
 const RUN: &str = "run --rm --network none";
 
 struct Fixture<'a> {
@@ -46,10 +47,11 @@ fn assert_rejected(outcome: Outcome, image: &str) {
 
 #[test]
 fn only_signed_images_run_on_a_node() {
-    let cluster = Cluster::new(1, 0);
+    let dir = tempfile::tempdir().unwrap();
+    let flags = format!("--metrics-addr {METRICS_ADDR} --registry-certs {}", dir.path().display());
+    let cluster = Cluster::with_flags(1, 0, &flags);
     let images = SignedImages::start(&cluster, "m1");
     let (signed, forgeries) = (images.signed("shop/web"), images.forgeries("shop"));
-    let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture { cluster: &cluster, images, signed, forgeries, dir };
     let unsigned = &fixture.forgeries[0].reference;
     for (name, image) in [("old", unsigned), ("good", &fixture.signed.reference)] {
@@ -66,6 +68,7 @@ fn only_signed_images_run_on_a_node() {
             local_images_cannot_borrow_a_signed_name,
             plugins_are_verified,
             warn_mode_only_warns,
+            signed_build_runs_from_private_registry,
             rule_for_all_images_covers_unnamed_images,
             signed_image_needs_its_key_but_not_its_registry,
         ]
@@ -80,6 +83,10 @@ fn new_rule_stops_nothing_and_is_reported(fixture: &Fixture<'_>) {
     fixture.run("container restart old").ok();
     fixture.run("container stop old").ok();
     assert_rejected(fixture.run("container start old"), &fixture.forgeries[0].reference);
+    let scrape = format!("curl -s --noproxy '*' http://{METRICS_ADDR}/metrics");
+    let metrics = fixture.cluster.run_on_host("m1", &scrape).ok();
+    let count = metrics.lines().find_map(|l| l.strip_prefix("swarm_trust_node_rejections_total "));
+    assert_eq!(count.and_then(|count| count.parse().ok()), Some(1.0), "{metrics}");
 }
 
 fn forgeries_are_rejected(fixture: &Fixture<'_>) {
@@ -149,6 +156,25 @@ fn warn_mode_only_warns(fixture: &Fixture<'_>) {
     let outcome = fixture.run(&format!("{RUN} {image} true"));
     assert!(outcome.code == Some(0) && outcome.stderr.contains(VIOLATION), "{outcome:#?}");
     fixture.run(&format!("trust policy rm {rule}")).ok();
+}
+
+fn signed_build_runs_from_private_registry(fixture: &Fixture<'_>) {
+    let registry = fixture.images.registry.start_auth_endpoint();
+    let (address, dir) = (&registry.address, fixture.dir.path().join(&registry.address));
+    fs::create_dir_all(&dir).unwrap();
+    fs::write(dir.join("ca.crt"), &registry.certificate_pem).unwrap();
+    fs::create_dir_all(fixture.dir.path().join("private")).unwrap();
+    fs::write(fixture.dir.path().join("private/Dockerfile"), "FROM busybox\nLABEL a=b\n").unwrap();
+    let script = format!(
+        "cd {} && export SWARM_CONFIG=$PWD/config DOCKER_CONFIG=$PWD/config && \
+         swarmctl login -u user -p pass {address} && \
+         swarmctl build --push -t {address}/web:1 private",
+        fixture.dir.path().display()
+    );
+    fixture.run(&format!("trust policy add --key {TRUSTED_KEY} {address}")).ok();
+    fixture.cluster.shell("m1", &script).ok();
+    fixture.run(&format!("{RUN} {address}/web:1 true")).ok();
+    fixture.run(&format!("trust policy rm {address}")).ok();
 }
 
 fn rule_for_all_images_covers_unnamed_images(fixture: &Fixture<'_>) {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::{Cluster, Outcome, REGISTRY_ADDR, Registry, busybox};
+use support::{Cluster, Outcome, REGISTRY_ADDR, Registry, SignedImages, TRUSTED_KEY, busybox};
 
 fn shell(line: &str) -> String {
     Outcome::run(Command::new("sh").args(["-euc", line])).ok()
@@ -100,8 +100,8 @@ fn images_are_loaded_imported_tagged_run_and_removed() {
 #[test]
 fn pulls_fall_back_to_peers_without_registry() {
     let cluster = Cluster::new(1, 2);
-    let registry = Registry::start(&cluster, "m1");
-    let image = registry.push(&busybox(), "tools/busybox", "1");
+    let signing = SignedImages::start(&cluster, "m1");
+    let image = signing.registry.push(&busybox(), "tools/busybox", "1");
     let pulled = cluster.ctl("m1", &["image", "pull", &image]).ok();
     assert!(pulled.contains(&image), "{pulled}");
     let missing = format!("{REGISTRY_ADDR}/tools/busybox:none");
@@ -114,11 +114,28 @@ fn pulls_fall_back_to_peers_without_registry() {
     assert!(rejected.error.contains(&missing), "{rejected:?}");
     assert_eq!(rejected.current_state, "Rejected");
 
-    drop(registry);
+    let rule = format!("{REGISTRY_ADDR}/shop");
+    cluster.ctl("m1", &["trust", "policy", "add", "--key", TRUSTED_KEY, &rule]).ok();
+    let [_, modified] = ["intact", "modified"].map(|name| {
+        let image = signing.signed(&format!("shop/{name}"));
+        cluster.ctl("m1", &["image", "pull", &image.reference]).ok();
+        let flags = ["--name", name, "--replicas", "0", "--constraint", "node.hostname==w1"];
+        cluster.create_service("m1", &[&flags[..], &[&image.reference, "sleep", "1000"]].concat());
+        image
+    });
+    signing.modify_pulled_layer(&modified);
+
+    drop(signing);
     let global = ["--name", "s", "--mode", "global", &image, "sleep", "1000"];
     cluster.create_service("m1", &global);
     cluster.wait_running("m1", "s", 3);
     assert_eq!(images(&cluster, "w2").len(), 1, "w2 should have fetched the image from a peer");
+
+    // A peer can supply a signed image, but no other content under its digest.
+    cluster.ctl("m1", &["service", "scale", "-d", "intact=1", "modified=1"]).ok();
+    cluster.wait_running("m1", "intact", 1);
+    let rejected = cluster.wait_task_error("m1", "modified", &modified.digest);
+    assert_eq!(rejected.current_state, "Rejected");
 }
 
 #[test]

@@ -130,6 +130,14 @@ impl<'a> SignedImages<'a> {
         image
     }
 
+    /// Modifies a layer of an image in the store of the registry's node, which must have pulled it.
+    pub fn modify_pulled_layer(&self, image: &TestImage) {
+        let blobs = self.cluster.state_dir(&self.node).join("images/blobs");
+        let path = blobs.join(image.marker_layer.replace(':', "/"));
+        assert!(path.exists(), "{} is missing", path.display());
+        fs::write(path, marker_layer()).unwrap();
+    }
+
     /// Copies a repository, including its signatures.
     pub fn copy_repository(&self, image: &TestImage, repository: &str) -> TestImage {
         copy_dir(&self.repository_dir(&image.repository), &self.repository_dir(repository));

@@ -15,6 +15,7 @@ use swarm_api::{
     GetAutoSigningRequest, GetAutoSigningResponse, KeyFile, SignImageRequest, SignImageResponse,
     VerifyImageRequest, VerifyImageResponse, audit,
 };
+use swarm_image::{AdmissionOptions, ImageStore, RegistryAuth};
 use swarm_reference::ImageRef;
 use swarm_signature::{Key, SignatureError, SigningKey};
 use tonic::{Request, Response, Status};
@@ -61,10 +62,12 @@ impl Signatures for SignatureService {
         });
         let (Signing { image, names, keys }, request) = (prepared?, request.into_inner());
         let images = self.membership.host.engine.images();
+        let auth = credentials::for_image(&request.reference, request.auth.as_ref());
         for key in &keys {
-            let auth = credentials::for_image(&request.reference, request.auth.as_ref());
+            let auth = auth.clone();
             swarm_signature::sign(images, &image, auth, None, key).await.map_err(to_status)?;
         }
+        refresh_evidence(images, &image, auth).await;
         Ok(Response::new(SignImageResponse { pinned: image.familiar(), keys: names }))
     }
 
@@ -143,6 +146,23 @@ impl SignatureService {
             names.push(key.name.clone());
         }
         Ok((names, keys))
+    }
+}
+
+/// Verifies the node's copy of a signed image, if any. Containers are created without credentials, so they rely on this result
+/// if the registry is private.
+async fn refresh_evidence(images: &ImageStore, signed: &ImageRef, auth: Option<RegistryAuth>) {
+    if auth.is_none() || !images.has_policy() {
+        return;
+    }
+    let options = AdmissionOptions { auth, refresh: true, ..AdmissionOptions::default() };
+    for name in [signed.familiar(), signed.tagged_name()] {
+        let Ok(image) = images.get(&name).await else { continue };
+        let checked = images.find_violation(&name, &image.id, Some(image.digest.clone()), &options);
+        if let Err(error) = checked.await {
+            tracing::warn!(image = %name, %error, "failed to verify the signed image");
+        }
+        return;
     }
 }
 
