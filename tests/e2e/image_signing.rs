@@ -139,6 +139,10 @@ fn only_admins_on_managers_sign(f: &Fixture) {
 }
 
 fn stack_builds_are_signed_for_admins(f: &Fixture) {
+    // The policy applies to the pushed image, not to its name before the build.
+    f.ctl("trust policy add --key ci localhost:5000").ok();
+    f.ctl("trust policy add --deny '*'").ok();
+    assert_fails(f.ctl("stack deploy -q --no-build -c app/compose.yaml manual"), "trust policy");
     f.ctl("stack deploy -q -c app/compose.yaml manual").ok();
     assert_eq!(f.signers(&f.service_image("manual_web")), "ci");
 
@@ -147,6 +151,8 @@ fn stack_builds_are_signed_for_admins(f: &Fixture) {
     assert_fails(f.ctl(&format!("image verify {}", early())), "no valid signature");
     f.ctl("stack sync -q early").ok();
     assert_eq!(f.signers(&early()), "ci");
+    f.ctl("trust policy rm '*'").ok();
+    f.ctl("trust policy rm localhost:5000").ok();
 
     let outcome = f.operator(&f.follow("dev"));
     assert!(outcome.code == Some(0) && outcome.stderr.contains("not signed"), "{outcome:#?}");

@@ -8,13 +8,14 @@ mod pin;
 
 use std::collections::BTreeSet;
 
-use swarm_api::{ApplyStackRequest, StackResult};
+use swarm_api::{ApplyStackRequest, ErrorReason, StackResult};
 
 pub use error::DeployError;
 pub use images::{BUILD_LABEL, ServiceBuild, StackBuilds};
 pub use pin::ResolveImage;
 
 use crate::Client;
+use crate::error::CallError;
 use crate::frontend::{Frontend, Unattended};
 use crate::stack::{StackChange, list_services};
 
@@ -63,7 +64,12 @@ impl<'a> Pipeline<'a> {
             // Builds are slow, so report an invalid stack first.
             let mut preview = request.clone();
             builds.rename(preview.spec.get_or_insert_default());
-            StackChange::Deploy(preview).validate(self.client).await?;
+            match StackChange::Deploy(preview).validate(self.client).await {
+                // The images are not built and signed yet. The deployment applies the trust policy to the results.
+                Err(CallError::Rejected(status))
+                    if ErrorReason::from_status(&status) == ErrorReason::ImageUntrusted => {}
+                result => result?,
+            }
         }
         let spec = request.spec.get_or_insert_default();
         let existing = list_services(self.client, &spec.name).await?;

@@ -159,7 +159,7 @@ async fn container_outlives_killed_daemon() {
     assert_eq!(node.engine.inspect(&id).unwrap().phase, Phase::Running);
     let cmd = ["touch", "/go"].map(str::to_owned).to_vec();
     node.engine.exec(&id, ExecSpec { cmd, ..ExecSpec::default() }).await.unwrap();
-    let container = swarm_engine::Container { name: id[..12].to_owned(), id };
+    let container = swarm_engine::Container { name: id[..12].to_owned(), id, warnings: Vec::new() };
     assert_eq!(node.wait_for_exit(&container).await.code, 6);
     assert_eq!(node.log_output(&container).await, "before\nafter\n");
     node.remove_all_containers().await;
