@@ -65,7 +65,7 @@ impl<'a> Pipeline<'a> {
             let mut preview = request.clone();
             builds.rename(preview.spec.get_or_insert_default());
             match StackChange::Deploy(preview).validate(self.client).await {
-                // The images are not built and signed yet. The deployment applies the trust policy to the results.
+                // The trust policy applies to the results of the builds, which the deployment checks.
                 Err(CallError::Rejected(status))
                     if ErrorReason::from_status(&status) == ErrorReason::ImageUntrusted => {}
                 result => result?,
