@@ -53,11 +53,11 @@ async fn verify(
     evaluator: Evaluator<'_>,
     view: &View,
 ) -> BTreeMap<String, ImageEvidence> {
-    use ViolationReason::{NotSigned, NotVerified, Unresolved};
+    use ViolationReason::{NotSigned, NotVerified, RepositoryNotSigned, Unresolved};
     let mut queries = BTreeMap::new();
     for service in view.all::<Service>() {
         for Violation { image, reason, .. } in evaluator.service_violations(service) {
-            if matches!(reason, NotVerified | Unresolved | NotSigned { .. })
+            if matches!(reason, NotVerified | Unresolved | NotSigned { .. } | RepositoryNotSigned)
                 && let Some(query) = ImageQuery::for_service(service, &image)
                 && query.reference.digest.is_some()
             {
