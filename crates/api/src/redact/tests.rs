@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::RegistryState;
 use crate::rpc;
 
 /// Substrings of field names that indicate sensitive data.
@@ -8,7 +9,7 @@ const SENSITIVE_KEYWORDS: [&str; 7] =
     ["key", "token", "password", "secret", "unlock", "data", "passphrase"];
 
 /// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public certificates and container output.
-const NON_SECRET_FIELDS: [&str; 18] = [
+const NON_SECRET_FIELDS: [&str; 29] = [
     "BlobChunk.data",
     "FollowSpec.credentials_secret",
     "FollowSpec.webhook_secret",
@@ -28,6 +29,18 @@ const NON_SECRET_FIELDS: [&str; 18] = [
     "GetSecretRequest.secret",
     "GetStackResponse.secrets",
     "TunnelKey.public_key",
+    "GetAutoSigningResponse.keys",
+    "ImageSigner.key_fingerprint",
+    "SignImageRequest.key",
+    "SignImageResponse.keys",
+    "TrustKey.public_key_pem",
+    "TrustRule.keys",
+    "VerifyImageRequest.keys",
+    "ScanArchiveRequest.data",
+    "ScannerChunk.data",
+    // Validation rejects credentials in the URL.
+    "ScannerConfig.database_url",
+    "SetupScannerRequest.database_url",
 ];
 
 const SENTINEL: &str = "hunter2-hunter2";
@@ -86,6 +99,9 @@ fn redacted_fields() -> Vec<(&'static str, String)> {
         BackupCredentials.access_key_id,
         BackupCredentials.secret_access_key,
         VolumeChunk.data,
+        RegistryState.ca_key_pem,
+        KeyFile.pem,
+        KeyFile.password,
     ]
     .into()
 }

@@ -161,6 +161,7 @@ const FUZZ_DEPS: &[&str] = &[
 
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
+    "swarm-reference",
     "swarm-scan",
     "swarm-signature",
     "swarm-registry-storage",
