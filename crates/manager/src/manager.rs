@@ -366,7 +366,7 @@ impl Manager {
     /// Returns the gRPC services, wrapped with authorization and leader forwarding. The node's listeners must insert the
     /// [`swarm_ca::Caller`] into each request's extensions.
     pub fn routes(&self) -> Routes {
-        routes::routes(&self.0)
+        routes::routes(&self.0, self.0.scanner.clone())
     }
 
     /// Waits until this manager is a voter, a leader is known and requests can be served. Until then, the manager does

@@ -46,6 +46,7 @@ use crate::raft::managers::Managers;
 use crate::raft::membership::MembershipService;
 use crate::raft::replica_read::ReplicaReadGate;
 use crate::raft::service::{MAX_MESSAGE_SIZE, RaftService};
+use crate::scanner::ClusterScanner;
 use crate::vulnerability::VulnerabilityService;
 
 /// Maximum size of a client or agent request, in bytes. Fits a 1,000 KiB config or a batch of task statuses.
@@ -56,7 +57,7 @@ const MAX_REQUEST_SIZE: usize = 8 << 20;
 const MAX_LOG_MESSAGE_SIZE: usize = 2 << 20;
 
 /// Builds the routes for all gRPC services of the manager.
-pub fn routes(inner: &ManagerInner) -> Routes {
+pub fn routes(inner: &ManagerInner, scanner: Option<ClusterScanner>) -> Routes {
     let (store, clock, recorder) = (inner.replica.store(), &inner.clock, &inner.audit_recorder);
     let authorizer =
         Authorizer::new(store.clone(), inner.credentials.identity().cluster_id.clone());
@@ -95,7 +96,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let usage = UsageService { leader_state: leader_state.clone(), clock: clock.clone() };
     let vulnerabilities = VulnerabilityService(inner.inventory.clone());
     let replica_reads = ReplicaReadGate::new(inner.replica.store(), inner.peers.clone());
-    let proxies = ProxyFactory { inner, authorizer, replica_reads };
+    let proxies = ProxyFactory { inner, authorizer, replica_reads, scanner };
 
     proxies
         .add_scanner(Routes::new(AuthService::new(raft_server(inner), proxies.authorizer.clone())))
@@ -151,12 +152,13 @@ struct ProxyFactory<'a> {
     inner: &'a ManagerInner,
     authorizer: Authorizer,
     replica_reads: ReplicaReadGate,
+    scanner: Option<ClusterScanner>,
 }
 
 impl ProxyFactory<'_> {
     /// Adds the services of the image scanners, if this manager can run them.
     fn add_scanner(&self, routes: Routes) -> Routes {
-        let Some(scanner) = self.inner.scanner.clone() else { return routes };
+        let Some(scanner) = self.scanner.clone() else { return routes };
         let service = ScannerService::new(control(self.inner), scanner.clone());
         routes.add_service(self.wrap(ScannerControlServer::new(service))).add_service(
             AuthService::new(ScannerReplicaServer::new(scanner), self.authorizer.clone()),

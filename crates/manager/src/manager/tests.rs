@@ -16,6 +16,7 @@ use super::*;
 
 mod address_change;
 mod callers;
+mod failing_scanner;
 mod identity;
 mod retries;
 

@@ -89,7 +89,9 @@ async fn local_socket_can_operate_but_not_replicate() {
 #[test]
 fn every_rpc_has_rule_and_mutations_are_audited() {
     const READ_VERBS: &str = "Get List Find Fetch Explain Simulate Probe Diagnose Watch \
-        Subscribe Info Check Resolve Diff";
+        Subscribe Info Check Resolve Diff Verify Scan Await";
+    // Unlike `TestNotificationTarget`, it sends nothing.
+    const DRY_RUN: &str = "TestTrustPolicy";
     let calls = swarm_api::rpc::methods();
     assert!(calls.iter().any(|rpc| rpc.path == "/swarm.v1.Images/CreateManifestList"));
     for swarm_api::rpc::RpcMethod { path, .. } in calls {
@@ -98,7 +100,9 @@ fn every_rpc_has_rule_and_mutations_are_audited() {
         let method = path.rsplit('/').next().unwrap();
         let is_plausible = match effect {
             Effect::Audited | Effect::AuditedBeforeCall => true,
-            Effect::ReadOnly => READ_VERBS.split(' ').any(|verb| method.starts_with(verb)),
+            Effect::ReadOnly => {
+                method == DRY_RUN || READ_VERBS.split(' ').any(|verb| method.starts_with(verb))
+            }
             Effect::Tunnel => method == "ConnectEngine",
             Effect::Protocol => {
                 matches!(required, RequiredRole::Nodes | RequiredRole::RaftPeers)

@@ -124,7 +124,7 @@ fn denial_message(path: &str, status: Option<Status>) -> Option<String> {
 async fn every_rpc_has_and_enforces_authorization_rule() {
     let first = bootstrap().await;
     add_callers(&first.manager.store()).await;
-    let routes = first.manager.routes();
+    let routes = failing_scanner::routes_with_scanner(&first.manager);
     let identity = first.credentials.identity();
     let callers = callers(&format!("{}/{}", identity.node_id, identity.cluster_id));
     let rpcs = swarm_api::rpc::methods();
