@@ -1,6 +1,7 @@
 //! Unpacks database archives. Grype does it in its container, because it also builds the indexes.
 
 use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use serde::Deserialize;
 use swarm_api::scanner::GRYPE;
@@ -21,6 +22,8 @@ pub const SCHEMA: u32 = 6;
 const CACHE_DIR_VARIABLE: &str = "GRYPE_DB_CACHE_DIR";
 const MOUNT_POINT: &str = "/database";
 const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
+/// Maximum time by which the build time of a database may be ahead of this node's clock.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(24 * 3600);
 
 /// Output of `grype db status -o json`.
 #[derive(Deserialize)]
@@ -43,9 +46,11 @@ impl Scanners {
         let output = self.run((GRYPE, grype), command, &self.temp_dir().await?).await?;
         let invalid = || ScanError::Tool { tool: GRYPE, reason: "invalid database status".into() };
         let status: Status = serde_json::from_slice(&output.stdout).map_err(|_| invalid())?;
+        let built_at = parse_time(&status.built).ok_or_else(invalid)?;
+        check_build_time(built_at, SystemTime::now())?;
         Ok(ScanDatabase {
             file: Some(file.clone()),
-            built_at: Some(time::from_nanos(parse_time(&status.built).ok_or_else(invalid)?)),
+            built_at: Some(time::from_nanos(built_at)),
             schema_version: clean_text(&status.schema_version),
         })
     }
@@ -117,4 +122,26 @@ fn dir_name(grype: &ScannerTool, file: &ScannerFile) -> Option<String> {
 /// Parses an RFC 3339 time as nanoseconds since the Unix epoch.
 pub fn parse_time(text: &str) -> Option<i64> {
     text.parse::<jiff::Timestamp>().ok()?.as_nanosecond().try_into().ok()
+}
+
+/// Rejects a build time in the future. Such a database would not become outdated, and no update would replace it.
+pub fn check_build_time(built_at: i64, now: SystemTime) -> Result<()> {
+    if built_at > time::unix_nanos(now + MAX_CLOCK_SKEW) {
+        return Err(ScanError::FutureDatabase);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_build_times_beyond_the_clock_skew() {
+        let now = SystemTime::now();
+        let limit = time::unix_nanos(now + MAX_CLOCK_SKEW);
+        assert!(check_build_time(0, now).is_ok());
+        assert!(check_build_time(limit, now).is_ok());
+        assert!(matches!(check_build_time(limit + 1, now), Err(ScanError::FutureDatabase)));
+    }
 }

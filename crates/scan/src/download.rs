@@ -1,7 +1,7 @@
 //! Downloads the vulnerability database. The daemon does it, so that Grype needs no network access.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use reqwest::{Client, Url};
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use swarm_api::{ScanDatabase, ScannerFile, time};
 use swarm_image::{ProxySettings, redirect_policy};
 
-use crate::database::{SCHEMA, parse_time};
+use crate::database::{SCHEMA, check_build_time, parse_time};
 use crate::error::{Result, ScanError};
 use crate::files::{ByteStream, FileStore};
 
@@ -45,6 +45,7 @@ impl FileStore {
         let built_at = parse_time(&listing.built);
         let built_at =
             built_at.ok_or_else(|| failed("invalid build time in the listing".into()))?;
+        check_build_time(built_at, SystemTime::now())?;
         let current = current.and_then(|database| database.built_at.as_ref());
         if current.is_some_and(|current| time::to_nanos(current) >= built_at) {
             return Ok(None);
@@ -109,7 +110,7 @@ mod tests {
 
     use super::*;
 
-    const ARCHIVE: &str = "vulnerability-db_v6.1.4_2026-12-01T00:00:00Z.tar.zst";
+    const ARCHIVE: &str = "vulnerability-db_v6.1.4_2024-12-01T00:00:00Z.tar.zst";
     /// SHA-256 of `abc`.
     const CHECKSUM: &str =
         "sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
@@ -124,7 +125,7 @@ mod tests {
                 let mut lines = BufReader::new(&mut connection).lines();
                 let request = lines.next_line().await.unwrap().unwrap();
                 while !lines.next_line().await.unwrap().unwrap().is_empty() {}
-                let built = "2026-12-01T00:00:00Z";
+                let built = "2024-12-01T00:00:00Z";
                 let listing =
                     format!(r#"{{"built":"{built}","path":"{ARCHIVE}","checksum":"{CHECKSUM}"}}"#);
                 let path = request.split(' ').nth(1).unwrap().strip_prefix("/databases/v6/");
@@ -148,7 +149,7 @@ mod tests {
             built_at: parse_time(text).map(time::from_nanos),
             ..Default::default()
         };
-        let (older, same) = (built("2026-11-30T00:00:00Z"), built("2026-12-01T00:00:00Z"));
+        let (older, same) = (built("2024-11-30T00:00:00Z"), built("2024-12-01T00:00:00Z"));
         let url = mirror("abc").await;
         let file = store.download_database(&url, Some(&older)).await.unwrap().unwrap();
         assert_eq!(file.digest, CHECKSUM);

@@ -18,6 +18,11 @@ pub enum ScanError {
     #[error("{NO_DATABASE}")]
     NoDatabase,
     #[error(
+        "the build time of the vulnerability database is more than a day in the future: check \
+         its source and the leader's clock"
+    )]
+    FutureDatabase,
+    #[error(
         "this manager has not received the scanner file {0}: see 'swarmctl scan status', and \
          repeat 'swarmctl scan setup' if no manager has it"
     )]
