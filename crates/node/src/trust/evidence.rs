@@ -186,6 +186,9 @@ impl Collector<'_> {
             Ok(Some(digest)) => digest,
             Ok(None) => return Err(differs(reference)),
             Err(ImageError::ManagersOnly { .. }) => return self.ask_managers(reference).await,
+            Err(ImageError::Unauthorized { registry, .. }) => {
+                return Err(self.unauthorized(reference, registry).await);
+            }
             Err(error) => return Err(error.into()),
         };
         let (pinned, restriction) = (reference.pinned(&digest), options.restriction.as_ref());
@@ -193,6 +196,16 @@ impl Collector<'_> {
         swarm_signature::try_verify(images, &pinned, options.auth.clone(), restriction, policy)
             .await
             .map_err(|error| LookupError::Failed(error_message(&error)))
+    }
+
+    /// Describes a denied lookup. If a pull has verified the image, its result is the cause of the violation.
+    async fn unauthorized(&self, name: &ImageRef, registry: String) -> LookupError {
+        let is_verified = self.cached(name).await.is_some_and(|e| e.verified_at.is_some());
+        LookupError::Failed(if is_verified && self.options.auth.is_none() {
+            "as of the last pull: pull the image again to check for newer signatures".to_owned()
+        } else {
+            format!("registry {registry} requires credentials: log in and pull the image again")
+        })
     }
 
     /// Obtains the evidence for an image of the cluster registry, which only managers can read.
@@ -240,9 +253,6 @@ impl From<ImageError> for LookupError {
             ImageError::NotInRegistry { .. } => {
                 Self::Absent("the registry does not have the image of this node".into())
             }
-            ImageError::Unauthorized { registry, .. } => Self::Failed(format!(
-                "registry {registry} requires credentials: log in and pull the image again"
-            )),
             error => Self::Failed(error_message(&error)),
         }
     }
