@@ -28,10 +28,8 @@ fn scans_an_image_that_only_a_worker_has() {
     let rows =
         succeed("w1", &format!("swarmctl image scan --fail-on critical --format {template} app"));
     assert_eq!(rows.trim(), "CVE-2099-0001 high planted 1.0-2");
-    assert_fails(
-        "w1",
-        "swarmctl image scan --fail-on high app",
-        "1 vulnerability of severity high",
-    );
+    let failed = cluster.shell("w1", "swarmctl image scan --fail-on high app");
+    assert!(failed.code == Some(1) && failed.stdout.contains("CVE-2099-0001"), "{failed:?}");
+    assert!(failed.stderr.contains("1 vulnerability of severity high"), "{failed:?}");
     assert!(succeed("m1", "swarmctl scan db status").contains("m1 (ready)"));
 }
