@@ -14,6 +14,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("manifest", "docker stores manifest lists on the client, and swarmctl on the node"),
     ("plugin", "requires a plugin; the managed plugin tests use both CLIs"),
     ("stack config", "does not use a daemon; the conformance tests compare Compose conversion"),
+    ("trust key", "docker manages Notary keys on the client, and swarmctl cosign keys"),
     ("update", "means 'container update' in docker and 'swarm update' in swarmctl"),
 ];
 
