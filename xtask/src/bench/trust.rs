@@ -11,7 +11,7 @@ use anyhow::{Result, bail, ensure};
 use super::memory;
 use super::report::{Metric, Report};
 use super::system::{IMAGE, Swarmd, System};
-use crate::process;
+use crate::{process, workspace};
 
 /// Number of services with and without a rule. Each has its own repository, so no verification is cached.
 const SERVICES: usize = 15;
@@ -32,9 +32,11 @@ pub fn run(baseline: Option<&String>) -> Result<()> {
     }
     let (mut swarmd, mut report) = (super::prepare_swarmd()?, Report::default());
     measure_times(&mut swarmd, &mut report)?;
+    evict_daemon(&workspace::metadata()?.target_dir.join("release"))?;
     let current = idle_memory(&mut swarmd)?;
     report.add(Metric::new("memory of an idle daemon", "MB", current.clone()));
     if let Some(dir) = baseline {
+        evict_daemon(&dir)?;
         let earlier = idle_memory(&mut swarmd.with_binaries(&dir))?;
         let added = differences(&earlier, &current);
         report.add(Metric::new("memory of an idle daemon, earlier release", "MB", earlier));
@@ -129,6 +131,14 @@ fn idle_memory(swarmd: &mut Swarmd) -> Result<Vec<f64>> {
     }
     swarmd.down();
     Ok(values)
+}
+
+/// Removes `swarmd` from the page cache. A binary that was just written has more resident pages than one read from disk.
+fn evict_daemon(dir: &Path) -> Result<()> {
+    let binary = dir.join("swarmd");
+    process::capture(Command::new("sync").arg(&binary))?;
+    let input = format!("if={}", binary.display());
+    process::capture(Command::new("dd").args([&input, "iflag=nocache", "count=0"])).map(drop)
 }
 
 fn differences(before: &[f64], after: &[f64]) -> Vec<f64> {
