@@ -3,6 +3,7 @@
 //!
 //! - [`system`]: the system under test, either this project or Docker, in a lab.
 //! - [`measure`]: measurements common to both systems.
+//! - [`cluster`]: `bench cluster`: start time, idle cost and diagnostics of fifty real daemons.
 //! - [`containers`]: standalone containers, through the Docker CLI.
 //! - [`http_proxy`]: `bench http-proxy`: the HTTP ingress, compared with other proxies.
 //! - [`images`]: `bench images`: image builds, pushes and pulls.
@@ -21,6 +22,7 @@
 //! - [`example`]: runner for benchmarks that are Cargo examples, such as `bench dns`, `bench volumes` and
 //!   `bench web-ui`.
 
+mod cluster;
 mod containers;
 mod example;
 mod fleet;
@@ -56,7 +58,8 @@ const USAGE: &str =
        net [NAME…] | dns | logs | api | web-ui | volumes | gitops | scan |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        http-proxy [SECONDS] [CASE…] [PEER…] | canary [VERSIONS] | trust [DIRECTORY] |
-       rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES] | http-wake";
+       rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES] | http-wake |
+       cluster [NODES] [TASKS] [IDLE_SECONDS]";
 
 /// Builds the release binaries and returns this project as a system under test.
 fn prepare_swarmd() -> Result<Swarmd> {
@@ -100,6 +103,9 @@ pub fn run(args: &[String]) -> Result<()> {
         }
         [command, dir @ ..] if command == "trust" && dir.len() < 2 => {
             return trust::run(dir.first());
+        }
+        [command, sizes @ ..] if command == "cluster" && sizes.len() < 4 => {
+            return cluster::run(sizes);
         }
         [command] if command == "node-add" => return node_add::run(),
         [command] if command == "api" => return bench_api(),

@@ -21,7 +21,7 @@ pub struct Host {
 #[derive(Debug, Clone)]
 pub struct Lab {
     bin_dir: PathBuf,
-    name: String,
+    pub name: String,
 }
 
 impl Lab {

@@ -50,6 +50,8 @@ usage: cargo xtask COMMAND
   bench net [NAME…]  Benchmark the data plane
   bench fleet [AGENTS] [TASKS]
                      Benchmark the leader with simulated agents
+  bench cluster [NODES] [TASKS] [IDLE_SECONDS]
+                     Measure start time, idle CPU and doctor with 50 real daemons (slow)
   bench scale [SERVICES]
                      Measure start time with hundreds of services (slow)
   bench containers|images [--peer SCRIPT]

@@ -55,6 +55,32 @@ impl Swarmd {
         let image_archive = self.image_archive.clone();
         Self { lab: Lab::new(dir, LAB_NAME), image_archive, is_up: false }
     }
+
+    /// Uses a lab with another name, so that several benchmarks can run at a time.
+    pub fn with_lab_name(mut self, name: &str) -> Self {
+        name.clone_into(&mut self.lab.name);
+        self
+    }
+
+    pub fn lab(&self) -> &Lab {
+        &self.lab
+    }
+
+    /// Creates a cluster with the image loaded on every node.
+    pub fn up_with_workers(&mut self, managers: usize, workers: usize) -> Result<()> {
+        self.down();
+        self.is_up = true;
+        let (managers, workers) = (managers.to_string(), workers.to_string());
+        let up = ["up", "--managers", &managers, "--workers", &workers];
+        process::capture(&mut self.lab.command(&up))?;
+        let image =
+            self.image_archive.to_str().context("target directory path is not valid UTF-8")?;
+        for host in self.lab.hosts()? {
+            let load = ["image", "load", "--quiet", "-i", image];
+            process::capture(&mut self.lab.node_command(&host.name, &load)?)?;
+        }
+        Ok(())
+    }
 }
 
 impl System for Swarmd {
@@ -63,16 +89,7 @@ impl System for Swarmd {
     }
 
     fn up(&mut self, nodes: usize) -> Result<()> {
-        self.down();
-        self.is_up = true;
-        process::run(&mut self.lab.command(&["up", "--managers", &nodes.to_string()]))?;
-        let image =
-            self.image_archive.to_str().context("target directory path is not valid UTF-8")?;
-        for host in self.lab.hosts()? {
-            let load = ["image", "load", "--quiet", "-i", image];
-            process::capture(&mut self.lab.node_command(&host.name, &load)?)?;
-        }
-        Ok(())
+        self.up_with_workers(nodes, 0)
     }
 
     fn down(&mut self) {
@@ -100,7 +117,7 @@ impl System for Swarmd {
     }
 
     fn measure_memory(&self) -> Result<MemoryUsage> {
-        let node_dir = format!("/{LAB_NAME}/m1/");
+        let node_dir = format!("/{}/m1/", self.lab.name);
         let shims = memory::processes().into_iter().filter(|process| {
             process.exe_name() == "swarmd-shim"
                 && process.args.iter().any(|w| w.contains(&node_dir))

@@ -1,0 +1,169 @@
+//! `cargo xtask bench cluster [NODES] [TASKS] [IDLE_SECONDS]`: a lab of one manager and many workers runs one service on an
+//! overlay network. Reports the start time per task relative to a single node, the CPU usage during the start and while
+//! idle, the duration and findings of `doctor`, and the logged warnings.
+//!
+//! If `SWARM_BIN_DIR` is set, it measures the binaries in that directory and skips the release build. `SWARM_LAB` selects
+//! the name of the lab.
+
+mod cpu;
+mod diagnostics;
+
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use self::cpu::CpuMeter;
+use super::measure::time_service_create;
+use super::report::{Metric, Report};
+use super::system::{Swarmd, System};
+use crate::{process, workspace};
+
+const DEFAULT_NODES: usize = 50;
+const DEFAULT_TASKS_PER_NODE: usize = 10;
+const DEFAULT_IDLE_SECONDS: usize = 60;
+/// Size of the service on a single node, as in `cargo xtask bench`.
+const REFERENCE_TASKS: usize = 100;
+/// Time between the start of the last task and the idle measurement, in which the nodes apply the last changes.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+const NETWORK: &str = "bench-net";
+const CREATE_NETWORK_ARGS: [&str; 7] =
+    ["network", "create", "-d", "overlay", "--subnet", "10.64.0.0/16", NETWORK];
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Options {
+    nodes: usize,
+    tasks: usize,
+    idle: Duration,
+}
+
+impl Options {
+    fn parse(args: &[String]) -> Result<Self> {
+        let number = |index: usize, name: &str, default: usize| match args.get(index) {
+            None => Ok(default),
+            Some(text) => text.parse().map(NonZeroUsize::get).with_context(|| {
+                format!("invalid number of {name} {text:?}: expected a positive integer")
+            }),
+        };
+        let nodes = number(0, "nodes", DEFAULT_NODES)?;
+        ensure!(nodes >= 2, "invalid number of nodes {nodes}: expected at least 2");
+        let tasks = number(1, "tasks", nodes.saturating_mul(DEFAULT_TASKS_PER_NODE))?;
+        let idle = Duration::from_secs(number(2, "seconds", DEFAULT_IDLE_SECONDS)? as u64);
+        Ok(Self { nodes, tasks, idle })
+    }
+}
+
+/// Runs the benchmark and prints the results.
+pub fn run(args: &[String]) -> Result<()> {
+    let options = Options::parse(args)?;
+    let (mut system, mut report) = (prepare()?, Report::default());
+    let reference = measure_one_node(&mut system, options.tasks.min(REFERENCE_TASKS), &mut report)?;
+    system.up_with_workers(1, options.nodes - 1)?;
+    let meter = CpuMeter::new(&system.lab().hosts()?)?;
+    measure_start(&system, options, &meter, reference, &mut report)?;
+    measure_idle(options.idle, &meter, &mut report)?;
+    diagnostics::measure_doctor(&system, &mut report)?;
+    diagnostics::count_warnings(system.lab(), &mut report)?;
+    system.down();
+    println!("\n{}", report.table());
+    Ok(())
+}
+
+fn prepare() -> Result<Swarmd> {
+    let system = match std::env::var_os("SWARM_BIN_DIR") {
+        Some(dir) => {
+            Swarmd::new(&workspace::metadata()?.target_dir)?.with_binaries(Path::new(&dir))
+        }
+        None => super::prepare_swarmd()?,
+    };
+    Ok(match std::env::var("SWARM_LAB") {
+        Ok(name) => system.with_lab_name(&name),
+        Err(_) => system,
+    })
+}
+
+/// Cost of starting one task, in milliseconds.
+#[derive(Debug, Clone, Copy)]
+struct TaskCost {
+    wall: f64,
+    cpu: f64,
+}
+
+/// Measures a service without a network on a single node.
+fn measure_one_node(system: &mut Swarmd, tasks: usize, report: &mut Report) -> Result<TaskCost> {
+    system.up(1)?;
+    time_service_create(system, "bench-warm", 1, &[])?;
+    let meter = CpuMeter::new(&system.lab().hosts()?)?;
+    let before = meter.read()?;
+    let seconds = time_service_create(system, "bench-one", tasks, &[])?;
+    let cpu = meter.read()?.since(&before).manager;
+    let cost = TaskCost { wall: per_task(seconds, tasks), cpu: per_task(cpu, tasks) };
+    add(report, "one node: time per task", "ms", cost.wall);
+    add(report, "one node: CPU per task", "ms", cost.cpu);
+    Ok(cost)
+}
+
+/// Measures the first service of the cluster, including the creation of the network on each node.
+fn measure_start(
+    system: &Swarmd,
+    Options { nodes, tasks, .. }: Options,
+    meter: &CpuMeter,
+    reference: TaskCost,
+    report: &mut Report,
+) -> Result<()> {
+    process::capture(&mut system.cli_command(&CREATE_NETWORK_ARGS)?)?;
+    let before = meter.read()?;
+    let seconds = time_service_create(system, "bench-all", tasks, &["--network", NETWORK])?;
+    sleep(SETTLE_TIME);
+    let used = meter.read()?.since(&before);
+    let (wall, cpu) = (per_task(seconds, tasks), per_task(used.total(), tasks));
+    add(report, &format!("create to running: {tasks} on {nodes} nodes"), "s", seconds);
+    add(report, "cluster: time per task", "ms", wall);
+    add(report, "cluster: CPU per task", "ms", cpu);
+    add(report, "cluster: leader's CPU per task", "ms", per_task(used.manager, tasks));
+    add(report, "time per task, cluster : one node", "", wall / reference.wall);
+    add(report, "CPU per task, cluster : one node", "", cpu / reference.cpu);
+    Ok(())
+}
+
+fn measure_idle(duration: Duration, meter: &CpuMeter, report: &mut Report) -> Result<()> {
+    let (before, start) = (meter.read()?, Instant::now());
+    sleep(duration);
+    let used = meter.read()?.since(&before);
+    let elapsed = start.elapsed().as_secs_f64();
+    let percent = |seconds: f64| 100.0 * seconds / elapsed;
+    let mean = used.workers.iter().sum::<f64>() / used.workers.len() as f64;
+    let max = used.workers.iter().copied().fold(0.0, f64::max);
+    add(report, "idle CPU of a worker, mean", "%", percent(mean));
+    add(report, "idle CPU of a worker, maximum", "%", percent(max));
+    add(report, "idle CPU of the leader", "%", percent(used.manager));
+    Ok(())
+}
+
+/// Converts the seconds for all tasks to milliseconds per task.
+fn per_task(seconds: f64, tasks: usize) -> f64 {
+    1000.0 * seconds / tasks as f64
+}
+
+fn add(report: &mut Report, label: &str, unit: &str, value: f64) {
+    report.add(Metric::new(label, unit, vec![value]));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_options() {
+        let parse =
+            |args: &[&str]| Options::parse(&args.iter().map(|a| a.to_string()).collect::<Vec<_>>());
+        let idle = Duration::from_secs(60);
+        assert_eq!(parse(&[]).unwrap(), Options { nodes: 50, tasks: 500, idle });
+        assert_eq!(parse(&["12"]).unwrap(), Options { nodes: 12, tasks: 120, idle });
+        for args in [&["1"][..], &["many"], &["3", "0"], &["3", "30", "-1"]] {
+            assert!(parse(args).unwrap_err().to_string().starts_with("invalid number of"));
+        }
+    }
+}
