@@ -56,7 +56,6 @@ pub mod raft;
 mod rate_limit;
 mod route_state;
 pub mod scanner;
-#[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod traffic;
 mod usage;

@@ -48,22 +48,16 @@ pub fn measure(
     report: &mut Report,
     prepare: impl FnOnce(&mut Command),
 ) -> Result<()> {
-    measure_with_features(package, example, &[], report, prepare)
-}
-
-/// Like [`measure`], but enables the given package features.
-pub fn measure_with_features(
-    package: &str,
-    example: &str,
-    features: &[&str],
-    report: &mut Report,
-    prepare: impl FnOnce(&mut Command),
-) -> Result<()> {
-    let selection = ["--package", package, "--example", example, "--features", &features.join(",")];
+    let selection = ["--package", package, "--example", example];
     process::run(cargo().args(["build", "--release", "--locked"]).args(selection))?;
     let binary = workspace::metadata()?.target_dir.join("release/examples").join(example);
     let mut command = Command::new(binary);
     prepare(&mut command);
+    collect_metrics(command, report)
+}
+
+/// Runs a benchmark and adds the metrics that it prints to `report`.
+pub fn collect_metrics(mut command: Command, report: &mut Report) -> Result<()> {
     command.stdout(Stdio::piped());
     println!("$ {}", process::display(&command));
     let mut child = command.spawn().context("failed to start benchmark")?;

@@ -1,6 +1,7 @@
-//! `cargo xtask bench fleet [DEFAULT_AGENTS] [DEFAULT_TASKS]`: assigns many tasks to a simulated cluster in one burst.
-//! Runs the `fleet`
-//! example of the `manager` crate, which documents the simulation.
+//! `cargo xtask bench fleet [AGENTS] [TASKS]`: assigns many tasks to a simulated cluster in one burst. Runs
+//! `tests/fleet`, which documents the simulation.
+
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
@@ -19,15 +20,10 @@ pub fn run(args: &[String]) -> Result<()> {
     let target = workspace::metadata()?.target_dir;
     let dir = target.join(format!("bench-fleet-{}", std::process::id()));
     let mut report = Report::default();
-    example::measure_with_features(
-        "swarm-manager",
-        "fleet",
-        &["simulation"],
-        &mut report,
-        |command| {
-            command.arg(dir).args([agents.to_string(), tasks.to_string()]);
-        },
-    )?;
+    workspace::build_release()?;
+    let mut command = Command::new(target.join("release/fleet-bench"));
+    command.arg(dir).args([agents.to_string(), tasks.to_string()]);
+    example::collect_metrics(command, &mut report)?;
     println!("\n{}", report.table());
     Ok(())
 }

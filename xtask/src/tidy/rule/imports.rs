@@ -59,6 +59,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-node", NODE_DEPS),
     ("swarm-tests", E2E_DEPS),
     ("swarm-sim", &["swarm-api", "swarm-ca", "swarm-raft-store", "swarm-manager"]),
+    (
+        "swarm-fleet",
+        &["swarm-api", "swarm-ca", "swarm-client", "swarm-raft-store", "swarm-manager"],
+    ),
     ("swarm-fuzz", FUZZ_DEPS),
     ("base2histogram", &[]),
     ("rustic_cdc", &[]),

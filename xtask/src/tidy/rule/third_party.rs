@@ -59,6 +59,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-client",
     "swarm-docker-api",
     "swarm-engine",
+    "swarm-fleet",
     "swarm-fuzz",
     "swarm-gitops",
     "swarm-gitops",

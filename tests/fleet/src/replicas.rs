@@ -14,6 +14,12 @@ use crate::tcp::{self, TcpTransport};
 /// Follower process, killed and reaped on drop. It also exits if the leader process is killed.
 pub struct Follower(Child);
 
+impl Follower {
+    pub fn pid(&self) -> u32 {
+        self.0.id()
+    }
+}
+
 impl Drop for Follower {
     fn drop(&mut self) {
         let _ = self.0.kill();

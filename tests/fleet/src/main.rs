@@ -1,21 +1,24 @@
 //! Scale benchmark with thousands of simulated agents and millions of tasks. Measures the time until all tasks are
-//! assigned and running, and the leader's memory usage.
+//! assigned and running, the latency of clients meanwhile, and the managers' CPU and memory usage.
 //!
 //! The leader (reconcilers, dispatcher and all other components), the three Raft replica processes and their disks are
 //! real. The agents are simulated: they run in the leader process, call the dispatcher without TLS, and start no
 //! containers. `cargo xtask bench fleet` runs the benchmark, which prints one tab-separated line per metric: name, unit
 //! and value.
 //!
-//! `fleet DIR AGENTS TASKS` creates `DIR`, which must not exist, and removes it on exit.
+//! `fleet-bench DIR AGENTS TASKS [--no-clients]` creates `DIR`, which must not exist, and removes it on exit.
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "benchmark code")]
 
 mod agent;
+mod api;
+mod clients;
 mod progress;
 mod replicas;
-#[path = "../../../raft-store/examples/measure/tcp.rs"]
+#[path = "../../../crates/raft-store/examples/measure/tcp.rs"]
 mod tcp;
 
-use std::path::Path;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use swarm_api::{
@@ -28,6 +31,7 @@ use swarm_manager::clock::Clock;
 use swarm_manager::dispatch::Dispatcher;
 use swarm_manager::simulation::{LeaderState, TermRunner};
 use swarm_raft_store::{Replica, Store};
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -40,24 +44,56 @@ const TASKS_PER_SERVICE: usize = 1_000;
 const NODE_BATCH_SIZE: usize = 500;
 /// Number of services created per transaction.
 const SERVICE_BATCH_SIZE: usize = 50;
+/// Timeout for each benchmark phase.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(3600);
+
+const USAGE: &str = "usage: fleet-bench DIR AGENTS TASKS [--no-clients]";
+
+/// Parameters of a run.
+#[derive(Clone, Copy)]
+struct Workload {
+    agents: usize,
+    tasks: usize,
+    has_clients: bool,
+}
+
+impl Workload {
+    fn print_metric(self, name: &str, unit: &str, value: f64) {
+        let Self { agents, tasks, .. } = self;
+        println!("simulated: {name}, {agents} agents, {tasks} tasks\t{unit}\t{value}");
+    }
+
+    fn print_latencies(self, name: &str, mut latencies: Vec<Duration>) {
+        latencies.sort_unstable();
+        let millis = |index: usize| latencies[index].as_secs_f64() * 1000.0;
+        if let [_] = latencies[..] {
+            return self.print_metric(name, "ms", millis(0));
+        }
+        self.print_metric(&format!("{name}, median"), "ms", millis(latencies.len() / 2));
+        self.print_metric(&format!("{name}, maximum"), "ms", millis(latencies.len() - 1));
+    }
+}
 
 fn main() -> Result<(), &'static str> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let runtime = Runtime::new().unwrap();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["follower", id, addr, dir] => {
             runtime.block_on(replicas::run_follower(id, addr, Path::new(dir)));
             Ok(())
         }
-        [dir, agents, tasks] => {
-            let _scratch = ScratchDir(dir);
-            runtime.block_on(measure(
-                Path::new(dir),
-                agents.parse().unwrap(),
-                tasks.parse().unwrap(),
-            ))
+        [dir, agents, tasks, ref flags @ ..] if matches!(flags, [] | ["--no-clients"]) => {
+            let parse = |size: &str| size.parse::<NonZeroUsize>().map_err(|_| USAGE);
+            let (agents, tasks) = (parse(agents)?.get(), parse(tasks)?.get());
+            let workload = Workload { agents, tasks, has_clients: flags.is_empty() };
+            std::fs::create_dir(dir).map_err(|_| "DIR must be a new directory")?;
+            let (_scratch, api) = (ScratchDir(dir), Runtime::new().unwrap());
+            let result = runtime.block_on(measure(Path::new(dir), api.handle(), workload));
+            // Freeing millions of tasks would take longer than exiting.
+            std::mem::forget((api, runtime));
+            result
         }
-        _ => Err("usage: fleet DIR AGENTS TASKS"),
+        _ => Err(USAGE),
     }
 }
 
@@ -70,50 +106,70 @@ impl Drop for ScratchDir<'_> {
     }
 }
 
-async fn measure(dir: &Path, agents: usize, tasks: usize) -> Result<(), &'static str> {
-    let (replica, _followers) = replicas::start(dir).await;
+async fn measure(dir: &Path, api: &Handle, workload: Workload) -> Result<(), &'static str> {
+    let (replica, followers) = replicas::start(dir).await;
     let cancel = CancellationToken::new();
     let mut state = start_leader(&replica, &cancel).await;
     let dispatcher = state.borrow().services().unwrap().dispatcher.clone();
-    let store = replica.store();
+    let (store, socket) = (replica.store(), dir.join("api.sock"));
+    api.spawn(api::serve(socket.clone(), replica, state.clone()));
+    let run = async {
+        register_agents(&store, &dispatcher, &cancel, workload).await;
+        run_tasks(&store, (api, socket), workload).await;
+    };
     tokio::select! {
-        () = run_workload(&store, &dispatcher, &cancel, (agents, tasks)) => {
-            cancel.cancel();
-            Ok(())
-        }
+        () = run => {}
         _ = state.wait_for(|state| state.services().is_none()) => {
-            Err("the leader lost leadership")
+            return Err("the leader lost leadership");
         }
     }
+    print_usage("leader including agents and clients", std::process::id(), workload);
+    print_usage("follower", followers[0].pid(), workload);
+    cancel.cancel();
+    Ok(())
 }
 
-/// Registers the agents, deploys the tasks and prints the timings.
-async fn run_workload(
+fn print_usage(name: &str, pid: u32, workload: Workload) {
+    let (current, peak) = progress::memory_usage_mib(pid);
+    workload.print_metric(&format!("memory of the {name}"), "MiB", current);
+    workload.print_metric(&format!("peak memory of the {name}"), "MiB", peak);
+    workload.print_metric(&format!("CPU time of the {name}"), "s", progress::cpu_seconds(pid));
+}
+
+async fn register_agents(
     store: &Store,
     dispatcher: &Dispatcher,
     cancel: &CancellationToken,
-    (agents, tasks): (usize, usize),
+    workload: Workload,
 ) {
-    let print_metric = |name: &str, unit: &str, value: f64| {
-        println!("simulated: {name}, {agents} agents, {tasks} tasks\t{unit}\t{value}");
-    };
     let start = Instant::now();
-    create_nodes(store, agents).await;
-    for number in 0..agents {
+    create_nodes(store, workload.agents).await;
+    for number in 0..workload.agents {
         tokio::spawn(agent::run(dispatcher.clone(), node_id(number), cancel.clone()));
     }
-    progress::wait_for_nodes(store, agents).await;
-    print_metric("all agents registered", "s", start.elapsed().as_secs_f64());
-    let mut progress = Progress::new(store);
-    let start = Instant::now();
+    progress::wait_for_nodes(store, workload.agents).await;
+    workload.print_metric("all agents registered", "s", start.elapsed().as_secs_f64());
+    let (memory, _) = progress::memory_usage_mib(std::process::id());
+    workload.print_metric("memory of the leader and agents without tasks", "MiB", memory);
+}
+
+/// Deploys the tasks while the clients use the API at `socket`, and prints the timings.
+async fn run_tasks(store: &Store, (api, socket): (&Handle, PathBuf), workload: Workload) {
+    let (mut progress, tasks) = (Progress::new(store), workload.tasks);
+    let (start, done) = (Instant::now(), CancellationToken::new());
     deploy(store, tasks).await;
+    let clients = workload
+        .has_clients
+        .then(|| api.spawn(clients::run(socket, service_name(0), tasks as u64, done.clone())));
     progress.wait(tasks, |count| count.assigned).await;
-    print_metric("all tasks assigned", "s", start.elapsed().as_secs_f64());
+    workload.print_metric("all tasks assigned", "s", start.elapsed().as_secs_f64());
     progress.wait(tasks, |count| count.running).await;
-    print_metric("all tasks reported running", "s", start.elapsed().as_secs_f64());
-    let (current, peak) = progress::memory_usage_mib();
-    print_metric("leader memory including agents", "MiB", current);
-    print_metric("peak leader memory including agents", "MiB", peak);
+    workload.print_metric("all tasks reported running", "s", start.elapsed().as_secs_f64());
+    done.cancel();
+    let Some(clients) = clients else { return };
+    for (name, latencies) in clients.await.unwrap() {
+        workload.print_latencies(name, latencies);
+    }
 }
 
 /// Runs the leader components until canceled. Returns once the replica is the leader.
@@ -195,8 +251,12 @@ async fn deploy(store: &Store, tasks: usize) {
     }
 }
 
+fn service_name(number: usize) -> String {
+    format!("service{number:018}")
+}
+
 fn service(number: usize, replicas: usize) -> Service {
-    let name = format!("service{number:018}");
+    let name = service_name(number);
     let container = ContainerSpec { image: "app:1".into(), ..ContainerSpec::default() };
     let spec = ServiceSpec {
         annotations: Some(Annotations { name: name.clone(), ..Annotations::default() }),
@@ -210,6 +270,3 @@ fn service(number: usize, replicas: usize) -> Service {
 fn now() -> i64 {
     time::unix_nanos(SystemTime::now())
 }
-
-/// Timeout for each benchmark phase.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(3600);

@@ -1,0 +1,106 @@
+//! Clients that use the API during the deployment, and their latencies. They send the requests of `swarmctl service ls`,
+//! `swarmctl top` and the web UI through the same SDK, but render nothing.
+#![expect(clippy::unwrap_used, reason = "benchmark code")]
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use swarm_api::{
+    GetClusterRequest, GetUsageRequest, ListServicesRequest, ListStackQuotasRequest,
+    ListTasksRequest, ListVolumesRequest,
+};
+use swarm_client::cache::{Cache, Selection, Subscription, Update};
+use swarm_client::{Client, call};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::WAIT_TIMEOUT;
+
+/// Delay between the commands of a user.
+const COMMAND_INTERVAL: Duration = Duration::from_secs(2);
+/// Delay between the polls of the web UI.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Named series of latencies.
+pub type Latencies = Vec<(&'static str, Vec<Duration>)>;
+
+/// Runs the clients until `done` is canceled and the dashboard shows `tasks` running tasks. `service` must exist.
+pub async fn run(
+    socket: PathBuf,
+    service: String,
+    tasks: u64,
+    done: CancellationToken,
+) -> Latencies {
+    let client = Client::new(socket);
+    let list_services = || async {
+        let request = ListServicesRequest { omit_history: true, ..ListServicesRequest::default() };
+        call!(client, list_services, request).unwrap();
+    };
+    let list_tasks = || async {
+        let service_ids = vec![service.clone()];
+        let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
+        call!(client, list_tasks, request).unwrap();
+    };
+    let (service_ls, service_ps, polls, updates) = tokio::join!(
+        repeat(COMMAND_INTERVAL, &done, list_services),
+        repeat(COMMAND_INTERVAL, &done, list_tasks),
+        repeat(POLL_INTERVAL, &done, || poll(&client)),
+        follow(&client, tasks),
+    );
+    let started_at = Instant::now();
+    follow(&client, tasks).await;
+    vec![
+        ("service ls", service_ls),
+        ("service ps", service_ps),
+        ("queries that the web UI polls", polls),
+        ("time between task count updates in top and the web UI", updates),
+        ("opening top or the web UI afterwards", vec![started_at.elapsed()]),
+    ]
+}
+
+/// Runs `request` with pauses of `interval` until `done` is canceled, and once more. Returns the latencies.
+async fn repeat<F: Future<Output = ()>>(
+    interval: Duration,
+    done: &CancellationToken,
+    request: impl Fn() -> F,
+) -> Vec<Duration> {
+    let mut latencies = Vec::new();
+    loop {
+        let (started_at, is_last) = (Instant::now(), done.is_cancelled());
+        request().await;
+        latencies.push(started_at.elapsed());
+        if is_last {
+            return latencies;
+        }
+        done.run_until_cancelled(sleep(interval)).await;
+    }
+}
+
+async fn poll(client: &Client) {
+    call!(client, list_stack_quotas, ListStackQuotasRequest {}).unwrap();
+    call!(client, get_cluster, GetClusterRequest {}).unwrap();
+    call!(client, list_volumes, ListVolumesRequest::default()).unwrap();
+    client.usage().get_usage(GetUsageRequest::default()).await.unwrap();
+}
+
+/// Maintains the cache of `top` and the web UI until it shows `tasks` running tasks. Returns the times between the
+/// changes of that number.
+async fn follow(client: &Client, tasks: u64) -> Vec<Duration> {
+    let mut updates = Subscription::start(client.clone().into(), Selection::Cluster);
+    let (mut cache, mut intervals) = (Cache::default(), Vec::new());
+    let (mut shown, mut shown_at) = (0, Instant::now());
+    while shown < tasks {
+        let update = timeout(WAIT_TIMEOUT, updates.next()).await.unwrap();
+        if let Update::Disconnected(error) = &update {
+            println!("the dashboard is reconnecting: {error}");
+        }
+        cache.apply(update, Instant::now());
+        let counts = cache.statuses.values().filter_map(|status| status.counts);
+        let running: u64 = counts.map(|counts| counts.running).sum();
+        if running != shown {
+            intervals.push(shown_at.elapsed());
+            (shown, shown_at) = (running, Instant::now());
+        }
+    }
+    intervals
+}
