@@ -1,6 +1,6 @@
-//! `cargo xtask bench`: measures service start time and memory usage, and prints JSON lines and a table. With `--peer
-//! SCRIPT`, where the script creates Docker hosts, both systems are measured in the same run.
+//! `cargo xtask bench`: measures speed and memory, and prints JSON lines and a table.
 //!
+//! - [`comparison`]: the default benchmark, against Docker ([`peer`]).
 //! - [`system`]: the system under test, either this project or Docker, in a lab.
 //! - [`measure`]: measurements common to both systems.
 //! - [`cluster`]: `bench cluster`: start time, idle cost and diagnostics of fifty real daemons.
@@ -8,7 +8,8 @@
 //! - [`http_proxy`]: `bench http-proxy`: the HTTP ingress, compared with other proxies.
 //! - [`images`]: `bench images`: image builds, pushes and pulls.
 //! - [`memory`]: proportional memory usage of processes.
-//! - [`report`]: output formatting.
+//! - [`overlay`]: throughput between tasks.
+//! - [`metric`], [`report`]: results. [`baseline`]: regressions. [`page`], [`chart`]: `docs/benchmarks.md`.
 //! - [`store`]: `bench store`: the manager store.
 //! - [`net`]: `bench net`: the data plane and the DNS server.
 //! - [`node_add`]: `bench node-add`: installation of five hosts over SSH.
@@ -22,7 +23,10 @@
 //! - [`example`]: runner for benchmarks that are Cargo examples, such as `bench dns`, `bench volumes` and
 //!   `bench web-ui`.
 
+mod baseline;
+mod chart;
 mod cluster;
+mod comparison;
 mod containers;
 mod example;
 mod fleet;
@@ -31,8 +35,11 @@ mod http_proxy;
 mod images;
 mod measure;
 mod memory;
+mod metric;
 mod net;
 mod node_add;
+mod overlay;
+mod page;
 mod peer;
 mod report;
 mod rolling;
@@ -44,7 +51,7 @@ mod transfer;
 mod trust;
 
 use std::num::NonZeroU32;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Result, bail};
 
@@ -54,7 +61,7 @@ use report::Report;
 use system::{Swarmd, System};
 
 const USAGE: &str =
-    "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [NAME…] |
+    "usage: cargo xtask bench [FLAG…] | containers|images [--peer SCRIPT] | store [NAME…] |
        net [NAME…] | dns | logs | api | web-ui | volumes | gitops | scan |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        http-proxy [SECONDS] [CASE…] [PEER…] | canary [VERSIONS] | trust [DIRECTORY] |
@@ -70,19 +77,18 @@ fn prepare_swarmd() -> Result<Swarmd> {
 
 /// Runs the selected benchmark and prints the results.
 pub fn run(args: &[String]) -> Result<()> {
-    let peer_script = match args {
-        [] => None,
-        [command, names @ ..] if command == "store" => return store::run(names),
-        [command, names @ ..] if command == "net" => return net::run(names),
-        [command, names @ ..] if command == "http-proxy" => return http_proxy::run(names),
-        [command, size @ ..] if command == "transfer" => return transfer::run(size),
-        [command, tasks @ ..] if command == "scheduler" && tasks.len() < 2 => {
-            return scheduler::run(tasks);
-        }
-        [command, sizes @ ..] if command == "fleet" && sizes.len() < 3 => return fleet::run(sizes),
+    match args {
+        [] => comparison::run(args),
+        [flag, ..] if flag.starts_with("--") => comparison::run(args),
+        [command, names @ ..] if command == "store" => store::run(names),
+        [command, names @ ..] if command == "net" => net::run(names),
+        [command, names @ ..] if command == "http-proxy" => http_proxy::run(names),
+        [command, size @ ..] if command == "transfer" => transfer::run(size),
+        [command, tasks @ ..] if command == "scheduler" && tasks.len() < 2 => scheduler::run(tasks),
+        [command, sizes @ ..] if command == "fleet" && sizes.len() < 3 => fleet::run(sizes),
         [command] if command == "volumes" => {
             setup::clients::fetch()?;
-            return example::run_lab_example(command, Report::default());
+            example::run_lab_example(command, Report::default())
         }
         [command]
             if matches!(
@@ -90,52 +96,32 @@ pub fn run(args: &[String]) -> Result<()> {
                 "dns" | "gitops" | "http-wake" | "logs" | "scan" | "web-ui"
             ) =>
         {
-            return example::run_lab_example(command, Report::default());
+            example::run_lab_example(command, Report::default())
         }
         [command, updates @ ..] if command == "http-rolling" && updates.len() < 2 => {
-            return rolling::run_routed(updates.first());
+            rolling::run_routed(updates.first())
         }
         [command, versions @ ..] if command == "canary" && versions.len() < 2 => {
-            return bench_canary(versions);
+            bench_canary(versions)
         }
-        [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {
-            return flood::run(seconds);
-        }
-        [command, dir @ ..] if command == "trust" && dir.len() < 2 => {
-            return trust::run(dir.first());
-        }
-        [command, sizes @ ..] if command == "cluster" && sizes.len() < 4 => {
-            return cluster::run(sizes);
-        }
-        [command] if command == "node-add" => return node_add::run(),
-        [command] if command == "api" => return bench_api(),
-        [command] if command == "rolling" => return rolling::run(None),
-        [command, updates] if command == "rolling" => return rolling::run(Some(updates)),
-        [command, size @ ..] if command == "scale" => {
-            return scale::run(size, &mut prepare_swarmd()?);
-        }
-        [command] if command == "containers" => return bench_containers(None),
+        [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => flood::run(seconds),
+        [command, dir @ ..] if command == "trust" && dir.len() < 2 => trust::run(dir.first()),
+        [command, sizes @ ..] if command == "cluster" && sizes.len() < 4 => cluster::run(sizes),
+        [command] if command == "node-add" => node_add::run(),
+        [command] if command == "api" => bench_api(),
+        [command] if command == "rolling" => rolling::run(None),
+        [command, updates] if command == "rolling" => rolling::run(Some(updates)),
+        [command, size @ ..] if command == "scale" => scale::run(size, &mut prepare_swarmd()?),
+        [command] if command == "containers" => bench_containers(None),
         [command, flag, path] if command == "containers" && flag == "--peer" => {
-            return bench_containers(Some(Path::new(path)));
+            bench_containers(Some(Path::new(path)))
         }
-        [command] if command == "images" => return bench_images(None),
+        [command] if command == "images" => bench_images(None),
         [command, flag, path] if command == "images" && flag == "--peer" => {
-            return bench_images(Some(Path::new(path)));
+            bench_images(Some(Path::new(path)))
         }
-        [flag, path] if flag == "--peer" => Some(PathBuf::from(path)),
         _ => bail!("{USAGE}"),
-    };
-    let (mut swarmd, mut report) = (prepare_swarmd()?, Report::default());
-    measure::run_all(&mut swarmd, &mut report)?;
-    drop(swarmd);
-    if let Some(script) = peer_script {
-        match Docker::find(&script)? {
-            Ok(mut docker) => measure::run_all(&mut docker, &mut report)?,
-            Err(reason) => println!("skipping peer measurements: {reason}"),
-        }
     }
-    println!("\n{}", report.table());
-    Ok(())
 }
 
 /// `bench canary`: releases of good and bad versions.
@@ -173,10 +159,9 @@ fn for_each_system(
     mut measure: impl FnMut(&dyn System) -> Result<()>,
 ) -> Result<()> {
     let mut systems: Vec<Box<dyn System>> = vec![Box::new(swarmd)];
-    match peer_script.map(Docker::find).transpose()? {
-        Some(Ok(docker)) => systems.push(Box::new(docker)),
-        Some(Err(reason)) => println!("skipping peer measurements: {reason}"),
-        None => {}
+    setup::clients::fetch_docker()?;
+    if let Some(script) = peer_script {
+        systems.push(Box::new(Docker::prepare(script)?));
     }
     for mut system in systems {
         system.up(1)?;

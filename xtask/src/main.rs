@@ -43,8 +43,9 @@ usage: cargo xtask COMMAND
   release            Build packages and a static swarmctl for x86_64 and aarch64 in
                      target/dist; takes the flags of package except --bin-dir, and
                      [--arch ARCH] [--profile release|dev]
-  bench [--peer SCRIPT]
-                     Measure speed and memory; SCRIPT creates Docker hosts for comparison
+  bench              Compare speed and memory with Docker, and update docs/benchmarks.md
+                     [--runs N] [--peer SCRIPT | --no-peer] [--bin-dir DIR]
+                     [--save FILE] [--baseline FILE] [--results FILE]
   bench store [NAME…]
                      Benchmark the store: durable writes, failover, reopening, tables
   bench net [NAME…]  Benchmark the data plane

@@ -90,6 +90,7 @@ const REQUIREMENTS: &[Requirement] = &[
     require(Test, "buildah", Binary("buildah"), "third-party image builder"),
     require(Test, "rpm", Binary("rpmbuild"), "RPM package"),
     require(Test, "xfsprogs", File("/sbin/mkfs.xfs"), "filesystem with reflinks"),
+    require(Bench, "iperf3", Binary("iperf3"), "overlay throughput"),
     require(Bench, "rsync", Binary("rsync"), "volume move baseline"),
     require(Bench, "wireguard-go", Binary("wireguard-go"), "encryption baseline"),
 ];

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use super::report::{Metric, Report};
 use super::system::{IMAGE, System};
 use crate::process;
+use crate::setup::clients::with_docker;
 
 /// Number of runs per measurement. The median is reported.
 const RUNS: usize = 25;
@@ -21,14 +22,10 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the measurements on the first node and adds them to the report.
 pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
-    if !process::is_installed("docker") {
-        println!("skipping standalone container measurements: docker is not installed");
-        return Ok(());
-    }
     let socket = system.docker_socket()?;
     let host = format!("unix://{}", socket.display());
     let docker = |args: &[&str]| {
-        let mut command = Command::new("docker");
+        let mut command = with_docker("docker");
         command.args(["--host", &host]).args(args);
         command
     };

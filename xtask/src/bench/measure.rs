@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use super::report::{Metric, Report};
 use super::system::{IMAGE, System};
-use super::{containers, memory};
+use super::{containers, memory, overlay};
 use crate::process;
 
 /// Command of every measured task. The unusual duration identifies the processes on the host.
@@ -48,6 +48,7 @@ pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
         }
         report.add(Metric::start_time(system.name(), nodes, tasks, seconds));
     }
+    overlay::measure(system, report)?;
     system.down();
     Ok(())
 }
@@ -93,13 +94,10 @@ pub fn time_service_create(
 }
 
 /// Removes a service and waits for cleanup, so that it does not affect the next measurement.
-fn remove_service(system: &dyn System, name: &str) -> Result<()> {
+pub fn remove_service(system: &dyn System, name: &str) -> Result<()> {
     process::capture(&mut system.cli_command(&["service", "rm", name])?)?;
     let start = Instant::now();
-    while memory::processes()
-        .iter()
-        .any(|process| process.args.ends_with(&TASK_COMMAND.map(String::from)))
-    {
+    while !task_pids().is_empty() {
         if start.elapsed() > TIMEOUT {
             bail!("{} is still running tasks of {name} after {TIMEOUT:?}", system.name());
         }
@@ -107,6 +105,12 @@ fn remove_service(system: &dyn System, name: &str) -> Result<()> {
     }
     wait_for_idle_cpu();
     Ok(())
+}
+
+/// Returns the PIDs of the tasks that [`time_service_create`] started.
+pub fn task_pids() -> Vec<u32> {
+    let tasks = memory::processes().into_iter().filter(|process| process.args == TASK_COMMAND);
+    tasks.map(|process| process.pid).collect()
 }
 
 /// Waits until the CPUs are idle, because container cleanup continues after the processes exit.
@@ -133,10 +137,12 @@ fn busy_ticks() -> Result<u64> {
 
 fn measure_memory(system: &dyn System, tasks: usize, report: &mut Report) -> Result<()> {
     let usage = system.measure_memory()?;
-    report.add(Metric::daemon_memory(system.name(), tasks, usage.daemons_kib));
-    if tasks > 0 && usage.tasks > 0 {
-        let per_task = usage.shims_kib as f64 / usage.tasks as f64;
-        report.add(Metric::shim_memory(system.name(), per_task));
+    let mut add = |label: &str, kib: f64| report.add(Metric::memory(system.name(), label, kib));
+    add(&format!("memory of the daemon with {tasks} tasks"), usage.daemons_kib as f64);
+    let total = usage.daemons_kib + usage.helpers_kib + usage.shims_kib;
+    add(&format!("memory of all processes with {tasks} tasks"), total as f64);
+    if tasks > 0 {
+        add("memory of the shim per task", usage.shims_kib as f64 / tasks as f64);
     }
     Ok(())
 }

@@ -8,20 +8,20 @@ use std::path::PathBuf;
 pub struct MemoryUsage {
     /// Total of all daemons.
     pub daemons_kib: u64,
+    /// Total of the helper processes, such as the DNS server.
+    pub helpers_kib: u64,
     /// Total of all container shims.
     pub shims_kib: u64,
-    /// Number of tasks.
-    pub tasks: u64,
 }
 
 impl MemoryUsage {
     /// Measures the given processes. Exited processes contribute 0.
-    pub fn measure(daemon_pids: &[u32], shim_pids: &[u32]) -> Self {
+    pub fn measure(daemon_pids: &[u32], helper_pids: &[u32], shim_pids: &[u32]) -> Self {
         let sum = |pids: &[u32]| pids.iter().filter_map(|pid| pss(*pid)).sum();
         Self {
             daemons_kib: sum(daemon_pids),
+            helpers_kib: sum(helper_pids),
             shims_kib: sum(shim_pids),
-            tasks: shim_pids.len() as u64,
         }
     }
 }
@@ -86,7 +86,7 @@ mod tests {
     fn finds_and_measures_current_process() {
         let pid = std::process::id();
         assert!(processes().iter().any(|process| process.pid == pid));
-        let usage = MemoryUsage::measure(&[pid], &[u32::MAX]);
-        assert!(usage.daemons_kib > 0 && usage.shims_kib == 0 && usage.tasks == 1);
+        let usage = MemoryUsage::measure(&[pid], &[], &[u32::MAX]);
+        assert!(usage.daemons_kib > 0 && usage.shims_kib == 0);
     }
 }

@@ -7,46 +7,58 @@ use anyhow::{Context, Result, bail};
 
 use super::memory::{self, MemoryUsage, Process};
 use super::system::System;
+use crate::setup::clients::with_docker;
 use crate::{process, setup};
+
+/// The script in this repository that creates Docker hosts.
+pub const DEFAULT_SCRIPT: &str = "xtask/peers/docker-swarm-lab";
+const MIN_VERSION: [u32; 3] = [28, 5, 2];
 
 /// Name of the directory in which the script stores daemon data. It appears in each daemon's command line.
 const LAB_DIR: &str = "docker-swarm-lab";
 
-/// The script disables this sysctl globally. The previous value is restored afterward.
+/// A custom script may disable this sysctl. The previous value is restored afterward.
 const BRIDGE_FILTER_SYSCTL: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// Docker daemons in namespaces, created by the script.
 pub struct Docker {
+    name: String,
     script: PathBuf,
     nodes: usize,
     saved_bridge_filter: Option<String>,
 }
 
 impl Docker {
-    /// Prepares Docker for the comparison, installing Debian's `docker.io` if necessary. The inner `Err` is the reason
-    /// why Docker is unavailable.
-    pub fn find(script: &Path) -> Result<std::result::Result<Self, String>> {
-        if !script.is_file() {
-            return Ok(Err(format!("script {} not found", script.display())));
-        }
-        if !process::is_installed("dockerd") {
-            println!("bench: installing docker.io for the comparison");
-            if let Err(error) = setup::install(&["docker.io"]) {
-                return Ok(Err(format!("failed to install docker.io: {error:#}")));
-            }
-        }
-        let script = script.canonicalize().context("failed to resolve script path")?;
+    /// Fetches Docker if necessary. Fails if the script does not exist or the engine is too old.
+    pub fn prepare(script: &Path) -> Result<Self> {
+        let context = || format!("failed to resolve the peer script {}", script.display());
+        let script = script.canonicalize().with_context(context)?;
+        setup::clients::fetch_docker()?;
+        let output = process::capture(with_docker("dockerd").arg("--version"))?;
+        let name = format!("Docker {}", supported_version(&output)?);
         let saved_bridge_filter = std::fs::read_to_string(BRIDGE_FILTER_SYSCTL).ok();
-        Ok(Ok(Self { script, nodes: 0, saved_bridge_filter }))
+        Ok(Self { name, script, nodes: 0, saved_bridge_filter })
     }
 
     fn script_command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.script);
-        command.args(args);
+        let mut command = with_docker(&self.script);
+        // This variable stops dockerd from loading its AppArmor profile into the host's kernel.
+        command.args(args).env("container", "bench");
         command
     }
+}
+
+/// Returns the version in the output of `dockerd --version`. Older engines are slower, and would inflate the lead.
+fn supported_version(output: &str) -> Result<&str> {
+    let version = output.split([' ', '+', ',', '-']).nth(2).unwrap_or_default();
+    let numbers: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
+    if numbers[..] < MIN_VERSION[..] {
+        let [major, minor, patch] = MIN_VERSION;
+        bail!("the peer must be Docker {major}.{minor}.{patch} or newer, not {}", output.trim());
+    }
+    Ok(version)
 }
 
 /// Removes the daemon cgroups that the script leaves behind in each hierarchy.
@@ -76,8 +88,8 @@ fn first_daemon(processes: &[Process]) -> Result<&Process> {
 }
 
 impl System for Docker {
-    fn name(&self) -> &'static str {
-        "docker"
+    fn name(&self) -> &str {
+        &self.name
     }
 
     fn up(&mut self, nodes: usize) -> Result<()> {
@@ -102,8 +114,9 @@ impl System for Docker {
     }
 
     fn cli_command(&self, args: &[&str]) -> Result<Command> {
-        let mut command = self.script_command(&["d", "1"]);
-        command.args(args);
+        // Starting the CLI through the script would add the shell's startup to Docker's times.
+        let mut command = with_docker("docker");
+        command.arg(format!("--host=unix://{}", self.docker_socket()?.display())).args(args);
         Ok(command)
     }
 
@@ -127,6 +140,11 @@ impl System for Docker {
         &["--no-resolve-image"]
     }
 
+    fn supports_encryption(&self) -> bool {
+        // Docker uses IPsec with AES-GCM, which not every kernel provides.
+        std::fs::read_to_string("/proc/crypto").is_ok_and(|text| text.contains("rfc4106(gcm(aes))"))
+    }
+
     fn measure_memory(&self) -> Result<MemoryUsage> {
         let processes = memory::processes();
         let daemon = first_daemon(&processes)?;
@@ -137,7 +155,7 @@ impl System for Docker {
         };
         let mut daemons = pids_named("containerd");
         daemons.push(daemon.pid);
-        Ok(MemoryUsage::measure(&daemons, &pids_named("containerd-shim-runc-v2")))
+        Ok(MemoryUsage::measure(&daemons, &[], &pids_named("containerd-shim-runc-v2")))
     }
 }
 
@@ -153,6 +171,14 @@ impl Drop for Docker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rejects_old_engines() {
+        assert_eq!(supported_version("Docker version 28.5.2+dfsg4, build 3e").unwrap(), "28.5.2");
+        assert_eq!(supported_version("Docker version 29.0.0, build 1").unwrap(), "29.0.0");
+        assert!(supported_version("Docker version 20.10.24+dfsg1, build 5d").is_err());
+        assert!(supported_version("").is_err());
+    }
 
     #[test]
     fn removes_only_empty_dirs() {

@@ -1,86 +1,40 @@
-//! Benchmark output: a JSON line per metric as it is measured, and a final table.
+//! Benchmark results: a JSON line per metric as it is measured, and a table over all runs.
 
-use serde_json::json;
+use std::fs;
+use std::path::Path;
 
-/// One metric of one system.
-#[derive(Debug, Clone)]
-pub struct Metric {
-    /// Row label, shared by all systems.
-    label: String,
-    system: &'static str,
-    unit: String,
-    /// Samples in measurement order.
-    values: Vec<f64>,
-}
+use anyhow::{Context, Result, ensure};
 
-const KIB_PER_MB: f64 = 1000.0 * 1000.0 / 1024.0;
+pub use super::metric::Metric;
+use super::metric::{self, format_number};
 
-impl Metric {
-    /// Parses a line of benchmark output: tab-separated name, unit and comma-separated samples. Returns `None` for any
-    /// other line.
-    pub fn parse(text: &str) -> Option<Self> {
-        let [label, unit, values] = text.split('\t').collect::<Vec<_>>()[..] else { return None };
-        let values = values.split(',').map(|value| value.parse().ok()).collect::<Option<_>>()?;
-        Some(Self::new(label, unit, values))
-    }
-
-    /// Creates a metric for this project.
-    pub fn new(label: &str, unit: &str, values: Vec<f64>) -> Self {
-        Self { label: label.into(), system: "swarm", unit: unit.into(), values }
-    }
-
-    /// Creates a metric for the given system.
-    pub fn for_system(system: &'static str, label: &str, unit: &str, values: Vec<f64>) -> Self {
-        Self { system, ..Self::new(label, unit, values) }
-    }
-
-    /// Creates the metric for the seconds from `service create` until all tasks are running.
-    pub fn start_time(system: &'static str, nodes: usize, tasks: usize, values: Vec<f64>) -> Self {
-        let location = if nodes == 1 { "one node".into() } else { format!("{nodes} nodes") };
-        Self {
-            label: format!("create to running: {tasks} on {location}"),
-            system,
-            unit: "s".into(),
-            values,
-        }
-    }
-
-    /// Creates the metric for daemon memory, from KiB, on a node with `tasks` tasks.
-    pub fn daemon_memory(system: &'static str, tasks: usize, kib: u64) -> Self {
-        let label = format!("memory of the daemon with {tasks} tasks");
-        Self { label, system, unit: "MB".into(), values: vec![kib as f64 / KIB_PER_MB] }
-    }
-
-    /// Creates the metric for shim memory per task, from KiB.
-    pub fn shim_memory(system: &'static str, kib: f64) -> Self {
-        let label = "memory of the shim per task".into();
-        Self { label, system, unit: "MB".into(), values: vec![kib / KIB_PER_MB] }
-    }
-
-    /// Returns the median of the samples.
-    fn median(&self) -> f64 {
-        let mut sorted = self.values.clone();
-        sorted.sort_by(f64::total_cmp);
-        sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN)
-    }
-
-    fn json(&self) -> String {
-        let round = |value: &f64| (value * 1000.0).round() / 1000.0;
-        json!({
-            "measure": self.label,
-            "system": self.system,
-            "unit": self.unit,
-            "median": round(&self.median()),
-            "values": self.values.iter().map(round).collect::<Vec<_>>(),
-        })
-        .to_string()
-    }
-}
-
-/// All metrics of a run.
+/// The metrics of one or more runs.
 #[derive(Debug, Default)]
 pub struct Report {
     metrics: Vec<Metric>,
+}
+
+/// The medians of one metric of one system, in the order of the runs.
+#[derive(Debug)]
+pub struct Series<'a> {
+    pub unit: &'a str,
+    pub runs: Vec<f64>,
+}
+
+impl Series<'_> {
+    pub fn median(&self) -> f64 {
+        metric::median(&self.runs)
+    }
+
+    /// Formats the median with its unit.
+    pub fn summary(&self) -> String {
+        format!("{} {}", format_number(self.median()), self.unit)
+    }
+
+    /// Returns how many times better this series is than `reference`.
+    pub fn lead_over(&self, reference: &Self) -> f64 {
+        metric::lead(self.unit, self.median(), reference.median())
+    }
 }
 
 impl Report {
@@ -90,45 +44,88 @@ impl Report {
         self.metrics.push(metric);
     }
 
-    /// Formats a table with one row per metric and one column per system. With two systems, adds the ratio of the second
-    /// to the first.
-    pub fn table(&self) -> String {
-        let mut systems: Vec<&str> = Vec::new();
-        let mut labels: Vec<&str> = Vec::new();
-        for metric in &self.metrics {
-            push_unique(&mut systems, metric.system);
-            push_unique(&mut labels, &metric.label);
+    /// Adds the metrics of a file that [`Self::save`] wrote. Fails if it has none.
+    pub fn load(&mut self, path: &Path) -> Result<()> {
+        let name = path.display();
+        let text = fs::read_to_string(path).with_context(|| format!("failed to read {name}"))?;
+        ensure!(!text.trim().is_empty(), "{name} contains no benchmark results");
+        for metric in serde_json::Deserializer::from_str(&text).into_iter() {
+            let context = || format!("invalid benchmark results in {name}");
+            self.metrics.push(metric.with_context(context)?);
         }
-        let width = labels.iter().map(|label| label.len()).max().unwrap_or(0).max(38);
+        Ok(())
+    }
+
+    /// Writes one line of JSON per metric.
+    pub fn save(&self, path: &Path) -> Result<()> {
+        let text: String = self.metrics.iter().map(|metric| metric.json() + "\n").collect();
+        fs::write(path, text).with_context(|| format!("failed to write {}", path.display()))
+    }
+
+    /// Returns the labels in the order of their first measurement.
+    pub fn labels(&self) -> Vec<&str> {
+        unique(self.metrics.iter().map(|metric| metric.label.as_str()))
+    }
+
+    /// Returns the system with which this project was compared.
+    pub fn peer(&self) -> Option<&str> {
+        self.systems().into_iter().find(|system| *system != metric::SUBJECT)
+    }
+
+    /// Returns the results of a system for a metric, or `None` if it was not measured.
+    pub fn series(&self, label: &str, system: &str) -> Option<Series<'_>> {
+        let matching = self.metrics.iter().filter(|m| m.label == label && m.system == system);
+        let unit = &matching.clone().next()?.unit;
+        Some(Series { unit, runs: matching.map(|metric| metric.median).collect() })
+    }
+
+    /// Returns how many times better this project is than its peer.
+    pub fn lead(&self, label: &str) -> Option<f64> {
+        let peer = self.series(label, self.peer()?)?;
+        Some(self.series(label, metric::SUBJECT)?.lead_over(&peer))
+    }
+
+    /// Formats a table with one row per metric and one column per system. With two systems, adds this project's lead.
+    pub fn table(&self) -> String {
+        let (systems, labels) = (self.systems(), self.labels());
+        let width = labels.iter().map(|label| label.chars().count()).max().unwrap_or(0).max(38);
         let mut text = format!("{:width$}", "");
-        text.extend(systems.iter().map(|system| format!("{system:>12}")));
+        text.extend(systems.iter().map(|system| format!("{system:>16}")));
         if systems.len() == 2 {
-            text.push_str(&format!("{:>9}", "ratio"));
+            text.push_str(&format!("{:>9}", "lead"));
         }
         for label in labels {
             text.push_str(&format!("\n{label:width$}"));
-            let row = systems.iter().map(|system| self.find(label, system));
-            let values: Vec<Option<&Metric>> = row.collect();
-            for value in &values {
-                let cell = value.map_or("-".into(), |l| format!("{:.2} {}", l.median(), l.unit));
-                text.push_str(&format!("{cell:>12}"));
+            for system in &systems {
+                let cell = self.series(label, system).map_or("-".into(), |cell| cell.summary());
+                text.push_str(&format!("{cell:>16}"));
             }
-            if let [Some(first), Some(second)] = values[..] {
-                text.push_str(&format!("{:>8.1}x", second.median() / first.median()));
+            if let Some(lead) = self.lead(label).filter(|_| systems.len() == 2) {
+                text.push_str(&format!("{lead:>8.1}x"));
             }
         }
         text
     }
 
-    fn find(&self, label: &str, system: &str) -> Option<&Metric> {
-        self.metrics.iter().find(|metric| metric.label == label && metric.system == system)
+    fn systems(&self) -> Vec<&str> {
+        unique(self.metrics.iter().map(|metric| metric.system.as_str()))
     }
 }
 
-fn push_unique<'a>(list: &mut Vec<&'a str>, item: &'a str) {
-    if !list.contains(&item) {
-        list.push(item);
+impl FromIterator<Metric> for Report {
+    fn from_iter<I: IntoIterator<Item = Metric>>(metrics: I) -> Self {
+        Self { metrics: metrics.into_iter().collect() }
     }
+}
+
+fn unique<'a>(items: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut list = Vec::new();
+    for item in items {
+        if !list.contains(&item) {
+            list.push(item);
+        }
+    }
+    list
 }
 
 #[cfg(test)]
@@ -136,34 +133,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_contains_samples_and_median() {
-        let metric = Metric::start_time("swarm", 3, 30, vec![0.9, 0.5, 0.6]);
-        let expected = [
-            r#"{"measure":"create to running: 30 on 3 nodes","median":0.6,"#,
-            r#""system":"swarm","unit":"s","values":[0.9,0.5,0.6]}"#,
-        ];
-        assert_eq!(metric.json(), expected.concat());
-    }
-
-    #[test]
-    fn parses_metric_line() {
-        let metric = Metric::parse("write\tms\t1.5,2").unwrap();
-        let expected =
-            r#"{"measure":"write","median":2.0,"system":"swarm","unit":"ms","values":[1.5,2.0]}"#;
-        assert_eq!(metric.json(), expected);
-        assert!(Metric::parse("a line of text").is_none());
-        assert!(Metric::parse("write\tms\tfast").is_none());
-    }
-
-    #[test]
-    fn table_compares_two_systems() {
-        let mut report = Report::default();
-        report.add(Metric::start_time("swarm", 1, 1, vec![0.2]));
-        report.add(Metric::shim_memory("swarm", 1953.125));
-        report.add(Metric::start_time("docker", 1, 1, vec![0.8]));
+    fn table_shows_the_lead_for_times_and_rates() {
+        let report = Report::from_iter([
+            Metric::start_time("swarm", 1, 1, vec![0.2]),
+            Metric::memory("swarm", "shim", 1953.125),
+            Metric::new("output", "MB/s", vec![1500.0]),
+            Metric::start_time("docker", 1, 1, vec![0.8]),
+            Metric::for_system("docker", "output", "MB/s", vec![100.0]),
+        ]);
         let table = report.table();
         let lines: Vec<&str> = table.lines().collect();
-        assert!(lines[1].ends_with("0.20 s      0.80 s     4.0x"), "{table}");
-        assert!(lines[2].ends_with("2.00 MB           -"), "{table}");
+        assert!(lines[1].ends_with("0.200 s         0.800 s     4.0x"), "{table}");
+        assert!(lines[2].ends_with("2.00 MB               -"), "{table}");
+        assert!(lines[3].ends_with("100 MB/s    15.0x"), "{table}");
+    }
+
+    #[test]
+    fn saved_runs_are_combined() {
+        let path = std::env::temp_dir().join(format!("xtask-report-{}", std::process::id()));
+        let mut combined = Report::default();
+        for value in [3.0, 9.0, 4.0] {
+            Report::from_iter([Metric::new("start", "ms", vec![value])]).save(&path).unwrap();
+            combined.load(&path).unwrap();
+        }
+        let errors = ["", "{}"].map(|text| {
+            fs::write(&path, text).unwrap();
+            Report::default().load(&path).is_err()
+        });
+        fs::remove_file(&path).unwrap();
+        assert_eq!(combined.series("start", "swarm").unwrap().summary(), "4.00 ms");
+        assert_eq!(errors, [true, true]);
     }
 }

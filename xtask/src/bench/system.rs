@@ -16,7 +16,7 @@ const LAB_NAME: &str = "bench";
 /// A cluster under test. Removed on drop.
 pub trait System {
     /// Returns the name used in reports.
-    fn name(&self) -> &'static str;
+    fn name(&self) -> &str;
     /// Creates a cluster of `nodes` managers with the image loaded.
     fn up(&mut self, nodes: usize) -> Result<()>;
     /// Removes the cluster if it exists.
@@ -29,6 +29,8 @@ pub trait System {
     fn docker_socket(&self) -> Result<PathBuf>;
     /// Returns additional flags for `service create`.
     fn create_flags(&self) -> &'static [&'static str];
+    /// Returns whether encrypted overlay networks work on this machine.
+    fn supports_encryption(&self) -> bool;
     /// Measures the memory of the daemons and container shims on the first node.
     fn measure_memory(&self) -> Result<MemoryUsage>;
 }
@@ -84,8 +86,8 @@ impl Swarmd {
 }
 
 impl System for Swarmd {
-    fn name(&self) -> &'static str {
-        "swarm"
+    fn name(&self) -> &str {
+        super::metric::SUBJECT
     }
 
     fn up(&mut self, nodes: usize) -> Result<()> {
@@ -116,16 +118,25 @@ impl System for Swarmd {
         &[]
     }
 
+    fn supports_encryption(&self) -> bool {
+        true
+    }
+
     fn measure_memory(&self) -> Result<MemoryUsage> {
+        let (daemon, processes) = (self.daemon_pid()?, memory::processes());
         let node_dir = format!("/{}/m1/", self.lab.name);
-        let shims = memory::processes().into_iter().filter(|process| {
-            process.exe_name() == "swarmd-shim"
-                && process.args.iter().any(|w| w.contains(&node_dir))
-        });
-        Ok(MemoryUsage::measure(
-            &[self.daemon_pid()?],
-            &shims.map(|process| process.pid).collect::<Vec<_>>(),
-        ))
+        let mount_ns = processes.iter().find(|p| p.pid == daemon).map(|p| &p.mount_ns);
+        let (mut shims, mut helpers) = (Vec::new(), Vec::new());
+        for process in &processes {
+            let is_on_node = Some(&process.mount_ns) == mount_ns
+                || process.args.iter().any(|arg| arg.contains(&node_dir));
+            match process.exe_name().strip_prefix("swarmd-").filter(|_| is_on_node) {
+                Some("shim") => shims.push(process.pid),
+                Some(_) => helpers.push(process.pid),
+                None => {}
+            }
+        }
+        Ok(MemoryUsage::measure(&[daemon], &helpers, &shims))
     }
 }
 

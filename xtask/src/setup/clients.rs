@@ -1,6 +1,7 @@
 //! Third-party clients and servers used by the end-to-end tests. They are extracted into the target directory and are not
 //! installed on the system.
 
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -73,6 +74,9 @@ const KNOT_PACKAGES: &[&str] = &[
     "libzscanner4",
 ];
 
+const DOCKER_CLI: &str = "docker";
+const DOCKERD: &str = "docker-engine/usr/sbin/dockerd";
+
 /// Clients by path, relative to the clients directory.
 const CLIENTS: &[(&str, Source)] = &[
     (
@@ -97,10 +101,10 @@ const CLIENTS: &[(&str, Source)] = &[
     ),
     ("cosign2/usr/bin/cosign", Source::Tree { current: &[], other: Some(("trixie", &["cosign"])) }),
     ("cosign3/usr/bin/cosign", Source::Tree { current: &[], other: Some(("forky", &["cosign"])) }),
-    ("docker", Source::Debian(&["docker-cli", "docker.io"])),
+    (DOCKER_CLI, Source::Debian(&["docker-cli", "docker.io"])),
     ("docker-compose/bin/python", Source::Virtualenv(COMPOSE_V1_PACKAGES)),
     (
-        "docker-engine/usr/sbin/dockerd",
+        DOCKERD,
         Source::Tree { current: &["containerd", "runc"], other: Some(("forky", &["docker.io"])) },
     ),
     (
@@ -160,6 +164,26 @@ pub fn fetch_proxy_peers() -> Result<()> {
     let traefik = CLIENTS.iter().copied().filter(|(client, _)| *client == "traefik");
     let tree = Source::Tree { current: &[], other: Some(("bookworm", PROXY_PEER_PACKAGES)) };
     fetch_missing(traefik.chain([("proxy-peers/usr/bin/wrk", tree)]))
+}
+
+/// Fetches the Docker CLI and the Docker Engine.
+pub fn fetch_docker() -> Result<()> {
+    fetch_missing(CLIENTS.iter().copied().filter(|(name, _)| [DOCKER_CLI, DOCKERD].contains(name)))
+}
+
+/// Returns a command for a program that searches the directories of [`fetch_docker`] before `PATH`.
+pub fn with_docker(program: impl AsRef<OsStr>) -> Command {
+    let dir = workspace::root().join("target/clients");
+    let dir = std::path::absolute(&dir).unwrap_or(dir);
+    let mut path = OsString::new();
+    for subdir in ["docker-engine/usr/sbin", "docker-engine/usr/bin", ""] {
+        path.push(dir.join(subdir));
+        path.push(":");
+    }
+    path.push(std::env::var_os("PATH").unwrap_or_default());
+    let mut command = Command::new(program);
+    command.env("PATH", path);
+    command
 }
 
 fn fetch_missing(clients: impl Iterator<Item = (&'static str, Source)>) -> Result<()> {

@@ -1,0 +1,82 @@
+//! Throughput of one TCP stream between tasks on different nodes. The host's `iperf3` runs in their network namespaces.
+
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, bail};
+use serde::Deserialize;
+
+use super::measure;
+use super::report::{Metric, Report};
+use super::system::System;
+use crate::process;
+
+const SERVICE: &str = "bench-stream";
+const SECONDS: &str = "3";
+/// Connection attempts while the server starts and the nodes learn the endpoints.
+const MAX_ATTEMPTS: usize = 5;
+
+#[derive(Deserialize)]
+struct IperfOutput {
+    end: IperfSummary,
+}
+
+#[derive(Deserialize)]
+struct IperfSummary {
+    sum_received: IperfTotal,
+}
+
+#[derive(Deserialize)]
+struct IperfTotal {
+    bits_per_second: f64,
+}
+
+/// Measures a plain network and, if the system supports it on this machine, an encrypted one. Requires two or more
+/// nodes, so that the two tasks are spread.
+pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
+    let mut cases = vec![("plain", "10.211.0", None)];
+    if system.supports_encryption() {
+        cases.push(("encrypted", "10.211.1", Some("--opt=encrypted")));
+    }
+    for (kind, prefix, option) in cases {
+        let (network, subnet) = (format!("bench-{kind}"), format!("--subnet={prefix}.0/24"));
+        let mut create = vec!["network", "create", "--driver=overlay", &subnet];
+        create.extend(option);
+        process::capture(system.cli_command(&create)?.arg(&network))?;
+        let flags = ["--network", &network, "--replicas-max-per-node=1"];
+        measure::time_service_create(system, SERVICE, 2, &flags)?;
+        let [server, client] = measure::task_pids()[..] else { bail!("expected two tasks") };
+        let rate = stream(server, client, &address(server, prefix)?)?;
+        let label = format!("overlay TCP stream, {kind}");
+        report.add(Metric::for_system(system.name(), &label, "Gbit/s", vec![rate / 1e9]));
+        measure::remove_service(system, SERVICE)?;
+    }
+    Ok(())
+}
+
+fn in_network_of(pid: u32, args: &[&str]) -> Command {
+    let mut command = Command::new("nsenter");
+    command.arg(format!("--net=/proc/{pid}/ns/net")).args(args);
+    command
+}
+
+/// Returns the address of a task that starts with `prefix`.
+fn address(pid: u32, prefix: &str) -> Result<String> {
+    let text = process::capture(&mut in_network_of(pid, &["ip", "-4", "-brief", "address"]))?;
+    let address = text.split([' ', '/']).find(|word| word.starts_with(prefix));
+    address.map(String::from).with_context(|| format!("no address in {prefix}.0/24: {text}"))
+}
+
+/// Returns the received bits per second.
+fn stream(server: u32, client: u32, address: &str) -> Result<f64> {
+    let mut server = in_network_of(server, &["iperf3", "--server"]);
+    let mut server = server.stdout(Stdio::null()).spawn().context("failed to start iperf3")?;
+    let args = ["iperf3", "--json", "--connect-timeout=2000", "--time", SECONDS, "-c", address];
+    let attempt = || -> Result<IperfOutput> {
+        let text = process::capture(&mut in_network_of(client, &args))?;
+        serde_json::from_str(&text).with_context(|| format!("iperf3 failed: {text}"))
+    };
+    let output = (1..MAX_ATTEMPTS).find_map(|_| attempt().ok()).map_or_else(attempt, Ok);
+    server.kill()?;
+    server.wait()?;
+    Ok(output?.end.sum_received.bits_per_second)
+}

@@ -1,0 +1,134 @@
+//! Publishes results in `docs/benchmarks.md`. Only the text between two markers is generated.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+use super::chart;
+use super::metric::{SUBJECT, format_number};
+use super::report::{Report, Series};
+
+const PAGE: &str = "docs/benchmarks.md";
+/// The published results, which also serve as a baseline.
+const RESULTS: &str = "docs/benchmarks.jsonl";
+const BEGIN_MARKER: &str = "<!-- begin results -->\n";
+const END_MARKER: &str = "<!-- end results -->\n";
+
+/// Sections as (title, chart name, units of their metrics).
+const SECTIONS: [(&str, &str, &[&str]); 3] = [
+    ("Latency (lower is better)", "latency", &["ms", "s"]),
+    ("Memory (lower is better)", "memory", &["MB"]),
+    ("Throughput (higher is better)", "throughput", &["MB/s", "Gbit/s"]),
+];
+
+/// The project's targets for the lead over Docker.
+const TARGETS: [(&str, f64); 7] = [
+    ("container start through the API", 14.0),
+    ("create to running: 1 on one node", 10.0),
+    ("create to running: 10 on one node", 10.0),
+    ("create to running: 100 on one node", 10.0),
+    ("create to running: 30 on 3 nodes", 8.0),
+    ("memory of the daemon with 0 tasks", 4.0),
+    ("memory of the daemon with 100 tasks", 5.0),
+];
+
+/// Writes the page, its charts and the results beneath the repository root.
+pub fn publish(report: &Report, root: &Path) -> Result<()> {
+    for (path, content) in render(report, root)? {
+        fs::write(root.join(&path), content).with_context(|| format!("failed to write {path}"))?;
+    }
+    report.save(&root.join(RESULTS))?;
+    println!("\nupdated {PAGE} and {RESULTS}");
+    Ok(())
+}
+
+/// Returns the path and content of the page and of each chart.
+fn render(report: &Report, root: &Path) -> Result<Vec<(String, String)>> {
+    let peer = report.peer().context("only a comparison with a peer can be published")?;
+    let page = fs::read_to_string(root.join(PAGE));
+    let page = page.with_context(|| format!("failed to read {PAGE}"))?;
+    let missing_marker = || format!("{PAGE} must contain {BEGIN_MARKER:?} and {END_MARKER:?}");
+    let (head, rest) = page.split_once(BEGIN_MARKER).with_context(missing_marker)?;
+    let (_, tail) = rest.split_once(END_MARKER).with_context(missing_marker)?;
+    let (mut files, mut body) = (Vec::new(), String::new());
+    for (title, name, units) in SECTIONS {
+        let mut labels = report.labels();
+        labels.retain(|l| report.series(l, SUBJECT).is_some_and(|s| units.contains(&s.unit)));
+        let image = format!("images/benchmark-{name}.svg");
+        files.push((format!("docs/{image}"), chart::render(report, peer, &labels)));
+        body += &format!("### {title}\n\n![{title}]({image})\n\n");
+        body += &format!("| Case | `swarmd` | {peer} | Lead | Target |\n|---|--:|--:|--:|--:|\n");
+        body.extend(labels.iter().map(|label| table_row(report, peer, label)));
+        body.push('\n');
+    }
+    body += &shortfalls(report, peer);
+    files.push((PAGE.to_owned(), format!("{head}{BEGIN_MARKER}{body}{END_MARKER}{tail}")));
+    Ok(files)
+}
+
+fn table_row(report: &Report, peer: &str, label: &str) -> String {
+    let [ours, theirs] =
+        [SUBJECT, peer].map(|system| report.series(label, system).map_or("-".into(), cell));
+    let lead = report.lead(label).map_or("-".into(), |lead| format!("{lead:.1}×"));
+    let target = target(label).map_or(String::new(), |target| format!("{target}×"));
+    format!("| {label} | {ours} | {theirs} | {lead} | {target} |\n")
+}
+
+/// Formats the median, followed by the result of each run.
+fn cell(series: Series<'_>) -> String {
+    let runs: Vec<String> = series.runs.iter().copied().map(format_number).collect();
+    format!("**{}** ({})", series.summary(), runs.join(", "))
+}
+
+fn target(label: &str) -> Option<f64> {
+    TARGETS.iter().find(|(name, _)| *name == label).map(|(_, target)| *target)
+}
+
+/// Lists the cases in which the peer is better or a target is missed.
+fn shortfalls(report: &Report, peer: &str) -> String {
+    let item = |label| {
+        let lead = report.lead(label)?;
+        if lead < 1.0 {
+            return Some(format!("- {label}: {peer} is {:.2} times better.\n", 1.0 / lead));
+        }
+        let target = target(label).filter(|target| lead < *target)?;
+        Some(format!("- {label}: the lead is {lead:.2}×, and the target is {target}×.\n"))
+    };
+    let items: String = report.labels().into_iter().filter_map(item).collect();
+    let items = if items.is_empty() { "None in this comparison.\n" } else { &items };
+    format!("### Losses and missed targets\n\n{items}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::report::Metric;
+    use super::*;
+
+    #[test]
+    fn lists_losses_and_missed_targets() {
+        let cases = [("won", 1.0), ("lost", 200.0), (TARGETS[0].0, 10.0), (TARGETS[1].0, 10.0)];
+        let metrics = cases.into_iter().flat_map(|(label, ms)| {
+            [Metric::new(label, "ms", vec![ms]), Metric::for_system("D", label, "ms", vec![100.0])]
+        });
+        let text = shortfalls(&metrics.collect(), "D");
+        let expected = [
+            "- lost: D is 2.00 times better.",
+            "- container start through the API: the lead is 10.00×, and the target is 14×.",
+        ];
+        assert_eq!(text.lines().skip(2).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn page_matches_published_results() {
+        let (root, mut report) = (crate::workspace::root(), Report::default());
+        report.load(&root.join(RESULTS)).unwrap();
+        for (label, _) in TARGETS {
+            assert!(report.lead(label).is_some(), "{label} is not measured");
+        }
+        for (path, content) in render(&report, &root).unwrap() {
+            let is_current = fs::read_to_string(root.join(&path)).unwrap() == content;
+            assert!(is_current, "{path} is outdated: run cargo xtask bench --results {RESULTS}");
+        }
+    }
+}
