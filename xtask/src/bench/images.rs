@@ -131,7 +131,7 @@ fn time_command(mut command: Command) -> Result<f64> {
 
 /// Measures uncached and cached builds with one tool.
 fn measure_builds(
-    name: &'static str,
+    name: &str,
     report: &mut Report,
     build: impl Fn(&[&str]) -> Command,
 ) -> Result<()> {
@@ -169,7 +169,7 @@ pub fn measure(system: &dyn System, dir: &WorkDir, report: &mut Report) -> Resul
     Ok(())
 }
 
-fn report_throughput(name: &'static str, report: &mut Report, push_secs: f64, pull_secs: f64) {
+fn report_throughput(name: &str, report: &mut Report, push_secs: f64, pull_secs: f64) {
     report.add(Metric::for_system(name, "push of 1 GB", "MB/s", vec![IMAGE_SIZE_MB / push_secs]));
     report.add(Metric::for_system(name, "pull of 1 GB", "MB/s", vec![IMAGE_SIZE_MB / pull_secs]));
 }
