@@ -31,6 +31,7 @@ use crate::networks::{Networks, NetworksConfig};
 use crate::session::{self, SessionConfig};
 use crate::session_state::SessionState;
 use crate::tasks::container::{DockerSockets, NodeContext, NodeExecutor};
+use crate::tasks::create_limit::CreateLimit;
 use crate::tasks::lease::Lease;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
@@ -255,6 +256,7 @@ fn new_executor(
         lease: lease.clone(),
         docker_sockets: config.docker_sockets.clone(),
         volumes: volumes.clone(),
+        create_limit: CreateLimit::default(),
     }))
 }
 

@@ -2,6 +2,7 @@
 
 pub mod container;
 pub mod controller;
+pub mod create_limit;
 pub(crate) mod lease;
 pub mod shutdown_gate;
 pub mod status_queue;

@@ -2,6 +2,7 @@
 
 mod examples;
 mod help;
+mod partial;
 
 use std::ffi::OsString;
 
@@ -165,6 +166,9 @@ impl Cli {
         args: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<Self, clap::Error> {
         let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
+        if let Some(Ok(cli)) = partial::parse(&args).as_ref().map(Self::from_arg_matches) {
+            return Ok(cli);
+        }
         let matches = match Self::definition().try_get_matches_from(&args) {
             // Retry in case a boolean flag has a value, such as `--rm=false`.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
@@ -178,14 +182,20 @@ impl Cli {
 
 /// Returns whether `args`, starting with the binary name, invoke `run`, even if the remaining arguments are invalid.
 pub fn is_run_command(args: &[OsString]) -> bool {
+    let mut args = command_args(args).peekable();
+    let _ = args.next_if_eq(&"container");
+    args.next() == Some("run")
+}
+
+/// Returns the arguments that follow the binary name and the global options.
+fn command_args(args: &[OsString]) -> impl Iterator<Item = &str> {
     let mut args = args.iter().skip(1).map(|arg| arg.to_str().unwrap_or_default()).peekable();
     while let Some(flag) = args.next_if(|arg| arg.starts_with('-')) {
         if matches!(flag, "-H" | "--host" | "-c" | "--context") {
             args.next();
         }
     }
-    let _ = args.next_if_eq(&"container");
-    args.next() == Some("run")
+    args
 }
 
 /// Allows boolean flags to accept `=true` and `=false`, as in Docker. Used only for parsing, because the help output

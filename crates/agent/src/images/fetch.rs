@@ -14,7 +14,7 @@ use swarm_api::{
 };
 use swarm_ca::Credentials;
 use swarm_image::{Image, ImageError, ImageStore, PullOptions, Restriction};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::assignment::Assignments;
@@ -34,6 +34,8 @@ use transfer::{Transfer, TransferError};
 const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for a manager's response. The manager may have to wait for an election or for the cluster registry.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
+/// Maximum number of concurrent lookups in the image store. Each uses a thread, and all tasks of a burst begin with one.
+const MAX_LOOKUPS: usize = 2;
 
 /// Image required by a task.
 struct ImageRequest<'a> {
@@ -103,6 +105,7 @@ pub struct Fetcher {
     locks: Arc<Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>>,
     /// Shared by the exports in progress, so that one does not remove the image of another.
     exports: Arc<tokio::sync::RwLock<()>>,
+    lookups: Arc<Semaphore>,
 }
 
 impl Fetcher {
@@ -119,6 +122,7 @@ impl Fetcher {
             session,
             locks: Arc::default(),
             exports: Arc::default(),
+            lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
         }
     }
 
@@ -264,6 +268,8 @@ impl Fetcher {
     }
 
     async fn find_local(&self, request: &ImageRequest<'_>) -> Result<Option<Image>, ImageError> {
+        // The semaphore is never closed.
+        let _permit = self.lookups.acquire().await;
         match self.images.get_allowed(request.reference, request.restriction.as_ref()).await {
             Ok(image) => Ok(Some(image)),
             Err(ImageError::NotFound(_)) => Ok(None),

@@ -31,7 +31,10 @@ pub async fn report_statuses(
             result => result,
         };
         match result {
-            Ok(rejected) => batch.complete(rejected),
+            Ok(rejected) => {
+                batch.complete(rejected);
+                status_queue.wait_for_burst().await;
+            }
             // The managers are out of disk space, but the session is still valid.
             Err(failure) if failure.code() == Code::Aborted => {
                 status_queue.record_failure(failure.message());

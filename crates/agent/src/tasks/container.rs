@@ -46,6 +46,7 @@ use crate::networks::interface::interfaces;
 use crate::networks::plan;
 use crate::networks::{HostNetwork, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
+use crate::tasks::create_limit::CreateLimit;
 use crate::tasks::lease::Lease;
 use crate::volumes::Volumes;
 
@@ -69,6 +70,7 @@ pub struct NodeContext {
     pub lease: Lease,
     pub docker_sockets: DockerSockets,
     pub volumes: Volumes,
+    pub create_limit: CreateLimit,
 }
 
 impl NodeExecutor {

@@ -3,19 +3,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message;
 use swarm_api::{RejectedStatus, Task, TaskStatus, TaskStatusUpdate};
 use tokio::sync::{Notify, broadcast, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+use crate::tasks::step::{Step, next_step};
 use crate::tasks::store::TaskStore;
 
 /// Maximum number of statuses per call.
 const MAX_BATCH_LEN: usize = 2_000;
 /// Maximum batch size in bytes, unless a single status is larger. Managers accept messages of up to 8 MiB.
 const MAX_BATCH_BYTES: usize = 2 << 20;
+/// Minimum interval between calls while tasks are being prepared or started.
+const BURST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Maximum number of rejected statuses retained for diagnostics.
 const MAX_REJECTED: usize = 100;
@@ -79,7 +83,7 @@ struct Shared {
     tasks: Mutex<BTreeMap<String, Arc<Task>>>,
     /// Statuses that have not been sent yet, by task ID.
     pending: Mutex<BTreeMap<String, TaskStatus>>,
-    /// IDs of the tasks whose latest status is pending or in flight. Also notifies of every change to `tasks`.
+    /// IDs of the tasks whose latest status is pending or in flight. Also notifies of every pushed status.
     undelivered: watch::Sender<BTreeSet<String>>,
     changes: broadcast::Sender<StatusChange>,
     status_available: Notify,
@@ -106,16 +110,21 @@ impl StatusQueue {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Replaces the status of a task.
-    pub fn push(&self, task: &Task, mut status: TaskStatus) {
-        status.truncate_messages();
-        self.shared.store.save(task, &status);
-        let current = Arc::new(Task { status: Some(status.clone()), ..task.clone() });
+    /// Replaces the status of a task in memory only. It is neither stored nor sent.
+    pub fn record(&self, task: &Task, status: TaskStatus) {
+        let current = Arc::new(Task { status: Some(status), ..task.clone() });
         let previous = self.shared.tasks.lock().insert(task.id.clone(), current.clone());
         if let Some(previous) = previous.filter(|previous| previous.state() != current.state()) {
             // There are usually no subscribers.
             let _ = self.shared.changes.send(StatusChange { previous, current });
         }
+    }
+
+    /// Replaces the status of a task, stores it and queues it for the managers.
+    pub fn push(&self, task: &Task, mut status: TaskStatus) {
+        status.truncate_messages();
+        self.shared.store.save(task, &status);
+        self.record(task, status.clone());
         let mut pending = self.shared.pending.lock();
         pending.insert(task.id.clone(), status);
         self.shared.undelivered.send_modify(|ids| {
@@ -142,6 +151,18 @@ impl StatusQueue {
         let mut changes = self.shared.undelivered.subscribe();
         let is_live = || self.shared.tasks.lock().get(task_id).is_some_and(|t| !t.is_terminal());
         while is_live() && changes.changed().await.is_ok() {}
+    }
+
+    /// Waits for [`BURST_INTERVAL`] or until no task is being prepared or started. The tasks of a burst then share a few
+    /// commits, and the last one is reported without delay.
+    pub async fn wait_for_burst(&self) {
+        let mut changes = self.shared.undelivered.subscribe();
+        let is_starting = |task: &Arc<Task>| {
+            matches!(next_step(task.state(), task.desired_state()), Step::Prepare | Step::Start)
+        };
+        let is_busy = || self.shared.tasks.lock().values().any(is_starting);
+        let settled = async { while is_busy() && changes.changed().await.is_ok() {} };
+        let _ = timeout(BURST_INTERVAL, settled).await;
     }
 
     /// Returns this node's tasks with their latest status.
@@ -235,6 +256,33 @@ mod tests {
         assert_eq!(status_queue.tasks()[0].state(), TaskState::Preparing);
         status_queue.remove("t1");
         assert!(status_queue.tasks().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_shares_batches_and_its_end_is_not_delayed() {
+        let dir = tempfile::tempdir().unwrap();
+        let queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        let desired_state = TaskState::Running.into();
+        let task = |n: u32| Task { id: format!("t{n}"), desired_state, ..Task::default() };
+        (0..22).for_each(|n| queue.push(&task(n), status(TaskState::Preparing)));
+        let start_tasks = async {
+            for n in 0..22 {
+                tokio::time::sleep(BURST_INTERVAL / 10).await;
+                queue.push(&task(n), status(TaskState::Running));
+            }
+            Instant::now()
+        };
+        let send_four_batches = async {
+            queue.take_batch().await.complete(Vec::new());
+            for _ in 0..3 {
+                queue.wait_for_burst().await;
+                queue.take_batch().await.complete(Vec::new());
+            }
+            Instant::now()
+        };
+        let (started, sent) = tokio::join!(start_tasks, send_four_batches);
+        assert_eq!(sent, started);
+        assert!(queue.pop_updates().is_empty());
     }
 
     #[tokio::test]

@@ -36,6 +36,12 @@ pub fn next_step(state: TaskState, desired: TaskState) -> Step {
     }
 }
 
+/// Returns whether a task usually leaves `state` at once, and can resume from the previous state after a crash.
+/// `Preparing` is not transient, because the task's record must be written when the creation of its resources begins.
+pub fn is_transient(state: TaskState, desired: TaskState) -> bool {
+    state == TaskState::Accepted || next_step(state, desired) == Step::Start
+}
+
 /// Returns the state after a failure in `state`. A task that never started is rejected.
 pub fn failure_state(state: TaskState) -> TaskState {
     if state < TaskState::Starting { TaskState::Rejected } else { TaskState::Failed }

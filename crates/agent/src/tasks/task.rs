@@ -1,4 +1,4 @@
-//! Task actor. Drives the task's controller through its states and reports each transition. When the task is unassigned
+//! Task actor. Drives the task's controller through its states and reports its status. When the task is unassigned
 //! from this node, the actor removes the container and exits. Restarts are handled by the managers.
 
 use std::sync::Arc;
@@ -7,17 +7,20 @@ use std::time::{Duration, SystemTime};
 use swarm_api::time::timestamp;
 use swarm_api::{NetworkAttachment, Task, TaskState, TaskStatus, TerminationReason};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::tasks::controller::{Controller, Exit, StepError, desired_networks};
 use crate::tasks::shutdown_gate::ShutdownGate;
 use crate::tasks::status_queue::StatusQueue;
-use crate::tasks::step::{Step, failure_state, next_step};
+use crate::tasks::step::{Step, failure_state, is_transient, next_step};
 
 /// Delay before retrying a step after a transient failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of transient failures of a step, after which the task fails so that the managers can reschedule it.
 const MAX_RETRIES: u32 = 30;
+/// Time for which a transient state is not reported. Most tasks are running by then, which saves a commit and a file write.
+const TRANSIENT_REPORT_DELAY: Duration = Duration::from_millis(200);
 
 /// Status message of a running task.
 const STARTED_MESSAGE: &str = "started";
@@ -42,6 +45,8 @@ pub struct TaskActor {
     controller: Arc<dyn Controller>,
     commands: watch::Receiver<TaskCommand>,
     status_queue: StatusQueue,
+    /// Time at which `status` must be reported, if it has not been reported yet.
+    report_at: Option<Instant>,
     cancel: CancellationToken,
     /// The networks that the container is attached to, or is being attached to.
     networks: Vec<NetworkAttachment>,
@@ -79,6 +84,7 @@ impl TaskActor {
             controller,
             commands,
             status_queue,
+            report_at: None,
             cancel,
             networks,
             is_attached,
@@ -113,6 +119,9 @@ impl TaskActor {
                 Step::Idle => self.idle().await,
             }
             if self.cancel.is_cancelled() || self.commands.has_changed().is_err() {
+                if self.report_at.is_some() {
+                    self.report();
+                }
                 return false;
             }
         }
@@ -141,7 +150,7 @@ impl TaskActor {
     async fn stop_for_host(&mut self) {
         let was_running = self.status.state() == TaskState::Running;
         self.status.stopping = true;
-        self.status_queue.push(&self.task, self.status.clone());
+        self.report();
         let stop = async {
             // The drain covers only the changes that the managers have already stored.
             let delivered = self.status_queue.wait_delivered(&self.task.id);
@@ -161,7 +170,7 @@ impl TaskActor {
     async fn resume(&mut self) {
         // A host shutdown was interrupted, so the task returns to load balancing.
         if std::mem::take(&mut self.status.stopping) {
-            self.status_queue.push(&self.task, self.status.clone());
+            self.report();
         }
         let result = match self.status.state() {
             TaskState::Ready | TaskState::Starting | TaskState::Running => {
@@ -285,7 +294,7 @@ impl TaskActor {
         let connected = self.networks.iter().filter(|n| n.dynamic);
         self.status.connected_networks = connected.map(|n| n.network_id.clone()).collect();
         STARTED_MESSAGE.clone_into(&mut self.status.message);
-        self.status_queue.push(&self.task, self.status.clone());
+        self.report();
     }
 
     /// Returns whether the task is running and its desired networks have changed.
@@ -338,8 +347,16 @@ impl TaskActor {
         let (cancel, gate, id) = (self.cancel.clone(), self.gate.clone(), self.task.id.clone());
         tokio::pin!(future);
         loop {
+            let report_at = self.report_at;
+            let report_due = async move {
+                match report_at {
+                    Some(deadline) => sleep_until(deadline).await,
+                    None => std::future::pending().await,
+                }
+            };
             tokio::select! {
                 result = &mut future => return Some(result),
+                () = report_due => self.report(),
                 () = cancel.cancelled() => return None,
                 () = gate.wait_released(&id) => return None,
                 Ok(()) = self.progress.changed() => {
@@ -372,7 +389,7 @@ impl TaskActor {
     async fn set_message(&mut self, message: &str) {
         if self.status.message != message {
             self.status.message = message.to_owned();
-            self.status_queue.push(&self.task, self.status.clone());
+            self.report();
         }
     }
 
@@ -421,6 +438,17 @@ impl TaskActor {
                 "failed to release networks of terminated task"
             );
         }
+        if is_transient(state, self.task.desired_state()) {
+            self.status_queue.record(&self.task, self.status.clone());
+            self.report_at.get_or_insert_with(|| Instant::now() + TRANSIENT_REPORT_DELAY);
+        } else {
+            self.report();
+        }
+    }
+
+    /// Stores the status and queues it for the managers.
+    fn report(&mut self) {
+        self.report_at = None;
         self.status_queue.push(&self.task, self.status.clone());
     }
 }

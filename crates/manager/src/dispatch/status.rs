@@ -13,13 +13,14 @@ use swarm_api::{
 };
 use swarm_raft_store::{Store, StoreError, Transaction};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
 
 use super::{DispatchError, Shared};
 use crate::budget::CommitBudget;
 use crate::clock::Clock;
 
-/// Batching delay. Short enough to be unnoticeable, while letting one commit cover a burst.
-const BATCH_DELAY: Duration = Duration::from_millis(5);
+/// Minimum interval between batches, so that one commit covers a burst. A report to an idle leader is written at once.
+const BATCH_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of updates per batch.
 const MAX_BATCH_UPDATES: usize = 5000;
 /// Maximum encoded size of a reported host port in bytes, including its address and name.
@@ -42,9 +43,11 @@ pub(super) async fn write_reports(
     shared: &Shared,
     reports: &mut mpsc::Receiver<Report>,
 ) -> Result<(), DispatchError> {
+    let mut next_batch_at = Instant::now();
     while let Some(first) = reports.recv().await {
-        let batch = collect_batch(first, reports).await;
+        let batch = collect_batch(first, reports, next_batch_at).await;
         let result = write_batch(shared, &batch).await;
+        next_batch_at = Instant::now() + BATCH_INTERVAL;
         for report in batch {
             let is_in_report = |rejected: &&RejectedStatus| {
                 report.updates.iter().any(|update| update.task_id == rejected.task_id)
@@ -113,19 +116,23 @@ fn write_partial_batch(
     Ok(updates.len())
 }
 
-/// Collects the reports that arrive within [`BATCH_DELAY`] of `first`, until the batch is full.
-async fn collect_batch(first: Report, reports: &mut mpsc::Receiver<Report>) -> Vec<Report> {
+/// Collects the queued reports and those that arrive before `deadline`, until the batch is full.
+async fn collect_batch(
+    first: Report,
+    reports: &mut mpsc::Receiver<Report>,
+    deadline: Instant,
+) -> Vec<Report> {
     let mut count = first.updates.len();
     let mut batch = vec![first];
-    let deadline = tokio::time::Instant::now() + BATCH_DELAY;
     while count < MAX_BATCH_UPDATES {
-        match tokio::time::timeout_at(deadline, reports.recv()).await {
-            Ok(Some(report)) => {
-                count += report.updates.len();
-                batch.push(report);
-            }
-            Ok(None) | Err(_) => break,
+        let mut next = reports.try_recv().ok();
+        if next.is_none() && Instant::now() < deadline {
+            next = timeout_at(deadline, reports.recv()).await.ok().flatten();
         }
+        let Some(report) = next else { break };
+        // An empty report also counts, so that the batch is bounded.
+        count += report.updates.len().max(1);
+        batch.push(report);
     }
     batch
 }

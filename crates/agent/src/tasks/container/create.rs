@@ -50,8 +50,13 @@ impl From<EngineError> for StepError {
 }
 
 impl ContainerController {
-    /// Creates the container. In `auto` mode, falls back to the host user namespace if a private one cannot be used.
+    /// Creates the container, within the node's limit of concurrent creations.
     pub(super) async fn create_container(&self, images: &FetchedImages) -> Result<(), StepError> {
+        self.node.create_limit.run(|| self.create_with_fallback(images)).await
+    }
+
+    /// Creates the container. In `auto` mode, falls back to the host user namespace if a private one cannot be used.
+    async fn create_with_fallback(&self, images: &FetchedImages) -> Result<(), StepError> {
         // A previous daemon created the container, so its user namespace is already selected.
         if self.find_container().is_some() {
             return Ok(self.prepare_network(None).await.map(drop)?);

@@ -1,4 +1,4 @@
-//! Tests for network changes and host shutdowns, using a fake controller that records its calls.
+//! Tests for status reports, network changes and host shutdowns, using a fake controller that records its calls.
 
 use parking_lot::Mutex;
 use swarm_api::{ContainerStatus, PortConfig};
@@ -14,6 +14,7 @@ struct FakeController {
     connect_called: Notify,
     exit: Notify,
     node_restarted: bool,
+    start_duration: Duration,
 }
 
 #[tonic::async_trait]
@@ -22,6 +23,7 @@ impl Controller for FakeController {
         Ok(())
     }
     async fn start(&self) -> Result<(), StepError> {
+        tokio::time::sleep(self.start_duration).await;
         Ok(())
     }
     async fn wait(&self) -> Result<Exit, StepError> {
@@ -82,6 +84,29 @@ async fn wait_for_status(status_queue: &StatusQueue, connected: &[&str]) -> Task
         batch.complete(Vec::new());
         if status.state() >= TaskState::Running && status.connected_networks == connected {
             return status;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reports_transient_states_only_if_they_last() {
+    use TaskState::{Preparing, Ready, Running, Starting};
+    for (desired, start_duration, expected) in [
+        (Running, TRANSIENT_REPORT_DELAY / 2, &[Preparing, Running][..]),
+        (Running, TRANSIENT_REPORT_DELAY * 2, &[Preparing, Starting, Running][..]),
+        (Ready, Duration::ZERO, &[Ready][..]),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        let fake = Arc::new(FakeController { start_duration, ..FakeController::default() });
+        let task = Task { desired_state: desired.into(), ..task(&[]) };
+        let (_commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task.clone())));
+        let actor = TaskActor::new(task, fake, receiver, queue.clone(), CancellationToken::new());
+        tokio::spawn(actor.run());
+        for &state in expected {
+            let batch = queue.take_batch().await;
+            assert_eq!(batch.updates()[0].status.as_ref().unwrap().state(), state);
+            batch.complete(Vec::new());
         }
     }
 }

@@ -127,6 +127,18 @@ async fn batches_concurrent_reports_into_one_commit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn idle_leader_commits_report_without_a_timer() {
+    let world = world_with_two_tasks();
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
+    let start = tokio::time::Instant::now();
+    leader.report_states(&agent, &[("t0001", TaskState::Preparing)]).await.unwrap();
+    assert!(start.elapsed().is_zero());
+    leader.report_states(&agent, &[("t0001", TaskState::Running)]).await.unwrap();
+    assert!(!start.elapsed().is_zero(), "the next report should wait for others");
+}
+
+#[tokio::test(start_paused = true)]
 async fn splits_large_report_across_commits() {
     let mut world = World::new(&["a"]);
     let text = "x".repeat(16 << 10);
