@@ -2,7 +2,7 @@
 //! link changes anyway.
 //!
 //! - `restore`: opens the data plane and restores the state left by a previous daemon.
-//! - `sandbox`: container network namespaces.
+//! - `sandbox`: container network namespaces; `namespace`: their creation.
 //! - `attach`: connects and disconnects running containers.
 //! - `lan_link`: attachments to macvlan and ipvlan networks; `lan_parent`: their host interfaces.
 //! - `host_ports`: host ports that forward to a single container; `port_allocator`: their selection.
@@ -20,6 +20,7 @@ mod host_rules;
 mod lan_link;
 mod lan_parent;
 mod mesh;
+mod namespace;
 mod port_allocator;
 mod port_reservation;
 mod repair;
@@ -31,16 +32,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ipnet::Ipv4Net;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
 pub use self::host::read_host_routes;
+use self::namespace::{NamespaceFactory, ReservedIds};
 use self::port_reservation::Reservation;
 pub use self::repair::Repair;
 pub use self::sandbox::SandboxConfig;
+use self::sockets::ResolverSockets;
 use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
 use crate::firewall::HostFirewall;
@@ -96,6 +99,11 @@ struct Inner {
     firewall: Mutex<HostFirewall>,
     /// Background tasks that delete sandboxes.
     deletion_tasks: TaskTracker,
+    /// Limits the number of threads that delete sandboxes.
+    deletion_slots: Semaphore,
+    namespaces: NamespaceFactory,
+    /// DNS sockets of new sandboxes, until [`NodeNet::open_resolver_sockets`] claims them.
+    resolver_sockets: parking_lot::Mutex<BTreeMap<String, ResolverSockets>>,
 }
 
 #[derive(Debug)]
@@ -104,6 +112,8 @@ struct State {
     sandboxes: BTreeMap<String, SandboxState>,
     /// Sandboxes pending deletion. Each channel closes when the deletion finishes.
     deleting: BTreeMap<String, watch::Receiver<()>>,
+    /// IDs of the sandboxes whose namespaces are being created.
+    reserved_ids: Vec<Weak<ReservedIds>>,
     ingress_ports: Vec<IngressPort>,
     /// Data-path addresses of the other nodes, or `None` until the node list is received.
     peer_addresses: Option<BTreeSet<Ipv4Addr>>,

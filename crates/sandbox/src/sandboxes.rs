@@ -127,6 +127,13 @@ impl Sandboxes {
         self.inner.net.get_or_try_init(open).await
     }
 
+    /// Announces a sandbox that is likely to be created soon. Does not open the data plane.
+    pub fn prepare(&self) {
+        if let Some(net) = self.inner.net.get() {
+            net.prepare_namespace();
+        }
+    }
+
     /// Creates a sandbox, restores it after a daemon restart, or updates its attachments.
     pub async fn ensure(&self, id: &str, config: SandboxConfig) -> Result<Sandbox> {
         self.activate_gateways(&config.ports).await?;

@@ -125,6 +125,12 @@ impl Containers {
         self.validate_endpoints(&settings)?;
         self.resolve_links(&mut settings)?;
         self.resolve_shared_network(&spec, &mut settings).await?;
+        // Most containers are started right after their creation, which mostly waits for the disk.
+        if matches!(settings.network, NetworkMode::Private | NetworkMode::None)
+            && !settings.is_confined
+        {
+            self.sandboxes().prepare();
+        }
         let spec = ContainerSpec { owner: Owner::User, ..spec };
         let container = match rootfs {
             Some(rootfs) => self.inner.engine.create_with_rootfs(spec, rootfs).await?,

@@ -21,8 +21,9 @@ impl Containers {
         // Serialize updates so that a stale zone cannot overwrite a newer zone.
         let _guard = self.inner.dns_lock.lock().await;
         for network in self.local_networks(settings).values() {
-            let (id, zone) =
-                (network.data_plane_id(), build_zone(network, &self.allocated_endpoints(network)));
+            let members =
+                if network.is_default() { Vec::new() } else { self.allocated_endpoints(network) };
+            let (id, zone) = (network.data_plane_id(), build_zone(network, &members));
             let result = self.sandboxes().dns().set_zone(&id, zone).await;
             result.map_err(SandboxError::Dns)?;
         }
@@ -61,21 +62,20 @@ impl Containers {
     }
 }
 
-/// Builds the DNS zone for a network and its members.
+/// Builds the DNS zone for a network and its resolvable members.
 fn build_zone(network: &Network, members: &[(ContainerState, Endpoint)]) -> Zone {
     let mut zone = Zone::new(&network.name);
     // A LAN also contains hosts that are not containers.
     if network.lan.is_none() {
         zone.insert_subnet(network.subnet.into());
     }
-    let resolvable = if network.is_default() { &[] } else { members };
-    for (container, endpoint) in resolvable {
+    for (container, endpoint) in members {
         let addresses = endpoint.addresses(network);
         for name in endpoint.dns_names(container) {
             addresses.iter().for_each(|address| zone.insert(&name, *address));
         }
         addresses.iter().for_each(|address| zone.insert_reverse(*address, &container.name));
-        let links = link_records(network, container, endpoint, resolvable);
+        let links = link_records(network, container, endpoint, members);
         zone.apply(ZoneChange {
             stacks: vec![(container.id.clone(), links)],
             ..ZoneChange::default()

@@ -95,10 +95,11 @@ impl Engine {
     /// Returns the container that a host process belongs to. The result is based on the process's cgroups, which a
     /// container process cannot leave. Fails if the process has exited.
     pub async fn find_by_pid(&self, pid: i32) -> io::Result<Option<ContainerState>> {
-        let groups = tokio::fs::read_to_string(format!("/proc/{pid}/cgroup")).await?;
+        let read = move |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}"));
         // An exiting process appears to be in no cgroup and would be mistaken for a host process. Check the flag after
         // reading the cgroups: if the process is not exiting now, it was not exiting then.
-        let stat = tokio::fs::read_to_string(format!("/proc/{pid}/stat")).await?;
+        let files = spawn_blocking(move || io::Result::Ok((read("cgroup")?, read("stat")?)));
+        let (groups, stat) = files.await.map_err(io::Error::other)??;
         if is_exiting(&stat) {
             return Err(io::ErrorKind::NotFound.into());
         }

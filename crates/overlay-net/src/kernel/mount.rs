@@ -1,10 +1,17 @@
 //! Detached mounts of kernel pseudo-filesystems, scoped to the calling thread's network namespace. A mount has no path
-//! and is released when its file descriptor is closed.
+//! and is released when its file descriptor is closed and the thread has exited or replaced it.
 
+use std::cell::Cell;
 use std::io;
 use std::os::fd::OwnedFd;
 
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
+
+thread_local! {
+    /// The thread's most recent mount. Releasing a mount waits for an RCU grace period, which takes up to 2 ms. Namespace
+    /// threads exit after sending their result, so their callers do not wait for it.
+    static LAST_MOUNT: Cell<Option<OwnedFd>> = const { Cell::new(None) };
+}
 
 /// Mounts sysfs to access the current namespace's links. An existing mount only exposes the namespace in which it was created.
 pub(crate) fn sysfs() -> io::Result<OwnedFd> {
@@ -20,5 +27,7 @@ pub(crate) fn procfs() -> io::Result<OwnedFd> {
 fn mount(fs_type: &str) -> io::Result<OwnedFd> {
     let context = fsopen(fs_type, FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_create(&context)?;
-    Ok(fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?)
+    let mount = fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?;
+    LAST_MOUNT.set(Some(mount.try_clone()?));
+    Ok(mount)
 }

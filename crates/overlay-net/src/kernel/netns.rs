@@ -41,18 +41,19 @@ impl NetNs {
         if is_pinned(path) {
             return Self::open(path);
         }
-        Self::create_with(path, None, || Ok(())).await
+        let path = path.to_owned();
+        let pin = move || bind_mount(Path::new(THREAD_NETNS), &path);
+        Ok(Self::create_with(None, pin).await?.0)
     }
 
-    /// Creates a namespace, runs `configure` in it, and pins it at `path` on success. If `userns` is set, the
-    /// namespace is owned by a new user namespace; otherwise it is owned by the host.
-    pub(crate) async fn create_with(
-        path: &Path,
+    /// Creates a namespace without a pin and returns it with the result of `configure`, which runs in it. If `userns` is set,
+    /// the namespace is owned by a new user namespace; otherwise it is owned by the host.
+    pub(crate) async fn create_with<T: Send + 'static>(
         userns: Option<NewUserns>,
-        configure: impl FnOnce() -> Result<()> + Send + 'static,
-    ) -> Result<Self> {
-        let pin_path = path.to_owned();
-        run_on_new_thread(move || create_and_pin(&pin_path, userns, configure)).await?
+        configure: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<(Self, T)> {
+        let create = move || -> Result<(Self, T)> { Ok((enter_new(userns)?, configure()?)) };
+        run_on_new_thread(create).await?
     }
 
     /// Pins this namespace at `path` unless a pin already exists. Returns whether a pin was created.
@@ -121,23 +122,15 @@ pub fn delete(path: &Path) -> Result<()> {
     }
 }
 
-fn create_and_pin(
-    path: &Path,
-    userns: Option<NewUserns>,
-    configure: impl FnOnce() -> Result<()>,
-) -> Result<NetNs> {
-    match userns {
-        None => {
-            unshare(CloneFlags::CLONE_NEWNET).context(|| "create network namespace".to_owned())?
-        }
-        Some(userns) => {
-            let file = user_namespace::create(&userns).map_err(NetError::UserNamespace)?;
-            NetNs(Arc::new(file)).enter()?;
-        }
-    }
-    configure()?;
-    bind_mount(Path::new(THREAD_NETNS), path)?;
-    NetNs::open(path)
+/// Creates a namespace and moves the calling thread into it.
+fn enter_new(userns: Option<NewUserns>) -> Result<NetNs> {
+    let Some(userns) = userns else {
+        unshare(CloneFlags::CLONE_NEWNET).context(|| "create network namespace".to_owned())?;
+        return NetNs::current();
+    };
+    let ns = NetNs(Arc::new(user_namespace::create(&userns).map_err(NetError::UserNamespace)?));
+    ns.enter()?;
+    Ok(ns)
 }
 
 fn bind_mount(namespace: &Path, path: &Path) -> Result<()> {

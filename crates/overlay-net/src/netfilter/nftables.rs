@@ -52,6 +52,11 @@ impl Nftables {
     /// Compares the table with the last commit. Requires only one request if the ruleset generation is unchanged.
     pub async fn check_table(&mut self) -> Result<TableState> {
         let Some(committed) = &self.committed else { return Ok(TableState::Unknown) };
+        // The kernel reads the generation without taking a lock, so the common case needs no blocking thread.
+        let generation = self.socket.try_lock().and_then(|socket| read_generation(&socket).ok());
+        if generation == Some(committed.generation) {
+            return Ok(TableState::Unchanged);
+        }
         let (socket, committed) = (Arc::clone(&self.socket), committed.clone());
         let task = spawn_blocking(move || {
             let socket = socket.lock();

@@ -231,10 +231,11 @@ impl Links {
         self.add(message.build(), operation).await
     }
 
-    /// Deletes a link if it exists. Deleting a veth takes about 40 ms.
+    /// Deletes a link if it exists. The system call blocks for about 40 ms, so it runs on its own thread and socket.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let Some(link) = self.find(name).await? else { return Ok(()) };
-        let result = self.handle.link().del(link.index).execute().await;
+        let batch = Batch::default().delete_by_index(link.index);
+        let result = self.ns.run(move || batch.open_and_commit()).await?;
         match result.context(|| format!("delete link {name}")) {
             Err(error) if error.is_not_found() => Ok(()),
             other => other,
@@ -382,18 +383,25 @@ impl Veth<'_> {
     fn message(&self) -> LinkMessage {
         let mut peer =
             with_mac_and_mtu(LinkUnspec::new_with_name(self.peer), self.peer_mac, self.mtu);
-        peer = peer.setns_by_fd(self.peer_ns.raw_fd());
+        peer = with_single_queue(peer).setns_by_fd(self.peer_ns.raw_fd());
         if let Some(gso_max) = self.gso_max_size {
             peer = peer.append_extra_attribute(LinkAttribute::GsoMaxSize(gso_max));
         }
         let mut local = LinkVeth::new(self.name, self.peer)
             .set_info_data(InfoData::Veth(InfoVeth::Peer(peer.build())));
-        local = with_mac_and_mtu(local, self.mac, self.mtu).up();
+        local = with_single_queue(with_mac_and_mtu(local, self.mac, self.mtu)).up();
         if let Some(controller) = self.bridge {
             local = local.controller(controller);
         }
         local.build()
     }
+}
+
+/// Requests the one queue per direction that a veth uses. By default, the kernel creates a queue for each CPU and then removes
+/// all but one, which waits for an RCU grace period.
+fn with_single_queue<T>(builder: LinkMessageBuilder<T>) -> LinkMessageBuilder<T> {
+    let builder = builder.append_extra_attribute(LinkAttribute::NumTxQueues(1));
+    builder.append_extra_attribute(LinkAttribute::NumRxQueues(1))
 }
 
 fn with_mac_and_mtu<T>(

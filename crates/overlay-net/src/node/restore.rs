@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio_util::task::TaskTracker;
 
+use super::namespace::NamespaceFactory;
 use super::port_reservation::{Reservation, reserve};
+use super::sandbox::MAX_CONCURRENT_DELETIONS;
 use super::{Inner, NetConfig, NodeNet, SandboxState, State};
 use crate::change::Changes;
 use crate::error::Result;
@@ -40,6 +42,7 @@ impl NodeNet {
             networks: restore_networks(&records).await?,
             sandboxes: restore_sandboxes(&records, &host_ns).await?,
             deleting: BTreeMap::new(),
+            reserved_ids: Vec::new(),
             ingress_ports: records.load_ingress().await?,
             peer_addresses: records.load_nodes().await?,
             conntrack: ConntrackTable::open(&host_ns).await?,
@@ -66,6 +69,9 @@ impl NodeNet {
             state,
             firewall,
             deletion_tasks,
+            deletion_slots: Semaphore::new(MAX_CONCURRENT_DELETIONS),
+            namespaces: NamespaceFactory::default(),
+            resolver_sockets: parking_lot::Mutex::default(),
         };
         let node = Self { inner: Arc::new(inner) };
         let mut changes = Changes::default();

@@ -2,18 +2,19 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use tokio::sync::watch;
+use tokio::sync::{MutexGuard, watch};
+use tokio::task::spawn_blocking;
 
-use super::sockets::configure_namespace;
+use super::namespace::{NewNamespace, ReservedIds};
 use super::{NodeNet, SandboxState, State};
 use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
-use crate::id_layout::{self, IdLayout, UsernsConfig};
+use crate::id_layout::UsernsConfig;
 use crate::kernel::netns::{self, NetNs};
 use crate::link_options::InterfaceName;
 use crate::naming;
@@ -24,6 +25,9 @@ use crate::network::veth::VethLink;
 use crate::port_range::PortRange;
 use crate::record::{NetworkRecord, SandboxRecord};
 use crate::table::{Attachment, HostPort, Sandbox, require_ipv4, validate_id};
+
+/// Maximum number of concurrent link deletions. Each needs a thread, and concurrent deletions share RCU grace periods.
+pub(super) const MAX_CONCURRENT_DELETIONS: usize = 4;
 
 /// Configuration of one sandbox.
 #[derive(Debug, Clone, Default)]
@@ -55,17 +59,29 @@ impl NodeNet {
     /// If the sandbox exists, it is verified, repaired and updated to match the attachments.
     pub async fn ensure_sandbox(&self, id: &str, config: SandboxConfig) -> Result<Sandbox> {
         validate_id("sandbox", id)?;
-        self.wait_for_deletion(id).await;
-        let mut state = self.inner.state.lock().await;
-        let is_new = !state.sandboxes.contains_key(id);
+        let mut created: Option<(NewNamespace, Option<Arc<ReservedIds>>)> = None;
+        let mut state = self.lock_after_deletion(id).await;
+        if !state.sandboxes.contains_key(id) {
+            let ids = config.userns.clone().map(|userns| state.reserve_ids(id, userns));
+            let ids = ids.transpose()?;
+            drop(state);
+            let userns = ids.as_deref().map(ReservedIds::userns);
+            created = Some((self.inner.namespaces.create(userns).await?, ids));
+            state = self.lock_after_deletion(id).await;
+        }
+        // A concurrent call may have created the sandbox in the meantime.
+        let created = created.filter(|_| !state.sandboxes.contains_key(id));
+        let is_new = created.is_some();
         let added_lans = state.added_lans(id, &config.attachments);
-        if is_new {
-            self.register_sandbox(&mut state, id, config).await?;
+        let namespace = if let Some((namespace, ids)) = created {
+            self.register_sandbox(&mut state, id, config, ids).await?;
+            Some(namespace)
         } else {
             self.update_attachments(&mut state, id, config.attachments).await?;
-        }
+            None
+        };
         if !state.sandbox_mut(id)?.ready {
-            let mut result = self.build_sandbox(&mut state, id).await;
+            let mut result = self.build_sandbox(&mut state, id, namespace).await;
             if result.is_ok() {
                 result = self.connect_lan_links(&state, id, &added_lans).await;
             }
@@ -115,9 +131,9 @@ impl NodeNet {
         state: &mut State,
         id: &str,
         config: SandboxConfig,
+        ids: Option<Arc<ReservedIds>>,
     ) -> Result<()> {
-        let allocated = config.userns.map(|userns| state.allocate_ids(id, userns));
-        let (ids, id_layout) = allocated.transpose()?.unzip();
+        let (ids, id_layout) = ids.map(|ids| (ids.owner, ids.layout.clone())).unzip();
         let record =
             SandboxRecord { id: id.to_owned(), ids, id_layout, ..SandboxRecord::default() };
         let mut sandbox = SandboxState::new(record);
@@ -135,15 +151,39 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Creates the missing namespace, links and rules of a registered sandbox.
-    async fn build_sandbox(&self, state: &mut State, id: &str) -> Result<()> {
-        let pin = self.inner.records.sandbox_pin(id);
-        let is_new = !netns::is_pinned(&pin);
-        let ns = if is_new {
-            NetNs::create_with(&pin, state.sandbox_mut(id)?.record.userns(), configure_namespace)
-                .await?
-        } else {
-            NetNs::open(&pin)?
+    /// Pins a new namespace as that of a registered sandbox.
+    async fn adopt_namespace(&self, record: &SandboxRecord, new: NewNamespace) -> Result<NetNs> {
+        let NewNamespace { ns, resolver_sockets } = new;
+        let pin = self.inner.records.sandbox_pin(&record.id);
+        let pin_namespace = move || -> Result<NetNs> {
+            // A failed deletion may have left the namespace of an earlier sandbox with this ID.
+            netns::delete(&pin)?;
+            ns.pin(&pin)?;
+            Ok(ns)
+        };
+        let ns = spawn_blocking(pin_namespace).await??;
+        // A sandbox without networks has no resolver.
+        if record.attachments().next().is_some() {
+            self.inner.resolver_sockets.lock().insert(record.id.clone(), resolver_sockets);
+        }
+        Ok(ns)
+    }
+
+    /// Creates the missing namespace, links and rules of a registered sandbox. `new` is the namespace of a new sandbox.
+    async fn build_sandbox(
+        &self,
+        state: &mut State,
+        id: &str,
+        mut new: Option<NewNamespace>,
+    ) -> Result<()> {
+        let (pin, record) = (self.inner.records.sandbox_pin(id), &state.sandbox_mut(id)?.record);
+        if new.is_none() && !netns::is_pinned(&pin) {
+            new = Some(self.inner.namespaces.create(record.userns()).await?);
+        }
+        let is_new = new.is_some();
+        let ns = match new {
+            Some(new) => self.adopt_namespace(record, new).await?,
+            None => NetNs::open(&pin)?,
         };
         let mut created = Vec::new();
         for veth in state.veths(id)? {
@@ -239,6 +279,7 @@ impl NodeNet {
     async fn tear_down_sandbox(&self, state: &mut State, id: &str) {
         let Some(sandbox) = state.sandboxes.remove(id) else { return };
         let record = sandbox.record;
+        self.inner.resolver_sockets.lock().remove(id);
         let deleted = Self::delete_lan_links((&*state, &record), sandbox.ns.as_ref(), None).await;
         if let Err(error) = deleted {
             // The links disappear together with the namespace.
@@ -295,15 +336,22 @@ impl NodeNet {
                 let address = require_ipv4("address", address)?;
                 flows.delete(move |flow| flow.involves(address)).await?;
             }
+            let _slot = self.inner.deletion_slots.acquire().await;
             links.delete(&naming::veth(network, id)).await?;
         }
-        netns::delete(&self.inner.records.sandbox_pin(id))?;
+        let pin = self.inner.records.sandbox_pin(id);
+        spawn_blocking(move || netns::delete(&pin)).await??;
         self.inner.records.delete_sandbox(id).await
     }
 
-    async fn wait_for_deletion(&self, id: &str) {
-        let done = self.inner.state.lock().await.deleting.get(id).cloned();
-        if let Some(mut done) = done {
+    /// Locks the state once no deletion of the sandbox is pending.
+    async fn lock_after_deletion(&self, id: &str) -> MutexGuard<'_, State> {
+        loop {
+            let state = self.inner.state.lock().await;
+            // A closed channel belongs to a deletion whose task has ended.
+            let pending = state.deleting.get(id).filter(|done| done.has_changed().is_ok());
+            let Some(mut done) = pending.cloned() else { return state };
+            drop(state);
             // No values are sent on the channel. `changed` fails once it is closed.
             while done.changed().await.is_ok() {}
         }
@@ -320,19 +368,6 @@ impl NodeNet {
 impl State {
     pub(super) fn sandbox_mut(&mut self, id: &str) -> Result<&mut SandboxState> {
         self.sandboxes.get_mut(id).ok_or_else(|| NetError::UnknownSandbox(id.to_owned()))
-    }
-
-    /// Returns the first ID of an unused range, and the layout of the user namespace.
-    fn allocate_ids(&self, id: &str, config: UsernsConfig) -> Result<(u32, IdLayout)> {
-        let records = self.sandboxes.values().map(|sandbox| &sandbox.record);
-        let layouts = records.clone().filter_map(|record| record.id_layout.as_ref());
-        // The range of a group stays in use after the container that reserved it is removed.
-        let reserved = records.filter_map(|record| record.ids);
-        let used = reserved.chain(layouts.clone().map(|layout| layout.base)).collect();
-        let exhausted =
-            || NetError::UserNamespace(io::Error::other("no UID ranges available on this node"));
-        let own_range = id_layout::find_free_range(&used, id).ok_or_else(exhausted)?;
-        Ok((own_range, IdLayout::new(config, own_range, layouts)))
     }
 
     /// Validates an attachment and adds it to the sandbox record. `reserved` are the interface names of later attachments.

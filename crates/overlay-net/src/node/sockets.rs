@@ -18,17 +18,19 @@ const PROXY_PORTS: std::ops::RangeInclusive<u16> = 61000..=65535;
 const RESOLVER: Resolver =
     Resolver { address: Ipv4Addr::new(127, 0, 0, 11), query_port: 53, listen_port: 61053 };
 
+/// The non-blocking DNS sockets of a sandbox.
+pub(super) type ResolverSockets = (UdpSocket, TcpListener);
+
 impl NodeNet {
-    /// Opens the non-blocking DNS sockets of a sandbox. Applications reach them at 127.0.0.11:53.
+    /// Opens the non-blocking DNS sockets of a sandbox. Applications reach them at 127.0.0.11:53. The first call for a new
+    /// sandbox does not wait for changes that are being applied.
     pub async fn open_resolver_sockets(&self, id: &str) -> Result<(UdpSocket, TcpListener)> {
-        let result = self.run_in_sandbox(id, || {
-            let addr = (RESOLVER.address, RESOLVER.listen_port);
-            let (udp, tcp) = (UdpSocket::bind(addr)?, TcpListener::bind(addr)?);
-            udp.set_nonblocking(true)?;
-            tcp.set_nonblocking(true)?;
-            std::io::Result::Ok((udp, tcp))
-        });
-        result.await?.context(|| format!("bind DNS sockets in sandbox {id}"))
+        let unclaimed = self.inner.resolver_sockets.lock().remove(id);
+        if let Some(sockets) = unclaimed {
+            return Ok(sockets);
+        }
+        let result = self.run_in_sandbox(id, bind_resolver_sockets).await?;
+        result.context(|| format!("bind DNS sockets in sandbox {id}"))
     }
 
     /// Returns a listener that receives client connections redirected from `target`, and the container's namespace,
@@ -60,10 +62,20 @@ impl NodeNet {
     }
 }
 
-/// Applies the base configuration that every container namespace needs. Must be called inside that namespace.
-pub(super) fn configure_namespace() -> Result<()> {
+/// Applies the base configuration that every container namespace needs, and opens its DNS sockets. Must be called inside that
+/// namespace.
+pub(super) fn configure_namespace() -> Result<ResolverSockets> {
     sysctl::configure_current_sandbox()?;
     Batch::default().set_up("lo").open_and_commit().context(|| "set lo up".to_owned())?;
     let rules = rules::sandbox::resolver_rules(RESOLVER).commit_in_current_ns();
-    rules.context(|| "set sandbox rules".to_owned())
+    rules.context(|| "set sandbox rules".to_owned())?;
+    bind_resolver_sockets().context(|| "bind DNS sockets".to_owned())
+}
+
+fn bind_resolver_sockets() -> io::Result<ResolverSockets> {
+    let address = (RESOLVER.address, RESOLVER.listen_port);
+    let (udp, tcp) = (UdpSocket::bind(address)?, TcpListener::bind(address)?);
+    udp.set_nonblocking(true)?;
+    tcp.set_nonblocking(true)?;
+    Ok((udp, tcp))
 }

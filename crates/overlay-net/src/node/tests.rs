@@ -12,6 +12,7 @@ mod ingress;
 mod ipv6;
 mod lifecycle;
 mod mtu;
+mod namespaces;
 mod repairs;
 mod spoofing;
 mod user_namespace;

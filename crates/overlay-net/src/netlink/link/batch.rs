@@ -44,6 +44,11 @@ impl Batch {
         self.with_message(RouteNetlinkMessage::DelLink(LinkUnspec::new_with_name(name).build()), 0)
     }
 
+    /// Like [`Batch::delete`], but takes a link index.
+    pub fn delete_by_index(self, link: u32) -> Self {
+        self.with_message(RouteNetlinkMessage::DelLink(LinkUnspec::new_with_index(link).build()), 0)
+    }
+
     /// Adds an address to a link without a prefix route.
     pub fn add_address(self, link: u32, address: Ipv4Addr, prefix_len: u8) -> Self {
         let builder = AddressMessageBuilder::<Ipv4Addr>::new().index(link);
