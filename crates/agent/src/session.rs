@@ -116,6 +116,9 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
                     handle_removal(&config, &status);
                     picker.record_failure(&addr, &status, Instant::now());
                     tracing::info!(manager = %addr, reason = %status.message(), "session closed");
+                    if picker.should_skip_backoff(&managers, &status, Instant::now()) {
+                        continue;
+                    }
                 }
             }
         }

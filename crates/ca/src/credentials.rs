@@ -80,6 +80,11 @@ impl Credentials {
         self.open_connections.close_matching(|caller, _| should_close(caller))
     }
 
+    /// Returns a receiver that is notified whenever an accepted connection from the node closes.
+    pub fn watch_disconnects(&self, node_id: &str) -> watch::Receiver<()> {
+        self.open_connections.watch_disconnects(node_id)
+    }
+
     /// Returns the registry of open accepted connections.
     pub(crate) fn open_connections(&self) -> &OpenConnections {
         &self.open_connections

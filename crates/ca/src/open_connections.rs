@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::Caller;
@@ -20,6 +21,8 @@ pub(crate) struct OpenConnections(Arc<Mutex<Connections>>);
 struct Connections {
     next_id: u64,
     connections: HashMap<u64, Entry>,
+    /// Notified when a node's connection closes, by node ID.
+    disconnects: HashMap<String, watch::Sender<()>>,
 }
 
 struct Entry {
@@ -61,6 +64,14 @@ impl OpenConnections {
         })
     }
 
+    /// Returns a receiver that is notified whenever a connection from the node closes.
+    pub fn watch_disconnects(&self, node_id: &str) -> watch::Receiver<()> {
+        self.with_locked(|open| {
+            open.disconnects.retain(|_, sender| !sender.is_closed());
+            open.disconnects.entry(node_id.to_owned()).or_default().subscribe()
+        })
+    }
+
     fn with_locked<T>(&self, f: impl FnOnce(&mut Connections) -> T) -> T {
         f(&mut self.0.lock())
     }
@@ -75,6 +86,38 @@ impl OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        self.registry.with_locked(|open| open.connections.remove(&self.id));
+        self.registry.with_locked(|open| {
+            if let Some(Entry { caller: Caller::Node { node_id, .. }, .. }) =
+                open.connections.remove(&self.id)
+                && let Some(disconnects) = open.disconnects.get(&node_id)
+            {
+                disconnects.send_replace(());
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::NodeRole;
+
+    use super::*;
+
+    #[test]
+    fn reports_only_the_disconnects_of_the_watched_node() {
+        let connections = OpenConnections::default();
+        let node = |id: &str| Caller::Node {
+            node_id: id.into(),
+            role: NodeRole::Manager,
+            cluster_id: "c1".into(),
+        };
+        let disconnects = connections.watch_disconnects("m1");
+        let watched = connections.register(node("m1"), Vec::new());
+        for caller in [node("m2"), Caller::Anonymous, Caller::Client { client_id: "m1".into() }] {
+            drop(connections.register(caller, Vec::new()));
+        }
+        assert!(!disconnects.has_changed().unwrap());
+        drop(watched);
+        assert!(disconnects.has_changed().unwrap());
     }
 }

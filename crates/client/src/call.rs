@@ -22,7 +22,9 @@ pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
 pub(crate) const RETRY_CALLBACK_DELAY: Duration = Duration::from_secs(3);
 /// Retry timeout for a write with an unknown outcome. Elections can fail several times on a busy host.
 const INDETERMINATE_TIMEOUT: Duration = Duration::from_secs(40);
-/// Delay between attempts: much shorter than an election and much longer than a round trip.
+/// Delay between the first attempts. A leader whose process has exited is replaced within a few of these.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(10);
+/// Maximum delay between attempts: much shorter than an election timeout and much longer than a round trip.
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// Default timeout for one attempt. A manager without quorum can block a read.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -131,7 +133,7 @@ impl Client {
             {
                 on_retry(&error);
             }
-            sleep(RETRY_DELAY).await;
+            sleep((start.elapsed() / 4).clamp(MIN_RETRY_DELAY, RETRY_DELAY)).await;
         }
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod log_limits;
 pub mod managers;
 pub(crate) mod membership;
 pub(crate) mod not_ready;
+mod peer_exit;
 pub(crate) mod peers;
 pub mod quorum;
 pub(crate) mod replica_read;

@@ -12,6 +12,7 @@ use crate::member::Member;
 pub(crate) mod admission;
 pub(crate) mod consensus;
 pub(crate) mod election_timer;
+pub(crate) mod failover;
 pub(crate) mod follower;
 pub(crate) mod log;
 pub(crate) mod membership;

@@ -32,7 +32,7 @@ use crate::raft::runtime::RaftRuntime;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::wire::Identity;
-use crate::raft::{NodeAddress, Raft, Types};
+use crate::raft::{NodeAddress, Raft, Types, failover};
 use crate::store::Store;
 use crate::tables::apply::PrecomputedCell;
 use crate::tables::subscription::Publisher;
@@ -43,6 +43,7 @@ use removed_members::RemovedMembers;
 mod compaction;
 #[cfg(feature = "simulation")]
 mod inspect;
+mod maintenance;
 mod monitor;
 mod removed_members;
 mod rotate;
@@ -52,7 +53,7 @@ pub use compaction::LogLimits;
 #[cfg(feature = "simulation")]
 pub use inspect::{EntrySummary, ReplicaStatus};
 
-/// Replica configuration. The timeouts must satisfy `4 * heartbeat_interval < election_range.0 < election_range.1`.
+/// Replica configuration. The timeouts must satisfy `4 * heartbeat_interval <= election_range.0 < election_range.1`.
 #[derive(Clone)]
 pub struct ReplicaConfig {
     /// Dedicated directory for the log and the snapshot. Created if missing.
@@ -86,7 +87,7 @@ impl ReplicaConfig {
     /// Default election timeout range.
     pub const ELECTION_TIMEOUT: (Duration, Duration) = DEFAULT_ELECTION_TIMEOUT;
 
-    /// Creates a configuration with the defaults: a 150 ms heartbeat, a 1–1.5 s election timeout, a snapshot every
+    /// Creates a configuration with the defaults: a 250 ms heartbeat, a 1–1.5 s election timeout, a snapshot every
     /// 10,000 entries or 64 MiB, and 500 retained entries.
     pub fn new(
         dir: impl Into<PathBuf>,
@@ -159,7 +160,7 @@ struct Inner {
     leadership: watch::Sender<Leadership>,
     // Ordered by Raft ID.
     group_members: watch::Sender<Vec<Member>>,
-    removed_members: RemovedMembers,
+    removed_members: Arc<RemovedMembers>,
     limits: watch::Sender<LogLimits>,
     fatal_error: watch::Sender<Option<String>>,
     // Serializes membership changes and startup.
@@ -206,7 +207,7 @@ impl Replica {
             consensus,
             leadership: watch::Sender::new(Leadership::default()),
             group_members: watch::Sender::new(Vec::new()),
-            removed_members: RemovedMembers::default(),
+            removed_members: Arc::default(),
             fatal_error: fatal,
             membership_lock: Mutex::new(()),
             rotation_lock: Mutex::new(()),
@@ -274,8 +275,8 @@ impl Replica {
         // Cannot fail, because only the caller that took the state machine reaches this point.
         let _ = inner.consensus.set(consensus.clone());
         let timer_task = timer.run(consensus.raft.clone());
-        let timer_task = inner.cancel.clone().run_until_cancelled_owned(timer_task);
-        inner.tasks.spawn_on(timer_task, &inner.runtime.handle());
+        self.spawn_on_raft_runtime(timer_task);
+        self.spawn_on_raft_runtime(failover::run(consensus.clone(), Arc::clone(&inner.transport)));
         self.spawn_monitor(consensus);
         Ok(())
     }

@@ -57,4 +57,13 @@ pub trait Transport: Send + Sync + 'static {
         target: &'a Member,
         chunks: ChunkStream,
     ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
+
+    /// Resolves when the process of `target` has exited. A slow or unreachable target must not be reported. Never
+    /// resolves by default, which leaves the detection of a failed leader to the election timeout.
+    fn wait_for_exit<'a>(
+        &'a self,
+        _target: &'a Member,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
+        Box::pin(std::future::pending())
+    }
 }

@@ -5,6 +5,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use backon::ExponentialBuilder;
+use swarm_api::request_id;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -47,6 +48,14 @@ impl ManagerPicker {
         let rank = if has_responded { now } else { now + UNREACHABLE_PENALTY };
         self.last_attempt_at.insert(manager.to_owned(), rank);
     }
+
+    /// Returns whether to try the next manager immediately after `status`: the connection failed, so the attempt cost
+    /// the managers nothing, and another manager is not known to be unreachable.
+    pub fn should_skip_backoff(&self, managers: &[String], status: &Status, now: Instant) -> bool {
+        let is_candidate =
+            |manager: &String| self.last_attempt_at.get(manager).is_none_or(|at| *at <= now);
+        status.source().is_some_and(request_id::was_never_sent) && managers.iter().any(is_candidate)
+    }
 }
 
 #[cfg(test)]
@@ -71,6 +80,18 @@ mod tests {
         let addrs = managers("a b c d e");
         assert_eq!([5, 6, 7].map(|at| next(&addrs, at)), ["e", "d", "c"]);
         assert_eq!(picker.next(&[]), None);
+    }
+
+    #[test]
+    fn skips_backoff_until_all_managers_are_unreachable() {
+        let error = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
+        let refused = Status::from_error(Box::new(tonic::ConnectError(Box::new(error))));
+        let (mut picker, now, addrs) = (ManagerPicker::new(0), Instant::now(), managers("a b"));
+        assert!(!picker.should_skip_backoff(&addrs, &Status::unavailable("no leader"), now));
+        picker.record_failure("a", &refused, now);
+        assert!(picker.should_skip_backoff(&addrs, &refused, now));
+        picker.record_failure("b", &refused, now);
+        assert!(!picker.should_skip_backoff(&addrs, &refused, now));
     }
 
     #[test]

@@ -25,7 +25,7 @@ const DISCOVERY_GRACE: Duration = Duration::from_secs(5);
 /// Grace period for a node that closed its session. Its containers keep running, and a restarted daemon reconnects
 /// within this time even on a busy host. A failed host does not close its session.
 pub(super) const RESTART_GRACE: Duration = Duration::from_secs(15);
-/// Number of deadline checks per heartbeat period.
+/// Number of deadline checks per heartbeat period while a node is late. Otherwise, there is one.
 const CHECKS_PER_PERIOD: u32 = 4;
 
 /// Returns the heartbeat period.
@@ -49,8 +49,11 @@ pub(super) fn heartbeat_timeout(view: &View) -> Duration {
 pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchError> {
     let mut missing_since: HashMap<String, Instant> = HashMap::new();
     loop {
-        let interval = heartbeat_period(&shared.store.view()) / CHECKS_PER_PERIOD;
-        let due = Instant::now() + interval;
+        let period = heartbeat_period(&shared.store.view());
+        let (interval, now) = (period / CHECKS_PER_PERIOD, Instant::now());
+        let is_late = !missing_since.is_empty()
+            || shared.sessions.next_deadline().is_some_and(|deadline| deadline < now + period * 2);
+        let due = now + if is_late { interval } else { period };
         tokio::time::sleep_until(due).await;
         // Extend the deadlines if this manager was too busy to process heartbeats.
         let delay = due.elapsed();

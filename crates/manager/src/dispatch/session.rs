@@ -274,6 +274,11 @@ impl Sessions {
         self.all().iter().for_each(|session| session.extend_for_stall(delay, grace));
     }
 
+    /// Returns the earliest deadline of all sessions.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.by_node.lock().values().map(|session| *session.deadline.lock()).min()
+    }
+
     /// Returns the sessions that have missed their deadline.
     pub(super) fn overdue(&self) -> Vec<Arc<Session>> {
         let now = Instant::now();

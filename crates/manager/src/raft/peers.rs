@@ -12,6 +12,7 @@ use swarm_raft_store::Member;
 use tonic::transport::Channel;
 
 use crate::raft::address_book::AddressBook;
+use crate::raft::peer_exit;
 
 /// Maximum number of cached channels. At the limit, user channels are evicted; each closes after its last request completes.
 const MAX_CHANNELS: usize = 256;
@@ -71,6 +72,12 @@ impl PeerChannels {
     /// Returns the current address of `member`.
     pub fn address(&self, member: &Member) -> String {
         self.address_book.address(member)
+    }
+
+    /// Resolves when the process of `member` has exited.
+    pub async fn wait_for_exit(&self, member: &Member) {
+        let disconnects = self.credentials.watch_disconnects(&member.node_id);
+        peer_exit::wait_for_exit(disconnects, || self.address(member)).await;
     }
 
     /// Returns a channel to `member` that verifies its node ID. A new channel is created if the address has changed.

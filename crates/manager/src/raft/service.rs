@@ -6,6 +6,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use futures::future::BoxFuture;
 use swarm_api::raft_client::RaftClient;
 use swarm_api::{RaftEnvelope, raft_server};
 use swarm_raft_store::{
@@ -97,6 +98,10 @@ impl Transport for PeerTransport {
             let response = client.install_snapshot(EnvelopeStream(chunks)).await;
             Self::finish_call(call, response)
         })
+    }
+
+    fn wait_for_exit<'a>(&'a self, target: &'a Member) -> BoxFuture<'a, ()> {
+        Box::pin(self.peers.wait_for_exit(target))
     }
 }
 

@@ -231,11 +231,19 @@ impl Consensus {
         replication.into_iter().filter_map(|(id, log_id)| Some((id, log_id?.index))).collect()
     }
 
+    /// Returns the current leader, unless it is this replica.
+    pub(crate) fn remote_leader(&self) -> Option<Member> {
+        let leader = current_leader(&self.raft.metrics().borrow_watched());
+        leader.filter(|leader| leader.raft_id != self.raft_id)
+    }
+
     /// Returns the leadership status. This replica is only reported as the leader while a majority responds to it.
     pub(crate) fn leadership(&self) -> Leadership {
-        let metrics = self.metrics();
-        let is_sole_voter = metrics.membership_config.voter_ids().eq([self.raft_id]);
+        // Read first, because the timer borrows the metrics while it is locked.
         let lease = self.timer.lease_duration();
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        let is_sole_voter = metrics.membership_config.voter_ids().eq([self.raft_id]);
         let has_quorum_ack = is_sole_voter
             || metrics
                 .last_quorum_acked

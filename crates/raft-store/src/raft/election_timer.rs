@@ -39,6 +39,8 @@ struct State {
     follower: FollowerTimer,
     /// Only set while this member is the leader.
     leader: Option<LeaderTimer>,
+    /// Time at which this member last granted a pre-vote.
+    pre_vote_granted_at: Option<Instant>,
 }
 
 /// Action to trigger when a timer expires.
@@ -54,7 +56,8 @@ fn random_jitter() -> f64 {
 impl ElectionTimer {
     pub(crate) fn new(timeouts: Timeouts, platform: Platform) -> Self {
         let follower = FollowerTimer::new(timeouts, Instant::now(), random_jitter());
-        let state = Mutex::new(State { timeouts, follower, leader: None });
+        let state =
+            Mutex::new(State { timeouts, follower, leader: None, pre_vote_granted_at: None });
         Self(Arc::new(Shared { platform, state }))
     }
 
@@ -81,9 +84,19 @@ impl ElectionTimer {
         self.0.state.lock().follower.record_contact(Instant::now(), election_timeout);
     }
 
-    /// Resets the timer after this member has voted for another candidate.
+    /// Resets the timer after this member has voted for another candidate, or its leader has exited.
     pub(crate) fn clear_leader(&self) {
         self.0.state.lock().follower.clear_leader(Instant::now());
+    }
+
+    /// Records that this member has granted a pre-vote.
+    pub(crate) fn record_pre_vote(&self) {
+        self.0.state.lock().pre_vote_granted_at = Some(Instant::now());
+    }
+
+    /// Returns whether this member has granted a pre-vote within the last `period`.
+    pub(crate) fn granted_pre_vote_within(&self, period: Duration) -> bool {
+        self.0.state.lock().pre_vote_granted_at.is_some_and(|at| at.elapsed() < period)
     }
 
     /// Returns whether the current leader, which may be this member, is considered alive. If so, other candidates are rejected.
@@ -138,6 +151,7 @@ impl State {
         let is_sole_voter = metrics.membership_config.voter_ids().eq([metrics.id]);
         let ack_age = metrics.last_quorum_acked.map(|acked_at| acked_at.elapsed());
         leader.tick(now, if is_sole_voter { Some(Duration::ZERO) } else { ack_age });
-        Some(TimerEvent::Heartbeat)
+        let has_followers = metrics.membership_config.nodes().any(|(id, _)| *id != metrics.id);
+        has_followers.then_some(TimerEvent::Heartbeat)
     }
 }

@@ -3,12 +3,22 @@
 
 use std::io;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 use crate::disk::platform::Platform;
 
-/// Number of worker threads: one for replication and one for applying entries.
-const WORKER_THREADS: usize = 2;
+/// Number of worker threads. With more than one, the tasks of a heartbeat wake each other across threads, which costs
+/// more than the heartbeat itself. Long computations must use [`run_long_computation`].
+const WORKER_THREADS: usize = 1;
+
+/// Runs `work` on the calling thread, while another thread takes over the runtime's tasks.
+pub(crate) fn run_long_computation<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        // Simulations are single-threaded.
+        _ => work(),
+    }
+}
 
 /// Raft runtime, shut down on drop.
 pub(crate) struct RaftRuntime(Option<Runtime>);
@@ -40,5 +50,24 @@ impl Drop for RaftRuntime {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn tasks_run_during_a_long_computation() {
+        let runtime = RaftRuntime::start(&Platform::Host).unwrap();
+        let computation = runtime.handle().spawn(async {
+            let (sender, receiver) = mpsc::channel();
+            tokio::spawn(async move { sender.send(()) });
+            run_long_computation(|| receiver.recv_timeout(Duration::from_secs(60)))
+        });
+        computation.await.unwrap().unwrap();
     }
 }

@@ -12,12 +12,16 @@ use prost::Message;
 use swarm_api::RaftCommand;
 use tokio_stream::{Stream, StreamExt};
 
+use super::runtime::run_long_computation;
 use super::snapshot::SnapshotFile;
 use super::{Command, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types};
 use crate::tables::apply::{PrecomputedCell, apply};
 use crate::tables::change::Commit;
 use crate::tables::state::State;
 use crate::tables::subscription::Publisher;
+
+/// Size in bytes from which applying a command could delay heartbeats.
+const LARGE_COMMAND_BYTES: usize = 32 << 10;
 
 /// Tables at a snapshot version. Shares memory with the current tables.
 #[derive(Clone)]
@@ -128,6 +132,9 @@ impl RaftStateMachine<Types> for StateMachine {
             let (entry, responder) = next?;
             let index = entry.log_id.index;
             let reply = match &entry.payload {
+                EntryPayload::Normal(command) if command.0.len() >= LARGE_COMMAND_BYTES => {
+                    run_long_computation(|| self.apply_command(entry.log_id, command))?
+                }
                 EntryPayload::Normal(command) => self.apply_command(entry.log_id, command)?,
                 EntryPayload::Blank => {
                     self.advance_version(index);
@@ -143,6 +150,8 @@ impl RaftStateMachine<Types> for StateMachine {
             if let Some(responder) = responder {
                 responder.send(reply);
             }
+            // A replica that catches up applies thousands of entries in one call.
+            tokio::task::coop::consume_budget().await;
         }
         Ok(())
     }
@@ -166,7 +175,8 @@ impl RaftStateMachine<Types> for StateMachine {
         if self.latest_snapshot.lock().as_ref().map(|(m, _)| m) != Some(meta) {
             write_snapshot(&self.file, meta, &snapshot).await?;
         }
-        self.restore(meta.clone(), snapshot);
+        // Frees the previous tables.
+        run_long_computation(|| self.restore(meta.clone(), snapshot));
         Ok(())
     }
 
@@ -190,13 +200,14 @@ impl RaftSnapshotBuilder<Types> for SnapshotWriter {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         write_snapshot(&self.file, &self.meta, &self.snapshot).await?;
         let (meta, snapshot) = (self.meta.clone(), self.snapshot.clone());
-        {
+        // Frees the objects that only the previous snapshot contains.
+        run_long_computation(|| {
             let mut latest = self.latest.lock();
             // A newer snapshot may have arrived from the leader during the write.
             if latest.as_ref().is_none_or(|(latest, _)| latest.last_log_id <= meta.last_log_id) {
                 *latest = Some((meta.clone(), snapshot.clone()));
             }
-        }
+        });
         Ok(Snapshot { meta, snapshot })
     }
 }

@@ -87,6 +87,9 @@ impl Replica {
                 let mut reply = WireVoteResponse::from(response.map_err(fatal_error)?);
                 if is_pre_vote {
                     reply.granted &= !consensus.timer.has_live_leader();
+                    if reply.granted {
+                        consensus.timer.record_pre_vote();
+                    }
                 } else if reply.granted {
                     consensus.timer.clear_leader();
                 }

@@ -98,7 +98,7 @@ impl FollowerTimer {
 
     /// Returns the part of the time since the last tick during which this member could receive heartbeats.
     fn active_time(&self, now: Instant) -> Duration {
-        (now - self.last_tick).min(self.timeouts.heartbeat_interval * 2)
+        (now - self.last_tick).min(self.timeouts.max_tick())
     }
 }
 

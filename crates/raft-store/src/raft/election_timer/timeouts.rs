@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Default interval between heartbeats.
-pub(crate) const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(150);
+/// Default interval between heartbeats, which cause most of the CPU usage of an idle manager.
+pub(crate) const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(250);
 /// Default election timeout range, chosen so that writes resume within 2 s of a leader failure.
 pub(crate) const DEFAULT_ELECTION_TIMEOUT: (Duration, Duration) =
     (Duration::from_millis(1000), Duration::from_millis(1500));
@@ -34,6 +34,12 @@ impl Timeouts {
     /// Returns the maximum election timeout that a leader can request.
     pub(crate) fn max_timeout(&self) -> Duration {
         self.election_range.0 * MAX_TIMEOUT_FACTOR
+    }
+
+    /// Returns the maximum time that one tick of a follower counts toward its timeout. A follower whose tick is later
+    /// than that was not running.
+    pub(crate) fn max_tick(&self) -> Duration {
+        self.election_range.0 * 3 / 10
     }
 
     /// Returns the randomized timeout for a `jitter` between 0 and 1.
