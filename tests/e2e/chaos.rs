@@ -3,15 +3,14 @@
 //! managers' state.
 //!
 //! `cargo xtask chaos` runs the test at full scale; a normal test run uses a smaller one. [`load`] generates the
-//! requests and [`kernel_state`] verifies the kernel state.
+//! requests.
 
-mod kernel_state;
 mod load;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use support::{Cluster, eventually_within};
+use support::{Cluster, check_kernel_state, eventually_within};
 
 use load::{Load, Partition};
 
@@ -54,7 +53,7 @@ fn faults_during_updates_preserve_requests_and_kernel_state() {
          {report}",
         partitions.len()
     );
-    kernel_state::check(&cluster, &names);
+    check_kernel_state(&cluster, &names);
     assert!(report.failed.is_empty(), "{report}\n{:#?}", report.failed);
 }
 

@@ -18,6 +18,7 @@ mod quickstart;
 mod release;
 mod setup;
 mod sim;
+mod soak;
 mod test;
 mod tidy;
 mod verify;
@@ -83,6 +84,9 @@ usage: cargo xtask COMMAND
                      Fuzz the parsers with libFuzzer (requires nightly Rust)
   sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]
                      Run managers in the simulator
+  soak [--nodes N] [--duration D] [--seed S]
+                     Run a mixed workload with kills, partitions and reboots, and check for
+                     lost writes, failed requests and leaks (default: 20 nodes, 1h)
   vm [SUITE…]        Test the daemon and engine in a cgroup v2 VM (slow); suites:
                      smoke, limits, delegation, security, engine, arm64
   vm hosts [--bin-dir DIR] [--pause]
@@ -114,6 +118,7 @@ fn run(args: &[String]) -> Result<()> {
             | "docker-py"
             | "fuzz"
             | "sim"
+            | "soak"
             | "vm"
     );
     if !takes_args && let Some(arg) = rest.first() {
@@ -135,6 +140,7 @@ fn run(args: &[String]) -> Result<()> {
         "docker-py" => docker_py::run(rest),
         "fuzz" => fuzz::run(rest),
         "sim" => sim::run(rest),
+        "soak" => soak::run(rest),
         "vm" => vm::run(rest),
         "help" | "-h" | "--help" => {
             println!("{USAGE}");

@@ -91,7 +91,8 @@ pub(crate) fn mark_ready(layout: &Layout, host: &str) -> Result<(), LabError> {
     File::create(&marker).map(drop).map_err(LabError::with_path("create", &marker))
 }
 
-fn cleanup(layout: &Layout, host: &str) -> Result<(), LabError> {
+/// Kills the host's processes and releases its namespaces.
+pub(crate) fn cleanup(layout: &Layout, host: &str) -> Result<(), LabError> {
     let marker = layout.ready_marker(host);
     if marker.exists() {
         fs::remove_file(&marker).map_err(LabError::with_path("remove", &marker))?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use nix::sys::signal::Signal;
 
+use crate::cgroup;
 use crate::daemon;
 use crate::error::LabError;
 use crate::host;
@@ -199,6 +200,19 @@ impl Lab {
     pub fn kill(&self, host: &str) -> Result<(), LabError> {
         let (record, _guard) = self.lock_host(host)?;
         daemon::terminate(&self.layout, &record.name, Signal::SIGKILL)
+    }
+
+    /// Cuts a host's power: disables its link, kills its processes, and removes its namespaces, cgroups and runtime directory.
+    /// Writes in the machine's page cache are not lost. [`Lab::up`] boots the host again.
+    pub fn power_off(&self, host: &str) -> Result<(), LabError> {
+        let (record, _guard) = self.lock_host(host)?;
+        network::set_link_up(&self.layout, &record.name, false)?;
+        host::cleanup(&self.layout, &record.name)?;
+        let failures = cgroup::remove(&self.layout.host_cgroup(&record.name));
+        if !failures.is_empty() {
+            return Err(LabError::PartialRemoval { lab: self.record.name.clone(), failures });
+        }
+        removal::remove_dir(&self.layout.run_dir(&record.name))
     }
 
     /// Waits until a host's daemon accepts connections on its control socket.

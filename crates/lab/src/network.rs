@@ -133,9 +133,14 @@ pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Resu
     )?;
     run(netns_command(&bridge_pin, "ip").args(["link", "set", name, "master", BRIDGE, "up"]), "")?;
     let (address, prefix_len) = (host.address, net.prefix_len());
+    // A host keeps its MAC address across reboots, so that its neighbors' ARP entries stay valid.
+    let mac = address.octets().map(|octet| format!("{octet:02x}")).join(":");
     run(
         netns_command(&host_pin, "ip").args(["-batch", "-"]),
-        &format!("link set lo up\naddress add {address}/{prefix_len} dev eth0\nlink set eth0 up\n"),
+        &format!(
+            "link set lo up\naddress add {address}/{prefix_len} dev eth0\n\
+             link set eth0 address 02:4c:{mac} up\n"
+        ),
     )?;
     Ok(())
 }

@@ -54,7 +54,7 @@ pub(crate) fn remove(
 
 /// Recursively removes a directory if it exists. Uses `rm` because containers can create trees deep enough to exhaust
 /// the stack and file descriptors in `std::fs::remove_dir_all`.
-fn remove_dir(dir: &Path) -> Result<(), LabError> {
+pub(crate) fn remove_dir(dir: &Path) -> Result<(), LabError> {
     run(Command::new("rm").args(["-rf", "--"]).arg(dir), "").map(drop)
 }
 

@@ -309,6 +309,24 @@ fn concurrent_create_is_idempotent_and_can_add_hosts() {
 }
 
 #[test]
+fn power_off_resets_only_one_host() {
+    let fixture = fixture();
+    let lab = fixture.up("power", 1, 1);
+    let (other, child) = (lab.daemon_pid("m1"), lab.child_pid("w1"));
+    let mac = || lab.exec("w1", &["ip", "-br", "link", "show", "eth0"]).unwrap().stdout;
+    let mac = || String::from_utf8(mac()).unwrap().split_whitespace().nth(2).unwrap().to_owned();
+    let (mac_before, stale) = (mac(), lab.layout.run_dir("w1").join("stale"));
+    fs::write(&stale, "").unwrap();
+    lab.power_off("w1").unwrap();
+    assert_eq!(lab.host_state("w1"), HostState::Down);
+    assert!(!is_alive(child) && !stale.exists());
+    lab.up(&|_| ()).unwrap();
+    assert_eq!((lab.daemon_pid("m1"), mac()), (other, mac_before));
+    let _listener = lab.listen("w1");
+    assert!(lab.eventually_reaches("m1", "w1"));
+}
+
+#[test]
 fn up_recovers_after_reboot() {
     let fixture = fixture();
     let lab = fixture.up("phoenix", 1, 1);

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use support::{Cluster, eventually};
+
+use crate::cluster::Cluster;
+use crate::wait::eventually;
 
 type Addresses = BTreeSet<String>;
 
@@ -17,8 +19,9 @@ struct ExpectedState {
     node_addresses: BTreeMap<String, String>,
 }
 
-/// Waits until every node's kernel state matches the managers' state. Panics with all differences on timeout.
-pub fn check(cluster: &Cluster, services: &[String]) {
+/// Waits until every node's kernel state matches the managers' state. Panics with all differences on timeout. Requires
+/// `services` and a global service named `client` on the network `net`.
+pub fn check_kernel_state(cluster: &Cluster, services: &[String]) {
     eventually("kernel state matches the managers on every node", || {
         let expected = ExpectedState::read(cluster);
         assert!(

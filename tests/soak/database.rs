@@ -1,0 +1,120 @@
+//! PostgreSQL on a managed volume that moves between workers, with a client that writes through the published port.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::time::Duration;
+
+use support::{Outcome, eventually, postgres};
+
+use crate::report::Invariant;
+use crate::run::{Run, output};
+use crate::timeline::{Cause, Kind};
+
+const NODES: [&str; 3] = ["w1", "w2", "w3"];
+/// Transactions per connection. Each takes 50 ms.
+const BATCH_SIZE: u64 = 40;
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
+const MOVE_INTERVAL: Duration = Duration::from_secs(45);
+/// Timeout of a connection in seconds.
+const TIMEOUT: &str = "30";
+
+pub fn deploy(run: &Run) {
+    let load = format!("image load -q -i {}", postgres().display());
+    run.ctl("m1", &load).unwrap();
+    for node in NODES {
+        run.ctl(node, &load).unwrap();
+        run.ctl("m1", &format!("node update --label-add db=yes {node}")).unwrap();
+    }
+    let create = "service create -q --name db --network net -p 5432:5432 --stop-signal INT \
+        -e POSTGRES_PASSWORD=secret --mount src=pgdata,dst=/data --constraint node.labels.db==yes \
+        --restart-delay 1s postgres:test start -c fsync=on -c max_wal_size=32MB";
+    run.ctl("m1", create).unwrap();
+    let table = "CREATE TABLE IF NOT EXISTS t (id bigint PRIMARY KEY, body text)";
+    eventually("the table exists", || output(psql(run, "m1", &[table.into()])));
+    wait_available(run);
+}
+
+/// Runs each statement in its own transaction.
+fn psql(run: &Run, node: &str, statements: &[String]) -> Outcome {
+    let mut command = Command::new("timeout");
+    command.args([TIMEOUT, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "postgres"]);
+    command.args(["-h", &run.cluster.address(node)]).env("PGPASSWORD", "secret");
+    Outcome::run(command.args(statements.iter().flat_map(|statement| ["-c", statement.as_str()])))
+}
+
+fn parse_ids(text: &str) -> BTreeSet<u64> {
+    text.lines().filter_map(|line| line.parse().ok()).collect()
+}
+
+/// Inserts rows until the run ends. Returns the IDs of the acknowledged ones.
+pub fn write(run: &Run) -> BTreeSet<u64> {
+    let (mut acknowledged, mut next_id, nodes) = (BTreeSet::new(), 0, run.nodes());
+    let insert = |id: u64| {
+        format!("INSERT INTO t SELECT {id}, md5('{id}') FROM pg_sleep(0.05) RETURNING id")
+    };
+    while run.pause(RECONNECT_INTERVAL) {
+        let statements: Vec<String> = (next_id..next_id + BATCH_SIZE).map(insert).collect();
+        next_id += BATCH_SIZE;
+        let node = run.pick(&nodes, Kind::Sql);
+        // The timeline has recorded a failure.
+        let _ = run.request(Kind::Sql, node, || {
+            let outcome = psql(run, node, &statements);
+            acknowledged.extend(parse_ids(&outcome.stdout));
+            output(Outcome { stdout: String::new(), ..outcome })
+        });
+    }
+    acknowledged
+}
+
+/// Returns the node that has the current copy of the volume.
+pub fn current_node(run: &Run) -> Option<String> {
+    run.require(Invariant::Recovery, "inspect the volume", || {
+        run.ctl(run.manager(), "volume inspect --format '{{.Cluster.Node}}' pgdata")
+    })
+}
+
+/// Waits until the database responds through every available node.
+pub fn wait_available(run: &Run) {
+    run.require(Invariant::Recovery, "the database responds", || {
+        let mut nodes = run.available(&run.nodes(), Kind::Api).into_iter();
+        nodes.try_for_each(|node| output(psql(run, node, &["SELECT 1".into()])).map(drop))
+    });
+}
+
+/// Moves the volume to another node at intervals, until the run ends.
+pub fn move_volume(run: &Run) {
+    while run.pause(MOVE_INTERVAL) {
+        let Some(source) = current_node(run) else { continue };
+        let others: Vec<&str> = NODES.into_iter().filter(|node| *node != source).collect();
+        let destination = run.pick(&others, Kind::Move);
+        run.log(&format!("moving the volume from {source} to {destination}"));
+        let attempt = |manager: &str| {
+            // An interrupted command leaves the move running.
+            if current_node(run).as_deref() == Some(destination) {
+                return Ok(String::new());
+            }
+            run.ctl(manager, &format!("volume move pgdata {destination}"))
+        };
+        let start = || run.operate(Kind::Move, attempt);
+        run.outage(Cause::DatabaseDown, &source, start, || wait_available(run));
+        run.log("the volume has moved");
+    }
+}
+
+/// Checks that the database has every acknowledged row, and that its tables and indexes are intact.
+pub fn verify(run: &Run, acknowledged: &BTreeSet<u64>) {
+    let query = ["SELECT id FROM t WHERE body = md5(id::text)".to_owned()];
+    let read = || output(psql(run, "m1", &query));
+    let Some(rows) = run.require(Invariant::Durability, "read the rows", read) else { return };
+    let stored = parse_ids(&rows);
+    let lost: Vec<&u64> = acknowledged.difference(&stored).collect();
+    if let Some(first) = lost.first() {
+        run.violate(Invariant::Durability, format!("{} rows are lost, from {first}", lost.len()));
+    }
+    let check = "exec db pg_amcheck --install-missing --heapallindexed postgres";
+    if let Err(error) = run.ctl("m1", check) {
+        run.violate(Invariant::Durability, format!("pg_amcheck: {error}"));
+    }
+    let figure = format!("Rows: {} acknowledged, {} lost", acknowledged.len(), lost.len());
+    run.report.lock().figures.push(figure);
+}

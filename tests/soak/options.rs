@@ -1,0 +1,84 @@
+//! Command-line options.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+const USAGE: &str = "usage: cargo xtask soak [--nodes N] [--duration D] [--seed S]";
+/// Three managers, and at least the workers between which the database moves.
+const NODES: RangeInclusive<u8> = 6..=50;
+/// A shorter run may not complete every kind of operation.
+const MIN_DURATION: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Options {
+    pub nodes: u8,
+    pub duration: Duration,
+    /// Determines the sequence of faults, but not how they interleave with the workloads.
+    pub seed: u64,
+}
+
+impl Options {
+    pub fn parse(args: &[String]) -> Result<Self, String> {
+        let seed = u64::from(rand::random::<u32>());
+        let mut options = Self { nodes: 20, duration: Duration::from_secs(3600), seed };
+        for pair in args.chunks(2) {
+            let [name, value] = pair else {
+                return Err(format!("{} requires a value\n\n{USAGE}", pair[0]));
+            };
+            let invalid = |expected: &str| format!("invalid {name} {value}: expected {expected}");
+            match name.as_str() {
+                "--nodes" => {
+                    let nodes = value.parse().ok().filter(|nodes| NODES.contains(nodes));
+                    let range = format!("{} to {}", NODES.start(), NODES.end());
+                    options.nodes = nodes.ok_or_else(|| invalid(&range))?;
+                }
+                "--duration" => {
+                    let duration = parse_duration(value).filter(|d| *d >= MIN_DURATION);
+                    options.duration =
+                        duration.ok_or_else(|| invalid("at least 1m, as in 90s, 10m or 2h"))?;
+                }
+                "--seed" => options.seed = value.parse().map_err(|_| invalid("a number"))?,
+                _ => return Err(format!("unknown option {name}\n\n{USAGE}")),
+            }
+        }
+        Ok(options)
+    }
+}
+
+impl fmt::Display for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { nodes, duration, seed } = self;
+        write!(f, "--nodes {nodes} --duration {}s --seed {seed}", duration.as_secs())
+    }
+}
+
+fn parse_duration(text: &str) -> Option<Duration> {
+    [('s', 1), ('m', 60), ('h', 3600)].into_iter().find_map(|(unit, seconds)| {
+        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
+        Some(Duration::from_secs(seconds) * count)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Options, String> {
+        Options::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn printed_options_repeat_the_run() {
+        let options = parse("--nodes 6 --duration 2m").unwrap();
+        assert_eq!((options.nodes, options.duration.as_secs()), (6, 120));
+        assert_eq!(parse(&options.to_string()), Ok(options));
+    }
+
+    #[test]
+    fn rejects_invalid_options() {
+        for line in ["--nodes 5", "--duration 59s", "--duration 90", "--seed", "--fast 1"] {
+            assert!(parse(line).is_err(), "{line}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Outages and requests, and the rule that decides whether an outage explains a failure. Times are offsets from the start.
+
+use std::ops::Range;
+use std::time::Duration;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The daemon is killed. Containers and the proxy keep running.
+    Kill,
+    Partition,
+    Reboot,
+    /// The database's only task is down, because its volume moves or its host is lost.
+    DatabaseDown,
+}
+
+#[derive(Debug, Clone)]
+pub struct Outage {
+    pub cause: Cause,
+    pub node: String,
+    /// From the start of the injection until the node has recovered.
+    pub period: Range<Duration>,
+    /// Time at which the injection had completed.
+    pub injected_at: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Https,
+    /// A connection to the database, with a batch of transactions.
+    Sql,
+    /// A single call to the cluster API.
+    Api,
+    Build,
+    Update,
+    Sync,
+    Move,
+    Prune,
+}
+
+impl Kind {
+    pub const ALL: [Self; 8] = [
+        Self::Https,
+        Self::Sql,
+        Self::Api,
+        Self::Build,
+        Self::Update,
+        Self::Sync,
+        Self::Move,
+        Self::Prune,
+    ];
+}
+
+#[derive(Debug, Clone)]
+pub struct Request {
+    pub kind: Kind,
+    /// The node to which the client connected.
+    pub node: String,
+    pub period: Range<Duration>,
+    pub error: Option<String>,
+}
+
+impl Outage {
+    /// Returns whether the node rejects requests of this kind. Clients avoid such a node, as a load balancer does.
+    pub fn disables_node_for(&self, kind: Kind) -> bool {
+        match self.cause {
+            Cause::Kill => !matches!(kind, Kind::Https | Kind::Sql),
+            Cause::Partition | Cause::Reboot => true,
+            Cause::DatabaseDown => false,
+        }
+    }
+
+    /// Returns whether the request was allowed to fail.
+    pub fn explains(&self, request: &Request) -> bool {
+        let Range { start, end } = request.period;
+        if start >= self.period.end || end <= self.period.start {
+            return false;
+        }
+        if self.cause == Cause::DatabaseDown {
+            return request.kind == Kind::Sql;
+        }
+        let is_affected = match request.kind {
+            // The client does not know which task or leader had a request that was in flight.
+            Kind::Https | Kind::Api => request.node == self.node || start < self.injected_at,
+            Kind::Sql | Kind::Build => request.node == self.node,
+            // These involve several nodes. They are retried, and must succeed eventually.
+            Kind::Update | Kind::Sync | Kind::Move | Kind::Prune => true,
+        };
+        is_affected && self.disables_node_for(request.kind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outage_explains_only_the_requests_that_it_interrupts() {
+        let at = Duration::from_secs;
+        for (cause, kind, node, start, end, expected) in [
+            (Cause::Reboot, Kind::Https, "w1", 9, 12, true),
+            (Cause::Reboot, Kind::Https, "w1", 12, 13, false),
+            (Cause::Reboot, Kind::Https, "w2", 12, 13, true),
+            (Cause::Reboot, Kind::Https, "w2", 8, 9, false),
+            (Cause::Partition, Kind::Https, "w2", 20, 21, false),
+            (Cause::Partition, Kind::Sql, "w1", 9, 12, false),
+            (Cause::Kill, Kind::Https, "w2", 9, 12, false),
+            (Cause::Kill, Kind::Api, "w2", 12, 13, true),
+            (Cause::Kill, Kind::Api, "w1", 12, 13, false),
+            (Cause::Kill, Kind::Move, "w1", 12, 13, true),
+            (Cause::DatabaseDown, Kind::Sql, "w1", 12, 13, true),
+            (Cause::DatabaseDown, Kind::Move, "w2", 12, 13, false),
+        ] {
+            let outage =
+                Outage { cause, node: "w2".into(), period: at(10)..at(20), injected_at: at(11) };
+            let period = at(start)..at(end);
+            let request = Request { kind, node: node.into(), period, error: None };
+            assert_eq!(outage.explains(&request), expected, "{cause:?}: {request:?}");
+        }
+    }
+}

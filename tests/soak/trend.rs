@@ -1,0 +1,118 @@
+//! Decides whether resource usage is flat, by comparing the medians of the second and the last quarter of a run. The first
+//! quarter is the warm-up.
+
+use std::time::Duration;
+
+use crate::report::Invariant;
+use crate::run::{LONG_LIVED_NODES, Run};
+use crate::usage::{Resource, Sample};
+
+/// Allowed growth, in addition to the margin.
+const TOLERANCE_PERCENT: u64 = 10;
+/// The margins cover a few more tasks on a node, or its election as the leader.
+const MARGINS: [(Resource, u64); 7] = [
+    (Resource::MemoryKib, 8 * 1024),
+    (Resource::Descriptors, 64),
+    (Resource::Threads, 16),
+    (Resource::Mounts, 12),
+    (Resource::Interfaces, 6),
+    (Resource::Shims, 4),
+    (Resource::DiskKib, 16 * 1024),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Trend {
+    early: u64,
+    late: u64,
+}
+
+impl Trend {
+    /// Returns the sum over `nodes`, or `None` if one of them has no samples in a quarter.
+    fn of(
+        samples: &[Sample],
+        length: Duration,
+        nodes: &[&str],
+        resource: Resource,
+    ) -> Option<Self> {
+        let total = |quarter: u32| {
+            let period = length * quarter / 4..length * (quarter + 1) / 4;
+            let median = |node: &&str| {
+                let samples = samples.iter().filter(|sample| period.contains(&sample.at));
+                let mut values: Vec<u64> =
+                    samples.filter_map(|s| s.nodes.get(*node)?.get(&resource).copied()).collect();
+                values.sort_unstable();
+                values.get(values.len() / 2).copied()
+            };
+            nodes.iter().map(median).sum::<Option<u64>>()
+        };
+        Some(Self { early: total(1)?, late: total(3)? })
+    }
+
+    fn is_flat(self, margin: u64) -> bool {
+        self.late <= self.early + self.early * TOLERANCE_PERCENT / 100 + margin
+    }
+}
+
+/// Checks each long-lived node and the sum of all nodes.
+pub fn judge(run: &Run, samples: &[Sample]) {
+    let trend =
+        |nodes: &[&str], resource| Trend::of(samples, run.options.duration, nodes, resource);
+    // In a short run, a node can be down for a whole quarter.
+    let mut sampled = run.nodes();
+    sampled.retain(|node| trend(&[*node], Resource::MemoryKib).is_some());
+    let mut groups = LONG_LIVED_NODES.map(|node| (node.to_owned(), vec![node])).to_vec();
+    groups.push((format!("{} nodes", sampled.len()), sampled));
+    for (resource, margin) in MARGINS {
+        let mut figures = Vec::new();
+        for (name, nodes) in &groups {
+            let Some(trend) = trend(nodes, resource) else {
+                run.violate(Invariant::Flatness, format!("{name} has no samples of {resource:?}"));
+                continue;
+            };
+            let figure = format!("{name} {} to {}", trend.early, trend.late);
+            if !trend.is_flat(margin) {
+                run.violate(Invariant::Flatness, format!("{resource:?} grew: {figure}"));
+            }
+            figures.push(figure);
+        }
+        run.report.lock().figures.push(format!("{resource:?}: {}", figures.join("; ")));
+    }
+    run.report.lock().samples = to_csv(samples);
+}
+
+fn to_csv(samples: &[Sample]) -> String {
+    let mut lines = vec!["seconds,node,resource,value\n".to_owned()];
+    for sample in samples {
+        for (node, usage) in &sample.nodes {
+            let at = sample.at.as_secs();
+            lines.extend(
+                usage.iter().map(|(name, value)| format!("{at},{node},{name:?},{value}\n")),
+            );
+        }
+    }
+    lines.concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::usage::Usage;
+
+    fn is_flat(value: impl Fn(u64) -> u64) -> bool {
+        let sample = |second| Sample {
+            at: Duration::from_secs(second),
+            nodes: [("w1".to_owned(), Usage::from([(Resource::Mounts, value(second))]))].into(),
+        };
+        let samples: Vec<Sample> = (0..100).map(sample).collect();
+        Trend::of(&samples, Duration::from_secs(100), &["w1"], Resource::Mounts)
+            .unwrap()
+            .is_flat(12)
+    }
+
+    #[test]
+    fn detects_a_leak_but_not_a_warm_up_or_bursts() {
+        assert!(!is_flat(|second| 100 + second));
+        assert!(is_flat(|second| 100 + second.min(25) * 10));
+        assert!(is_flat(|second| if second > 90 { 1000 } else { 100 }));
+    }
+}
