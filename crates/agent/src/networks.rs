@@ -29,7 +29,7 @@ use swarm_overlay_net::{
 use swarm_sandbox::network::default_network_id;
 use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use self::host_network::HostNetwork;
@@ -40,14 +40,27 @@ use crate::networks::attachments::OnDemandNetwork;
 use crate::networks::drain::AppliedVersion;
 use crate::networks::refcount::NetworkRefs;
 
-/// Interval at which the assignments are applied again, which retries failed updates.
+/// Interval at which failed updates are retried, unused networks are removed and the tunnel process is checked.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval at which unchanged assignments are applied again if no update has failed.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Most recently applied state, used to apply only the differences.
 #[derive(Default)]
 struct LastApplied {
     dns_records: HashMap<String, dns::zone::NetworkRecords>,
     tables: HashMap<String, NetworkTable>,
+    /// Version of the assignments and time of the last apply, unless a part of it failed.
+    completed: Option<(AppliedVersion, Instant)>,
+}
+
+impl LastApplied {
+    /// Returns whether applying `assignments`, which takes time proportional to the size of the cluster, can be skipped.
+    fn is_current(&self, assignments: &Assignments) -> bool {
+        self.completed.as_ref().is_some_and(|(version, applied_at)| {
+            *version == AppliedVersion::of(assignments) && applied_at.elapsed() < RESYNC_INTERVAL
+        })
+    }
 }
 
 /// Manages this node's networks. Clones share the same state.
@@ -207,7 +220,10 @@ impl Networks {
         let (mut last_applied, cache) = (LastApplied::default(), Arc::new(Mutex::new(cache)));
         loop {
             let latest = assignments.borrow_and_update().clone();
-            if let Some(latest) = latest {
+            if let Some(latest) = latest.as_ref().filter(|latest| last_applied.is_current(latest)) {
+                self.remove_stale(latest, &mut last_applied).await;
+                self.apply_tunnel_keys(latest).await;
+            } else if let Some(latest) = latest {
                 write_cache(&cache, &latest).await;
                 self.remove_stale(&latest, &mut last_applied).await;
                 self.apply(&latest, &mut last_applied).await;
@@ -222,8 +238,9 @@ impl Networks {
                 () = self.shared.cancel.cancelled() => break,
                 changed = assignments.changed() => if changed.is_err() { break },
                 () = self.shared.reapply.notified() => {}
-                () = sleep(REPAIR_INTERVAL) => {}
+                () = sleep(REPAIR_INTERVAL) => continue,
             }
+            last_applied.completed = None;
         }
     }
 
@@ -238,10 +255,13 @@ impl Networks {
             .collect();
         *self.shared.ingress_network_id.lock() = assignments.ingress().map(|n| n.id.clone());
         *self.shared.proxy_ports.lock() = assignments.proxy_ports().into_iter().flatten().collect();
+        let mut is_complete = true;
         for network in assignments.networks.values() {
             let outcome = self.apply_network(assignments, network, last_applied).await;
+            is_complete &= outcome.is_ok();
             // Update DNS records after the routes to their addresses. The next repair retries on failure.
             if let Err(error) = self.apply_dns_records(assignments, network, last_applied).await {
+                is_complete = false;
                 tracing::warn!(
                     network = %network.id, %error,
                     "failed to update DNS records of network"
@@ -250,8 +270,11 @@ impl Networks {
             self.shared.ref_counts.set_result(&network.id, outcome);
         }
         if let Err(error) = self.shared.net.set_ingress(plan::ingress_ports(assignments)).await {
+            is_complete = false;
             tracing::warn!(%error, "failed to apply published ports");
         }
+        last_applied.completed =
+            is_complete.then(|| (AppliedVersion::of(assignments), Instant::now()));
     }
 
     /// Removes networks that are no longer assigned. Must run before new networks are applied, because they may reuse a VNI.

@@ -52,7 +52,9 @@ pub use lan::{IpvlanFlag, IpvlanMode, LanKind, LanOptions, MacvlanMode};
 pub use link_options::{
     Egress, InterfaceName, InterfaceOptions, InterfaceSysctl, UplinkOptions, is_valid_link_name,
 };
-pub use node::{NetConfig, NodeNet, Repair, SandboxConfig, VXLAN_PORT, read_host_routes};
+pub use node::{
+    DueRepairs, NetConfig, NodeNet, Repair, SandboxConfig, VXLAN_PORT, read_host_routes,
+};
 pub use port_range::PortRange;
 pub use probe::{PathReport, ProbeReport};
 pub use swarm_wireguard::key::PublicKey;

@@ -1,6 +1,7 @@
-//! Netlink access: links, addresses and routes (`link`), socket diagnostics (`sock_diag`) and low-level message encoding
-//! (`message`).
+//! Netlink access: links, addresses and routes (`link`), socket diagnostics (`sock_diag`), change notifications (`watch`) and
+//! low-level message encoding (`message`).
 
 pub mod link;
 pub(crate) mod message;
 pub mod sock_diag;
+pub(crate) mod watch;

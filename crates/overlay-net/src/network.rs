@@ -31,6 +31,7 @@ use crate::naming;
 use crate::netfilter::conntrack::ConntrackTable;
 use crate::netfilter::nftables::{Nftables, TableState};
 use crate::netlink::link::{Link, Links, Route, Veth, Vxlan};
+use crate::netlink::watch::Watch;
 use crate::probe::EchoServer;
 use crate::record::NetworkRecord;
 use crate::rules::network::NetworkRules;
@@ -75,6 +76,8 @@ pub(crate) struct Network {
     /// Cached kernel state, or `None` if the last apply failed.
     pub kernel_state: Option<KernelState>,
     pub conntrack: ConntrackTable,
+    /// Validity of the last repair.
+    pub watch: Watch,
     nftables: Nftables,
     /// Most recently committed rules, or `None` if they are unknown.
     rules: Option<NetworkRules>,
@@ -105,7 +108,18 @@ impl Network {
         sysctl::write(&ns, sysctl::network_settings(record.ipv6.is_some())).await?;
         let (conntrack, nftables) = (ConntrackTable::open(&ns).await?, Nftables::open(&ns).await?);
         let (table, kernel_state, rules, echo_server) = (None, None, None, None);
-        Ok(Self { record, links, table, kernel_state, conntrack, nftables, rules, echo_server })
+        let watch = Watch::default();
+        Ok(Self {
+            record,
+            links,
+            table,
+            kernel_state,
+            conntrack,
+            watch,
+            nftables,
+            rules,
+            echo_server,
+        })
     }
 
     pub fn ns(&self) -> &NetNs {
@@ -232,6 +246,11 @@ impl Network {
             settings.extend(sysctl::trunk_link_settings(naming::UPLINK_PEER));
         }
         sysctl::restore(self.ns(), settings).await
+    }
+
+    /// Returns whether the last apply succeeded and no process has modified the rules since their snapshot.
+    pub fn is_applied(&self) -> bool {
+        self.kernel_state.is_some() && self.nftables.is_unchanged()
     }
 
     /// Takes a snapshot of the rules so that external modifications can be identified later.

@@ -41,7 +41,7 @@ use tokio_util::task::TaskTracker;
 pub use self::host::read_host_routes;
 use self::namespace::{NamespaceFactory, ReservedIds};
 use self::port_reservation::Reservation;
-pub use self::repair::Repair;
+pub use self::repair::{DueRepairs, Repair};
 pub use self::sandbox::SandboxConfig;
 use self::sockets::ResolverSockets;
 use crate::change::{Changes, ObjectKind};
@@ -52,6 +52,7 @@ use crate::naming;
 use crate::netfilter::conntrack::ConntrackTable;
 use crate::netfilter::nftables::Nftables;
 use crate::netlink::link::Link;
+use crate::netlink::watch::Watch;
 use crate::network::underlay::Underlay;
 use crate::network::{
     Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, ruleset,
@@ -123,6 +124,10 @@ struct State {
     nftables: Nftables,
     /// Most recently committed host rules, or `None` if unknown.
     committed_rules: Option<HostRules>,
+    /// Validity of the last repair of the host namespace.
+    watch: Watch,
+    /// Cached result of [`NodeNet::host_routes`].
+    host_routes: (Watch, Vec<Ipv4Net>),
 }
 
 /// Source of the current state that a table is compared against.
@@ -146,6 +151,8 @@ struct SandboxState {
     /// created its routes.
     routed_subnets: BTreeMap<String, Vec<Ipv4Net>>,
     reservations: Vec<Reservation>,
+    /// Validity of the last repair.
+    watch: Watch,
 }
 
 impl SandboxState {
@@ -157,6 +164,7 @@ impl SandboxState {
             ready: false,
             routed_subnets: BTreeMap::new(),
             reservations: vec![],
+            watch: Watch::default(),
         }
     }
 }

@@ -147,6 +147,12 @@ impl Networks {
 
     /// Reloads the host network state. Values that cannot be read are left unchanged.
     pub async fn refresh_host_network(&self) -> HostNetwork {
+        self.read_host_network().await.0
+    }
+
+    /// Like [`Networks::refresh_host_network`], but also returns the addresses of the listening TCP sockets.
+    async fn read_host_network(&self) -> (HostNetwork, Vec<SocketAddr>) {
+        let mut listen_addrs = Vec::new();
         let mut state = self.shared.host_network.borrow().clone();
         match self.shared.net.host_routes().await {
             Ok(routes) => state.routes = routes,
@@ -158,7 +164,8 @@ impl Networks {
         }
         match tokio::task::spawn_blocking(sock_diag::listening_tcp).await {
             Ok(Ok(listening)) => {
-                state.tcp_ports = non_ephemeral_ports(listening.iter().map(|s| s.local))
+                listen_addrs.extend(listening.iter().map(|socket| socket.local));
+                state.tcp_ports = non_ephemeral_ports(listen_addrs.iter().copied());
             }
             failed => tracing::debug!(?failed, "failed to list listening sockets"),
         }
@@ -178,7 +185,7 @@ impl Networks {
             current.clone_from(&state);
             differs
         });
-        state
+        (state, listen_addrs)
     }
 
     /// Returns the UDP ports of host processes. Sockets that only reserve a port for a container are excluded, because a
@@ -201,7 +208,8 @@ impl Networks {
 
     /// Returns the current conflicts.
     pub(crate) async fn conflicts(&self, assignments: &Assignments) -> BTreeSet<Conflict> {
-        let HostNetwork { routes, firewall_blocks, .. } = self.refresh_host_network().await;
+        let (HostNetwork { routes, firewall_blocks, .. }, listen_addrs) =
+            self.read_host_network().await;
         let mut conflicts = route_conflicts(assignments, &routes);
         match self.shared.net.lost_data_path_address().await {
             Ok(lost) => conflicts.extend(lost.map(|address| Conflict::MissingAddress { address })),
@@ -220,17 +228,7 @@ impl Networks {
         {
             conflicts.extend(overlapping_routes(&bridge.name, bridge.subnet, &routes));
         }
-        let Ok(listening) = tokio::task::spawn_blocking(sock_diag::listening_tcp).await else {
-            return conflicts;
-        };
-        match listening {
-            Ok(listening) => {
-                let listen_addrs: Vec<SocketAddr> =
-                    listening.iter().map(|socket| socket.local).collect();
-                conflicts.extend(process_conflicts(assignments, &listen_addrs));
-            }
-            Err(error) => tracing::debug!(%error, "failed to list listening sockets"),
-        }
+        conflicts.extend(process_conflicts(assignments, &listen_addrs));
         conflicts
     }
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{PROCS_FILE, children, directories, directories_in, mount_points};
+use super::{PROCS_FILE, ROOT, children, directories, is_unified};
 
 /// Current resource usage of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -90,9 +90,30 @@ pub fn usage(cgroup: &str) -> Usage {
 
 /// Reads the CPU and memory usage of each cgroup, in order. Values are 0 for cgroups that do not exist.
 pub fn basic_usage<'a>(cgroups: impl Iterator<Item = &'a str>) -> Vec<BasicUsage> {
-    // Read the mount table only once. With many containers, it is more expensive to read than all their statistics combined.
-    let mounts = mount_points();
-    cgroups.map(|cgroup| CgroupDirs(directories_in(&mounts, cgroup)).basic_usage()).collect()
+    // The mount table is not read, and no file is searched for: both cost more than reading the statistics.
+    let (root, is_unified) = (Path::new(ROOT), is_unified());
+    let read = |cgroup: &str| match cgroup.trim_start_matches('/') {
+        "" => BasicUsage::default(),
+        relative => BasicUsage::read(root, relative, is_unified),
+    };
+    cgroups.map(read).collect()
+}
+
+impl BasicUsage {
+    /// Reads the usage of the cgroup at the path `relative` in the hierarchies below `root`.
+    fn read(root: &Path, relative: &str, is_unified: bool) -> Self {
+        let group = |controller: &str| CgroupDirs(vec![root.join(controller).join(relative)]);
+        let (cpu, memory, usage_file) = if is_unified {
+            let micros = group("").read_entry("cpu.stat", &["usage_usec"]);
+            (micros.map(Duration::from_micros), group(""), "memory.current")
+        } else {
+            let nanos = group("cpuacct").read_number(&["cpuacct.usage"]);
+            (nanos.map(Duration::from_nanos), group("memory"), "memory.usage_in_bytes")
+        };
+        let used = memory.read_number(&[usage_file]).unwrap_or(0);
+        let inactive = memory.read_entry("memory.stat", &["total_inactive_file", "inactive_file"]);
+        Self { cpu: cpu.unwrap_or_default(), memory: used.saturating_sub(inactive.unwrap_or(0)) }
+    }
 }
 
 /// Returns the host PIDs of all processes in the cgroup.
@@ -135,17 +156,6 @@ impl CgroupDirs {
             table.lines().find_map(number)
         };
         names.iter().find_map(find_value)
-    }
-
-    fn basic_usage(&self) -> BasicUsage {
-        let nanos = self.read_number(&["cpuacct.usage"]).map(Duration::from_nanos);
-        let micros = || self.read_entry("cpu.stat", &["usage_usec"]).map(Duration::from_micros);
-        let memory = self.read_number(&["memory.current", "memory.usage_in_bytes"]).unwrap_or(0);
-        let inactive = self.read_entry("memory.stat", &["total_inactive_file", "inactive_file"]);
-        BasicUsage {
-            cpu: nanos.or_else(micros).unwrap_or_default(),
-            memory: memory.saturating_sub(inactive.unwrap_or(0)),
-        }
     }
 
     /// Returns the total, user and system CPU time.
@@ -247,16 +257,21 @@ mod tests {
     #[test]
     fn reads_v1_and_v2_basic_usage() {
         let dir = tempfile::tempdir().unwrap();
-        let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
-        let read = || CgroupDirs(vec![dir.path().to_owned()]).basic_usage();
-        write("cpu.stat", "usage_usec 1500000\nuser_usec 1\n");
-        write("memory.current", "5000\n");
-        write("memory.stat", "anon 1\ninactive_file 1000\n");
-        assert_eq!(read(), BasicUsage { cpu: Duration::from_millis(1500), memory: 4000 });
+        let write = |name: &str, text: &str| {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        let read = |is_unified| BasicUsage::read(dir.path(), "c", is_unified);
+        write("c/cpu.stat", "usage_usec 1500000\nuser_usec 1\n");
+        write("c/memory.current", "5000\n");
+        write("c/memory.stat", "anon 1\ninactive_file 1000\n");
+        assert_eq!(read(true), BasicUsage { cpu: Duration::from_millis(1500), memory: 4000 });
         // cgroup v1 includes descendant cgroups only in the `total_` fields.
-        write("cpuacct.usage", "2000000000\n");
-        write("memory.stat", "inactive_file 1\ntotal_inactive_file 2000\n");
-        assert_eq!(read(), BasicUsage { cpu: Duration::from_secs(2), memory: 3000 });
+        write("cpuacct/c/cpuacct.usage", "2000000000\n");
+        write("memory/c/memory.usage_in_bytes", "5000\n");
+        write("memory/c/memory.stat", "inactive_file 1\ntotal_inactive_file 2000\n");
+        assert_eq!(read(false), BasicUsage { cpu: Duration::from_secs(2), memory: 3000 });
     }
 
     #[test]

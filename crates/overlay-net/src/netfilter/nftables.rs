@@ -49,6 +49,16 @@ impl Nftables {
         Ok(Self { socket, committed: None })
     }
 
+    /// Returns whether the table has a snapshot and no transaction has been committed since. The kernel responds to the
+    /// request without waiting for a lock.
+    pub fn is_unchanged(&self) -> bool {
+        let committed = self.committed.as_ref().filter(|committed| committed.inventory.is_some());
+        let (Some(committed), Some(socket)) = (committed, self.socket.try_lock()) else {
+            return false;
+        };
+        read_generation(&socket).is_ok_and(|current| current == committed.generation)
+    }
+
     /// Compares the table with the last commit. Requires only one request if the ruleset generation is unchanged.
     pub async fn check_table(&mut self) -> Result<TableState> {
         let Some(committed) = &self.committed else { return Ok(TableState::Unknown) };

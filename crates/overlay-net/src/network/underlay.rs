@@ -1,9 +1,9 @@
 //! MTU discovery for the underlay, the host network that carries tunnel traffic between nodes, and for the path to
-//! external networks. Results are cached briefly because every network needs them.
+//! external networks. Results are cached until the host changes, because every network needs them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use swarm_wireguard::{VXLAN_OVERHEAD, WIREGUARD_OVERHEAD};
 use tokio::sync::Mutex;
@@ -11,10 +11,11 @@ use tokio::sync::Mutex;
 use crate::error::{NetError, Result};
 use crate::netfilter::filter::verdict::Interface;
 use crate::netlink::link::{Link, Links};
+use crate::netlink::watch::{Groups, Watch};
 use crate::table::{NetworkTable, Peer};
 
-/// Lifetime of the cached host links. Shorter than the repair interval.
-const CACHE_TTL: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(3) };
+/// Lifetime of the cache, unless the kernel notifies a change. It does not notify the path MTUs that it learns.
+const CACHE_TTL: Duration = Duration::from_secs(30);
 /// MTU assumed for a link without a meaningful limit.
 const ETHERNET_MTU: u32 = 1500;
 /// Only the loopback interface has a larger MTU, and it cannot reach other nodes.
@@ -56,9 +57,9 @@ pub(crate) struct HostInterfaces {
 struct Cache {
     /// The data-path address.
     address: Ipv4Addr,
-    read_at: Option<Instant>,
+    watch: Watch,
     links: Vec<Link>,
-    /// MTU of the link with the data-path address.
+    /// MTU of the link with the data-path address, or 0 before the first read.
     mtu: u32,
     /// Whether the data-path address has been removed from the host since startup.
     is_address_lost: bool,
@@ -128,9 +129,10 @@ impl Underlay {
         if table.vni == 0 {
             return Ok(table.mtu.unwrap_or(cache.mtu));
         }
+        read_route_mtus(links, &mut cache, &table.peers).await?;
         let (mut path_mtu, mut bottleneck) = (cache.mtu, None);
         for peer in &table.peers {
-            let mtu = route_mtu(links, &mut cache, peer).await?;
+            let mtu = route_mtu(&cache, peer);
             if mtu < path_mtu {
                 (path_mtu, bottleneck) = (mtu, Some(peer.underlay));
             }
@@ -153,18 +155,19 @@ impl Underlay {
     }
 
     async fn refresh(&self, links: &Links, cache: &mut Cache) -> Result<()> {
-        if cache.read_at.is_some_and(|at| at.elapsed() < CACHE_TTL) {
+        if cache.watch.is_current(CACHE_TTL) {
             return Ok(());
         }
+        cache.watch.begin_read(links.ns(), Groups::HOST).await?;
         let host_links = links.list().await?;
         let match_address =
             |(index, address): (u32, Ipv4Addr)| (address == cache.address).then_some(index);
         let index = links.addresses().await?.into_iter().find_map(match_address);
-        let mtu = match (index.and_then(|index| link_mtu(&host_links, index)), cache.read_at) {
+        let mtu = match (index.and_then(|index| link_mtu(&host_links, index)), cache.mtu) {
             (Some(mtu), _) => mtu,
             // The address was removed but may return shortly, so keep the last known MTU.
-            (None, Some(_)) => cache.mtu,
-            (None, None) => {
+            (None, 1..) => cache.mtu,
+            (None, 0) => {
                 let address = cache.address;
                 let message = format!(
                     "data-path address {address} is not assigned to any interface on this host"
@@ -183,7 +186,7 @@ impl Underlay {
         };
         *cache = Cache {
             address: cache.address,
-            read_at: Some(Instant::now()),
+            watch: std::mem::take(&mut cache.watch),
             links: host_links,
             mtu,
             is_address_lost: index.is_none(),
@@ -191,6 +194,7 @@ impl Underlay {
             egress_mtu: egress.map(|(mtu, _)| mtu),
             interfaces,
         };
+        cache.watch.finish_read();
         Ok(())
     }
 }
@@ -200,7 +204,7 @@ impl Cache {
         let (links, route_mtus) = (Vec::new(), BTreeMap::new());
         Self {
             address,
-            read_at: None,
+            watch: Watch::default(),
             links,
             mtu: 0,
             is_address_lost: false,
@@ -224,22 +228,32 @@ async fn egress_route(links: &Links, host_links: &[Link]) -> Option<(u32, u32)> 
     routes.into_iter().min()
 }
 
-/// Returns the smaller of the route MTU to the peer and the peer's link MTU.
-async fn route_mtu(links: &Links, cache: &mut Cache, peer: &Peer) -> Result<u32> {
-    let IpAddr::V4(to) = peer.underlay else { return Ok(cache.mtu) };
-    let mtu = match cache.route_mtus.get(&to) {
-        Some(mtu) => *mtu,
-        None => {
-            // Ignore the route MTU of a peer that is currently unreachable.
-            let mtu = links.lookup_route(to).await.map_or(cache.mtu, |route| {
-                let link_limit = link_mtu(&cache.links, route.link).unwrap_or(cache.mtu);
-                route.mtu.unwrap_or(link_limit).min(link_limit)
-            });
-            cache.route_mtus.insert(to, mtu);
-            mtu
-        }
+/// Looks up the routes to the peers that are not cached yet.
+async fn read_route_mtus(links: &Links, cache: &mut Cache, peers: &[Peer]) -> Result<()> {
+    let uncached = |peer: &Peer| match peer.underlay {
+        IpAddr::V4(to) if !cache.route_mtus.contains_key(&to) => Some(to),
+        _ => None,
     };
-    Ok(peer.mtu.map_or(mtu, |peer_mtu| peer_mtu.min(mtu)))
+    let addresses: Vec<Ipv4Addr> = peers.iter().filter_map(uncached).collect();
+    if addresses.is_empty() {
+        return Ok(());
+    }
+    for (to, route) in links.lookup_routes(addresses).await? {
+        // Ignore the route MTU of a peer that is currently unreachable.
+        let mtu = route.map_or(cache.mtu, |route| {
+            let link_limit = link_mtu(&cache.links, route.link).unwrap_or(cache.mtu);
+            route.mtu.unwrap_or(link_limit).min(link_limit)
+        });
+        cache.route_mtus.insert(to, mtu);
+    }
+    Ok(())
+}
+
+/// Returns the smaller of the route MTU to the peer and the peer's link MTU.
+fn route_mtu(cache: &Cache, peer: &Peer) -> u32 {
+    let IpAddr::V4(to) = peer.underlay else { return cache.mtu };
+    let mtu = cache.route_mtus.get(&to).copied().unwrap_or(cache.mtu);
+    peer.mtu.map_or(mtu, |peer_mtu| peer_mtu.min(mtu))
 }
 
 fn link_mtu(links: &[Link], index: u32) -> Option<u32> {

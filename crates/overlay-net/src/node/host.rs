@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use ipnet::Ipv4Net;
 
@@ -13,8 +14,11 @@ use crate::error::{Context, Result};
 use crate::naming::UPLINK_PREFIX;
 use crate::netlink::link;
 use crate::netlink::link::HostRoute;
+use crate::netlink::watch::Groups;
 use crate::uplink;
 
+/// Lifetime of the cached routes, unless the kernel notifies a change.
+const MAX_ROUTES_AGE: Duration = Duration::from_secs(60);
 /// Maximum number of reported subnets. The managers store this list for every node.
 const MAX_REPORTED_SUBNETS: usize = 256;
 /// Routes with a shorter prefix are treated as default routes, because VPNs often split the default route in two.
@@ -33,7 +37,17 @@ impl NodeNet {
     /// into fewer, larger ones.
     pub async fn host_routes(&self) -> Result<Vec<Ipv4Net>> {
         // The netlink connection is shared, and the kernel serves only one dump request at a time on it.
-        let _guard = self.inner.state.lock().await;
+        let mut state = self.inner.state.lock().await;
+        let (watch, subnets) = &mut state.host_routes;
+        if !watch.is_current(MAX_ROUTES_AGE) {
+            watch.begin_read(self.inner.host.links.ns(), Groups::HOST).await?;
+            *subnets = self.read_routes().await?;
+            watch.finish_read();
+        }
+        Ok(subnets.clone())
+    }
+
+    async fn read_routes(&self) -> Result<Vec<Ipv4Net>> {
         let links = &self.inner.host.links;
         let uplinks: BTreeSet<u32> = links
             .list()

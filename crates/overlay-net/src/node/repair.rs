@@ -1,12 +1,31 @@
 //! Detects and corrects drift between the kernel and the last applied state. Drift can be caused by a crash, an operator
-//! or another process. Only the affected objects are modified.
+//! or another process. Only the affected objects are modified, and periodic repairs read only the namespaces that changed.
 
-use super::{Baseline, NodeNet};
+use std::time::Duration;
+
+use super::{Baseline, NodeNet, State};
 use crate::change::{Change, Changes, ObjectKind};
 use crate::error::{NetError, Result};
-use crate::kernel::sysctl;
+use crate::kernel::{netns, sysctl};
 use crate::naming;
 use crate::netlink::link::Links;
+use crate::netlink::watch::Groups;
+
+/// Interval between repairs of an unchanged network or host. The kernel does not notify changes to most sysctls and to
+/// path MTUs.
+const NETWORK_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval between repairs of an unchanged sandbox.
+const SANDBOX_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The namespaces that may differ from the applied state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DueRepairs {
+    pub host: bool,
+    /// Network IDs.
+    pub networks: Vec<String>,
+    /// Sandbox IDs.
+    pub sandboxes: Vec<String>,
+}
 
 /// Result of repairing one network, one sandbox or the host.
 #[derive(Debug)]
@@ -39,13 +58,45 @@ impl NodeNet {
 
     /// Like [`NodeNet::repair`], but skips containers, so it is fast regardless of their number.
     pub async fn repair_networks(&self) -> Vec<Repair> {
+        let networks = self.network_ids().await;
+        self.repair_due_networks(&DueRepairs { host: true, networks, sandboxes: vec![] }).await
+    }
+
+    /// Returns the namespaces that have changed since their last successful repair, or whose repair interval has
+    /// elapsed. Takes a few system calls per namespace, regardless of its contents.
+    pub async fn due_repairs(&self) -> DueRepairs {
+        let (mut state, records) = (self.inner.state.lock().await, &self.inner.records);
+        let mut due = DueRepairs::default();
+        for (id, sandbox) in state.sandboxes.iter_mut().filter(|(_, sandbox)| sandbox.ready) {
+            let is_current = sandbox.watch.is_current(SANDBOX_INTERVAL);
+            if !is_current || !netns::is_pinned(&records.sandbox_pin(id)) {
+                due.sandboxes.push(id.clone());
+            }
+        }
+        // The uplink and the MTU of every network depend on the host.
+        let is_host_current = state.watch.is_current(NETWORK_INTERVAL);
+        for (id, network) in &mut state.networks {
+            let is_current = network.watch.is_current(NETWORK_INTERVAL) && is_host_current;
+            if !is_current || !network.is_applied() || !netns::is_pinned(&records.network_pin(id)) {
+                due.networks.push(id.clone());
+            }
+        }
+        due.host = !is_host_current || !state.nftables.is_unchanged();
+        due
+    }
+
+    /// Like [`NodeNet::repair_networks`], but only for the namespaces in `due`. Always checks the host's firewall.
+    pub async fn repair_due_networks(&self, due: &DueRepairs) -> Vec<Repair> {
         let mut repairs = Vec::new();
-        for id in self.network_ids().await {
-            let name = self.network_name(&id).await;
-            let outcome = self.reconcile_network(&id).await;
+        for id in &due.networks {
+            let name = self.network_name(id).await;
+            let outcome = self.reconcile_network(id).await;
             repairs.extend(Repair::new(format!("network {name}"), outcome));
         }
-        repairs.extend(Repair::new("host".to_owned(), self.reconcile_host().await));
+        self.inner.records.write_pending().await;
+        if due.host {
+            repairs.extend(Repair::new("host".to_owned(), self.reconcile_host().await));
+        }
         repairs.extend(Repair::new("host firewall".to_owned(), self.reconcile_firewall().await));
         repairs
     }
@@ -66,20 +117,35 @@ impl NodeNet {
         let Some(table) = state.networks.get(id).and_then(|n| n.table.clone()) else {
             return Ok(changes);
         };
+        let network = state.network_mut(id)?;
+        network.watch.begin_read(network.links.ns(), Groups::ALL).await?;
         self.reconcile(&mut state, &table, Baseline::Kernel, &mut changes).await?;
         // Restore sysctls after links, because some sysctls are per link.
         for path in state.network(id)?.restore_sysctls().await? {
             changes.record(ObjectKind::Sysctl, path);
         }
-        state.network_mut(id)?.snapshot_rules().await?;
+        let network = state.network_mut(id)?;
+        network.snapshot_rules().await?;
+        network.watch.finish_read();
         Ok(changes)
     }
 
     async fn reconcile_sandbox(&self, id: &str) -> Result<Changes> {
-        let (state, mut changes) = (self.inner.state.lock().await, Changes::default());
-        let Some(sandbox) = state.sandboxes.get(id).filter(|sandbox| sandbox.ready) else {
-            return Ok(changes);
+        let mut state = self.inner.state.lock().await;
+        let Some(sandbox) = state.sandboxes.get_mut(id).filter(|sandbox| sandbox.ready) else {
+            return Ok(Changes::default());
         };
+        if let Some(ns) = &sandbox.ns {
+            sandbox.watch.begin_read(ns, Groups::ALL).await?;
+        }
+        let changes = self.restore_sandbox(&state, id).await?;
+        state.sandbox_mut(id)?.watch.finish_read();
+        Ok(changes)
+    }
+
+    async fn restore_sandbox(&self, state: &State, id: &str) -> Result<Changes> {
+        let mut changes = Changes::default();
+        let Some(sandbox) = state.sandboxes.get(id) else { return Ok(changes) };
         let Some(ns) = &sandbox.ns else { return Ok(changes) };
         if ns.pin(&self.inner.records.sandbox_pin(id))? {
             changes.record(ObjectKind::Namespace, id);
@@ -99,13 +165,13 @@ impl NodeNet {
                 veth.restore(&container, missing, &mut changes).await?;
             }
         }
-        self.repair_lan_links((&*state, &sandbox.record), (ns, &observed), &mut changes).await?;
+        self.repair_lan_links((state, &sandbox.record), (ns, &observed), &mut changes).await?;
         Ok(changes)
     }
 
     async fn reconcile_host(&self) -> Result<Changes> {
         let (mut state, mut changes) = (self.inner.state.lock().await, Changes::default());
-        self.inner.records.write_pending().await;
+        state.watch.begin_read(self.inner.host.links.ns(), Groups::HOST).await?;
         let mut settings = sysctl::host_settings();
         for network in state.networks.values().filter(|n| !n.record.internal && n.table.is_some()) {
             settings.extend(sysctl::host_uplink_settings(&naming::uplink(&network.record.id)));
@@ -115,6 +181,7 @@ impl NodeNet {
         }
         self.set_host_rules(&mut state, &mut changes).await?;
         state.nftables.capture_inventory().await?;
+        state.watch.finish_read();
         Ok(changes)
     }
 }

@@ -18,6 +18,7 @@ use crate::kernel::{netns, rps, sysctl};
 use crate::netfilter::conntrack::ConntrackTable;
 use crate::netfilter::nftables::Nftables;
 use crate::netlink::link::Links;
+use crate::netlink::watch::Watch;
 use crate::network::underlay::Underlay;
 use crate::network::{Host, Network};
 use crate::record::{BoundPort, RecordStore};
@@ -48,6 +49,8 @@ impl NodeNet {
             conntrack: ConntrackTable::open(&host_ns).await?,
             nftables: Nftables::open(&host_ns).await?,
             committed_rules: None,
+            watch: Watch::default(),
+            host_routes: Default::default(),
         };
         let zone_marker = records.firewall_zone_marker();
         let firewall = HostFirewall::open(&host_ns, config.manage_firewall, zone_marker).await?;
@@ -134,8 +137,10 @@ async fn restore_sandboxes(
         };
         let ns = Some(NetNs::open(&records.sandbox_pin(&id))?);
         let routed_subnets = BTreeMap::new();
-        sandboxes
-            .insert(id, SandboxState { record, ns, ready: false, routed_subnets, reservations });
+        sandboxes.insert(
+            id,
+            SandboxState { ns, routed_subnets, reservations, ..SandboxState::new(record) },
+        );
     }
     for id in records.sandbox_pins().await? {
         if !sandboxes.contains_key(&id) {

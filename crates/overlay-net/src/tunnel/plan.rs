@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use swarm_wireguard::keyring::{Keyring, KeyringEntry, Secret, shared_key};
+use swarm_wireguard::keyring::{Keyring, KeyringEntry, NodeKey, Secret, shared_key};
 use swarm_wireguard::protocol;
 
 use super::{LocalEndpoint, Mesh, MeshPeer, encrypted_port};
@@ -19,11 +19,13 @@ pub(super) fn desired_mesh(
     now: u64,
 ) -> protocol::Mesh {
     let port = encrypted_port(local.vxlan_port);
+    // Computed once, because each public key takes a scalar multiplication.
+    let local_keys: Vec<NodeKey> = keyring.keys.iter().map(KeyringEntry::node_key).collect();
     let peer = |peer: &MeshPeer| protocol::Peer {
         id: peer.id.clone(),
         address: peer.underlay,
         port,
-        key_pairs: key_pairs(&mesh.secrets, keyring, peer, now),
+        key_pairs: key_pairs(&mesh.secrets, (keyring, &local_keys), peer, now),
     };
     protocol::Mesh {
         port,
@@ -37,14 +39,14 @@ pub(super) fn desired_mesh(
 /// Returns the key pairs for a peer, newest first. There are several until both nodes have received each other's newest key.
 fn key_pairs(
     secrets: &[Secret],
-    keyring: &Keyring,
+    (keyring, local_keys): (&Keyring, &[NodeKey]),
     peer: &MeshPeer,
     now: u64,
 ) -> Vec<protocol::KeyPair> {
     let mut pairs = Vec::new();
-    for local_key in keyring.keys.iter().map(KeyringEntry::node_key) {
+    for local_key in local_keys {
         for peer_key in &peer.keys {
-            let Some(shared_key) = shared_key(secrets, local_key, *peer_key) else { continue };
+            let Some(shared_key) = shared_key(secrets, *local_key, *peer_key) else { continue };
             let pair =
                 protocol::KeyPair { local: local_key.public, peer: peer_key.public, shared_key };
             let epochs = (local_key.epoch.min(peer_key.epoch), local_key.epoch.max(peer_key.epoch));

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Sandboxes;
 
-/// Interval between comparisons of the kernel state with the applied configuration.
+/// Interval between checks for namespaces that have changed, which are then compared with the applied configuration.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay after each sandbox check, which limits the load on hosts with hundreds of containers.
 const SANDBOX_CHECK_DELAY: Duration = Duration::from_millis(5);
@@ -40,8 +40,9 @@ impl Sandboxes {
 
     async fn repair_loop(&self, net: &NodeNet, shutdown: &CancellationToken) {
         while !shutdown.is_cancelled() {
-            self.record_repairs(&net.repair_networks().await);
-            for id in net.sandbox_ids().await {
+            let due = net.due_repairs().await;
+            self.record_repairs(&net.repair_due_networks(&due).await);
+            for id in due.sandboxes {
                 self.record_repairs(net.repair_sandbox(&id).await.as_slice());
                 if shutdown.run_until_cancelled(sleep(SANDBOX_CHECK_DELAY)).await.is_none() {
                     return;

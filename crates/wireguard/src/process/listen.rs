@@ -1,16 +1,21 @@
 //! Control socket for daemon requests.
 
-use std::io;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::poll::{PollFd, PollFlags, poll};
+
 use super::{Process, spawn_thread};
 use crate::protocol::Request;
 
-/// Interval at which the listener polls for connections and checks for shutdown.
-const ACCEPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval at which the listener checks that its socket still exists, in milliseconds.
+const SOCKET_CHECK_INTERVAL_MS: u16 = 1000;
+/// Delay after a failure to accept a connection.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Binds the control socket, accessible only to root.
 pub(super) fn listen(socket: &Path) -> io::Result<UnixListener> {
@@ -26,6 +31,8 @@ pub(super) fn serve(
     mut listener: UnixListener,
     process: &Arc<Process>,
 ) -> io::Result<()> {
+    let (stopped, stop_sender) = io::pipe()?;
+    let stop_sender = Arc::new(stop_sender);
     while !process.is_stopped() {
         if !socket.exists()
             && let Ok(new_listener) = listen(socket)
@@ -35,11 +42,16 @@ pub(super) fn serve(
         }
         match listener.accept() {
             Ok((stream, _)) => {
-                let process = process.clone();
+                let (process, stop_sender) = (process.clone(), stop_sender.clone());
+                let run = move || {
+                    serve_connection(stream, &process);
+                    if process.is_stopped() {
+                        // This fails only if the listener has already returned.
+                        let _ = stop_sender.as_ref().write_all(&[0]);
+                    }
+                };
                 // The daemon reconnects if its connection is closed.
-                if let Err(error) =
-                    spawn_thread("control", move || serve_connection(stream, &process))
-                {
+                if let Err(error) = spawn_thread("control", run) {
                     tracing::warn!(
                         %error,
                         "failed to spawn control connection thread"
@@ -47,12 +59,17 @@ pub(super) fn serve(
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                let sources = [listener.as_fd(), stopped.as_fd()];
+                let mut sources = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+                if poll(&mut sources, SOCKET_CHECK_INTERVAL_MS).is_err() {
+                    std::thread::sleep(ACCEPT_RETRY_DELAY);
+                }
+            }
             Err(error) => {
                 // File descriptor or memory exhaustion may be temporary, so keep forwarding traffic.
-                if error.kind() != io::ErrorKind::WouldBlock {
-                    tracing::warn!(%error, "failed to accept control connection");
-                }
-                std::thread::sleep(ACCEPT_POLL_INTERVAL);
+                tracing::warn!(%error, "failed to accept control connection");
+                std::thread::sleep(ACCEPT_RETRY_DELAY);
             }
         }
     }

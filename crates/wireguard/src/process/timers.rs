@@ -9,25 +9,20 @@ use super::Process;
 use crate::mesh::{OVERHEAD, Peer};
 use crate::udp;
 
-/// Timer interval. This is sufficient because boringtun's timers have one-second resolution.
-const TICK_INTERVAL: Duration = Duration::from_millis(250);
-const TICKS_PER_SECOND: u32 = 4;
+/// Timer interval. The timers of WireGuard have a resolution of one second, and handshakes are limited per second.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// WireGuard message type for a handshake initiation.
 const MESSAGE_HANDSHAKE_INIT: [u8; 4] = [1, 0, 0, 0];
 
 /// Runs the timers until the process is stopped.
 pub fn run(process: &Arc<Process>) {
-    let mut ticks = 0u32;
     while !process.is_stopped() {
         thread::sleep(TICK_INTERVAL);
         let config = process.config();
         for peer in config.mesh.peers() {
             update_peer_timers(process, peer);
         }
-        ticks = ticks.wrapping_add(1);
-        if ticks.is_multiple_of(TICKS_PER_SECOND) {
-            config.mesh.reset_rate_limits();
-        }
+        config.mesh.reset_rate_limits();
     }
 }
 

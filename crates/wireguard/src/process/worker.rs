@@ -26,7 +26,7 @@ const NICE: i32 = -10;
 /// Maximum number of events per `epoll_wait` call.
 const MAX_EVENTS: usize = 32;
 /// Interval at which a worker checks for shutdown, in milliseconds.
-const POLL_TIMEOUT_MS: u16 = 500;
+const POLL_TIMEOUT_MS: u16 = 10_000;
 /// Epoll token of the UDP socket. TAP devices use their VNI, which is always smaller.
 const SOCKET_TOKEN: u64 = u64::MAX;
 

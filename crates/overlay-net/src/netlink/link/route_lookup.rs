@@ -27,13 +27,24 @@ pub(crate) struct ResolvedRoute {
 impl Links {
     /// Returns the route that the kernel selects for `to`.
     pub(crate) async fn lookup_route(&self, to: Ipv4Addr) -> Result<ResolvedRoute> {
-        let lookup = move || lookup_in_current_ns(to).context(|| format!("look up route to {to}"));
-        self.ns.run(lookup).await?
+        let run = move || lookup(&Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?, to);
+        self.ns.run(run).await?.context(|| format!("look up route to {to}"))
+    }
+
+    /// Returns each address with its route, or with `None` if it is unreachable.
+    pub(crate) async fn lookup_routes(
+        &self,
+        addresses: Vec<Ipv4Addr>,
+    ) -> Result<Vec<(Ipv4Addr, Option<ResolvedRoute>)>> {
+        let run = move || -> io::Result<Vec<_>> {
+            let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
+            Ok(addresses.into_iter().map(|to| (to, lookup(&socket, to).ok())).collect())
+        };
+        self.ns.run(run).await?.context(|| "look up routes".to_owned())
     }
 }
 
-fn lookup_in_current_ns(to: Ipv4Addr) -> io::Result<ResolvedRoute> {
-    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
+fn lookup(socket: &Socket, to: Ipv4Addr) -> io::Result<ResolvedRoute> {
     let mut request = Buffer::default();
     request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
         let mut header = [0; HEADER_LEN];

@@ -8,7 +8,11 @@ use crate::kernel::netns;
 use crate::kernel::netns::NetNs;
 use crate::naming;
 use crate::netlink::link::{Links, Neighbor, Selector};
+use crate::node::DueRepairs;
 use crate::table::{Ipv6Subnet, NetworkTable, Protocol};
+
+/// Maximum number of passes until no repair is due. A repair causes notifications itself.
+const MAX_PASSES: usize = 10;
 
 /// An external modification.
 enum Fault {
@@ -175,10 +179,26 @@ impl Fixture {
         }
     }
 
-    /// Runs one repair pass on the first host and returns the changes.
+    /// Runs one periodic repair pass on the first host and returns the changes.
     async fn repair(&self) -> Vec<Change> {
-        let repairs = self.cluster.hosts[0].net.repair().await;
+        let net = &self.cluster.hosts[0].net;
+        let due = net.due_repairs().await;
+        let mut repairs = net.repair_due_networks(&due).await;
+        for id in &due.sandboxes {
+            repairs.extend(net.repair_sandbox(id).await);
+        }
         repairs.into_iter().flat_map(|repair| repair.outcome.unwrap()).collect()
+    }
+
+    /// Repairs until no repair is due, so that the next one depends on a notification.
+    async fn settle(&self) {
+        for _ in 0..MAX_PASSES {
+            if self.cluster.hosts[0].net.due_repairs().await == DueRepairs::default() {
+                return;
+            }
+            assert_eq!(self.repair().await, []);
+        }
+        panic!("unchanged namespaces should not be read again");
     }
 
     async fn assert_connectivity(&mut self, context: &str) {
@@ -215,6 +235,7 @@ async fn repairs_only_modified_object() {
             Fault::Unpin(pin) => format!("umount {pin}"),
             Fault::DeleteNeighbor(entry) => format!("delete {entry}"),
         };
+        fixture.settle().await;
         fixture.inject(*scope, fault).await;
         let changes = fixture.repair().await;
         let changes: Vec<_> = changes.iter().map(|c| (c.kind, c.name.as_str())).collect();
@@ -241,6 +262,7 @@ async fn repairs_lost_link_and_dependent_state() {
         (Scope::Network, format!("ip link set {veth_name} down")),
     ];
     for (scope, command) in commands {
+        fixture.settle().await;
         fixture.inject(scope, &Fault::Shell(command.clone().leak())).await;
         let changes = fixture.repair().await;
         assert!(
