@@ -31,8 +31,8 @@ use crate::networks::{Networks, NetworksConfig};
 use crate::session::{self, SessionConfig};
 use crate::session_state::SessionState;
 use crate::tasks::container::{DockerSockets, NodeContext, NodeExecutor};
-use crate::tasks::create_limit::CreateLimit;
 use crate::tasks::lease::Lease;
+use crate::tasks::limit::ConcurrencyLimit;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
 use crate::tasks::worker::Worker;
@@ -256,7 +256,8 @@ fn new_executor(
         lease: lease.clone(),
         docker_sockets: config.docker_sockets.clone(),
         volumes: volumes.clone(),
-        create_limit: CreateLimit::default(),
+        create_limit: ConcurrencyLimit::default(),
+        remove_limit: ConcurrencyLimit::default(),
     }))
 }
 

@@ -2,8 +2,8 @@
 
 pub mod container;
 pub mod controller;
-pub mod create_limit;
 pub(crate) mod lease;
+pub mod limit;
 pub mod shutdown_gate;
 pub mod status_queue;
 pub mod step;

@@ -46,8 +46,8 @@ use crate::networks::interface::interfaces;
 use crate::networks::plan;
 use crate::networks::{HostNetwork, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
-use crate::tasks::create_limit::CreateLimit;
 use crate::tasks::lease::Lease;
+use crate::tasks::limit::ConcurrencyLimit;
 use crate::volumes::Volumes;
 
 pub use self::docker_sockets::DockerSockets;
@@ -70,7 +70,9 @@ pub struct NodeContext {
     pub lease: Lease,
     pub docker_sockets: DockerSockets,
     pub volumes: Volumes,
-    pub create_limit: CreateLimit,
+    pub create_limit: ConcurrencyLimit,
+    /// Separate from `create_limit`, so that removing a large service does not delay new tasks.
+    pub remove_limit: ConcurrencyLimit,
 }
 
 impl NodeExecutor {
@@ -160,7 +162,8 @@ impl Controller for ContainerController {
     }
 
     async fn release_networks(&self) -> Result<(), StepError> {
-        self.node.networks.remove_sandbox(&self.task.id).await.map_err(fatal)
+        let remove = || self.node.networks.remove_sandbox(&self.task.id);
+        self.node.remove_limit.run(remove).await.map_err(fatal)
     }
 
     async fn start(&self) -> Result<(), StepError> {
@@ -226,13 +229,13 @@ impl Controller for ContainerController {
     async fn remove(&self) -> Result<(), StepError> {
         drop(self.create_lock.lock().await);
         if let Some(container) = self.find_container() {
-            let removed = self.node.engine.remove(&container.id, RemoveVolumes::Anonymous).await;
-            match removed {
+            let remove = || self.node.engine.remove(&container.id, RemoveVolumes::Anonymous);
+            match self.node.remove_limit.run(remove).await {
                 Ok(()) | Err(EngineError::NotFound(_)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        self.node.networks.remove_sandbox(&self.task.id).await.map_err(fatal)
+        self.release_networks().await
     }
 
     async fn status(&self) -> Option<ContainerStatus> {

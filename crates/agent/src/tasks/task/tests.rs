@@ -14,7 +14,8 @@ struct FakeController {
     connect_called: Notify,
     exit: Notify,
     node_restarted: bool,
-    start_duration: Duration,
+    /// Held by a test to block `start`.
+    start_lock: tokio::sync::Mutex<()>,
 }
 
 #[tonic::async_trait]
@@ -23,7 +24,7 @@ impl Controller for FakeController {
         Ok(())
     }
     async fn start(&self) -> Result<(), StepError> {
-        tokio::time::sleep(self.start_duration).await;
+        drop(self.start_lock.lock().await);
         Ok(())
     }
     async fn wait(&self) -> Result<Exit, StepError> {
@@ -98,16 +99,25 @@ async fn reports_transient_states_only_if_they_last() {
     ] {
         let dir = tempfile::tempdir().unwrap();
         let queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
-        let fake = Arc::new(FakeController { start_duration, ..FakeController::default() });
+        let fake = Arc::new(FakeController::default());
+        let start_lock = fake.start_lock.lock().await;
         let task = Task { desired_state: desired.into(), ..task(&[]) };
         let (_commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task.clone())));
-        let actor = TaskActor::new(task, fake, receiver, queue.clone(), CancellationToken::new());
+        let actor =
+            TaskActor::new(task, fake.clone(), receiver, queue.clone(), CancellationToken::new());
         tokio::spawn(actor.run());
-        for &state in expected {
-            let batch = queue.take_batch().await;
-            assert_eq!(batch.updates()[0].status.as_ref().unwrap().state(), state);
-            batch.complete(Vec::new());
-        }
+        let finish_start = async {
+            tokio::time::sleep(start_duration).await;
+            drop(start_lock);
+        };
+        let check_reports = async {
+            for &state in expected {
+                let batch = queue.take_batch().await;
+                assert_eq!(batch.updates()[0].status.as_ref().unwrap().state(), state);
+                batch.complete(Vec::new());
+            }
+        };
+        tokio::join!(finish_start, check_reports);
     }
 }
 
