@@ -5,6 +5,7 @@
 //! - [`measure`]: measurements common to both systems.
 //! - [`cluster`]: `bench cluster`: start time, idle cost and diagnostics of fifty real daemons.
 //! - [`containers`]: standalone containers, through the Docker CLI.
+//! - [`failover`]: `bench failover`: the death of the leader's process, and the leader's idle cost.
 //! - [`http_proxy`]: `bench http-proxy`: the HTTP ingress, compared with other proxies.
 //! - [`images`]: `bench images`: image builds, pushes and pulls.
 //! - [`memory`]: proportional memory usage of processes.
@@ -29,6 +30,7 @@ mod cluster;
 mod comparison;
 mod containers;
 mod example;
+mod failover;
 mod fleet;
 mod flood;
 mod http_proxy;
@@ -66,7 +68,7 @@ const USAGE: &str =
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        http-proxy [SECONDS] [CASE…] [PEER…] | canary [VERSIONS] | trust [DIRECTORY] |
        rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES] | http-wake |
-       cluster [NODES] [TASKS] [IDLE_SECONDS]";
+       cluster [NODES] [TASKS] [IDLE_SECONDS] | failover [ROUNDS]";
 
 /// Builds the release binaries and returns this project as a system under test.
 fn prepare_swarmd() -> Result<Swarmd> {
@@ -107,6 +109,9 @@ pub fn run(args: &[String]) -> Result<()> {
         [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => flood::run(seconds),
         [command, dir @ ..] if command == "trust" && dir.len() < 2 => trust::run(dir.first()),
         [command, sizes @ ..] if command == "cluster" && sizes.len() < 4 => cluster::run(sizes),
+        [command, rounds @ ..] if command == "failover" && rounds.len() < 2 => {
+            failover::run(rounds.first())
+        }
         [command] if command == "node-add" => node_add::run(),
         [command] if command == "api" => bench_api(),
         [command] if command == "rolling" => rolling::run(None),

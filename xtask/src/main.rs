@@ -54,6 +54,8 @@ usage: cargo xtask COMMAND
                      Benchmark the leader with simulated agents
   bench cluster [NODES] [TASKS] [IDLE_SECONDS]
                      Measure start time, idle CPU and doctor with 50 real daemons (slow)
+  bench failover [ROUNDS]
+                     Measure the time until the next write after the leader is killed
   bench scale [SERVICES]
                      Measure start time with hundreds of services (slow)
   bench containers|images [--peer SCRIPT]

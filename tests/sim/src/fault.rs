@@ -30,7 +30,8 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
                 world.stop(host).await;
                 world.start(host).await;
             }
-            30..60 => partition(&world),
+            30..34 => report_false_exit(&world),
+            34..60 => partition(&world),
             60..70 => degrade_network(&world),
             70..82 => {
                 world.trace.record("network healed");
@@ -58,9 +59,21 @@ fn downtime(world: &World) -> Duration {
 }
 
 async fn crash_and_restart(world: &Arc<World>, host: usize, duration: Duration) {
-    world.crash(host);
+    if world.chance(0.5) {
+        world.kill(host);
+    } else {
+        world.crash(host);
+    }
     tokio::time::sleep(duration).await;
     world.start(host).await;
+}
+
+/// Makes any number of hosts believe that the running leader has exited. This may cause an election, but must be safe.
+fn report_false_exit(world: &Arc<World>) {
+    let Some((leader, _)) = world.leader() else { return };
+    for observer in world.running_hosts().into_iter().filter(|_| world.chance(0.7)) {
+        world.report_exit(observer, leader);
+    }
 }
 
 /// Fills a host's disk, and frees the space after a random delay.

@@ -132,6 +132,12 @@ impl World {
         tokio::spawn(async move { instance.replica.shutdown().await });
     }
 
+    /// Like [`Self::crash`], but the other hosts observe that the manager's process has exited.
+    pub fn kill(self: &Arc<Self>, host: usize) {
+        self.crash(host);
+        self.running_hosts().into_iter().for_each(|observer| self.report_exit(observer, host));
+    }
+
     /// Stops a host's manager gracefully.
     pub async fn stop(self: &Arc<Self>, host: usize) {
         let Some(instance) = self.instance(host) else { return };

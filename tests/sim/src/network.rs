@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use rand::RngExt;
 use swarm_raft_store::{ChunkStream, Member, RaftRpc, Transport, TransportError, simulation};
 use tokio::sync::oneshot;
@@ -23,6 +24,20 @@ enum Delivery {
 }
 
 impl World {
+    /// Tells `observer` that the manager on `host` has exited, subject to the network conditions.
+    pub fn report_exit(self: &Arc<Self>, observer: usize, host: usize) {
+        let Delivery::Arrives(latency) = self.plan_delivery(host, observer) else { return };
+        let world = Arc::clone(self);
+        tokio::spawn(async move {
+            // The closed connection, the probe and its rejection each cross the network.
+            tokio::time::sleep(latency * 3 + world.cpu_delay(observer)).await;
+            let (observer_id, host_id) = (node_id(observer), node_id(host));
+            world.trace.record(format!("{observer_id} observes an exit of {host_id}"));
+            // Fails if no manager follows a leader.
+            let _ = world.exits.send((observer, host));
+        });
+    }
+
     fn plan_delivery(&self, from: usize, to: usize) -> Delivery {
         let conditions = self.conditions().clone();
         self.with_rng(|rng| {
@@ -90,6 +105,12 @@ impl Transport for SimTransport {
             ));
             self.send(target, Payload::Snapshot(chunk_data)).await
         })
+    }
+
+    fn wait_for_exit<'a>(&'a self, target: &'a Member) -> BoxFuture<'a, ()> {
+        let mut exits = self.world.exits.subscribe();
+        let expected = index_from_addr(&target.addr).map(|host| (self.host, host));
+        Box::pin(async move { while !exits.recv().await.is_ok_and(|e| Some(e) == expected) {} })
     }
 }
 

@@ -16,6 +16,7 @@ mod busy_disks;
 mod chaos;
 mod equal_timeouts;
 mod fleet;
+mod leader_exit;
 mod managers;
 mod old_leader;
 mod starved;
@@ -47,6 +48,12 @@ const SCENARIOS: &[Scenario] = &[
         description: "elections with nearly identical timeouts (databendlabs/openraft#1838)",
         settings: equal_timeouts::settings,
         run: |world, _| Box::pin(equal_timeouts::run(world)),
+    },
+    Scenario {
+        name: "leader-exit",
+        description: "an exited leader is replaced at once, and false reports have no effect",
+        settings: leader_exit::settings,
+        run: |world, _| Box::pin(leader_exit::run(world)),
     },
     Scenario {
         name: "starved",

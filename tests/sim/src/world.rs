@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use swarm_manager::clock::Clock;
 use swarm_raft_store::simulation::{SimulatedCpu, SimulatedDisk, state_digest};
 use swarm_raft_store::{Member, Replica, ReplicaConfig};
-use tokio::sync::mpsc;
+use tokio::sync::{broadcast, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::conditions::NetworkConditions;
@@ -23,6 +23,8 @@ use crate::volume::VolumeDisks;
 
 /// Wall clock time at the start of a run, in nanoseconds since the Unix epoch.
 const EPOCH_NS: i64 = 1_700_000_000_000_000_000;
+/// Number of exit reports that a manager can lag behind.
+const MAX_PENDING_EXITS: usize = 64;
 
 /// Configuration of the simulated hosts.
 #[derive(Debug, Clone)]
@@ -78,6 +80,8 @@ pub struct World {
     /// Queue of hosts with a failed manager.
     pub failed_hosts:
         (mpsc::UnboundedSender<usize>, tokio::sync::Mutex<mpsc::UnboundedReceiver<usize>>),
+    /// Reports that a manager has exited, as the observing host and the host of that manager.
+    pub exits: broadcast::Sender<(usize, usize)>,
     /// Cancelled when an invariant is violated.
     pub aborted: CancellationToken,
 }
@@ -108,6 +112,7 @@ impl World {
             violation: Mutex::default(),
             faults_enabled: AtomicBool::new(false),
             failed_hosts: (sender, tokio::sync::Mutex::new(failed_hosts)),
+            exits: broadcast::Sender::new(MAX_PENDING_EXITS),
             aborted: CancellationToken::new(),
         })
     }

@@ -5,7 +5,7 @@
 //! If `SWARM_BIN_DIR` is set, it measures the binaries in that directory and skips the release build. `SWARM_LAB` selects
 //! the name of the lab.
 
-mod cpu;
+pub(super) mod cpu;
 mod diagnostics;
 
 use std::num::NonZeroUsize;
@@ -71,7 +71,8 @@ pub fn run(args: &[String]) -> Result<()> {
     Ok(())
 }
 
-fn prepare() -> Result<Swarmd> {
+/// Returns the system under test, as selected by `SWARM_BIN_DIR` and `SWARM_LAB`.
+pub(super) fn prepare() -> Result<Swarmd> {
     let system = match std::env::var_os("SWARM_BIN_DIR") {
         Some(dir) => {
             Swarmd::new(&workspace::metadata()?.target_dir)?.with_binaries(Path::new(&dir))
