@@ -64,6 +64,9 @@ pub struct ContainerSpec {
     /// Secret variables of a task, which override variables of the same name. Omitted from the stored record.
     #[serde(skip)]
     pub secret_env: SecretEnv,
+    /// Initial value of the owner's metadata, which the record stores separately.
+    #[serde(skip)]
+    pub metadata: serde_json::Value,
     pub network: NetworkMode,
     /// ID mappings of the container's user namespace. If set, the network namespace must be owned by a user namespace with
     /// the same mappings.

@@ -2,6 +2,7 @@
 
 pub mod capture;
 pub(crate) mod mount;
+mod namespace_thread;
 pub mod netns;
 pub(crate) mod ping;
 pub(crate) mod rps;

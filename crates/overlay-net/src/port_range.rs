@@ -16,6 +16,15 @@ pub struct PortRange {
     pub protocol: Protocol,
 }
 
+impl PortRange {
+    /// Returns the mapping if the range is a single, fixed host port.
+    pub fn fixed(self) -> Option<HostPort> {
+        let Self { host_ip, published: (published, last), target, protocol } = self;
+        let port = HostPort { host_ip, published, target, protocol };
+        (published != 0 && published == last).then_some(port)
+    }
+}
+
 impl From<HostPort> for PortRange {
     fn from(HostPort { host_ip, published, target, protocol }: HostPort) -> Self {
         Self { host_ip, published: (published, published), target, protocol }

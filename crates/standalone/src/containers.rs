@@ -131,18 +131,11 @@ impl Containers {
         {
             self.sandboxes().prepare();
         }
-        let spec = ContainerSpec { owner: Owner::User, ..spec };
-        let container = match rootfs {
-            Some(rootfs) => self.inner.engine.create_with_rootfs(spec, rootfs).await?,
-            None => self.create_named(spec).await?,
-        };
-        if let Err(error) = self.inner.engine.set_metadata(&container.id, settings.to_value()).await
-        {
-            // The container would be misconfigured without its settings.
-            self.remove_exited_locked(&container.id).await;
-            return Err(error.into());
+        let spec = ContainerSpec { owner: Owner::User, metadata: settings.to_value(), ..spec };
+        match rootfs {
+            Some(rootfs) => Ok(self.inner.engine.create_with_rootfs(spec, rootfs).await?),
+            None => self.create_named(spec).await,
         }
-        Ok(container)
     }
 
     async fn create_named(&self, spec: ContainerSpec) -> Result<Container> {

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{ContainerSettings, NetworkMode, StartFailure};
+use crate::host_config::{ContainerSettings, NetworkMode, PortRange, StartFailure};
 
 /// Exit code for a start failure that was not caused by the command. Matches Docker.
 const START_FAILURE_CODE: i32 = 128;
@@ -116,6 +116,12 @@ impl Containers {
                 swarm_engine::EngineError::Shim { container: container.name.clone(), message }
             })?),
         };
+        let ports = match settings.network {
+            NetworkMode::Private => self.ports_to_publish(container, settings).await,
+            NetworkMode::None | NetworkMode::Host | NetworkMode::Container(_) => Vec::new(),
+        };
+        // Fixed ports are saved with the setup, which avoids a second write of the container's record.
+        settings.bound_ports = ports.iter().filter_map(|range| range.fixed()).collect();
         let links = self.link_targets(container).await?;
         let secret_env = std::mem::take(&mut self.entry(id).state.lock().secret_env);
         let mut options = StartOptions {
@@ -143,7 +149,7 @@ impl Containers {
         let engine = &self.inner.engine;
         let (ready_tx, ready_rx) = oneshot::channel();
         let connect = async {
-            let result = self.create_sandbox(container, settings).await;
+            let result = self.create_sandbox(container, settings, ports).await;
             // The receiver is dropped if the setup has already failed.
             let _ = ready_tx.send(result.is_ok());
             result
@@ -153,7 +159,7 @@ impl Containers {
             tokio::join!(connect, engine.set_up_with(id, options, sandbox_ready));
         sandbox_result?;
         setup_result?;
-        // Save again now that the host ports have been assigned.
+        // Save again if host ports have been assigned from a range.
         self.save_settings(id, settings).await;
         engine.start(id).await?;
         self.entry(id).state.lock().started_at = Some(Instant::now());
@@ -201,6 +207,7 @@ impl Containers {
         &self,
         container: &ContainerState,
         settings: &mut ContainerSettings,
+        ports: Vec<PortRange>,
     ) -> Result<()> {
         let sandbox_id = Self::sandbox_id(&container.id);
         match settings.network {
@@ -211,8 +218,7 @@ impl Containers {
             }
             NetworkMode::Host | NetworkMode::Container(_) => return Ok(()),
         }
-        let config =
-            self.sandbox_config(settings, self.ports_to_publish(container, settings).await);
+        let config = self.sandbox_config(settings, ports);
         settings.bound_ports = self.sandboxes().ensure(&sandbox_id, config).await?.host_ports;
         self.update_dns_records(settings).await?;
         self.serve_dns(&container.id, settings).await

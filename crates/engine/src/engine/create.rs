@@ -219,6 +219,7 @@ impl Engine {
         let plan = self.build_plan(id, &spec, &rootfs, mounts)?;
         let secret_files = std::mem::take(&mut spec.files);
         let secret_env = std::mem::take(&mut spec.secret_env);
+        let metadata = spec.metadata.take();
         let mut record = Record {
             id: id.to_owned(),
             name: name.clone(),
@@ -232,7 +233,7 @@ impl Engine {
             spec,
             plan,
             edits: cdi_edits,
-            metadata: serde_json::Value::Null,
+            metadata,
             was_set_up: false,
         };
         self.resolve_log_attributes(&mut record)?;

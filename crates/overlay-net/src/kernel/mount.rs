@@ -1,5 +1,5 @@
 //! Detached mounts of kernel pseudo-filesystems, scoped to the calling thread's network namespace. A mount has no path
-//! and is released when its file descriptor is closed and the thread has exited or replaced it.
+//! and is released when its file descriptor is closed and its thread has finished the current job or created another mount.
 
 use std::cell::Cell;
 use std::io;
@@ -9,7 +9,7 @@ use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, 
 
 thread_local! {
     /// The thread's most recent mount. Releasing a mount waits for an RCU grace period, which takes up to 2 ms. Namespace
-    /// threads exit after sending their result, so their callers do not wait for it.
+    /// threads do that after sending their result, so their callers do not wait for it.
     static LAST_MOUNT: Cell<Option<OwnedFd>> = const { Cell::new(None) };
 }
 
@@ -22,6 +22,11 @@ pub(crate) fn sysfs() -> io::Result<OwnedFd> {
 /// namespaces linearly, which takes 1 ms per lookup with 600 containers.
 pub(crate) fn procfs() -> io::Result<OwnedFd> {
     mount("proc")
+}
+
+/// Releases the calling thread's most recent mount.
+pub(super) fn release_last() {
+    LAST_MOUNT.set(None);
 }
 
 fn mount(fs_type: &str) -> io::Result<OwnedFd> {

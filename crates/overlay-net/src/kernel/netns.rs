@@ -5,8 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::path::Path;
-use std::sync::Arc;
-use std::thread;
+use std::sync::{Arc, mpsc};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
@@ -14,6 +13,7 @@ use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use tokio::sync::oneshot;
 
 use crate::error::{Context, NetError, Result};
+use crate::kernel::namespace_thread::THREADS;
 use crate::kernel::user_namespace::{self, NewUserns};
 
 /// Path of the calling thread's network namespace.
@@ -53,7 +53,7 @@ impl NetNs {
         configure: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<(Self, T)> {
         let create = move || -> Result<(Self, T)> { Ok((enter_new(userns)?, configure()?)) };
-        run_on_new_thread(create).await?
+        run_on_namespace_thread(create).await?
     }
 
     /// Pins this namespace at `path` unless a pin already exists. Returns whether a pin was created.
@@ -65,7 +65,7 @@ impl NetNs {
         bind_mount(Path::new(&fd_path), path).map(|()| true)
     }
 
-    /// Runs `f` on a new thread in the namespace without blocking the runtime. Sockets opened by `f` remain in the
+    /// Runs `f` on a dedicated thread in the namespace without blocking the runtime. Sockets opened by `f` remain in the
     /// namespace when used from other threads.
     pub async fn run<T, F>(&self, f: F) -> Result<T>
     where
@@ -73,7 +73,7 @@ impl NetNs {
         F: FnOnce() -> T + Send + 'static,
     {
         let ns = self.clone();
-        run_on_new_thread(move || ns.enter().map(|()| f())).await?
+        run_on_namespace_thread(move || ns.enter().map(|()| f())).await?
     }
 
     /// Blocking version of [`NetNs::run`] for callers outside an async runtime.
@@ -83,11 +83,13 @@ impl NetNs {
         F: FnOnce() -> T + Send + 'static,
     {
         let ns = self.clone();
-        let thread = spawn_thread(move || ns.enter().map(|()| f()))?;
-        thread.join().map_err(|_| panic_error())?
+        let (sender, receiver) = mpsc::channel();
+        // Sending cannot fail, because the caller waits for the result.
+        execute(move || drop(sender.send(ns.enter().map(|()| f()))))?;
+        receiver.recv().map_err(|_| panic_error())?
     }
 
-    /// Permanently moves the calling thread into the namespace. Only call this from a short-lived thread or immediately
+    /// Moves the calling thread into the namespace. Only call this from [`NetNs::run`], from a short-lived thread or immediately
     /// before `exec`.
     pub fn enter(&self) -> Result<()> {
         setns(self.as_fd(), CloneFlags::CLONE_NEWNET).context(|| "enter namespace".to_owned())
@@ -142,20 +144,19 @@ fn bind_mount(namespace: &Path, path: &Path) -> Result<()> {
     mount(Some(namespace), path, None::<&str>, MsFlags::MS_BIND, None::<&str>).context(operation)
 }
 
-async fn run_on_new_thread<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+async fn run_on_namespace_thread<T: Send + 'static>(
+    f: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
     let (sender, receiver) = oneshot::channel();
-    spawn_thread(move || {
+    execute(move || {
         // Sending only fails if the caller's future was dropped, so the result can be discarded.
         let _ = sender.send(f());
     })?;
     receiver.await.map_err(|_| panic_error())
 }
 
-fn spawn_thread<T: Send + 'static>(
-    f: impl FnOnce() -> T + Send + 'static,
-) -> Result<thread::JoinHandle<T>> {
-    let builder = thread::Builder::new().name("netns".to_owned());
-    builder.spawn(f).context(|| "spawn namespace thread".to_owned())
+fn execute(job: impl FnOnce() + Send + 'static) -> Result<()> {
+    THREADS.execute(job).context(|| "spawn namespace thread".to_owned())
 }
 
 fn panic_error() -> NetError {

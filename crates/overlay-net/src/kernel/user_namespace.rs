@@ -26,7 +26,7 @@ pub(crate) struct NewUserns {
     pub mappings: IdMappings,
 }
 
-/// Creates a network namespace in a new user namespace. Only call this from a short-lived thread, because it blocks the
+/// Creates a network namespace in a new user namespace. Only call this from a namespace thread, because it blocks the
 /// thread's signals.
 ///
 /// Creating a user namespace requires a single-threaded process, so a child process does it. The child never blocks and
