@@ -1,4 +1,4 @@
-//! Container cgroups for cgroup v1 and v2. Limits are applied by libcgroups.
+//! Container cgroups for cgroup v1 and v2.
 //!
 //! - [`driver`]: selects the cgroupfs or the systemd driver.
 //! - [`scope`]: the systemd driver.
@@ -8,8 +8,9 @@
 //! - [`device`]: device access control.
 //! - [`limits`]: resource limits.
 //! - [`oom`]: out-of-memory notifications.
-//! - [`running`]: updates the limits of a running container and freezes it.
+//! - [`running`]: creates a container's cgroup, updates its limits and freezes it.
 //! - [`usage`]: resource usage statistics.
+//! - [`v1`]: the hierarchies and control files of cgroup v1.
 
 pub mod block_io;
 pub mod device;
@@ -21,12 +22,14 @@ pub mod running;
 pub mod scope;
 pub mod subtree;
 pub mod usage;
+mod v1;
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use nix::sys::statfs::{CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC, statfs};
 use scope::Scope;
 use subtree::SubtreeError;
 
@@ -39,21 +42,6 @@ const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Mount root of all cgroup hierarchies.
 pub const ROOT: &str = "/sys/fs/cgroup";
-/// Controllers for which libcgroups creates cgroups on cgroup v1.
-const V1_CONTROLLERS: &[&str] = &[
-    "blkio",
-    "cpu",
-    "cpuacct",
-    "cpuset",
-    "devices",
-    "freezer",
-    "hugetlb",
-    "memory",
-    "net_cls",
-    "net_prio",
-    "perf_event",
-    "pids",
-];
 /// File that lists a cgroup's processes. Writing a PID moves that process into the cgroup.
 const PROCS_FILE: &str = "cgroup.procs";
 /// Equivalent of [`PROCS_FILE`] for individual threads on cgroup v1.
@@ -157,46 +145,16 @@ fn directories_in(mounts: &[PathBuf], cgroup: &str) -> Vec<PathBuf> {
     mounts.iter().map(|mount| mount.join(relative)).filter(|dir| dir.is_dir()).collect()
 }
 
-/// Returns the mount points of all hierarchies under `/sys/fs/cgroup`.
+/// Returns the mount points of all hierarchies. The mount table is not read, because it grows with the number of containers.
 fn mount_points() -> Vec<PathBuf> {
-    let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let mut points: Vec<PathBuf> = table.lines().filter_map(parse_cgroup_mount).collect();
+    if is_unified() {
+        return vec![PathBuf::from(ROOT)];
+    }
+    let kinds = [CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC];
+    let mut points = children(Path::new(ROOT));
+    points.retain(|point| statfs(point).is_ok_and(|stat| kinds.contains(&stat.filesystem_type())));
     points.sort();
-    points.dedup();
     points
-}
-
-/// Returns the mount point if the `mountinfo` line describes a cgroup hierarchy.
-fn parse_cgroup_mount(line: &str) -> Option<PathBuf> {
-    let (left, right) = line.split_once(" - ")?;
-    let fs_type = right.split(' ').next()?;
-    let point = left.split(' ').nth(4)?;
-    let is_cgroup = matches!(fs_type, "cgroup" | "cgroup2") && point.starts_with(ROOT);
-    is_cgroup.then(|| PathBuf::from(point))
-}
-
-/// Creates the container's cgroups before libcgroups does, so that they are owned by the host's root user and a
-/// container in a user namespace cannot change its limits.
-pub fn create(cgroup: &str) -> io::Result<()> {
-    let is_managed = |mount: &PathBuf| {
-        let name = mount.file_name().and_then(std::ffi::OsStr::to_str).unwrap_or_default();
-        is_unified() || name.split(',').any(|name| V1_CONTROLLERS.contains(&name))
-    };
-    let relative = cgroup.trim_start_matches('/');
-    mount_points()
-        .iter()
-        .filter(|mount| is_managed(mount))
-        .try_for_each(|mount| fs::create_dir_all(mount.join(relative)))
-}
-
-/// Performs a no-op cgroup migration to speed up the next one. A migration waits about 10 ms for all CPUs to
-/// synchronize, unless another migration happened shortly before. This call incurs that delay, so it should run in an
-/// otherwise idle process.
-pub fn warm_up_migration() {
-    let Some(current) = process_cgroup("self") else { return };
-    let root = Path::new(ROOT).join(if is_unified() { "" } else { "unified" });
-    // Best effort: a failure only slows down the later migration.
-    let _ = fs::write(root.join(current.trim_start_matches('/')).join(PROCS_FILE), "0");
 }
 
 /// Moves the calling process, which must be single-threaded, into the container's cgroups. On cgroup v2, a cgroup with
@@ -221,7 +179,7 @@ pub fn join(cgroup: &str, init_pid: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Restricts the container to the `allowed` devices. On cgroup v1, this replaces the more permissive libcgroups rules.
+/// Restricts the container to the `allowed` devices.
 pub fn restrict_devices(cgroup: &str, allowed: &[Rule]) -> io::Result<()> {
     let relative = cgroup.trim_start_matches('/');
     if is_unified() {
@@ -274,10 +232,10 @@ fn kill_tree(directory: &Path) {
 
 /// Removes the container's cgroups, killing any remaining processes. Blocks for up to two seconds.
 pub fn remove(cgroup: &str) -> io::Result<()> {
-    let deadline = Instant::now() + REMOVAL_TIMEOUT;
+    let (deadline, mounts) = (Instant::now() + REMOVAL_TIMEOUT, mount_points());
     loop {
         let mut last_error = None;
-        for directory in directories(cgroup) {
+        for directory in directories_in(&mounts, cgroup) {
             if let Err(error) = remove_tree(&directory) {
                 last_error = Some(error);
             }
@@ -321,13 +279,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_v1_and_v2_mounts() {
-        let v1 = "35 30 0:31 / /sys/fs/cgroup/memory rw,relatime - cgroup cgroup rw,memory";
-        let v2 = "30 24 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw";
-        let other = "36 30 0:5 / /dev rw - devtmpfs devtmpfs rw";
-        assert_eq!(parse_cgroup_mount(v1), Some(PathBuf::from("/sys/fs/cgroup/memory")));
-        assert_eq!(parse_cgroup_mount(v2), Some(PathBuf::from("/sys/fs/cgroup")));
-        assert_eq!(parse_cgroup_mount(other), None);
+    fn finds_the_hierarchies_of_the_mount_table() {
+        let table = fs::read_to_string("/proc/self/mounts").unwrap();
+        let mounts = table.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+        let cgroups =
+            mounts.filter(|fields| fields[2].starts_with("cgroup") && fields[1].starts_with(ROOT));
+        let mut expected: Vec<PathBuf> = cgroups.map(|fields| fields[1].into()).collect();
+        expected.sort();
+        expected.dedup();
+        assert_eq!(mount_points(), expected);
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod inode;
 pub mod log;
 pub mod mount_flags;
 mod open_tree;
+mod overwrite;
 mod path;
 pub mod plan;
 pub mod plugin;

@@ -30,7 +30,7 @@ pub(crate) use serve::write_exit;
 pub(crate) use setup::{CGROUP_FILE, check_sysctls};
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ use nix::sched::CloneFlags;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::unistd::{ForkResult, Pid};
 
-use self::pipe::{pipe, read_available};
+use self::pipe::pipe;
 use self::streams::Streams;
 use crate::log::WriterSettings;
 use crate::log::writer::Writer;
@@ -113,7 +113,8 @@ impl Arguments {
 
 fn run(arguments: &Arguments) -> Result<(), String> {
     detach()?;
-    crate::cgroup::enter_scope(&planned_cgroup(arguments)?)?;
+    let cgroup = planned_cgroup(arguments)?;
+    crate::cgroup::enter_scope(&cgroup)?;
     // Open these before unsharing so that they refer to the host's mounts rather than this process's copies.
     let shared = SharedMounts::open(&arguments.shared_mounts)?;
     let host = HostRoot::open()?;
@@ -125,31 +126,32 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     listener.set_nonblocking(true).map_err(|e| format!("failed to configure shim socket: {e}"))?;
     let (child_stdio, parent_streams) = Streams::open(arguments.streams)?;
     let (status_read, status_write) = pipe()?;
+    let (start_read, start_write) = pipe()?;
     let (result_read, result_write) = pipe()?;
     let notifier =
         serve::SeccompNotifier::new().map_err(|e| format!("failed to create socket pair: {e}"))?;
     // SAFETY: this process is single-threaded, so the child can safely allocate.
     let child = match unsafe { nix::unistd::fork() }.map_err(|e| format!("fork: {e}"))? {
         ForkResult::Child => {
-            let status = setup::StatusPipe { read: status_read, write: status_write };
+            drop(start_write);
+            let pipes = setup::ControlPipes { status_read, status_write, start_read };
             let (dir, run) = (&arguments.dir, &arguments.run_dir);
             let host = (&shared, host);
             let report = setup::create_container(
                 dir,
                 run,
                 child_stdio,
-                status,
+                pipes,
                 &notifier.registration_sender,
                 host,
             );
-            let line = serde_json::to_vec(&report).unwrap_or_default();
-            let _ = File::from(result_write).write_all(&line);
+            let _ = File::from(result_write).write_all(&report_line(&report));
             status::exit(0);
         }
         ForkResult::Parent { child } => child,
     };
-    drop((child_stdio, status_write, result_write, shared, host));
-    crate::cgroup::warm_up_migration();
+    drop((child_stdio, status_write, start_read, result_write, shared, host));
+    let log = open_log(arguments);
     let report = wait_for_setup(result_read, child);
     let pid = match report {
         SetupReport::Created { pid } => pid,
@@ -163,13 +165,11 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     let _ = swarm_disk::with_reserved_space(pid_file, || std::fs::write(pid_file, pid.to_string()));
     send_report(&report);
     close_stdio()?;
-    let log = open_log(arguments);
-    release_code_pages();
     let container = serve::Container {
         dir: arguments.dir.clone(),
-        cgroup: std::fs::read_to_string(setup::CGROUP_FILE).unwrap_or_default(),
+        cgroup,
         init_pid: Pid::from_raw(pid),
-        status_pipe: Some(status_read),
+        start_pipes: Some(serve::StartPipes { start: start_write, status: status_read }),
         started_at: None,
     };
     serve::run(container, listener, streams, log, notifier)
@@ -247,20 +247,30 @@ fn blocked_signals() -> SigSet {
     set
 }
 
-/// Waits for the setup child and reads its report. Does not wait for EOF, because the container's main process may still
-/// hold the write end.
+/// Reads the report of the setup child. After a success, the child's exit is not awaited: the event loop reaps it.
 fn wait_for_setup(result_pipe: OwnedFd, child: Pid) -> SetupReport {
+    let mut line = String::new();
+    // If the child is killed, the first process exits too, so the read ends.
+    let _ = BufReader::new(File::from(result_pipe)).read_line(&mut line);
+    let report = serde_json::from_str(&line);
+    if let Ok(report @ SetupReport::Created { .. }) = report {
+        return report;
+    }
     let status = nix::sys::wait::waitpid(child, None);
-    serde_json::from_str(&read_available(result_pipe)).unwrap_or_else(|_| {
+    report.unwrap_or_else(|_| {
         failure_report(format!("container setup exited without a result ({status:?})"))
     })
 }
 
-/// Sends the report to the engine as a single JSON line.
-fn send_report(report: &SetupReport) {
+fn report_line(report: &SetupReport) -> Vec<u8> {
     let mut line = serde_json::to_vec(report).unwrap_or_default();
     line.push(b'\n');
-    let _ = nix::unistd::write(std::io::stdout(), &line);
+    line
+}
+
+/// Sends the report to the engine as a single JSON line.
+fn send_report(report: &SetupReport) {
+    let _ = nix::unistd::write(std::io::stdout(), &report_line(report));
 }
 
 /// Redirects the standard streams to `/dev/null`, closing the daemon's pipes.

@@ -1,4 +1,4 @@
-//! Converts container resource limits to the format used by libcgroups.
+//! Converts container resource limits to the format of the OCI runtime specification.
 
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ const MIN_CPU_QUOTA: u64 = 1_000;
 /// Returns the OCI resources object for `plan`.
 pub fn oci_resources(plan: &Plan) -> Value {
     let limits = &plan.resources;
-    let mut value = json!({ "devices": device_rules() });
+    let mut value = json!({});
     // Always set an explicitly requested limit so that a failure to apply it is reported.
     if limits.pids.is_some() || supports_pids_limit(&plan.cgroup) {
         value["pids"] = json!({ "limit": limits.pids.unwrap_or(profile::DEFAULT_PIDS_LIMIT) });
@@ -81,14 +81,4 @@ fn memory_limits(limits: &Resources, cgroup: &str) -> Option<Value> {
         memory.insert("disableOOMKiller".to_owned(), json!(true));
     }
     (!memory.is_empty()).then_some(Value::Object(memory))
-}
-
-/// Returns the device rules for cgroup v1. On v2, they are compiled to a BPF filter; see `cgroup::device`.
-fn device_rules() -> Value {
-    let deny_all = json!({ "allow": false, "access": "rwm" });
-    let allowed = profile::device::DEFAULT_RULES.iter().map(|rule| {
-        json!({ "allow": true, "type": rule.kind, "major": rule.major, "minor": rule.minor,
-                "access": rule.access })
-    });
-    std::iter::once(deny_all).chain(allowed).collect()
 }

@@ -1,21 +1,86 @@
-//! Moves a container's main process into its cgroup, applies limits, and freezes containers, using libcgroups.
+//! Creates a container's cgroup, applies its limits, and freezes it. Freezing and the limits on cgroup v2 use libcgroups.
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use libcgroups::common::{
     AnyCgroupManager, CgroupConfig, CgroupManager, ControllerOpt, FreezerState,
     create_cgroup_manager,
 };
-use libcontainer::container::Container;
 use libcontainer::oci_spec::runtime::LinuxResources;
 
 use super::limits::oci_resources;
-use super::scope::Scope;
+use super::v1::Hierarchies;
 use super::{PROCS_FILE, ROOT, block_io, is_unified, restrict_devices};
 use crate::plan::{Devices, Plan};
 use crate::profile::device::rules;
+
+/// The cgroup of a container, with its limits and device rules applied.
+pub struct Cgroup(Location);
+
+enum Location {
+    V1(Hierarchies),
+    V2(PathBuf),
+}
+
+impl Cgroup {
+    /// Creates the plan's cgroup. On cgroup v2, its ancestors must have been prepared.
+    pub fn create(plan: &Plan) -> io::Result<Self> {
+        let cgroup = Self::locate(&plan.cgroup);
+        match &cgroup.0 {
+            Location::V1(hierarchies) => hierarchies.create()?,
+            Location::V2(directory) => fs::create_dir_all(directory)?,
+        }
+        cgroup.apply_limits(plan)?;
+        block_io::apply(&plan.cgroup, &plan.resources.block_io)?;
+        // On cgroup v1, a privileged container inherits the device rules of its parent cgroup.
+        if cgroup.unified_directory().is_some() || !matches!(plan.devices, Devices::All(_)) {
+            restrict_devices(&plan.cgroup, &rules(&plan.devices))?;
+        }
+        Ok(cgroup)
+    }
+
+    fn locate(cgroup: &str) -> Self {
+        Self(if is_unified() {
+            Location::V2(Path::new(ROOT).join(cgroup.trim_start_matches('/')))
+        } else {
+            Location::V1(Hierarchies::of(cgroup))
+        })
+    }
+
+    /// Returns the cgroup's directory on cgroup v2.
+    pub fn unified_directory(&self) -> Option<&Path> {
+        match &self.0 {
+            Location::V1(_) => None,
+            Location::V2(directory) => Some(directory.as_path()),
+        }
+    }
+
+    /// Moves the calling process, which must be single-threaded, into the cgroup. On cgroup v2, this waits for an RCU
+    /// grace period, which takes 10 ms or more.
+    pub fn enter(&self) -> io::Result<()> {
+        match &self.0 {
+            Location::V1(hierarchies) => hierarchies.enter(),
+            Location::V2(directory) => fs::write(directory.join(PROCS_FILE), "0"),
+        }
+    }
+
+    fn apply_limits(&self, plan: &Plan) -> io::Result<()> {
+        let resources: LinuxResources = serde_json::from_value(oci_resources(plan))?;
+        if let Location::V1(hierarchies) = &self.0 {
+            return hierarchies.apply(&resources);
+        }
+        let options = ControllerOpt {
+            resources: &resources,
+            disable_oom_killer: plan.resources.oom_kill_disable,
+            oom_score_adj: None,
+            freezer_state: None,
+        };
+        let manager = libcgroups::v2::manager::Manager::new(ROOT.into(), (&plan.cgroup).into());
+        manager.map_err(io::Error::other)?.apply(&options).map_err(io::Error::other)
+    }
+}
 
 fn cgroup_manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
     let config = CgroupConfig {
@@ -27,45 +92,9 @@ fn cgroup_manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
     Ok(create_cgroup_manager(config).map_err(io::Error::other)?.with_rootless(is_rootless))
 }
 
-/// Creates the plan's cgroup, moves the process `pid` into it, and applies the limits and device rules.
-pub fn add_main_process(plan: &Plan, pid: i32) -> io::Result<()> {
-    add_process(&plan.cgroup, pid)?;
-    apply_limits(plan)?;
-    block_io::apply(&plan.cgroup, &plan.resources.block_io)?;
-    // On cgroup v1, the device rules are applied with the limits.
-    if is_unified() { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
-}
-
-fn add_process(cgroup: &str, pid: i32) -> io::Result<()> {
-    // libcgroups would enable controllers in all ancestors, including those that systemd manages.
-    if Scope::of(cgroup).is_some() {
-        let group = Path::new(ROOT).join(cgroup.trim_start_matches('/'));
-        fs::create_dir_all(&group)?;
-        return fs::write(group.join(PROCS_FILE), pid.to_string());
-    }
-    // libcgroups uses the `Pid` type of a different nix version, which can only be obtained through `Container`.
-    let pid = Container::default().set_pid(pid).pid().ok_or(io::ErrorKind::InvalidInput)?;
-    cgroup_manager(cgroup)?.add_task(pid).map_err(io::Error::other)
-}
-
 /// Applies the plan's resource limits to a running container.
 pub fn apply_limits(plan: &Plan) -> io::Result<()> {
-    let mut resources = oci_resources(plan);
-    // A privileged container inherits the device rules of its parent cgroup.
-    let has_v1_rules = !is_unified() && !matches!(plan.devices, Devices::All(_));
-    if let Some(fields) = resources.as_object_mut().filter(|_| !has_v1_rules) {
-        fields.remove("devices");
-    }
-    let resources: LinuxResources = serde_json::from_value(resources)?;
-    let options = ControllerOpt {
-        resources: &resources,
-        disable_oom_killer: plan.resources.oom_kill_disable,
-        oom_score_adj: None,
-        freezer_state: None,
-    };
-    cgroup_manager(&plan.cgroup)?.apply(&options).map_err(io::Error::other)?;
-    // On cgroup v1, applying limits resets the device rules. On v2, the BPF filter remains attached.
-    if has_v1_rules { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
+    Cgroup::locate(&plan.cgroup).apply_limits(plan)
 }
 
 /// Freezes or thaws all processes of a container.

@@ -19,6 +19,7 @@ use super::hosts_file::hosts_file;
 use super::plugin_volumes::ContainerVolumes;
 use super::{ContainerEntry, Engine};
 use super::{docker_config, ipc, masked_paths, resolv_conf, resolve};
+use crate::overwrite::overwrite;
 use crate::plan::{
     CANCEL_MARKER, Plan, PlanMount, SeccompFilter, SetupReport, StandardStreams, USERNS_ERROR_CODE,
     file,
@@ -40,7 +41,7 @@ pub struct Rootfs {
 
 /// A new record and its secrets, which must not be written to disk.
 struct PendingContainer {
-    record: Record,
+    record: Arc<Record>,
     secret_files: Vec<SecretFile>,
     secret_env: SecretEnv,
 }
@@ -126,17 +127,15 @@ impl Engine {
         let prepare = move || engine.prepare_record(&id, spec, rootfs, volumes);
         let pending = spawn_blocking(prepare).await??;
         let _setting_up = self.inner.setting_up.insert(&pending.record.id);
-        let pid = match pending.record.spec.owner {
-            Owner::Task => {
-                let (files, env) = (pending.secret_files, pending.secret_env);
-                let mounts = self.mount_plugin_volumes(&pending.record).await?;
-                let pid = self.spawn_shim(&pending.record, files, env, ready(true)).await?;
-                mounts.keep();
-                Some(pid)
+        let record = pending.record.clone();
+        // The record is the last file, because a directory without a record denotes an incomplete container.
+        let pid = match record.spec.owner {
+            Owner::Task => Some(self.set_up_task(pending).await?),
+            Owner::User | Owner::Plugin => {
+                self.write_record(pending.record).await.map(|()| None)?
             }
-            Owner::User | Owner::Plugin => None,
         };
-        let entry = Arc::new(ContainerEntry::new(pending.record, Phase::Created));
+        let entry = Arc::new(ContainerEntry::new(Arc::unwrap_or_clone(record), Phase::Created));
         entry.live().pid = pid;
         self.register(entry.clone());
         emit(&self.inner.events, &entry, ContainerAction::Create);
@@ -144,6 +143,24 @@ impl Engine {
             self.spawn_exit_monitor(entry);
         }
         Ok(warnings)
+    }
+
+    /// Writes the record of a task container and sets the container up. Returns the PID of the main process.
+    async fn set_up_task(&self, pending: PendingContainer) -> Result<i32, EngineError> {
+        let PendingContainer { record, secret_files, secret_env } = pending;
+        let write = self.write_record(record.clone());
+        let spawn = self.spawn_shim(&record, secret_files, secret_env, ready(true));
+        if record.plugin_volumes.is_empty() {
+            // The record only has to be on disk before the command starts. After a crash, a container without one is killed.
+            let (spawned, written) = tokio::join!(spawn, write);
+            return written.and(spawned);
+        }
+        // The record is the only reference to the mounts of plugin volumes.
+        write.await?;
+        let mounts = self.mount_plugin_volumes(&record).await?;
+        let pid = spawn.await?;
+        mounts.keep();
+        Ok(pid)
     }
 
     /// Cleans up after a failed creation.
@@ -243,11 +260,9 @@ impl Engine {
             self.prepare_ipc(&mut record)?;
             ipc::mount_shm(&record, &run_dir).map_err(EngineError::io("mount shared memory"))?;
         }
-        // Write the record last, because a directory without a record denotes an incomplete container.
         swarm_disk::with_reserved_space(&dir, || write_files(&record, &dir))
-            .and_then(|()| save_record(&record, &dir))
             .map_err(EngineError::io(format!("create container {name}")))?;
-        Ok(PendingContainer { record, secret_files, secret_env })
+        Ok(PendingContainer { record: Arc::new(record), secret_files, secret_env })
     }
 
     /// Resolves the container's CDI devices against the current spec files. Performs blocking I/O.
@@ -361,14 +376,14 @@ impl Engine {
         let context = format!("start shim for container {}", record.name);
         let io_error = |error| EngineError::io(context.clone())(error);
         let cgroup_path = record.plan.cgroup.clone();
-        let engine = self.clone();
-        let shim = spawn_blocking(move || {
-            cgroup::prepare_ancestors(&cgroup_path)?;
-            engine.shim_binary()
-        });
-        let shim = shim.await??;
         let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
-        let stderr_log = fs::File::create(dir.join("shim.log")).map_err(io_error)?;
+        let (engine, log_path) = (self.clone(), dir.join("shim.log"));
+        let prepared = spawn_blocking(move || {
+            cgroup::prepare_ancestors(&cgroup_path)?;
+            engine.shim_binary().map(|shim| (shim, fs::File::create(log_path)))
+        });
+        let (shim, stderr_log) = prepared.await??;
+        let stderr_log = stderr_log.map_err(io_error)?;
         let log_limits = record.spec.log;
         let mut child = tokio::process::Command::new(shim.path())
             .arg0(&self.inner.config.shim_path)
@@ -423,15 +438,15 @@ impl Engine {
 pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir.join(file::LOG))?;
     super::logs::write_settings(record, dir)?;
-    fs::write(dir.join("hostname"), format!("{}\n", record.plan.hostname))?;
-    fs::write(dir.join("hosts"), hosts_file(&record.spec, &record.plan))?;
+    overwrite(&dir.join("hostname"), format!("{}\n", record.plan.hostname))?;
+    overwrite(&dir.join("hosts"), hosts_file(&record.spec, &record.plan))?;
     let resolv = match &record.spec.resolv_conf {
         Some(text) => text.clone(),
         None => fs::read_to_string(resolv_conf::HOST_PATH).unwrap_or_default(),
     };
-    fs::write(dir.join(resolv_conf::FILE_NAME), resolv)?;
+    overwrite(&dir.join(resolv_conf::FILE_NAME), resolv)?;
     // These files are not synced: they are written again when the container is set up after a reboot.
-    fs::write(dir.join(file::PLAN), serde_json::to_vec(&record.plan_with_cdi_edits())?)
+    overwrite(&dir.join(file::PLAN), serde_json::to_vec(&record.plan_with_cdi_edits())?)
 }
 
 /// Writes the container's record.

@@ -1,9 +1,9 @@
 //! Files in a container's directory that monitoring tools and log shippers expect from Docker. The engine never reads them.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::symlink;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::Path;
 
 use serde::Serialize;
@@ -73,8 +73,14 @@ fn try_write(record: &Record, dir: &Path) -> io::Result<()> {
 
 /// The file is not synced, because it is checked again when the engine is opened.
 fn write_if_changed(path: &Path, data: &[u8]) -> io::Result<()> {
-    if fs::read(path).is_ok_and(|existing| existing == data) {
-        return Ok(());
+    match fs::read(path) {
+        Ok(existing) if existing == data => Ok(()),
+        // A new file has no readers yet, and an atomic write would cause ext4 to flush it.
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let mut options = File::options();
+            options.write(true).create(true).truncate(true).mode(0o600);
+            swarm_disk::with_reserved_space(path, || options.open(path)?.write_all(data))
+        }
+        _ => swarm_disk::write_atomic_nosync(path, 0o600, data),
     }
-    swarm_disk::write_atomic_nosync(path, 0o600, data)
 }

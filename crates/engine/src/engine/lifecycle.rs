@@ -162,8 +162,10 @@ impl Engine {
         }
         self.prepare_bind_sources(&record.name, &record.plan.mounts)?;
         ipc::unmount_shm(&run_dir);
-        // A reboot may already have removed the directory.
-        let _ = fs::remove_dir_all(&run_dir);
+        // The directory is empty before the first run, and missing after a reboot.
+        if fs::read_dir(&run_dir).is_ok_and(|mut entries| entries.next().is_some()) {
+            let _ = fs::remove_dir_all(&run_dir);
+        }
         fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
         ipc::mount_shm(record, &run_dir).map_err(EngineError::io("mount shared memory"))?;
         // A power loss may have truncated unsynced container files.

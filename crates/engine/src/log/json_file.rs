@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::overwrite::overwrite;
+
 /// Name of the settings file in the log directory.
 const SETTINGS_FILE: &str = "writer.json";
 
@@ -32,7 +34,7 @@ impl WriterSettings {
     }
 
     pub(crate) fn save(&self, dir: &Path) -> io::Result<()> {
-        fs::write(dir.join(SETTINGS_FILE), serde_json::to_vec(self)?)
+        overwrite(&dir.join(SETTINGS_FILE), serde_json::to_vec(self)?)
     }
 }
 

@@ -20,6 +20,7 @@ use super::setup::mounts::{self, Sources};
 use super::setup::{namespaces, populate_volumes, rootfs};
 use super::{files, seccomp};
 use crate::cgroup;
+use crate::cgroup::running::Cgroup;
 use crate::open_tree::SharedMounts;
 use crate::plan::{Plan, SeccompFilter, file};
 use crate::restricted_paths::RestrictedPaths;
@@ -90,11 +91,13 @@ fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, St
             Root::open(&root_path).map_err(|e| format!("failed to open root filesystem: {e}"))?;
         populate_volumes(plan, &image, None).map_err(|failure| failure.message)?;
     }
-    let status =
-        launch::spawn(plan, |parent| exit_code(run_helper(plan, &root_path, action, &parent)))
-            .and_then(|child| {
-                waitpid(child.pid, None).map_err(|e| format!("failed to wait for file helper: {e}"))
-            });
+    let helper = |parent: Channel| exit_code(run_helper(plan, &root_path, action, &parent));
+    let status = Cgroup::create(plan)
+        .map_err(|e| format!("failed to apply cgroup limits: {e}"))
+        .and_then(|cgroup| launch::spawn(plan, &cgroup, helper))
+        .and_then(|child| {
+            waitpid(child.pid, None).map_err(|e| format!("failed to wait for file helper: {e}"))
+        });
     // On failure, removal is retried by the next helper or when the container is deleted.
     let _ = cgroup::remove(&plan.cgroup);
     match status? {

@@ -17,7 +17,6 @@ use rustix::process::{WaitOptions, wait};
 
 use super::exec::ExecKind;
 use super::pipe::set_nonblocking;
-use super::setup;
 use super::streams::Streams;
 use super::terminal::resize;
 use crate::log::writer::Writer;
@@ -54,9 +53,15 @@ pub struct Container {
     pub dir: PathBuf,
     pub cgroup: String,
     pub init_pid: Pid,
-    /// Pipe on which the main process reports a failed `execve`. `None` once the container has started.
-    pub status_pipe: Option<OwnedFd>,
+    /// `None` once the container has started.
+    pub start_pipes: Option<StartPipes>,
     pub started_at: Option<u64>,
+}
+
+/// The shim's ends of [`super::setup::ControlPipes`].
+pub struct StartPipes {
+    pub start: OwnedFd,
+    pub status: OwnedFd,
 }
 
 struct Output {
@@ -290,6 +295,7 @@ impl Server {
             Request::Start => {
                 let result = self.start();
                 self.clients[index].send_result(result);
+                super::release_code_pages();
             }
             Request::Kill { signal } => {
                 // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time signals.
@@ -341,10 +347,11 @@ impl Server {
 
     /// Unblocks the main process and waits for its `execve` to succeed or fail.
     fn start(&mut self) -> Result<(), Failure> {
-        let Some(status) = self.container.status_pipe.take() else {
+        let Some(StartPipes { start, status }) = self.container.start_pipes.take() else {
             return Err(super::failure("container has already been started"));
         };
-        setup::unblock_first_process().map_err(super::failure)?;
+        nix::unistd::write(start, &[0])
+            .map_err(|e| super::failure(format!("failed to notify container process: {e}")))?;
         let mut text = String::new();
         // The pipe closes on a successful exec or when the process exits.
         let _ = File::from(status).read_to_string(&mut text);

@@ -14,7 +14,6 @@ pub(super) mod secrets;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
@@ -30,6 +29,7 @@ use super::process::{Confinement, set_oom_score};
 use super::stdio::ChildStdio;
 use super::user_namespace::{UserNamespace, check_user, userns_failure};
 use super::{failure, seccomp, user};
+use crate::cgroup::running::Cgroup;
 use crate::open_tree::{HostRoot, SharedMounts};
 use crate::plan::{Plan, PlanMount, SetupReport, file};
 use crate::spec::NetworkMode;
@@ -37,13 +37,14 @@ use crate::wire::Failure;
 
 /// File in the run directory that contains the container's cgroup path. The shim reads it instead of the plan.
 pub const CGROUP_FILE: &str = "cgroup";
-/// Socket in the run directory on which the first process waits for the start request.
-const START_SOCKET: &str = "start.sock";
 
-/// Pipe on which the first process reports exec failures. Closed without data on a successful exec.
-pub struct StatusPipe {
-    pub read: OwnedFd,
-    pub write: OwnedFd,
+/// The pipes between the shim and the first process.
+pub struct ControlPipes {
+    /// The first process reports failures on this pipe. It is closed without data on a successful exec.
+    pub status_read: OwnedFd,
+    pub status_write: OwnedFd,
+    /// The shim writes a byte to this pipe to start the container.
+    pub start_read: OwnedFd,
 }
 
 /// Creates the container described by the plan in `dir` and registers its seccomp listener with `notifier`. The mounts
@@ -52,12 +53,12 @@ pub fn create_container(
     dir: &Path,
     run_dir: &Path,
     stdio: ChildStdio,
-    status: StatusPipe,
+    pipes: ControlPipes,
     notifier: &OwnedFd,
     host: (&SharedMounts, HostRoot),
 ) -> SetupReport {
-    let status_read = status.read.try_clone();
-    match try_create(dir, run_dir, stdio, status, notifier, host) {
+    let status_read = pipes.status_read.try_clone();
+    match try_create(dir, run_dir, stdio, pipes, notifier, host) {
         Ok(pid) => SetupReport::Created { pid },
         Err(err) => {
             let reported = status_read.ok().and_then(reported_failure);
@@ -78,7 +79,7 @@ fn try_create(
     dir: &Path,
     run_dir: &Path,
     stdio: ChildStdio,
-    status: StatusPipe,
+    pipes: ControlPipes,
     notifier: &OwnedFd,
     (shared, host): (&SharedMounts, HostRoot),
 ) -> Result<i32, Failure> {
@@ -96,18 +97,20 @@ fn try_create(
     let root_path = rootfs::mount(&plan, run_dir, userns.as_ref()).map_err(|reason| {
         if userns.is_some() { userns_failure(reason) } else { failure(reason) }
     })?;
-    let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
-    let secrets =
-        secrets::mount(&plan, run_dir, &secret_env, std::io::stdin().lock()).map_err(failure)?;
-    let _network = open_network_namespace(&mut plan, host);
     let root = Root::open(&root_path)
         .map_err(|e| failure(format!("failed to open root filesystem: {e}")))?;
     let user =
         user::resolve(&user::ContainerRoot(&root), &plan.user, &plan.groups).map_err(failure)?;
+    // The cgroup must be owned by the host's root user, so that a container in a user namespace cannot change its limits.
+    let cgroup = Cgroup::create(&plan)
+        .map_err(|e| failure(format!("failed to apply cgroup limits: {e}")))?;
+    // The steps above run while the engine creates the network. The secrets end when the network is ready.
+    let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
+    let secrets =
+        secrets::mount(&plan, run_dir, &secret_env, std::io::stdin().lock()).map_err(failure)?;
+    let _network = open_network_namespace(&mut plan, host);
     if let Some(namespace) = &userns {
         check_user(&plan, &user).map_err(userns_failure)?;
-        crate::cgroup::create(&plan.cgroup)
-            .map_err(|e| failure(format!("failed to create cgroup: {e}")))?;
         namespace.set_fs_ids_to_root()?;
     }
     populate_volumes(&plan, &root, userns.as_ref())?;
@@ -128,12 +131,11 @@ fn try_create(
             notifier_socket: seccomp::needs_notifier(&plan).then(|| notifier.as_raw_fd()),
         },
         userns_entry: userns.as_ref().map(|namespace| namespace.prepare_entry(&plan, &user)),
-        status_pipe: status.write.as_raw_fd(),
-        start_listener: UnixListener::bind(START_SOCKET)
-            .map_err(|e| failure(format!("failed to bind {START_SOCKET}: {e}")))?,
+        status_pipe: pipes.status_write.as_raw_fd(),
+        start_pipe: pipes.start_read.into(),
     };
-    fork_first_process(&first, stdio, Sources { secrets, userns: userns.as_ref(), shared })
-        .map_err(failure)
+    let sources = Sources { secrets, userns: userns.as_ref(), shared };
+    fork_first_process(&first, &cgroup, stdio, sources).map_err(failure)
 }
 
 /// Opens the network namespace file through the host root, because it may have been mounted after this process unshared
@@ -159,22 +161,18 @@ fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(
 /// Forks the first process and waits until it can be started. Returns its PID.
 fn fork_first_process(
     first: &FirstProcess<'_>,
+    cgroup: &Cgroup,
     stdio: ChildStdio,
     sources: Sources<'_>,
 ) -> Result<i32, String> {
-    let child = launch::spawn(first.plan, |parent| first.run(stdio, sources, &parent))?;
-    child.channel.wait()?;
-    first.config.run_runtime_hooks(child.pid)?;
-    child.channel.notify()?;
+    let child = launch::spawn(first.plan, cgroup, |parent| first.run(stdio, sources, &parent))?;
+    if !first.plan.hooks.is_empty() {
+        child.channel.wait()?;
+        first.config.run_runtime_hooks(child.pid)?;
+        child.channel.notify()?;
+    }
     child.channel.wait()?;
     Ok(child.pid.as_raw())
-}
-
-/// Signals the first process to execute the command.
-pub fn unblock_first_process() -> Result<(), String> {
-    UnixStream::connect(START_SOCKET)
-        .map(drop)
-        .map_err(|e| format!("failed to notify container process: {e}"))
 }
 
 /// Populates empty volumes with the image's content.

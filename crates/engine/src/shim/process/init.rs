@@ -1,7 +1,9 @@
 //! Minimal init process for `--init`. Runs as PID 1, forwards signals to the command, reaps orphans, and exits with the
 //! command's exit code.
 
-use std::os::fd::RawFd;
+use std::fs::File;
+use std::io::Read;
+use std::os::fd::{OwnedFd, RawFd};
 use std::ptr::with_exposed_provenance_mut;
 use std::slice;
 
@@ -9,8 +11,9 @@ use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{ForkResult, Pid};
 use rustix::process::{WaitOptions, wait};
 
-use crate::shim::capabilities;
-use crate::shim::status::{EXIT_NOT_EXECUTABLE, exit, report_failure};
+use crate::shim::pipe::pipe;
+use crate::shim::status::exit;
+use crate::shim::{capabilities, failure};
 use crate::wire::Failure;
 
 /// Command line that is visible in the container.
@@ -20,37 +23,53 @@ const SIGNAL_EXIT_OFFSET: i32 = 128;
 /// Index of `arg_start` in `/proc/self/stat`, relative to the state field. The next field is `arg_end`.
 const ARG_START_FIELD: usize = 45;
 
-/// Forks after confinement. Returns in the child, which then executes the command. The parent becomes init and never returns.
-pub fn fork_command(status_pipe: RawFd) {
-    let all = SigSet::all();
-    let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None);
-    // SAFETY: this process is single-threaded.
-    match unsafe { nix::unistd::fork() } {
-        Ok(ForkResult::Child) => {
-            // Start a new session so that terminal signals reach only the command's process group.
-            let _ = nix::unistd::setsid();
-        }
-        Ok(ForkResult::Parent { child }) => {
-            release_resources();
-            let _ = nix::sys::prctl::set_name(c"init");
-            replace_arguments();
-            forward_signals(child, &all)
-        }
-        Err(error) => {
-            report_failure(
-                status_pipe,
-                &Failure { message: format!("fork: {}", error.desc()), code: 0 },
-            );
-            exit(EXIT_NOT_EXECUTABLE)
+/// A pipe on which the command waits until init has released the resources of the setup.
+pub struct Init {
+    read: OwnedFd,
+    write: OwnedFd,
+}
+
+impl Init {
+    /// Performs the steps that a custom seccomp profile may deny. Must be called before confinement.
+    pub fn prepare() -> Result<Self, Failure> {
+        replace_arguments();
+        let (read, write) = pipe().map_err(failure)?;
+        Ok(Self { read, write })
+    }
+
+    /// Forks after confinement. Returns in the child, which then executes the command. The parent closes `descriptors`,
+    /// becomes init and never returns.
+    pub fn fork_command(self, descriptors: &[RawFd]) -> Result<(), Failure> {
+        let all = SigSet::all();
+        let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None);
+        // SAFETY: this process is single-threaded.
+        let forked = unsafe { nix::unistd::fork() };
+        match forked.map_err(|error| failure(format!("fork: {}", error.desc())))? {
+            ForkResult::Child => {
+                // Start a new session so that terminal signals reach only the command's process group.
+                let _ = nix::unistd::setsid();
+                drop(self.write);
+                let result = File::from(self.read).read_to_end(&mut Vec::new());
+                result.map(drop).map_err(|e| failure(format!("failed to wait for init: {e}")))
+            }
+            ForkResult::Parent { child } => {
+                drop(self.read);
+                release_resources(descriptors);
+                let _ = nix::sys::prctl::set_name(c"init");
+                drop(self.write);
+                forward_signals(child, &all)
+            }
         }
     }
 }
 
-/// Releases the resources that exec would normally drop, because init never calls exec: setup descriptors (including the
-/// host root directory) and, for non-root users, capabilities.
-fn release_resources() {
-    // SAFETY: the descriptors are no longer in use. Closing the status pipe signals to the shim that the command is running.
-    unsafe { libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32) };
+/// Releases the resources that exec would normally drop, because init never calls exec: the descriptors of the setup and,
+/// for non-root users, capabilities.
+fn release_resources(descriptors: &[RawFd]) {
+    for descriptor in descriptors {
+        // SAFETY: init never returns, so the owners of the descriptors neither use nor drop them.
+        unsafe { libc::close(*descriptor) };
+    }
     if !nix::unistd::geteuid().is_root() {
         capabilities::drop_all();
     }

@@ -6,10 +6,11 @@ use std::path::Path;
 
 use libcontainer::container::{ContainerStatus, State};
 use libcontainer::hooks::run_hooks;
-use libcontainer::oci_spec::runtime::{Hook, Spec};
+use libcontainer::oci_spec::runtime::{Hook, Linux, Spec};
 use libcontainer::utils::parse_env;
 use libcontainer::validator::Validator;
 use nix::unistd::Pid;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::namespaces;
@@ -32,8 +33,7 @@ impl OciConfig {
             fs::write(bundle.join("config.json"), rendered.to_string())
                 .map_err(|e| format!("failed to write OCI configuration: {e}"))?;
         }
-        let spec: Spec = serde_json::from_value(rendered)
-            .map_err(|e| format!("invalid OCI configuration: {e}"))?;
+        let spec = parse(&rendered).map_err(|e| format!("invalid OCI configuration: {e}"))?;
         Validator::validate_spec(&spec).map_err(|e| e.to_string())?;
         let state = State::new(&plan.id, ContainerStatus::Creating, None, bundle.to_owned());
         Ok(Self { spec, state })
@@ -70,6 +70,20 @@ impl OciConfig {
         run_hooks(hooks, Some(&state), None, None, Some(&parse_env(env)))
             .map_err(|e| format!("failed to run {stage} hook: {e}"))
     }
+}
+
+/// Converts the parts of the configuration that are validated or run. Deserializing the process would link a regular
+/// expression engine, whose relocated tables occupy private memory in every shim.
+fn parse(config: &Value) -> serde_json::Result<Spec> {
+    let mut linux = Linux::default();
+    linux.set_namespaces(Deserialize::deserialize(&config["linux"]["namespaces"])?);
+    linux.set_sysctl(Deserialize::deserialize(&config["linux"]["sysctl"])?);
+    let mut spec = Spec::default();
+    spec.set_hostname(Deserialize::deserialize(&config["hostname"])?);
+    spec.set_domainname(Deserialize::deserialize(&config["domainname"])?);
+    spec.set_hooks(Deserialize::deserialize(&config["hooks"])?);
+    spec.set_linux(Some(linux));
+    Ok(spec)
 }
 
 fn render(plan: &Plan, user: &User, root: &Path) -> Value {

@@ -4,8 +4,8 @@
 //! status pipe.
 
 use std::fs::File;
+use std::io::Read;
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout};
@@ -15,7 +15,8 @@ use super::launch::{Channel, close_descriptors_except};
 use super::mounts::{Filesystem, Sources, dev};
 use super::namespaces;
 use crate::plan::{Plan, StandardStreams};
-use crate::shim::process::{self, Confinement, init};
+use crate::shim::process::init::Init;
+use crate::shim::process::{self, Confinement};
 use crate::shim::status::{NOT_FOUND, exit_with_failure};
 use crate::shim::stdio::ChildStdio;
 use crate::shim::user::User;
@@ -39,27 +40,27 @@ pub struct FirstProcess<'a> {
     pub userns_entry: Option<UsernsEntry>,
     /// Status pipe for reporting failures. Closed on exec.
     pub status_pipe: RawFd,
-    /// The shim connects to this socket to start the container.
-    pub start_listener: UnixListener,
+    /// The shim writes a byte to this pipe to start the container.
+    pub start_pipe: File,
 }
 
 impl FirstProcess<'_> {
-    /// Sets up the container and executes its command. Notifies `parent` after mounting, waits for the parent's hooks,
-    /// and notifies it again when the container is ready to start. Returns an exit code only if the parent has failed;
-    /// the parent reports that error.
+    /// Sets up the container and executes its command. If there are hooks, notifies `parent` after mounting and waits
+    /// for them. Notifies it when the container is ready to start. Returns an exit code only if the parent or the shim has
+    /// failed.
     pub fn run(&self, stdio: ChildStdio, sources: Sources<'_>, parent: &Channel) -> i32 {
         let filesystem = self.or_exit(self.mount(stdio, sources).map_err(failure));
-        if parent.notify().and_then(|()| parent.wait()).is_err() {
+        if !self.plan.hooks.is_empty() && parent.notify().and_then(|()| parent.wait()).is_err() {
             return 1;
         }
         let has_terminal = self.plan.terminal.is_some();
         let env = process::environment(self.plan, self.secret_env, self.user, has_terminal);
         self.or_exit(self.enter(filesystem, parent));
         self.or_exit(self.resolve_command(&env));
-        if parent.notify().is_err() || self.start_listener.accept().is_err() {
+        if parent.notify().is_err() || (&self.start_pipe).read_exact(&mut [0]).is_err() {
             return 1;
         }
-        exit_with_failure(self.status_pipe, &self.execute(&env))
+        exit_with_failure(self.status_pipe, &self.execute(&env, parent))
     }
 
     /// Unwraps `result`, or reports the failure on the status pipe and exits.
@@ -95,10 +96,7 @@ impl FirstProcess<'_> {
         if let Some(profile) = &self.plan.apparmor {
             apparmor::apply_at_exec(profile).map_err(failure)?;
         }
-        let mut keep = vec![self.status_pipe, self.start_listener.as_raw_fd(), parent.as_raw_fd()];
-        keep.extend(self.confinement.notifier_socket);
-        keep.extend(self.userns_entry.as_ref().map(AsRawFd::as_raw_fd));
-        close_descriptors_except(&keep);
+        close_descriptors_except(&self.descriptors(parent));
         process::change_directory(&workdir).map_err(|err| failure(err.message))?;
         self.open_streams()?;
         self.plan.ulimits.iter().try_for_each(process::set_ulimit)?;
@@ -106,6 +104,15 @@ impl FirstProcess<'_> {
         if self.userns_entry.is_some() { User::root().apply() } else { self.user.apply() }?;
         // Changing the user clears the effective capabilities, which the confinement still needs.
         capabilities::set(caps).map_err(|()| failure("failed to restore effective capabilities"))
+    }
+
+    /// Returns the descriptors, other than the standard streams, that are needed after entering the filesystem.
+    fn descriptors(&self, parent: &Channel) -> Vec<RawFd> {
+        let mut descriptors = vec![self.start_pipe.as_raw_fd(), parent.as_raw_fd()];
+        descriptors.extend(self.confinement.notifier_socket);
+        descriptors.extend(self.userns_entry.as_ref().map(AsRawFd::as_raw_fd));
+        descriptors.push(self.status_pipe);
+        descriptors
     }
 
     /// Connects the standard streams to a new terminal, or stdin to the container's `/dev/null` if stdin is not kept open.
@@ -149,11 +156,12 @@ impl FirstProcess<'_> {
     }
 
     /// Executes the command. Returns only if that fails.
-    fn execute(&self, env: &[String]) -> Failure {
+    fn execute(&self, env: &[String], parent: &Channel) -> Failure {
         process::set_environment(env);
+        let init = self.plan.init.then(|| self.or_exit(Init::prepare()));
         let path = self.or_exit(self.confine(env));
-        if self.plan.init {
-            init::fork_command(self.status_pipe);
+        if let Some(init) = init {
+            self.or_exit(init.fork_command(&self.descriptors(parent)));
         }
         if self.plan.terminal.is_some() {
             // Without a controlling terminal the command still runs, but Ctrl-C has no effect.

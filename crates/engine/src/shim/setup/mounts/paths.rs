@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use pathrs::Root;
 use pathrs::error::{Error, ErrorKind};
 use pathrs::flags::OpenFlags;
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, openat2};
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, mkdirat, mknodat, openat2};
 use rustix::io::Errno;
 
 use crate::clean_path;
@@ -71,11 +71,25 @@ pub fn is_directory(file: &impl AsFd) -> bool {
 
 /// Opens `path` with `O_PATH`. Returns `None` if it is missing or contains a symlink.
 pub fn open_no_symlinks(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>> {
-    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
-    match openat2(root, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve) {
+    match open_literal(root, path) {
         Ok(fd) => Ok(Some(fd)),
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Opens `path` beneath `dir` with `O_PATH`. Fails with `ELOOP` at the first symlink.
+fn open_literal(dir: impl AsFd, path: &Path) -> Result<OwnedFd, Errno> {
+    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
+    openat2(dir, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)
+}
+
+/// Opens `path` with `O_PATH`, and follows symlinks within the container.
+pub fn open(root: &Root, path: &Path) -> Option<OwnedFd> {
+    match open_literal(root, path) {
+        Ok(fd) => Some(fd),
+        Err(Errno::NOENT) => None,
+        Err(_) => root.resolve(path).ok().map(OwnedFd::from),
     }
 }
 
@@ -90,6 +104,9 @@ pub fn open_or_create_dir(root: &Root, path: &Path) -> io::Result<OwnedFd> {
 
 /// Creates a directory or an empty file, and its parents. Returns an `O_PATH` file descriptor for it.
 pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, String> {
+    if let Some(fd) = create_in_parent(root, path, is_directory) {
+        return Ok(fd);
+    }
     let mode = fs::Permissions::from_mode(0o755);
     let flags =
         OpenFlags::O_CREAT | OpenFlags::O_EXCL | OpenFlags::O_NOFOLLOW | OpenFlags::O_CLOEXEC;
@@ -103,10 +120,26 @@ pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, S
     created.map(OwnedFd::from).map_err(|error| error_reason(&error))
 }
 
+/// The common case of [`create`], in which the parent exists and its path contains no symlinks. It takes 4 system calls,
+/// whereas pathrs takes about 60 to reopen a directory through procfs.
+fn create_in_parent(root: &Root, path: &Path, is_directory: bool) -> Option<OwnedFd> {
+    let (parent, name) = (open_literal(root, path.parent()?).ok()?, Path::new(path.file_name()?));
+    // Neither call follows a symlink at `name`.
+    let created = if is_directory {
+        mkdirat(&parent, name, Mode::from_raw_mode(0o755))
+    } else {
+        mknodat(&parent, name, FileType::RegularFile, Mode::from_raw_mode(0o644), 0)
+    };
+    created.and_then(|()| open_literal(&parent, name)).ok()
+}
+
 /// Resolves the symlinks in a path within the container. Dangling symlinks are followed too, because many images have one at
 /// `/etc/resolv.conf`. Missing trailing components are kept. Magic links in `/proc` are not followed.
 pub fn resolve_path(root: &Root, path: &Path) -> Result<PathBuf, String> {
     let mut path = clean_path(path);
+    if matches!(open_literal(root, &path), Ok(_) | Err(Errno::NOENT)) {
+        return Ok(path);
+    }
     for _ in 0..MAX_SYMLINKS {
         let (existing, missing) = split_existing(root, &path)?;
         let mut names = missing.components();
@@ -184,6 +217,24 @@ mod tests {
         assert_eq!(resolve("/etc/conf"), Path::new("/run/dns/conf"));
         symlink("loop", dir.path().join("loop")).unwrap();
         assert_eq!(resolve("/loop/x"), Path::new("/loop/x"));
+    }
+
+    #[test]
+    fn creates_mount_points_only_within_root() {
+        let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        symlink(outside.path(), dir.path().join("parent")).unwrap();
+        symlink(outside.path().join("file"), dir.path().join("dangling")).unwrap();
+        let root = Root::open(dir.path()).unwrap();
+        for (path, is_dir) in [("/a", true), ("/a/file", false), ("/b/c/file", false)] {
+            let fd = create(&root, Path::new(path), is_dir).unwrap();
+            assert_eq!(is_directory(&fd), is_dir, "{path}");
+            assert_eq!(container_path(&root, &fd).unwrap(), Path::new(path));
+        }
+        for (path, is_dir) in [("/parent/new", true), ("/parent/new", false), ("/dangling", false)]
+        {
+            assert!(create(&root, Path::new(path), is_dir).is_err(), "{path}");
+        }
+        assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
     }
 
     #[test]

@@ -258,10 +258,10 @@ impl Mount {
     ) -> Result<Option<OwnedFd>, String> {
         let target = paths::resolve_path(root, target)?;
         self.check(&target, shared)?;
-        let mount_point = match (root.resolve(&target), self.source.is_directory()) {
-            (Ok(mount_point), _) => mount_point.into(),
-            (Err(_), None) => return Ok(None),
-            (Err(_), Some(is_directory)) => paths::create(root, &target, is_directory)
+        let mount_point = match (paths::open(root, &target), self.source.is_directory()) {
+            (Some(mount_point), _) => mount_point,
+            (None, None) => return Ok(None),
+            (None, Some(is_directory)) => paths::create(root, &target, is_directory)
                 .map_err(|error| format!("cannot create the mount point: {error}"))?,
         };
         // Another container may have changed a shared volume since the first check.
