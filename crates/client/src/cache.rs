@@ -2,6 +2,7 @@
 //!
 //! A [`Subscription`] lists and watches the objects, and produces [`Update`]s. A [`Cache`] applies them and performs no I/O.
 
+mod focus;
 mod subscription;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use swarm_api::{
     WatchMessage,
 };
 
+pub use focus::{Coverage, Focus, FocusGuard, MAX_CACHED_TASKS, Sample, TaskSource};
 pub use subscription::{Selection, Subscription, SyncError};
 
 /// Cluster objects by ID.
@@ -27,6 +29,8 @@ pub struct Cache {
     /// Statuses computed by the managers, by service ID.
     pub statuses: BTreeMap<String, ServiceStatus>,
     pub tasks: BTreeMap<String, Task>,
+    /// Set if the cluster is too large for all tasks to be cached. `tasks` then contains only those of these sources.
+    pub task_sources: Option<BTreeMap<TaskSource, Coverage>>,
     pub networks: BTreeMap<String, Network>,
     /// Managed volumes, without those that are pending deletion.
     pub volumes: BTreeMap<String, Volume>,
@@ -49,6 +53,8 @@ pub enum Update {
     Snapshot(Box<Cache>),
     /// Changes since the previous update.
     Changed(WatchMessage),
+    /// The statuses and the tasks in focus of a large cluster, which replace the previous ones.
+    Polled(Sample),
     /// The leader responded, so the cache is current. Contains the managers, with the leadership and reachability that watch
     /// events omit.
     Confirmed(Vec<Node>),
@@ -57,6 +63,25 @@ pub enum Update {
 }
 
 impl Cache {
+    /// Returns whether `tasks` contains all selected tasks.
+    pub fn has_all_tasks(&self) -> bool {
+        self.task_sources.is_none()
+    }
+
+    /// Returns whether `tasks` contains the tasks of `source`.
+    pub fn coverage(&self, source: &TaskSource) -> Coverage {
+        let Some(sources) = &self.task_sources else { return Coverage::Complete };
+        sources.get(source).copied().unwrap_or(Coverage::Loading)
+    }
+
+    /// Returns the numbers of running and of desired tasks in all services.
+    pub fn replica_totals(&self) -> (u64, u64) {
+        let counts = self.statuses.values().filter_map(|status| status.counts);
+        counts.fold((0, 0), |(running, desired): (u64, u64), counts| {
+            (running + counts.running, desired.saturating_add(counts.desired))
+        })
+    }
+
     /// Applies an update received at `now`. Returns whether any object may have changed.
     pub fn apply(&mut self, update: Update, now: Instant) -> bool {
         self.apply_with(update, now, |_, _| {})
@@ -86,6 +111,14 @@ impl Cache {
                 }
                 self.statuses.extend(message.statuses);
                 true
+            }
+            Update::Polled(Sample { statuses, tasks, sources }) => {
+                let sources = Some(sources);
+                let is_changed = statuses != self.statuses
+                    || tasks != self.tasks
+                    || sources != self.task_sources;
+                (self.statuses, self.tasks, self.task_sources) = (statuses, tasks, sources);
+                is_changed
             }
             Update::Confirmed(managers) => {
                 self.sync = confirmed;

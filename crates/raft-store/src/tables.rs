@@ -9,5 +9,6 @@ pub(crate) mod object;
 pub(crate) mod selector;
 pub(crate) mod state;
 pub(crate) mod subscription;
+pub(crate) mod summary;
 pub(crate) mod transaction;
 pub(crate) mod view;

@@ -16,6 +16,7 @@ mod table;
 mod usage;
 mod view;
 
+use std::cell::Cell;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -24,7 +25,7 @@ use std::time::{Duration, Instant, SystemTime};
 use crossterm::event::KeyEvent;
 use futures::future::{FutureExt, LocalBoxFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
-use swarm_client::cache::{Selection, Subscription};
+use swarm_client::cache::{Focus, FocusGuard, Selection, Subscription};
 use swarm_client::{CallError, Connection};
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
@@ -88,10 +89,18 @@ struct Dashboard {
 impl Dashboard {
     async fn run(mut self) -> io::Result<Exit> {
         let mut sigterm = signal(SignalKind::terminate())?;
-        let mut updates = Subscription::start(self.options.connection.clone(), Selection::Cluster);
-        let mut usage = pin!(usage::poll(self.options.connection.clone()));
+        let (connection, focus) = (self.options.connection.clone(), Focus::default());
+        let mut updates =
+            Subscription::with_focus(connection.clone(), Selection::Cluster, focus.clone());
+        // Unknown until the first snapshot.
+        let (has_all_tasks, mut focused) = (Cell::new(None), None::<FocusGuard>);
+        let mut usage = pin!(usage::poll(connection, &has_all_tasks));
         let (mut last_draw, mut next_draw) = (Instant::now(), Instant::now());
         loop {
+            let source = self.view.task_filter.scope.source();
+            if source.as_ref() != focused.as_ref().map(FocusGuard::source) {
+                focused = source.map(|source| focus.add(source));
+            }
             if next_draw <= Instant::now() {
                 self.draw()?;
                 last_draw = Instant::now();
@@ -104,9 +113,11 @@ impl Dashboard {
                     }
                     next_draw = last_draw;
                 }
-                Some(usage) = usage.next() => self.state.usage = usage,
+                Some(usage) = usage.next(), if has_all_tasks.get().is_some() => self.state.usage = usage,
                 update = updates.next() => {
                     self.state.apply(update, now());
+                    let cache = &self.state.cache;
+                    has_all_tasks.set(cache.sync.confirmed_at.map(|_| cache.has_all_tasks()));
                     next_draw = next_draw.min(last_draw + FRAME_INTERVAL);
                 }
                 Some(result) = self.operations.next() => {

@@ -8,6 +8,7 @@ use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Widget, Wrap};
 use swarm_api::{Task, TaskState};
+use swarm_client::cache::Coverage;
 
 use super::pane::{Pane, TaskScope};
 use super::table::{COLUMN_GAP, Highlight, Row, layout_columns};
@@ -71,11 +72,14 @@ impl Screen<'_> {
         let should_run = |task: &&Task| task.should_run() && task.state() != TaskState::Complete;
         let desired = || state.cache.tasks.values().filter(should_run);
         let running = desired().filter(|task| task.state() == TaskState::Running).count();
+        let (running, desired) = match state.cache.has_all_tasks() {
+            true => (running as u64, desired().count() as u64),
+            false => state.cache.replica_totals(),
+        };
         let text = format!(
-            "nodes {ready}/{} ready   services {}   tasks {running}/{} running",
+            "nodes {ready}/{} ready   services {}   tasks {running}/{desired} running",
             state.cache.nodes.len(),
             state.cache.services.len(),
-            desired().count()
         );
         self.draw_text(area, &text, Style::new());
     }
@@ -177,6 +181,15 @@ impl Screen<'_> {
                     state.cache.nodes.get(id).map(|node| format!("on {}", node.hostname()))
                 }
             });
+            let source = self.view.task_filter.scope.source();
+            let note = match source.map(|source| state.cache.coverage(&source)) {
+                None if state.cache.has_all_tasks() => None,
+                None => Some("large cluster: press Enter on a service or node"),
+                Some(Coverage::Complete) => None,
+                Some(Coverage::Loading) => Some("loading"),
+                Some(Coverage::TooLarge) => Some("too many to list"),
+            };
+            details.extend(note.map(str::to_owned));
             details.extend(
                 self.view.task_filter.include_terminated.then(|| "including terminated".to_owned()),
             );

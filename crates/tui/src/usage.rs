@@ -1,5 +1,6 @@
 //! Resource usage of nodes, services and tasks, which is polled because it is not part of the watched state.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -28,13 +29,18 @@ impl From<GetUsageResponse> for Usage {
     }
 }
 
-/// Polls the usage. A failed request yields no samples, and polling continues.
-pub fn poll(connection: Connection) -> impl Stream<Item = Usage> {
+/// Polls the usage. A failed request yields no samples, and polling continues. Tasks are included only if
+/// `has_all_tasks` is true, because their samples cannot be filtered.
+pub fn poll(
+    connection: Connection,
+    has_all_tasks: &Cell<Option<bool>>,
+) -> impl Stream<Item = Usage> {
     stream::unfold(Duration::ZERO, move |delay| {
         let connection = connection.clone();
         async move {
             sleep(delay).await;
-            let request = GetUsageRequest { window: None, include_tasks: true };
+            let include_tasks = has_all_tasks.get() == Some(true);
+            let request = GetUsageRequest { window: None, include_tasks };
             let response =
                 timeout(POLL_INTERVAL, connection.client().usage().get_usage(request)).await;
             let usage = response.ok().and_then(Result::ok).map(|usage| usage.into_inner().into());

@@ -13,7 +13,9 @@ use swarm_api::{
     GetCanaryRequest, GetClusterRequest, GetUsageRequest, ListStackQuotasRequest,
     ListVolumesRequest, Node, UsageSeries, Volume, WatchEvent,
 };
-use swarm_client::cache::{Selection, Subscription, SyncStatus, Update};
+use swarm_client::cache::{
+    Coverage, Focus, FocusGuard, Selection, Subscription, SyncStatus, TaskSource, Update,
+};
 use swarm_client::{Connection, call};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -45,6 +47,8 @@ struct Shared {
     subscriber_count: watch::Sender<usize>,
     /// Notified when a change may affect the volume statuses.
     volumes_changed: Notify,
+    /// The tasks that open pages display.
+    focus: Focus,
 }
 
 /// Guard that keeps the cache synchronized until it is dropped.
@@ -66,6 +70,7 @@ impl ClusterCache {
             sync_status: watch::Sender::default(),
             subscriber_count: watch::Sender::default(),
             volumes_changed: Notify::new(),
+            focus: Focus::default(),
         });
         tokio::spawn(run_sync_loop(Arc::downgrade(&shared), connection));
         Self(shared)
@@ -82,6 +87,20 @@ impl ClusterCache {
         let subscriber = self.subscribe();
         self.wait_ready(INITIAL_SYNC_TIMEOUT).await;
         subscriber
+    }
+
+    /// Keeps the tasks of `source` cached even if the cluster is large.
+    pub fn focus(&self, source: TaskSource) -> FocusGuard {
+        self.0.focus.add(source)
+    }
+
+    /// Waits briefly until the tasks of `source`, which must be in focus, are loaded.
+    pub async fn wait_for_tasks(&self, source: &TaskSource) {
+        let mut versions = self.watch_version();
+        let is_loading = || self.read().coverage(source) == Coverage::Loading;
+        let loaded = async { while is_loading() && versions.changed().await.is_ok() {} };
+        // On timeout, the page reports that the tasks are loading.
+        let _ = timeout(INITIAL_SYNC_TIMEOUT, loaded).await;
     }
 
     /// Locks the state for reading. The guard blocks updates, so do not hold it across an await.
@@ -152,10 +171,11 @@ impl Shared {
 
     /// Applies the updates from the managers, and publishes the resulting sync status.
     async fn sync(&self, connection: Connection) -> Infallible {
-        let mut updates = Subscription::start(connection, Selection::Cluster);
+        let mut updates =
+            Subscription::with_focus(connection, Selection::Cluster, self.focus.clone());
         loop {
             let update = updates.next().await;
-            let affects_sync_status = !matches!(update, Update::Changed(_));
+            let affects_sync_status = !matches!(update, Update::Changed(_) | Update::Polled(_));
             if matches!(&update, Update::Changed(m) if m.events.iter().any(affects_volumes)) {
                 self.volumes_changed.notify_one();
             }

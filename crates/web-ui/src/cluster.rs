@@ -87,10 +87,22 @@ impl ClusterState {
         stacks.into_iter().map(|((_, name), services)| (name, services)).collect()
     }
 
-    /// Returns the tasks grouped by service, newest first.
+    /// Returns the cached tasks of a service, newest first.
+    pub fn tasks_of_service(&self, id: &str) -> Vec<&Task> {
+        let mut tasks: Vec<&Task> = self.tasks.values().filter(|t| t.service_id == id).collect();
+        tasks.sort_by_key(|task| Reverse(created_index(task)));
+        tasks
+    }
+
+    /// Returns all tasks, or none if the cache has only those that other pages display.
+    pub fn overview_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.has_all_tasks().then(|| self.tasks.values()).into_iter().flatten()
+    }
+
+    /// Returns the [overview tasks](Self::overview_tasks) grouped by service, newest first.
     pub fn tasks_by_service(&self) -> TaskGroups<'_> {
         let mut groups = TaskGroups::new();
-        for task in self.tasks.values() {
+        for task in self.overview_tasks() {
             groups.entry(task.service_id.as_str()).or_default().push(task);
         }
         groups

@@ -14,7 +14,7 @@ use futures::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Serialize;
 use swarm_api::id::random_id;
-use swarm_client::cache::SyncStatus;
+use swarm_client::cache::{FocusGuard, SyncStatus};
 use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::BroadcastStream;
@@ -61,6 +61,7 @@ struct ViewChannel {
     changes: VecDeque<(u64, Bytes)>,
     sender: broadcast::Sender<Bytes>,
     last_used: Instant,
+    _focus: Option<FocusGuard>,
 }
 
 #[derive(Serialize)]
@@ -90,7 +91,11 @@ impl LiveViews {
 
     /// Returns the current state ID and content of a view.
     pub async fn snapshot(&self, view: &View, permissions: &Permissions) -> (String, PageContent) {
+        let focus = view.task_source().map(|source| self.0.cache.focus(source));
         let _subscriber = self.0.cache.subscribe_when_ready().await;
+        if let Some(focus) = &focus {
+            self.0.cache.wait_for_tasks(focus.source()).await;
+        }
         let mut channels = self.0.channels.lock();
         let channel = self.0.channel(&mut channels, view, permissions);
         (self.0.state_id(channel.version), channel.content.clone())
@@ -154,6 +159,7 @@ impl Inner {
             changes: VecDeque::new(),
             sender: broadcast::channel(QUEUE_SIZE).0,
             last_used: Instant::now(),
+            _focus: view.task_source().map(|source| self.cache.focus(source)),
         });
         channel.last_used = Instant::now();
         channel
@@ -249,6 +255,7 @@ mod tests {
             changes: VecDeque::new(),
             sender: broadcast::channel(QUEUE_SIZE).0,
             last_used: Instant::now(),
+            _focus: None,
         }
     }
 

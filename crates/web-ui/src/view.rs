@@ -14,6 +14,9 @@ mod stack_details;
 mod task_details;
 pub mod volumes;
 
+use maud::html;
+use swarm_client::cache::{Coverage, TaskSource};
+
 pub use self::diff::PageContent;
 use crate::cluster::ClusterState;
 use crate::permissions::Permissions;
@@ -73,8 +76,30 @@ impl View {
         !matches!(self, Self::Map | Self::Services | Self::Stack(_) | Self::Nodes | Self::Events)
     }
 
+    /// Returns the object whose tasks the view lists.
+    pub fn task_source(&self) -> Option<TaskSource> {
+        match self {
+            Self::Service(name) => Some(TaskSource::Service(name.clone())),
+            Self::Node(id) => Some(TaskSource::Node(id.clone())),
+            Self::Task(id) => Some(TaskSource::Task(id.clone())),
+            _ => None,
+        }
+    }
+
     /// Renders the view for `cluster`, with the controls that `permissions` allow.
     pub fn render(&self, cluster: &ClusterState, permissions: &Permissions) -> PageContent {
+        let mut content = self.render_objects(cluster, permissions);
+        let note = match self.task_source().map(|source| cluster.coverage(&source)) {
+            None | Some(Coverage::Complete) => return content,
+            Some(Coverage::Loading) => "Loading tasks…",
+            Some(Coverage::TooLarge) => "Too many tasks to display. Use swarmctl to list them.",
+        };
+        let is_task = matches!(self, Self::Task(_));
+        content.fragments.retain(|fragment| !is_task && fragment.id != "tasks");
+        content.with("tasks", html! { section.tasks #tasks { p.muted { (note) } } })
+    }
+
+    fn render_objects(&self, cluster: &ClusterState, permissions: &Permissions) -> PageContent {
         match self {
             Self::Map => map::render(cluster),
             Self::Services => services::render(cluster),

@@ -95,8 +95,7 @@ async fn follow(client: &Client, tasks: u64) -> Vec<Duration> {
             println!("the dashboard is reconnecting: {error}");
         }
         cache.apply(update, Instant::now());
-        let counts = cache.statuses.values().filter_map(|status| status.counts);
-        let running: u64 = counts.map(|counts| counts.running).sum();
+        let (running, _) = cache.replica_totals();
         if running != shown {
             intervals.push(shown_at.elapsed());
             (shown, shown_at) = (running, Instant::now());

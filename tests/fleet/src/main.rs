@@ -1,5 +1,5 @@
 //! Scale benchmark with thousands of simulated agents and millions of tasks. Measures the time until all tasks are
-//! assigned and running, the latency of clients meanwhile, and the managers' CPU and memory usage.
+//! assigned and running, the latency of clients during the deployment, and the managers' CPU and memory usage.
 //!
 //! The leader (reconcilers, dispatcher and all other components), the three Raft replica processes and their disks are
 //! real. The agents are simulated: they run in the leader process, call the dispatcher without TLS, and start no
@@ -7,6 +7,7 @@
 //! and value.
 //!
 //! `fleet-bench DIR AGENTS TASKS [--no-clients]` creates `DIR`, which must not exist, and removes it on exit.
+#![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "benchmark code")]
 
 mod agent;
@@ -16,6 +17,8 @@ mod progress;
 mod replicas;
 #[path = "../../../crates/raft-store/examples/measure/tcp.rs"]
 mod tcp;
+#[cfg(test)]
+mod tests;
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};

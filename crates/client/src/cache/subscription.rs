@@ -3,21 +3,23 @@
 //! An idle stream cannot be distinguished from one to a partitioned manager, so the leader is queried every second. After any
 //! failure, the connection is replaced and the watch resumes. The objects are listed again only if events were missed.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::volume::claim::named_mounts;
 use swarm_api::{
-    Filters, GetClusterRequest, Kind, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
-    ListTasksRequest, ListVolumesRequest, NodeRole, Service, WatchMessage, WatchRequest,
-    WatchSelector,
+    ChangeAction, Filters, GetClusterRequest, Kind, ListNetworksRequest, ListNodesRequest,
+    ListServicesRequest, ListTasksRequest, ListVolumesRequest, NodeRole, Service, Task,
+    WatchMessage, WatchRequest, WatchSelector,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
+use super::focus::{self, Focus, MAX_CACHED_TASKS};
 use super::{Cache, Update, index_by_id};
 use crate::watch::{Watch, select_all};
 use crate::{CallError, Client, Connection, call};
@@ -32,6 +34,10 @@ const LEADER_CHECK_DELAY: Duration = Duration::from_millis(800);
 const MIN_CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Limit up to which the timeout grows to twice the duration of the last check, so that a slow link remains usable.
 const MAX_CHECK_TIMEOUT: Duration = Duration::from_secs(12);
+/// Minimum delay between the polls of a large cluster.
+const POLL_DELAY: Duration = Duration::from_secs(1);
+/// Minimum delay between the polls when the focus changes.
+const FOCUS_DELAY: Duration = Duration::from_millis(100);
 
 /// Error that interrupts the synchronization of a cache.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -56,8 +62,11 @@ impl From<SyncError> for CallError {
 /// The objects to cache.
 #[derive(Debug, Clone)]
 pub enum Selection {
-    /// All nodes, networks, managed volumes, services and tasks, and the service statuses.
+    /// All nodes, networks, managed volumes, services and tasks, and the service statuses. With more than
+    /// [`MAX_CACHED_TASKS`] replicas, the tasks are limited to those in the [`Focus`].
     Cluster,
+    /// Like [`Self::Cluster`], but always limited to the tasks in the focus.
+    LargeCluster,
     /// All services, without tasks or statuses.
     Services,
     /// The services with these IDs, with their tasks, statuses and managed volumes.
@@ -70,6 +79,9 @@ impl Selection {
             Self::Cluster => {
                 let kinds = [Kind::Node, Kind::Network, Kind::Volume, Kind::Service, Kind::Task];
                 kinds.map(select_all).into()
+            }
+            Self::LargeCluster => {
+                [Kind::Node, Kind::Network, Kind::Volume, Kind::Service].map(select_all).into()
             }
             Self::Services => vec![select_all(Kind::Service)],
             Self::Rollouts(ids) => {
@@ -86,7 +98,7 @@ impl Selection {
     }
 
     fn has_tasks(&self) -> bool {
-        !matches!(self, Self::Services)
+        !matches!(self, Self::Services | Self::LargeCluster)
     }
 
     /// Lists the objects. Services are listed first, so that the tasks are at least as recent as the statuses.
@@ -95,18 +107,19 @@ impl Selection {
         let request = ListServicesRequest {
             filters: Some(Filters { ids: ids.clone(), ..Filters::default() }),
             omit_history: true,
-            include_status: self.has_tasks(),
+            include_status: !matches!(self, Self::Services),
             ..ListServicesRequest::default()
         };
         let response = call!(client, list_services, request)?;
         let (services, statuses) = (index_by_id(response.services), response.statuses);
-        let mut cache = Cache { services, statuses, ..Cache::default() };
+        let task_sources = matches!(self, Self::LargeCluster).then(BTreeMap::new);
+        let mut cache = Cache { services, statuses, task_sources, ..Cache::default() };
         if self.has_tasks() {
             let request = ListTasksRequest { service_ids: ids, ..ListTasksRequest::default() };
             cache.tasks = index_by_id(call!(client, list_tasks, request)?.tasks);
         }
         let needs_volumes = match self {
-            Self::Cluster => true,
+            Self::Cluster | Self::LargeCluster => true,
             Self::Services => false,
             Self::Rollouts(_) => cache.services.values().any(has_named_volume),
         };
@@ -114,7 +127,7 @@ impl Selection {
             let summaries = call!(client, list_volumes, ListVolumesRequest::default())?.volumes;
             cache.volumes = index_by_id(summaries.into_iter().filter_map(|summary| summary.volume));
         }
-        if matches!(self, Self::Cluster) {
+        if matches!(self, Self::Cluster | Self::LargeCluster) {
             cache.nodes =
                 index_by_id(call!(client, list_nodes, ListNodesRequest::default())?.nodes);
             let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
@@ -140,9 +153,15 @@ pub struct Subscription {
 impl Subscription {
     /// Starts to list and watch the selected objects.
     pub fn start(connection: Connection, selection: Selection) -> Self {
+        Self::with_focus(connection, selection, Focus::default())
+    }
+
+    /// Like [`Self::start`], with the tasks to load if the cluster is large.
+    pub fn with_focus(connection: Connection, selection: Selection, focus: Focus) -> Self {
         let (sender, updates) = mpsc::channel(QUEUE_CAPACITY);
         let watch = Watch::new(selection.watch_request());
-        let reflector = Reflector { selection, watch, needs_list: true, sender };
+        let reflector =
+            Reflector { selection, watch, focus, needs_list: true, task_capacity: 0, sender };
         Self { updates, _task: AbortOnDropHandle::new(tokio::spawn(reflector.run(connection))) }
     }
 
@@ -165,6 +184,9 @@ struct Reflector {
     watch: Watch,
     /// Whether the consumer needs a snapshot before further events.
     needs_list: bool,
+    focus: Focus,
+    /// Number of additional tasks at which the size of the cluster is checked again.
+    task_capacity: u64,
     sender: mpsc::Sender<Update>,
 }
 
@@ -188,18 +210,34 @@ impl Reflector {
     ) -> Result<Infallible, SyncError> {
         // Open the watch before listing, so that no change is missed.
         self.needs_list |= next_message(&mut self.watch, client).await?.resync;
-        let sender = self.sender.clone();
+        let (sender, focus) = (self.sender.clone(), self.focus.clone());
         loop {
             if self.needs_list {
-                let snapshot = self.selection.list(client).await?;
-                send(&sender, Update::Snapshot(Box::new(snapshot))).await;
-                self.needs_list = false;
+                self.send_snapshot(client).await?;
             }
+            let is_large = matches!(self.selection, Selection::LargeCluster);
             tokio::select! {
+                result = poll_focus(client, &sender, &focus), if is_large => return result,
                 result = self.forward_until_resync(client) => result?,
                 result = monitor_leader(client, &sender, check_timeout) => return result,
             }
         }
+    }
+
+    /// Lists the objects. A cluster that was found to be large remains so, because its tasks outlive a reduced replica count.
+    async fn send_snapshot(&mut self, client: &Client) -> Result<(), SyncError> {
+        if matches!(self.selection, Selection::Cluster) && focus::is_large_cluster(client).await? {
+            self.selection = Selection::LargeCluster;
+            self.watch = Watch::new(self.selection.watch_request());
+            next_message(&mut self.watch, client).await?;
+        }
+        let snapshot = self.selection.list(client).await?;
+        // With a long task history, the number of tasks doubles between checks.
+        let count = snapshot.tasks.len() as u64;
+        self.task_capacity = count.max(MAX_CACHED_TASKS.saturating_sub(count));
+        send(&self.sender, Update::Snapshot(Box::new(snapshot))).await;
+        self.needs_list = false;
+        Ok(())
     }
 
     /// Cancel safe: a message is read only when there is capacity to forward it.
@@ -208,10 +246,46 @@ impl Reflector {
             let permit = self.sender.reserve().await.map_err(|_| CallError::ConnectionLost)?;
             match next_message(&mut self.watch, client).await? {
                 message if message.resync => self.needs_list = true,
-                message => permit.send(Update::Changed(message)),
+                message => {
+                    let capacity = self.task_capacity.checked_add_signed(-task_growth(&message));
+                    self.task_capacity = capacity.unwrap_or_default();
+                    self.needs_list =
+                        capacity.is_none() && matches!(self.selection, Selection::Cluster);
+                    permit.send(Update::Changed(message));
+                }
             }
         }
         Ok(())
+    }
+}
+
+/// Returns the number of tasks that `message` creates, minus those that it removes.
+fn task_growth(message: &WatchMessage) -> i64 {
+    let events = message.events.iter();
+    let tasks = events.filter(|event| event.object.as_ref().and_then(Task::from_object).is_some());
+    let growth = tasks.map(|event| match event.action() {
+        ChangeAction::Created => 1,
+        ChangeAction::Updated => 0,
+        ChangeAction::Removed => -1,
+    });
+    growth.sum()
+}
+
+/// Polls the statuses and the tasks in focus, until a request fails.
+async fn poll_focus(
+    client: &Client,
+    sender: &mpsc::Sender<Update>,
+    focus: &Focus,
+) -> Result<Infallible, SyncError> {
+    let mut focus = focus.subscribe();
+    loop {
+        let sources = focus.borrow_and_update().keys().cloned().collect();
+        let started_at = Instant::now();
+        send(sender, Update::Polled(focus::poll(client, sources).await?)).await;
+        // A busy manager is polled less often.
+        let delay = POLL_DELAY.max(started_at.elapsed() * 2);
+        sleep(FOCUS_DELAY).await;
+        let _ = timeout(delay - FOCUS_DELAY, focus.changed()).await;
     }
 }
 

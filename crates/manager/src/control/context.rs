@@ -23,6 +23,7 @@ pub use key_codec::{KeyCodec, KeyMaterial};
 pub use sops::{AgeKeyPair, EncryptedFile, Sops, SopsError};
 
 use super::operator;
+use super::status::StatusCache;
 use crate::admission::{Admission, Review};
 use crate::audit::CallerName;
 use crate::canary::CanaryStatuses;
@@ -39,6 +40,7 @@ pub(crate) struct ControlContext {
     pub(super) managers: Managers,
     pub(super) clock: Clock,
     pub(super) canaries: CanaryStatuses,
+    pub(super) statuses: StatusCache,
     pub(super) admission: Admission,
     /// Admission of the images that this request deploys.
     pub(super) review: Review,
@@ -77,6 +79,7 @@ impl ControlContext {
             sops: None,
             key_codec: None,
             canaries: CanaryStatuses::default(),
+            statuses: StatusCache::default(),
             admission: Admission::default(),
             review: Review::default(),
         }
@@ -129,6 +132,7 @@ impl ControlContext {
             sops: self.sops.clone(),
             key_codec: self.key_codec.clone(),
             canaries: self.canaries.clone(),
+            statuses: self.statuses.clone(),
         })
     }
 
@@ -151,6 +155,7 @@ impl ControlContext {
             sops: self.sops.clone(),
             key_codec: None,
             canaries: self.canaries.clone(),
+            statuses: StatusCache::default(),
         }
     }
 

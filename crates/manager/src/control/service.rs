@@ -10,7 +10,7 @@ use swarm_raft_store::{Transaction, View};
 use super::context::{ControlContext, stored_cluster};
 use super::operator::update::enforce_private_userns;
 use super::operator::{dns_scope, restricted_client};
-use super::status::{service_status, task_counts};
+use super::status::task_counts;
 use super::{backup_target, filter, redact};
 use crate::error::ApiError;
 use crate::reconcile::{job, revision};
@@ -163,7 +163,7 @@ pub async fn list(
     let services: Vec<&Service> = view.all::<Service>().filter(is_match).collect();
     let counts = services.iter().map(|s| (s.id.clone(), task_counts(&view, s))).collect();
     let with_status = services.iter().filter(|_| request.include_status);
-    let statuses = with_status.map(|s| (s.id.clone(), service_status(&view, s))).collect();
+    let statuses = with_status.map(|s| (s.id.clone(), context.statuses.get(&view, s))).collect();
     let services = services.iter().map(to_response).collect();
     Ok(ListServicesResponse { services, counts, statuses })
 }

@@ -2,6 +2,7 @@
 //!
 //! A status is a pure function of a store view. It is computed for the clients that request it and is never replicated.
 
+mod cache;
 mod rollout;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use swarm_api::service_spec::Mode;
 use swarm_api::{Node, Service, ServiceCounts, ServiceStatus, Task, TaskError, TaskState, slot};
 use swarm_raft_store::{Action, Change, View};
 
+pub(super) use self::cache::StatusCache;
 use crate::reconcile;
 
 /// Maximum number of distinct task errors in a status.
@@ -70,6 +72,10 @@ fn affects_counts(change: &Change) -> bool {
 
 /// Returns the distinct reasons why the tasks of a service are not running.
 fn task_errors(view: &View, service: &Service) -> Vec<TaskError> {
+    let summary = view.task_summary(&service.id);
+    if summary.running == summary.total {
+        return Vec::new();
+    }
     let slots = slot::group(view.tasks_by_service(&service.id));
     let mut seen = BTreeSet::new();
     let errors = slots.values().filter_map(|tasks| slot_error(tasks));
@@ -97,19 +103,14 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
 /// Counts a service's tasks. A task is running if its desired and actual states are running and its node is not down.
 /// Only tasks of a job's latest run count as completed.
 pub(super) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
-    let iteration = service.latest_run().map_or(0, |run| run.iteration);
-    let mut counts = ServiceCounts::default();
-    for task in view.tasks_by_service(&service.id) {
-        let is_desired = task.should_run();
-        match task.state() {
-            TaskState::Running if is_desired && is_node_up(view, &task.node_id) => {
-                counts.running += 1
-            }
-            TaskState::Complete if task.job_iteration == iteration => counts.completed += 1,
-            _ => {}
-        }
-        if is_desired && !task.is_terminal() {
-            counts.desired += 1;
+    let running = view.task_summary(&service.id).running;
+    let mut counts = ServiceCounts { running, ..ServiceCounts::default() };
+    if service.is_job() {
+        let iteration = service.latest_run().map_or(0, |run| run.iteration);
+        for task in view.tasks_by_service(&service.id) {
+            let is_complete = task.state() == TaskState::Complete;
+            counts.completed += u64::from(is_complete && task.job_iteration == iteration);
+            counts.desired += u64::from(task.should_run() && !task.is_terminal());
         }
     }
     match service.mode() {
@@ -134,8 +135,4 @@ fn global_node_count(view: &View, service: &Service) -> u64 {
     nodes
         .filter(|n| occupied.contains(n.id.as_str()) || reconcile::should_have_task(n, spec))
         .count() as u64
-}
-
-fn is_node_up(view: &View, node_id: &str) -> bool {
-    view.get::<Node>(node_id).is_none_or(|node| !node.is_down())
 }

@@ -446,3 +446,19 @@ async fn conflict_error_includes_object_and_versions() {
     let error = store.transact(9, |tx| tx.update(without_meta.clone())).await.unwrap_err();
     assert!(error.to_string().ends_with("based on version 0, current version is 2"), "{error}");
 }
+
+#[tokio::test]
+async fn task_changes_do_not_evict_commits_from_a_subscription_without_tasks() {
+    let store = Store::standalone();
+    let selector = Selector { kind: Some(Kind::Secret), ..Selector::default() };
+    let (mut secrets, mut all) =
+        (store.subscribe().with_selectors(vec![selector]), store.subscribe());
+    create(&store, secret("s1", "db")).await.unwrap();
+    let task = |number: u32| Task { id: format!("t{number}"), ..Task::default() };
+    store.transact(8, |tx| (0..5000).try_for_each(|n| tx.create(task(n)))).await.unwrap();
+    assert_eq!(all.try_next().err(), Some(Lagged));
+    assert_eq!(secrets.try_next().unwrap().unwrap().version, 1);
+    create(&store, task(5000)).await.unwrap();
+    assert!(secrets.try_next().unwrap().is_none());
+    assert_eq!((secrets.version(), secrets.view().version()), (3, 3));
+}

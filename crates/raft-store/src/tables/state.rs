@@ -7,11 +7,12 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use swarm_api::object::Stored;
-use swarm_api::{Kind, Object, Service, Task, TaskSpec};
+use swarm_api::{Kind, Node, Object, Service, Task, TaskSpec};
 
 use super::id::Id;
 use super::object;
 use super::object::KIND_COUNT;
+use super::summary::TaskSummaries;
 use crate::tables::change::{Action, Change};
 
 /// Number of request IDs retained for deduplication. This covers minutes at full load, and clients retry within seconds.
@@ -147,6 +148,7 @@ pub(crate) struct Indexes {
     pub(crate) tasks_by_spec_version: Index<(Id, u64)>,
     pub(crate) tasks_by_node: Index<Id>,
     pub(crate) tasks_by_desired_state: Index<i32>,
+    pub(crate) task_summaries: TaskSummaries,
     pub(crate) services_by_network: Index<Id>,
     pub(crate) services_by_secret: Index<Id>,
     pub(crate) services_by_config: Index<Id>,
@@ -167,6 +169,7 @@ impl Indexes {
     }
 
     fn update_task(&mut self, id: &Id, old: Option<&Task>, new: Option<&Task>) {
+        self.task_summaries.update_task(old, new);
         let both = [old, new];
         let [old_key, new_key] = both.map(|task| task.map(spec_version_key));
         self.tasks_by_spec_version.update(id, old_key, new_key);
@@ -267,7 +270,7 @@ impl State {
                 table.by_name.insert(name.into(), id);
             }
         }
-        self.indexes.update(&id, old.as_deref(), Some(&object));
+        self.update_indexes(id, old.as_deref(), Some(&object));
         old
     }
 
@@ -276,8 +279,20 @@ impl State {
         let table = &mut self.tables[kind as usize];
         let (id, Row(old)) = table.by_id.remove_with_key(&id.into())?;
         table.remove_name(object::name(&old), &id);
-        self.indexes.update(&id, Some(&old), None);
+        self.update_indexes(id, Some(&old), None);
         Some(old)
+    }
+
+    fn update_indexes(&mut self, id: Id, old: Option<&Object>, new: Option<&Object>) {
+        self.indexes.update(&id, old, new);
+        let [was_down, is_down] =
+            [old, new].map(|object| object.and_then(Node::from_object).is_some_and(Node::is_down));
+        if was_down != is_down {
+            let Indexes { tasks_by_node, task_summaries, .. } = &mut self.indexes;
+            let table = &self.tables[Kind::Task as usize];
+            let tasks = tasks_by_node.get(id).filter_map(|id| Task::from_object(table.get(*id)?));
+            task_summaries.update_node(id, is_down, tasks);
+        }
     }
 
     /// Returns the changes from this state to `later`, grouped by kind.

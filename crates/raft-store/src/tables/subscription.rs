@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
+use swarm_api::{Kind, Task};
 use tokio::sync::watch;
 
 use super::change::{Change, Commit};
@@ -20,6 +21,24 @@ const MAX_BUFFERED_CHANGES: usize = 4096;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("subscriber fell behind and must resynchronize")]
 pub struct Lagged;
+
+/// Recent commits. A second buffer omits tasks, so that a large deployment does not evict the changes to other objects.
+#[derive(Default)]
+struct History {
+    all: RecentCommits,
+    without_tasks: RecentCommits,
+}
+
+impl History {
+    fn push(&mut self, commit: Arc<Commit>) {
+        let others = commit.changes.iter().filter(|change| change.object::<Task>().is_none());
+        let changes: Vec<Change> = others.cloned().collect();
+        if !changes.is_empty() {
+            self.without_tasks.push(Arc::new(Commit { version: commit.version, changes }));
+        }
+        self.all.push(commit);
+    }
+}
 
 /// Buffer of recent commits.
 #[derive(Default)]
@@ -55,7 +74,7 @@ impl RecentCommits {
 pub(crate) struct Publisher {
     current: ArcSwap<State>,
     // Held while updating the view, so that a subscription starts at an exact version.
-    recent: Mutex<RecentCommits>,
+    recent: Mutex<History>,
     // Notification counter. Subscribers read the commits from `recent`.
     notifier: watch::Sender<u64>,
 }
@@ -70,7 +89,7 @@ impl Publisher {
         View(self.current.load_full())
     }
 
-    fn recent(&self) -> MutexGuard<'_, RecentCommits> {
+    fn recent(&self) -> MutexGuard<'_, History> {
         self.recent.lock()
     }
 
@@ -93,7 +112,8 @@ impl Publisher {
     pub(crate) fn replace_state(&self, state: Arc<State>) {
         {
             let mut recent = self.recent();
-            *recent = RecentCommits { evicted_version: state.version, ..RecentCommits::default() };
+            let empty = || RecentCommits { evicted_version: state.version, ..Default::default() };
+            *recent = History { all: empty(), without_tasks: empty() };
             self.current.store(state);
         }
         self.notifier.send_modify(|count| *count += 1);
@@ -118,7 +138,7 @@ impl Publisher {
         if cursor > view.version() {
             return Err(Lagged);
         }
-        recent.first_after(cursor)?;
+        recent.all.first_after(cursor)?;
         Ok(self.subscription(view, cursor))
     }
 }
@@ -197,11 +217,21 @@ impl Subscription {
     }
 
     fn take_next(&mut self) -> Result<Option<Arc<Commit>>, Lagged> {
-        let recent = self.publisher.recent();
+        let may_match_tasks = |selector: &Selector| selector.kind.is_none_or(|k| k == Kind::Task);
+        let has_tasks = self.selectors.is_empty() || self.selectors.iter().any(may_match_tasks);
+        let history = self.publisher.recent();
+        let recent = if has_tasks { &history.all } else { &history.without_tasks };
         let next = recent.first_after(self.cursor)?.cloned();
         let version = next.as_ref().map(|commit| commit.version);
-        if version.is_some() && version == recent.commits.back().map(|last| last.version) {
-            self.view = self.publisher.view();
+        let is_last = version.is_some() && version == recent.commits.back().map(|c| c.version);
+        // Skipped task changes must advance the view too, which would otherwise retain the old tasks.
+        let has_skipped = !has_tasks && version.is_none();
+        let latest = (is_last || has_skipped).then(|| self.publisher.view());
+        // Replacing the view can free many objects, which must not delay commits.
+        drop(history);
+        if let Some(view) = latest {
+            self.cursor = if has_skipped { view.version() } else { self.cursor };
+            self.view = view;
         }
         Ok(next)
     }

@@ -8,6 +8,7 @@ use swarm_api::{Cluster, Node, NodeState, Object, Service, Task, TaskState};
 
 use super::id::Id;
 use super::state::State;
+use super::summary::TaskSummary;
 use crate::error::ResolveError;
 
 /// Name of the singleton cluster object.
@@ -167,6 +168,11 @@ impl View {
         )
     }
 
+    /// Returns the summary of the service's tasks without reading them.
+    pub fn task_summary(&self, service_id: &str) -> TaskSummary {
+        self.0.indexes().task_summaries.get(service_id)
+    }
+
     /// Returns the first task of each service, including removed services. The cost is proportional to the number of services.
     pub fn first_task_per_service(&self) -> impl Iterator<Item = &Task> {
         let mut next = (Id::MIN, 0);
@@ -186,6 +192,12 @@ impl View {
     /// Returns the tasks with this desired state, ordered by ID.
     pub fn tasks_by_desired_state(&self, state: TaskState) -> impl Iterator<Item = &Task> {
         self.lookup(self.0.indexes().tasks_by_desired_state.get(state as i32))
+    }
+
+    /// Returns the tasks that should no longer run, whether or not they have stopped.
+    pub fn tasks_desired_to_stop(&self) -> impl Iterator<Item = &Task> {
+        let index = &self.0.indexes().tasks_by_desired_state;
+        self.lookup(index.range_while(TaskState::Shutdown as i32, |_| true))
     }
 
     /// Returns the services that reference the secret with this ID.

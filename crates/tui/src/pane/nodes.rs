@@ -32,12 +32,16 @@ pub fn rows(state: &State) -> Vec<Row> {
     }
     let row = |node: &Node| {
         let task_count = task_counts.get(node.id.as_str()).copied().unwrap_or(0);
-        row(node, task_count, state.usage.nodes.get(&node.id))
+        row(
+            node,
+            state.cache.has_all_tasks().then_some(task_count),
+            state.usage.nodes.get(&node.id),
+        )
     };
     state.cache.nodes.values().map(row).collect()
 }
 
-fn row(node: &Node, task_count: u64, sample: Option<&UsageSample>) -> Row {
+fn row(node: &Node, task_count: Option<u64>, sample: Option<&UsageSample>) -> Row {
     let highlight = if node.is_ready() { Highlight::Success } else { Highlight::Error };
     let availability_highlight = match node.availability() {
         NodeAvailability::Active => Highlight::Plain,
@@ -52,7 +56,8 @@ fn row(node: &Node, task_count: u64, sample: Option<&UsageSample>) -> Row {
         Cell::new(&capitalize(state_name(node.state()))).highlight(highlight),
         Cell::new(&capitalize(availability(node.availability()))).highlight(availability_highlight),
         Cell::new(&manager_status(node)),
-        Cell::new(&task_count.to_string()).sort_key(task_count),
+        task_count
+            .map_or_else(Cell::unknown, |count| Cell::new(&count.to_string()).sort_key(count)),
         cpu,
         memory,
         disk,

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use swarm_api::{Task, id};
+use swarm_client::cache::TaskSource;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::display::{capitalize, waiting_reason, without_digest};
 use swarm_docker_types::task::state as state_name;
@@ -32,6 +33,17 @@ pub enum TaskScope {
     Node(String),
 }
 
+impl TaskScope {
+    /// Returns the object whose tasks are listed, or `None` for all tasks.
+    pub fn source(&self) -> Option<TaskSource> {
+        match self {
+            Self::All => None,
+            Self::Service(id) => Some(TaskSource::Service(id.clone())),
+            Self::Node(id) => Some(TaskSource::Node(id.clone())),
+        }
+    }
+}
+
 /// Filter for the Tasks pane.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskFilter {
@@ -53,6 +65,9 @@ impl TaskFilter {
 
 /// Returns the rows newest first, so that the current task precedes older tasks with the same name.
 pub fn rows(state: &State, task_filter: &TaskFilter, now: SystemTime) -> Vec<Row> {
+    if task_filter.scope == TaskScope::All && !state.cache.has_all_tasks() {
+        return Vec::new();
+    }
     let mut tasks: Vec<&Task> =
         state.cache.tasks.values().filter(|task| task_filter.matches(task)).collect();
     tasks.sort_by_key(|task| {

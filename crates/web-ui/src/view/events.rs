@@ -25,7 +25,7 @@ struct Event {
 
 /// Renders the most recent events, newest first.
 pub fn render(cluster: &ClusterState) -> PageContent {
-    let tasks = cluster.tasks.values().filter_map(|task| task_event(cluster, task));
+    let tasks = cluster.overview_tasks().filter_map(|task| task_event(cluster, task));
     let nodes = cluster.nodes.values().filter_map(node_event);
     let services = cluster.services.values().flat_map(service_events);
     let volumes = cluster.volumes.values().flat_map(volume_events);

@@ -26,12 +26,15 @@ const MAX_LABELED_TASKS: usize = 240;
 /// Renders the cluster map.
 pub fn render(cluster: &ClusterState) -> PageContent {
     let mut tasks_by_node: HashMap<&str, Vec<&Task>> = HashMap::new();
-    for task in cluster.tasks.values().filter(|task| is_on_map(task)) {
+    for task in cluster.overview_tasks().filter(|task| is_on_map(task)) {
         let node = cluster.nodes.get(&task.node_id).map_or("", |node| node.id.as_str());
         tasks_by_node.entry(node).or_default().push(task);
     }
     tasks_by_node.values_mut().for_each(|tasks| tasks.sort_by(|a, b| compare_tasks(a, b)));
-    let density = density_class(cluster.nodes.len(), &tasks_by_node);
+    let density = match cluster.has_all_tasks() {
+        true => density_class(cluster.nodes.len(), &tasks_by_node),
+        false => "dense",
+    };
     // In small clusters, the node columns share the page width.
     let width_class = match cluster.nodes.len() {
         count if count <= DETAILED_LAYOUT_LIMITS.1 => format!(" nodes-{count}"),
@@ -173,6 +176,10 @@ fn summary(cluster: &ClusterState, tasks_by_node: &HashMap<&str, Vec<&Task>>) ->
             .entry(TaskStyle::for_task(task, cluster.nodes.get(&task.node_id)))
             .or_default() += 1;
     }
+    if !cluster.has_all_tasks() {
+        let running = usize::try_from(cluster.replica_totals().0).unwrap_or(usize::MAX);
+        counts_by_style.insert(TaskStyle::Running, running);
+    }
     let down_count = cluster.nodes.values().filter(|node| !node.is_ready()).count();
     html! {
         p.summary #summary {
@@ -182,6 +189,9 @@ fn summary(cluster: &ClusterState, tasks_by_node: &HashMap<&str, Vec<&Task>>) ->
             }
             @for (style, number) in counts_by_style.iter().rev() {
                 span { i.task.(style.as_str()) {} " " b { (number) } " " (style.as_str()) }
+            }
+            @if !cluster.has_all_tasks() {
+                span { "Large cluster: open a node or service to see its tasks" }
             }
         }
     }

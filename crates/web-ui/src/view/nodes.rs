@@ -13,7 +13,7 @@ use crate::cluster::ClusterState;
 /// Renders a table of all nodes.
 pub fn render(cluster: &ClusterState) -> PageContent {
     let mut running: HashMap<&str, usize> = HashMap::new();
-    for task in cluster.tasks.values().filter(|task| task.state() == TaskState::Running) {
+    for task in cluster.overview_tasks().filter(|task| task.state() == TaskState::Running) {
         *running.entry(task.node_id.as_str()).or_default() += 1;
     }
     let to_row =
@@ -45,7 +45,7 @@ fn row(cluster: &ClusterState, node: &Node, running: usize) -> Markup {
                 @if node.is_available() { span.badge.success { "ready" } }
                 @else { (state_badges(node)) }
             }
-            td.num data-label="Tasks" { (running) }
+            td.num data-label="Tasks" { @if cluster.has_all_tasks() { (running) } @else { "–" } }
             td.muted { (resource_usage(cluster, node)) }
             td.muted { (node.status.as_ref().map_or("", |status| &status.addr)) }
             td.muted { (engine.map_or("", |engine| &engine.version)) }

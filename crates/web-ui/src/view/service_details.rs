@@ -23,8 +23,7 @@ pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> 
         };
         return PageContent::new("service-page").with("not-found", not_found);
     };
-    let tasks_by_service = cluster.tasks_by_service();
-    let tasks = tasks_by_service.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+    let tasks = &cluster.tasks_of_service(&service.id);
     let status = ServiceSummary::new(cluster, service, tasks);
     let overview = html! {
         div.overview #overview {

@@ -70,7 +70,7 @@ impl<'a> Quotas<'a> {
     /// Returns the usage of the tasks that are slow to stop.
     fn lingering_usage(&self) -> Totals<'a> {
         let mut totals = Totals::new();
-        for task in self.view.all::<Task>().filter(|task| is_lingering(self.view, task)) {
+        for task in self.view.tasks_desired_to_stop().filter(|task| is_lingering(self.view, task)) {
             let key = self.quota_key(stack::namespace(task.service_annotations.as_ref()));
             totals.entry(key).or_default().add(task_usage(task.spec.as_deref()));
         }

@@ -4,7 +4,7 @@ use swarm_api::rollout_status::State;
 use swarm_api::*;
 use swarm_raft_store::{Store, StoreError};
 
-use super::{affected_statuses, service_status};
+use super::{StatusCache, affected_statuses, service_status};
 
 fn service(mode: service_spec::Mode, restart: RestartPolicy) -> Service {
     let spec = ServiceSpec {
@@ -153,4 +153,36 @@ async fn node_change_affects_services_only_if_counts_can_change() {
     assert!(statuses_after(moved).await.is_empty());
     let down = NodeStatus { state: NodeState::NodeDown.into(), ..NodeStatus::default() };
     assert!(statuses_after(down).await["s"].degraded);
+}
+
+#[tokio::test]
+async fn cached_status_is_computed_once_per_change() {
+    let tasks: Vec<Task> =
+        (1..=20).map(|n| task(n, TaskState::Running, TaskState::Running)).collect();
+    let store = store_with(&replicated(RestartCondition::Any, 0), &tasks).await;
+    let (cache, computed) = (StatusCache::default(), std::cell::Cell::new(0));
+    let check = |expected: u32| {
+        let view = store.view();
+        let service = view.get::<Service>("s").unwrap();
+        let compute = || {
+            computed.set(computed.get() + 1);
+            service_status(&view, service)
+        };
+        assert_eq!(cache.get_or_compute(&view, service, compute), service_status(&view, service));
+        assert_eq!(computed.get(), expected);
+    };
+    check(1);
+    let other = Task { service_id: "other".into(), ..running() };
+    store.transact::<_, StoreError>(0, |tx| tx.create(other.clone())).await.unwrap();
+    check(1);
+    let moved = Task { slot: 2, ..store.view().get::<Task>(&tasks[0].id).unwrap().clone() };
+    store.transact::<_, StoreError>(0, |tx| tx.update(moved.clone())).await.unwrap();
+    check(2);
+    store.transact::<_, StoreError>(0, |tx| tx.remove::<Task>(&tasks[1].id)).await.unwrap();
+    check(3);
+    let status = Some(NodeStatus { state: NodeState::NodeDown.into(), ..NodeStatus::default() });
+    let node = Node { id: "n".into(), status, ..Node::default() };
+    store.transact::<_, StoreError>(0, |tx| tx.create(node.clone())).await.unwrap();
+    check(4);
+    check(4);
 }

@@ -79,7 +79,7 @@ fn requeue(all: Vec<&str>, pending: &[String]) -> Vec<String> {
 /// services get scarce resources first.
 fn service_ids(view: &View) -> Vec<&str> {
     let mut service_ids: BTreeSet<&str> = view.all::<Service>().map(|s| s.id.as_str()).collect();
-    service_ids.extend(view.all::<Task>().map(|t| t.service_id.as_str()));
+    service_ids.extend(view.first_task_per_service().map(|t| t.service_id.as_str()));
     let mut service_ids: Vec<&str> = service_ids.into_iter().collect();
     service_ids.sort_by_key(|id| Reverse(view.get::<Service>(id).map(Service::priority)));
     service_ids

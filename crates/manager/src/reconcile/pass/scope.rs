@@ -116,7 +116,7 @@ impl Scope {
         if !self.full {
             return self.services.clone();
         }
-        let owners = view.all::<Task>().map(|t| &t.service_id);
+        let owners = view.first_task_per_service().map(|t| &t.service_id);
         view.all::<Service>().map(|s| &s.id).chain(owners).cloned().collect()
     }
 
