@@ -139,6 +139,7 @@ fn measure_memory(system: &dyn System, tasks: usize, report: &mut Report) -> Res
     let usage = system.measure_memory()?;
     let mut add = |label: &str, kib: f64| report.add(Metric::memory(system.name(), label, kib));
     add(&format!("memory of the daemon with {tasks} tasks"), usage.daemons_kib as f64);
+    add(&format!("anonymous part with {tasks} tasks"), usage.anonymous_kib as f64);
     let total = usage.daemons_kib + usage.helpers_kib + usage.shims_kib;
     add(&format!("memory of all processes with {tasks} tasks"), total as f64);
     if tasks > 0 {

@@ -8,6 +8,8 @@ use std::path::PathBuf;
 pub struct MemoryUsage {
     /// Total of all daemons.
     pub daemons_kib: u64,
+    /// The part of `daemons_kib` that is not backed by a file, which the kernel cannot reclaim without swap.
+    pub anonymous_kib: u64,
     /// Total of the helper processes, such as the DNS server.
     pub helpers_kib: u64,
     /// Total of all container shims.
@@ -17,11 +19,12 @@ pub struct MemoryUsage {
 impl MemoryUsage {
     /// Measures the given processes. Exited processes contribute 0.
     pub fn measure(daemon_pids: &[u32], helper_pids: &[u32], shim_pids: &[u32]) -> Self {
-        let sum = |pids: &[u32]| pids.iter().filter_map(|pid| pss(*pid)).sum();
+        let sum = |pids: &[u32], name| pids.iter().filter_map(|pid| read_field(*pid, name)).sum();
         Self {
-            daemons_kib: sum(daemon_pids),
-            helpers_kib: sum(helper_pids),
-            shims_kib: sum(shim_pids),
+            daemons_kib: sum(daemon_pids, "Pss:"),
+            anonymous_kib: sum(daemon_pids, "Pss_Anon:"),
+            helpers_kib: sum(helper_pids, "Pss:"),
+            shims_kib: sum(shim_pids, "Pss:"),
         }
     }
 }
@@ -61,12 +64,12 @@ fn process(pid: u32) -> Option<Process> {
     })
 }
 
-fn pss(pid: u32) -> Option<u64> {
-    parse_pss(&fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?)
+fn read_field(pid: u32, name: &str) -> Option<u64> {
+    parse_field(&fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?, name)
 }
 
-fn parse_pss(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
+fn parse_field(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix("kB")?.trim().parse().ok()
 }
 
@@ -78,8 +81,9 @@ mod tests {
     fn parses_pss_in_kib() {
         let text =
             "00-ff ---p [rollup]\nRss:   3000 kB\nPss:                2137 kB\nPss_Anon: 1 kB\n";
-        assert_eq!(parse_pss(text), Some(2137));
-        assert_eq!(parse_pss(""), None);
+        assert_eq!(parse_field(text, "Pss:"), Some(2137));
+        assert_eq!(parse_field(text, "Pss_Anon:"), Some(1));
+        assert_eq!(parse_field("", "Pss:"), None);
     }
 
     #[test]
