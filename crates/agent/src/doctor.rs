@@ -7,6 +7,7 @@
 //! - `ports`: published ports, checked from the hosts.
 //! - `routes`: the container ports of HTTP routes.
 //! - `paths`: connectivity between nodes, probed by [`path_monitor`].
+//! - `summary`: abbreviated lists of nodes.
 
 mod containers;
 mod http_proxy;
@@ -14,13 +15,15 @@ pub mod path_monitor;
 mod paths;
 mod ports;
 mod routes;
+mod summary;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use futures::future::{BoxFuture, join_all};
+use futures::StreamExt;
+use futures::future::BoxFuture;
 use prost::Message;
 use swarm_api::disk_pressure::Level;
 use swarm_api::peer_client::PeerClient;
@@ -43,8 +46,13 @@ use crate::tasks::status_queue::{DeliveryProblems, StatusQueue};
 
 /// Delay before failed checks are repeated. Long enough for a change to reach every node.
 const RECHECK_DELAY: Duration = Duration::from_millis(700);
-/// Timeout for a peer's response. An unhealthy node runs its checks twice, which takes up to five seconds.
-const PEER_TIMEOUT: Duration = Duration::from_secs(12);
+/// Timeout for a peer's response. An unhealthy node runs its checks twice, and a slow network extends its probes. An
+/// unreachable node is detected earlier, by the timeouts of the connection.
+const PEER_TIMEOUT: Duration = Duration::from_secs(45);
+/// Number of peers that run their checks concurrently, because each one probes all other nodes.
+const MIN_CONCURRENT_PEERS: usize = 12;
+/// In a large cluster, the concurrency is raised so that the peers form at most this many groups.
+const MAX_PEER_GROUPS: usize = 4;
 /// Duration after which failing status reports are flagged. Longer than a leader election.
 const STATUS_FAILURE_THRESHOLD: Duration = Duration::from_secs(15);
 /// Maximum tolerated clock skew. Larger values complicate log correlation and certificate validation.
@@ -67,6 +75,9 @@ pub struct Doctor {
 
 /// Callback that returns the problems known to this node's manager, if it has one.
 pub type ManagerCheck = Box<dyn Fn() -> BoxFuture<'static, Vec<Finding>> + Send + Sync>;
+
+/// A peer's diagnosis with its clock skew, or the reason why there is none.
+type PeerResult = Result<(NodeDiagnosis, Duration), Finding>;
 
 /// Results of a diagnostic run.
 #[derive(Debug, Default)]
@@ -114,11 +125,36 @@ impl Doctor {
 
     /// Runs diagnostics on this node and requests diagnostics from all peers.
     pub async fn diagnose_cluster(&self) -> DiagnoseResponse {
-        let mut response = self.collect_diagnoses().await;
-        if !response.findings.is_empty() {
+        let assignments = self.current_assignments();
+        let peers = assignments.peers.values().cloned().collect();
+        let (mut local, mut results) = tokio::join!(self.diagnose(), self.diagnose_peers(peers));
+        let has_findings = |(peer, result): &&(Arc<PeerAssignment>, PeerResult)| {
+            !compare_peer(&assignments, &local, peer, result).is_empty()
+        };
+        let suspects: Vec<String> =
+            results.values().filter(has_findings).map(|(peer, _)| peer.id.clone()).collect();
+        if !suspects.is_empty() {
             sleep(RECHECK_DELAY).await;
-            response = self.collect_diagnoses().await;
+            let current = self.current_assignments();
+            results.retain(|id, _| !suspects.contains(id));
+            let peers = suspects.iter().filter_map(|id| current.peers.get(id).cloned()).collect();
+            let rechecked = self.diagnose_peers(peers).await;
+            local.network_digests = network_digests(&self.current_assignments());
+            results.extend(rechecked);
         }
+        let mut response = DiagnoseResponse::default();
+        for (id, (peer, result)) in results {
+            if suspects.contains(&id) {
+                response.findings.extend(compare_peer(&assignments, &local, &peer, &result));
+            }
+            match result {
+                Ok((diagnosis, _)) => response.nodes.push(diagnosis),
+                Err(_) => {
+                    response.skipped_checks.push(format!("all checks on node {}", peer.hostname));
+                }
+            }
+        }
+        response.nodes.insert(0, local);
         if self.session.borrow().connection.is_none() {
             response.findings.push(finding(
                 "managers",
@@ -133,27 +169,21 @@ impl Doctor {
         response
     }
 
-    async fn collect_diagnoses(&self) -> DiagnoseResponse {
-        let assignments = self.current_assignments();
-        let peers = assignments.peers.values();
-        let (local, peer_results) =
-            tokio::join!(self.diagnose(), join_all(peers.map(|p| self.diagnose_peer(p))));
-        let mut response = DiagnoseResponse::default();
-        for (peer, result) in assignments.peers.values().zip(peer_results) {
-            match result {
-                Ok((diagnosis, skew)) => {
-                    response.findings.extend(check_clock_skew(peer, skew));
-                    response.findings.extend(compare_endpoints(&assignments, &local, &diagnosis));
-                    response.nodes.push(diagnosis);
-                }
-                Err(problem) => {
-                    response.findings.push(problem);
-                    response.skipped_checks.push(format!("all checks on node {}", peer.hostname));
-                }
-            }
+    /// Requests the diagnoses of `peers`, a few at a time. Returns them by node ID.
+    async fn diagnose_peers(
+        &self,
+        peers: Vec<Arc<PeerAssignment>>,
+    ) -> BTreeMap<String, (Arc<PeerAssignment>, PeerResult)> {
+        let concurrency = peers.len().div_ceil(MAX_PEER_GROUPS).max(MIN_CONCURRENT_PEERS);
+        let mut requests = Vec::new();
+        for peer in peers {
+            let doctor = self.clone();
+            requests.push(async move {
+                let result = doctor.diagnose_peer(&peer).await;
+                (peer.id.clone(), (peer, result))
+            });
         }
-        response.nodes.insert(0, local);
-        response
+        futures::stream::iter(requests).buffer_unordered(concurrency).collect().await
     }
 
     /// Runs diagnostics on this node only.
@@ -174,11 +204,7 @@ impl Doctor {
             findings: findings.problems,
             checks: findings.check_counts.into_iter().collect(),
             repairs: self.networks.sandboxes().repair_counts().into_iter().collect(),
-            network_digests: assignments
-                .networks
-                .keys()
-                .map(|id| (id.clone(), endpoints_digest(&assignments, id)))
-                .collect(),
+            network_digests: network_digests(&assignments),
         }
     }
 
@@ -200,23 +226,26 @@ impl Doctor {
         findings.problems.extend(check_disk_pressure(&self.disk_pressure.borrow()));
         findings.merge(http_proxy::check(&self.http_proxy.state().borrow().report, &assignments));
         let node_id = self.credentials.identity().node_id.clone();
-        let (plugin_errors, containers, ports, routes, paths) = tokio::join!(
+        // The paths come first, because the tasks behind a broken path are not checked.
+        let overlays = async {
+            let mut findings = paths::check(&self.path_monitor, &assignments).await;
+            findings
+                .merge(containers::check(&self.networks, &self.path_monitor, &assignments).await);
+            findings
+        };
+        let (plugin_errors, overlays, ports, routes) = tokio::join!(
             self.node_info.plugins.check_health(),
-            containers::check(&self.networks, &assignments),
+            overlays,
             ports::check(&assignments, &node_id, &self.node_info.data_path_addr),
-            routes::check(&self.networks, &assignments),
-            paths::check(&self.path_monitor, &assignments)
+            routes::check(&self.networks, &assignments)
         );
-        [containers, ports, routes, paths].into_iter().for_each(|other| findings.merge(other));
+        [overlays, ports, routes].into_iter().for_each(|other| findings.merge(other));
         findings.problems.extend(plugin_errors.iter().map(plugin_finding));
         findings
     }
 
     /// Requests a peer's diagnosis and returns it with the clock skew between the two nodes.
-    async fn diagnose_peer(
-        &self,
-        peer: &PeerAssignment,
-    ) -> Result<(NodeDiagnosis, Duration), Finding> {
+    async fn diagnose_peer(&self, peer: &PeerAssignment) -> PeerResult {
         let (name, addr) = (format!("node {}", peer.hostname), &peer.listen_addr);
         let remedy =
             format!("check that swarmd is running on that node and that TCP {addr} is reachable");
@@ -302,6 +331,22 @@ fn check_clock_skew(peer: &PeerAssignment, skew: Duration) -> Option<Finding> {
         .then(|| finding(subject, problem, "synchronize both nodes with the same time server"))
 }
 
+/// Returns the problems that involve both this node and `peer`.
+fn compare_peer(
+    assignments: &Assignments,
+    local: &NodeDiagnosis,
+    peer: &PeerAssignment,
+    result: &PeerResult,
+) -> Vec<Finding> {
+    match result {
+        Ok((diagnosis, skew)) => {
+            let endpoints = compare_endpoints(assignments, local, diagnosis);
+            check_clock_skew(peer, *skew).into_iter().chain(endpoints).collect()
+        }
+        Err(problem) => vec![problem.clone()],
+    }
+}
+
 /// Returns a finding for each network with different endpoints on the two nodes.
 fn compare_endpoints(
     assignments: &Assignments,
@@ -330,6 +375,10 @@ fn compare_endpoints(
         )
     };
     local.network_digests.keys().filter(differs).map(to_finding).collect()
+}
+
+fn network_digests<M: FromIterator<(String, u64)>>(assignments: &Assignments) -> M {
+    assignments.networks.keys().map(|id| (id.clone(), endpoints_digest(assignments, id))).collect()
 }
 
 /// Computes a digest of this node's view of a network's endpoints.

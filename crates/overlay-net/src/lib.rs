@@ -42,7 +42,7 @@ mod testbed;
 mod tunnel;
 mod uplink;
 
-pub use self::kernel::ping::ping_all;
+pub use self::kernel::ping::find_unreachable;
 pub use self::network::underlay::encapsulation;
 pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::{NetError, PortHolder};

@@ -2,6 +2,7 @@
 //! frames. Every node echoes packets that its peers send to its node address.
 
 mod echo;
+pub(crate) mod retry;
 pub(crate) mod spoof;
 
 use std::io;
@@ -12,16 +13,13 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::echo::EchoServer;
+use self::retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
 use crate::error::{Context, Result};
 use crate::kernel::capture::Capture;
 use crate::kernel::netns::NetNs;
 
 /// Echo protocol port (RFC 862).
 pub(crate) const ECHO_PORT: u16 = 7;
-/// Response timeout.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Retransmission interval for packets without a response.
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Time to wait for the echo of a spoofed frame, and for the responses in each step of path MTU discovery.
 const SPOOF_TIMEOUT: Duration = Duration::from_millis(300);
 /// Number of packet sizes tried per step of path MTU discovery.
@@ -96,7 +94,9 @@ impl Probe {
         let bind = move || bind(address);
         let socket = self.ns.run(bind).await?.and_then(UdpSocket::from_std).context(operation)?;
         let paths = self.targets.iter().map(PathReport::new).collect();
-        let mut session = ProbeSession { probe: &self, socket, marker, spoof_marker, paths };
+        let (sent_at, retry) = (vec![None; self.targets.len()], Retry::default());
+        let mut session =
+            ProbeSession { probe: &self, socket, marker, spoof_marker, paths, sent_at, retry };
         session.send_spoofed().await?;
         session.check_reachability().await.context(operation)?;
         session.measure_mtu().await.context(operation)?;
@@ -130,6 +130,9 @@ struct ProbeSession<'a> {
     spoof_marker: [u8; MARKER_LEN],
     /// Results, in the same order as the targets.
     paths: Vec<PathReport>,
+    /// Time of the first packet to each target.
+    sent_at: Vec<Option<Instant>>,
+    retry: Retry,
 }
 
 impl ProbeSession<'_> {
@@ -164,26 +167,26 @@ impl ProbeSession<'_> {
         Ok(())
     }
 
-    /// Sends each peer a minimum-size and an MTU-size packet until all peers have echoed both or the timeout expires.
+    /// Sends each peer a minimum-size and an MTU-size packet until all peers have echoed both or no attempt is left.
     async fn check_reachability(&mut self) -> io::Result<()> {
         let (start, sizes) = (Instant::now(), [MIN_PACKET_SIZE, self.probe.mtu]);
-        let mut deadline = start;
-        while start.elapsed() < RESPONSE_TIMEOUT {
+        loop {
             let is_pending = |path: &PathReport| path.mtu < self.probe.mtu;
             let pending: Vec<usize> =
                 (0..self.paths.len()).filter(|n| is_pending(&self.paths[*n])).collect();
-            if pending.is_empty() && start.elapsed() >= SPOOF_TIMEOUT {
-                break;
+            if pending.is_empty() || !self.retry.next_attempt() {
+                return self.receive(SPOOF_TIMEOUT.saturating_sub(start.elapsed())).await;
             }
-            for target in pending {
-                for size in sizes {
-                    self.send(target, size).await;
+            for batch in pending.chunks(BATCH_SIZE / sizes.len()) {
+                for target in batch {
+                    for size in sizes {
+                        self.send(*target, size).await;
+                    }
                 }
+                self.receive(BATCH_INTERVAL).await?;
             }
-            deadline += RETRY_INTERVAL;
-            self.receive(start, deadline).await?;
+            self.receive(self.retry.timeout()).await?;
         }
-        Ok(())
     }
 
     /// Discovers the path MTU to peers that did not echo an MTU-size packet. Each step tries evenly spaced sizes above
@@ -194,21 +197,23 @@ impl ProbeSession<'_> {
             (0..self.paths.len()).filter(|n| is_limited(&self.paths[*n])).collect();
         let mut search_range = self.probe.mtu - MIN_PACKET_SIZE;
         while search_range > 1 && !limited.is_empty() {
-            let (start, step) = (Instant::now(), search_range.div_ceil(SIZES_PER_STEP));
+            let step = search_range.div_ceil(SIZES_PER_STEP);
             for target in &limited {
                 let confirmed = self.paths[*target].mtu;
                 for size in (confirmed + step..confirmed + search_range).step_by(step as usize) {
                     self.send(*target, size).await;
                 }
+                self.receive(BATCH_INTERVAL).await?;
             }
-            self.receive(start, start + SPOOF_TIMEOUT).await?;
+            self.receive(self.retry.timeout().max(SPOOF_TIMEOUT)).await?;
             search_range = step;
         }
         Ok(())
     }
 
     /// Sends a packet of `size` bytes to a target.
-    async fn send(&self, target: usize, size: u32) {
+    async fn send(&mut self, target: usize, size: u32) {
+        self.sent_at[target].get_or_insert_with(Instant::now);
         let mut packet = vec![0; (size as usize).saturating_sub(HEADERS_LEN).max(MARKER_LEN)];
         packet[..MARKER_LEN].copy_from_slice(&self.marker);
         let address = self.probe.targets[target].node_address;
@@ -216,19 +221,23 @@ impl ProbeSession<'_> {
         let _ = self.socket.send_to(&packet, (address, ECHO_PORT)).await;
     }
 
-    /// Receives responses until `deadline`.
-    async fn receive(&mut self, start: Instant, deadline: Instant) -> io::Result<()> {
+    /// Receives responses for `duration`.
+    async fn receive(&mut self, duration: Duration) -> io::Result<()> {
+        let deadline = Instant::now() + duration;
         let mut response = vec![0; usize::from(u16::MAX)];
         while let Ok(received) = timeout_at(deadline, self.socket.recv_from(&mut response)).await {
             let (length, from) = received?;
             let is_sender = |target: &Target| IpAddr::V4(target.node_address) == from.ip();
             let Some(target) = self.probe.targets.iter().position(is_sender) else { continue };
-            let path = &mut self.paths[target];
+            let (path, size) = (&mut self.paths[target], (length + HEADERS_LEN) as u32);
             if response[..length].starts_with(&self.spoof_marker) {
                 path.accepts_spoofed = true;
-            } else if response[..length].starts_with(&self.marker) {
-                path.round_trip.get_or_insert(start.elapsed());
-                path.mtu = path.mtu.max((length + HEADERS_LEN) as u32);
+            } else if response[..length].starts_with(&self.marker)
+                && size > path.mtu
+                && let Some(sent_at) = self.sent_at[target]
+            {
+                self.retry.record_response(*path.round_trip.get_or_insert(sent_at.elapsed()));
+                path.mtu = size;
             }
         }
         Ok(())

@@ -1,7 +1,9 @@
 //! Checks name resolution and reachability from inside containers. One container per network checks every name, virtual
-//! IP and task in the network. The remaining containers only resolve their own service name.
+//! IP and local task in the network, and a sample of the tasks on each other node.
+//! The remaining containers only resolve their own service name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +11,19 @@ use std::time::Duration;
 use futures::StreamExt;
 use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, Task};
 use swarm_dns::stub::RESOLVER_ADDR;
-use swarm_overlay_net::ping_all;
+use swarm_overlay_net::find_unreachable;
 
 use super::Findings;
+use super::path_monitor::PathMonitor;
+use super::summary::{MAX_LISTED, abbreviate};
 use crate::assignment::Assignments;
 use crate::networks::Networks;
 
-/// Timeout for a response from the local resolver or from a container's network stack.
+/// Timeout for a response from the local resolver.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of remote tasks per network above which a node checks a sample. Otherwise the packets of all nodes would grow
+/// with the square of the cluster's size.
+const MAX_REMOTE_TASKS: usize = 128;
 /// Maximum number of containers checked concurrently. Each check uses a thread.
 const MAX_CONCURRENCY: usize = 16;
 
@@ -28,6 +35,9 @@ struct PlannedChecks {
     addresses: Vec<Ipv4Addr>,
 }
 
+/// Task names by the hostname of their node.
+type TasksByNode<'a> = BTreeMap<&'a str, Vec<&'a str>>;
+
 /// Checks that failed in one container.
 #[derive(Debug, Default)]
 struct Failures {
@@ -36,12 +46,16 @@ struct Failures {
     addresses: BTreeSet<Ipv4Addr>,
 }
 
-pub(super) async fn check(networks: &Networks, assignments: &Assignments) -> Findings {
+pub(super) async fn check(
+    networks: &Networks,
+    monitor: &PathMonitor,
+    assignments: &Assignments,
+) -> Findings {
     let local_tasks: BTreeSet<String> = networks.sandbox_ids().await.into_iter().collect();
     let mut checked_networks = BTreeSet::new();
     let tasks = assignments.tasks.values().filter(|task| local_tasks.contains(&task.id));
     let task_checks: Vec<(Arc<Task>, PlannedChecks)> = tasks
-        .map(|task| (task.clone(), plan_checks(assignments, task, &mut checked_networks)))
+        .map(|task| (task.clone(), plan_checks(assignments, monitor, task, &mut checked_networks)))
         .collect();
     let mut findings = Findings::default();
     for (_, checks) in &task_checks {
@@ -72,6 +86,7 @@ pub(super) async fn check(networks: &Networks, assignments: &Assignments) -> Fin
 /// their own service name.
 fn plan_checks(
     assignments: &Assignments,
+    monitor: &PathMonitor,
     task: &Task,
     checked_networks: &mut BTreeSet<String>,
 ) -> PlannedChecks {
@@ -83,9 +98,15 @@ fn plan_checks(
             |e: &&EndpointAssignment| is_first_in_network || e.service_id == task.service_id;
         for endpoint in assignments.endpoints_on(&network.id).filter(is_relevant) {
             checks.names.extend(expected_record(network, endpoint));
-            if is_first_in_network {
-                checks.addresses.extend(expected_addresses(endpoint));
+            if is_first_in_network && ready_backends(endpoint).next().is_some() {
+                checks.addresses.extend(endpoint.virtual_ip.parse::<Ipv4Addr>().ok());
             }
+        }
+        if is_first_in_network {
+            let unreachable = monitor.unreachable_nodes(&network.id);
+            let backends = assignments.endpoints_on(&network.id).flat_map(ready_backends);
+            let backends = backends.filter(|backend| !unreachable.contains(&backend.node_id));
+            checks.addresses.extend(select_addresses(backends, &task.node_id));
         }
     }
     checks
@@ -108,14 +129,31 @@ fn expected_record(
     (!expected.is_empty() && !endpoint.pending_delete && is_visible).then_some((name, expected))
 }
 
-/// Returns the addresses that must be reachable: the task addresses and the virtual IP, if any.
-fn expected_addresses(endpoint: &EndpointAssignment) -> Vec<Ipv4Addr> {
-    let mut addresses: Vec<Ipv4Addr> =
-        ready_backends(endpoint).filter_map(|b| b.address.parse().ok()).collect();
-    if !addresses.is_empty() {
-        addresses.extend(endpoint.virtual_ip.parse::<Ipv4Addr>().ok());
+/// Returns the addresses of all tasks on node `local_id`, and of at least one task on each other node. Each node selects
+/// a different sample, which is the same in every run, so that a repeated check finds the same fault.
+fn select_addresses<'a>(
+    backends: impl Iterator<Item = &'a Backend>,
+    local_id: &str,
+) -> Vec<Ipv4Addr> {
+    let mut by_node: BTreeMap<&str, Vec<Ipv4Addr>> = BTreeMap::new();
+    for backend in backends {
+        by_node
+            .entry(&backend.node_id)
+            .or_default()
+            .extend(backend.address.parse::<Ipv4Addr>().ok());
     }
-    addresses
+    let mut selected = by_node.remove(local_id).unwrap_or_default();
+    let is_sampled = by_node.values().map(Vec::len).sum::<usize>() > MAX_REMOTE_TASKS;
+    let per_node = if is_sampled { MAX_REMOTE_TASKS.div_ceil(by_node.len()) } else { usize::MAX };
+    for mut addresses in by_node.into_values() {
+        addresses.sort_by_cached_key(|address| {
+            let mut hasher = DefaultHasher::new();
+            (local_id, address).hash(&mut hasher);
+            hasher.finish()
+        });
+        selected.extend(addresses.into_iter().take(per_node));
+    }
+    selected
 }
 
 fn ready_backends(endpoint: &EndpointAssignment) -> impl Iterator<Item = &Backend> {
@@ -140,9 +178,8 @@ impl PlannedChecks {
                 Err(error) => failures.names.push((name, format!("no response: {error}"))),
             }
         }
-        let reachable = ping_all(&self.addresses, TIMEOUT).unwrap_or_default();
-        failures.addresses = self.addresses.into_iter().collect();
-        failures.addresses.retain(|address| !reachable.contains(address));
+        failures.addresses = find_unreachable(&self.addresses)
+            .unwrap_or_else(|_| self.addresses.iter().copied().collect());
         failures
     }
 }
@@ -167,7 +204,7 @@ fn add_findings(
         findings.add(format!("DNS name {name}"), format!("{from}, {reason}"), remedy);
     }
     // Group by network and node, because packet loss between two nodes affects every task on the remote node.
-    let mut unreachable: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
+    let mut unreachable: BTreeMap<&str, TasksByNode<'_>> = BTreeMap::new();
     for endpoint in assignments.endpoints.values() {
         let Some(network) = assignments.networks.get(&endpoint.network_id) else { continue };
         let has_failed = |address: &str| {
@@ -183,17 +220,69 @@ fn add_findings(
             findings.add(subject, format!("{from}, the address is unreachable"), remedy);
         }
         for backend in ready_backends(endpoint).filter(|backend| has_failed(&backend.address)) {
-            unreachable
-                .entry((&network.name, &backend.node_id))
-                .or_default()
-                .push(&backend.task_name);
+            let peer = assignments.peers.get(&backend.node_id);
+            let hostname = peer.map_or("this node", |peer| &peer.hostname);
+            let nodes = unreachable.entry(&network.name).or_default();
+            nodes.entry(hostname).or_default().push(&backend.task_name);
         }
     }
-    for ((network, node_id), tasks) in unreachable {
-        let hostname = assignments.peers.get(node_id).map_or("this node", |peer| &peer.hostname);
+    for (network, nodes) in unreachable {
+        add_unreachable_tasks(network, nodes, &from, findings);
+    }
+}
+
+fn add_unreachable_tasks(
+    network: &str,
+    nodes: TasksByNode<'_>,
+    from: &str,
+    findings: &mut Findings,
+) {
+    if nodes.len() > MAX_LISTED {
+        let subject =
+            format!("network {network}: tasks on {}", abbreviate(nodes.into_keys().collect()));
+        let remedy = "check the firewall rules and routes in that task and on this node";
+        return findings.add(subject, format!("{from}, the tasks are unreachable"), remedy);
+    }
+    // The source is omitted, so that all nodes that observe the fault report the same finding.
+    for (hostname, tasks) in nodes {
         let (count, first) = (tasks.len(), tasks[0]);
         let subject = format!("network {network}: {count} task(s) on {hostname}, such as {first}");
-        let remedy = "check that the nodes' data path addresses can reach each other over UDP";
-        findings.add(subject, format!("{from}, the tasks are unreachable"), remedy);
+        let remedy =
+            "check the firewall rules and routes in the tasks, and run 'swarmctl network verify'";
+        findings.add(subject, "the tasks are unreachable from other containers", remedy);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn backends(nodes: u8, tasks_per_node: u8) -> Vec<Backend> {
+        let backend = |node: u8, task: u8| Backend {
+            node_id: format!("n{node}"),
+            address: format!("10.0.{node}.{task}"),
+            ..Backend::default()
+        };
+        (0..nodes)
+            .flat_map(|node| (0..tasks_per_node).map(move |task| backend(node, task)))
+            .collect()
+    }
+
+    #[test]
+    fn checks_every_task_of_a_small_network() {
+        assert_eq!(select_addresses(backends(5, 20).iter(), "n0").len(), 100);
+    }
+
+    #[test]
+    fn samples_of_all_nodes_cover_a_large_network() {
+        let (backends, mut checked_remotely) = (backends(50, 10), BTreeSet::new());
+        for node in 0..50 {
+            let selected = select_addresses(backends.iter(), &format!("n{node}"));
+            let (local, remote): (Vec<Ipv4Addr>, Vec<Ipv4Addr>) =
+                selected.into_iter().partition(|address| address.octets()[2] == node);
+            assert_eq!((local.len(), remote.len()), (10, 49 * 3));
+            checked_remotely.extend(remote);
+        }
+        assert_eq!(checked_remotely.len(), 500);
     }
 }

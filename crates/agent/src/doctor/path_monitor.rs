@@ -6,18 +6,29 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use swarm_api::time::{timestamp, to_proto};
-use swarm_api::{NetworkProbeResult, NetworkSpec, PeerAssignment, PeerPath, TunnelState};
+use swarm_api::{NetworkProbeResult, NetworkSpec, PeerPath, TunnelState};
 use swarm_overlay_net::{NetError, NodeNet, PathReport, ProbeReport, TunnelStatus};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::summary::abbreviate;
 use crate::assignment::Assignments;
 
-/// Interval between probes of all networks.
-const INTERVAL: Duration = Duration::from_secs(300);
+/// Bounds of the interval between probes of all networks.
+const MIN_INTERVAL: Duration = Duration::from_secs(300);
+const MAX_INTERVAL: Duration = Duration::from_secs(3600);
+/// Interval per peer, which keeps the packet rate of a node constant as the cluster grows.
+const INTERVAL_PER_PEER: Duration = Duration::from_secs(10);
+/// Number of consecutive probes that a peer must miss before it is logged as unreachable.
+const FAILURE_THRESHOLD: usize = 3;
+/// Delay between those probes. Longer than a retransmission of the WireGuard handshake.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before the first probe, so that nodes started together have time to connect.
 const INITIAL_DELAY: Duration = Duration::from_secs(20);
+
+/// Node IDs by network ID.
+type NodesByNetwork = BTreeMap<String, BTreeSet<String>>;
 
 /// Monitors the data paths of this node's networks. Clones share the results.
 #[derive(Clone)]
@@ -35,19 +46,67 @@ impl PathMonitor {
 
     /// Probes all networks periodically until canceled.
     pub async fn run(self, cancel: CancellationToken) {
-        let mut delay = INITIAL_DELAY;
-        while cancel.run_until_cancelled(sleep(delay)).await.is_some() {
-            delay = INTERVAL;
-            let assignments = self.current_assignments();
-            let overlays = assignments.networks.values().filter(|network| network.vni != 0);
-            let ids: BTreeSet<&String> = overlays.map(|network| &network.id).collect();
-            self.results.lock().retain(|id, _| ids.contains(id));
-            for id in ids {
-                if let Err(error) = self.probe(id).await {
-                    tracing::debug!(network = %id, %error, "failed to probe network paths");
-                }
+        cancel.run_until_cancelled(self.monitor()).await;
+    }
+
+    async fn monitor(&self) {
+        let (mut delay, mut logged) = (INITIAL_DELAY, NodesByNetwork::new());
+        loop {
+            sleep(with_jitter(delay)).await;
+            logged = self.check_networks(&logged).await;
+            let peers = u32::try_from(self.current_assignments().peers.len()).unwrap_or(u32::MAX);
+            delay = (INTERVAL_PER_PEER * peers).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        }
+    }
+
+    /// Probes all networks and logs the changes from `logged`, once per network. Returns the unreachable peers.
+    async fn check_networks(&self, logged: &NodesByNetwork) -> NodesByNetwork {
+        let assignments = self.current_assignments();
+        let overlays = assignments.networks.values().filter(|network| network.vni != 0);
+        let ids: BTreeSet<String> = overlays.map(|network| network.id.clone()).collect();
+        self.results.lock().retain(|id, _| ids.contains(id));
+        let mut unreachable = NodesByNetwork::new();
+        for id in ids {
+            let nodes = self.find_unreachable(&id).await;
+            unreachable.insert(id, nodes);
+        }
+        for _ in 1..FAILURE_THRESHOLD {
+            let suspects = new_failures(logged, &unreachable);
+            if suspects.is_empty() {
+                break;
+            }
+            sleep(with_jitter(RETRY_DELAY)).await;
+            for id in suspects.into_keys() {
+                let current = self.find_unreachable(&id).await;
+                unreachable.entry(id).or_default().retain(|node| current.contains(node));
             }
         }
+        for (id, nodes) in new_failures(logged, &unreachable) {
+            self.log_unreachable(&id, &nodes);
+        }
+        unreachable
+    }
+
+    async fn find_unreachable(&self, network_id: &str) -> BTreeSet<String> {
+        match self.probe(network_id).await {
+            Ok(result) => unreachable_nodes(&result, &self.current_assignments()),
+            Err(error) => {
+                tracing::debug!(network = network_id, %error, "failed to probe network paths");
+                BTreeSet::new()
+            }
+        }
+    }
+
+    fn log_unreachable(&self, network_id: &str, node_ids: &BTreeSet<String>) {
+        let assignments = self.current_assignments();
+        let Some(network) = assignments.networks.get(network_id) else { return };
+        let peers = node_ids.iter().filter_map(|id| assignments.peers.get(id));
+        let nodes = abbreviate(peers.map(|peer| peer.hostname.as_str()).collect());
+        let port = self.data_path_port(is_encrypted(&assignments, network_id));
+        tracing::warn!(
+            network = %network.name,
+            "no reply from UDP port {port} of {nodes}; run 'swarmctl doctor' for details"
+        );
     }
 
     /// Returns the cached probe result. Probes the network first if `refresh` is set or no result is cached.
@@ -63,6 +122,16 @@ impl PathMonitor {
         }
     }
 
+    /// Returns the IDs of the ready peers that did not reply to the latest probe of a network.
+    pub(super) fn unreachable_nodes(&self, network_id: &str) -> BTreeSet<String> {
+        let assignments = self.current_assignments();
+        let results = self.results.lock();
+        results
+            .get(network_id)
+            .map(|result| unreachable_nodes(result, &assignments))
+            .unwrap_or_default()
+    }
+
     /// Returns the UDP port on which this node receives container traffic from other nodes.
     pub fn data_path_port(&self, encrypted: bool) -> u16 {
         self.net.data_path_port(encrypted)
@@ -73,7 +142,7 @@ impl PathMonitor {
         let status = self.net.tunnel_status().await?;
         let assignments = self.current_assignments();
         let network = assignments.networks.get(network_id);
-        let encrypted = network.and_then(|n| n.spec.as_ref()).is_none_or(NetworkSpec::is_encrypted);
+        let encrypted = is_encrypted(&assignments, network_id);
         let has_plaintext = encrypted && report.plaintext_packets > 0;
         if has_plaintext || report.paths.iter().any(|path| path.accepts_spoofed) {
             let name = network.map_or(network_id, |n| &n.name);
@@ -85,17 +154,7 @@ impl PathMonitor {
         }
         let tunnels = status.filter(|_| encrypted);
         let result = to_probe_result(report, tunnels.as_ref(), SystemTime::now());
-        let previous = self.results.lock().insert(network_id.to_owned(), result.clone());
-        for peer in newly_unreachable(previous.as_ref(), &result, &assignments) {
-            let (node, address, port) =
-                (&peer.hostname, &peer.data_path_addr, self.data_path_port(encrypted));
-            let name = network.map_or(network_id, |n| &n.name);
-            tracing::warn!(
-                network = name,
-                %node,
-                "no reply from UDP port {port} of {address}; run 'swarmctl doctor' for details"
-            );
-        }
+        self.results.lock().insert(network_id.to_owned(), result.clone());
         Ok(result)
     }
 
@@ -104,19 +163,30 @@ impl PathMonitor {
     }
 }
 
-/// Returns the ready peers that are unreachable now and were not already unreachable in the previous probe.
-fn newly_unreachable<'a>(
-    previous: Option<&NetworkProbeResult>,
-    current: &NetworkProbeResult,
-    assignments: &'a Assignments,
-) -> Vec<&'a PeerAssignment> {
-    let unreachable = |result: &NetworkProbeResult| -> BTreeSet<String> {
-        let paths = result.paths.iter().filter(|path| path.rtt.is_none());
-        paths.map(|path| path.node_id.clone()).collect()
+/// Extends `delay` by up to half, so that nodes that started together do not probe together.
+fn with_jitter(delay: Duration) -> Duration {
+    delay + (delay / 2).mul_f64(rand::random())
+}
+
+fn is_encrypted(assignments: &Assignments, network_id: &str) -> bool {
+    let network = assignments.networks.get(network_id);
+    network.and_then(|network| network.spec.as_ref()).is_none_or(NetworkSpec::is_encrypted)
+}
+
+/// Returns the IDs of the ready peers that did not reply.
+fn unreachable_nodes(result: &NetworkProbeResult, assignments: &Assignments) -> BTreeSet<String> {
+    let is_ready = |id: &String| assignments.peers.get(id).is_some_and(|peer| peer.ready);
+    let paths = result.paths.iter().filter(|path| path.rtt.is_none() && is_ready(&path.node_id));
+    paths.map(|path| path.node_id.clone()).collect()
+}
+
+/// Returns the entries of `current` that are not in `logged`.
+fn new_failures(logged: &NodesByNetwork, current: &NodesByNetwork) -> NodesByNetwork {
+    let difference = |(id, nodes): (&String, &BTreeSet<String>)| {
+        let new = logged.get(id).map_or_else(|| nodes.clone(), |logged| nodes - logged);
+        (!new.is_empty()).then(|| (id.clone(), new))
     };
-    let previous = previous.map(unreachable).unwrap_or_default();
-    let peers = unreachable(current).into_iter().filter(|id| !previous.contains(id));
-    peers.filter_map(|id| Some(&**assignments.peers.get(&id)?)).filter(|peer| peer.ready).collect()
+    current.iter().filter_map(difference).collect()
 }
 
 /// Converts a probe report to its protobuf representation.
@@ -151,6 +221,8 @@ fn to_probe_result(
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::PeerAssignment;
+
     use super::*;
 
     #[test]
@@ -167,13 +239,15 @@ mod tests {
                 ..NetworkProbeResult::default()
             }
         };
-        let reported = |previous: Option<&NetworkProbeResult>, current: &[&str]| -> Vec<String> {
-            newly_unreachable(previous, &probe_result(current), &assignments)
-                .iter()
-                .map(|peer| peer.id.clone())
-                .collect()
+        let failures = |ids: &[&str]| {
+            let nodes = unreachable_nodes(&probe_result(ids), &assignments);
+            NodesByNetwork::from([("net".to_owned(), nodes)])
         };
-        assert_eq!(reported(None, &["n1", "n2"]), ["n1"]);
-        assert_eq!(reported(Some(&probe_result(&["n1"])), &["n1", "n3"]), ["n3"]);
+        let new = |logged: &[&str], current: &[&str]| -> Vec<String> {
+            new_failures(&failures(logged), &failures(current)).into_values().flatten().collect()
+        };
+        assert_eq!(new(&[], &["n1", "n2"]), ["n1"]);
+        assert_eq!(new(&["n1"], &["n1", "n3"]), ["n3"]);
+        assert!(new(&["n1"], &["n1"]).is_empty());
     }
 }

@@ -11,6 +11,7 @@ use swarm_api::{NetworkAssignment, NetworkProbeResult, NetworkSpec, PeerAssignme
 use swarm_overlay_net::NetError;
 
 use super::Findings;
+use super::summary::{MAX_LISTED, abbreviate};
 use crate::assignment::Assignments;
 use crate::doctor::path_monitor::PathMonitor;
 
@@ -22,7 +23,7 @@ const MAX_HANDSHAKE_AGE: Duration = Duration::from_secs(180);
 /// A problem on the path to a node, with a suggested fix.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct PathProblem {
-    subject: String,
+    hostname: String,
     problem: String,
     remedy: String,
 }
@@ -57,11 +58,33 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> F
             }
         }
     }
-    for (PathProblem { subject, problem, remedy }, mut networks) in problems {
-        networks.sort_unstable();
-        findings.add(format!("{subject} (network {})", networks.join(", ")), problem, remedy);
-    }
+    report(problems, &mut findings);
     findings
+}
+
+/// Adds a finding for each path, or a single one if many paths of the same networks have the same problem.
+fn report(problems: Problems, findings: &mut Findings) {
+    let mut groups: BTreeMap<(String, String), Vec<PathProblem>> = BTreeMap::new();
+    for (path, mut networks) in problems {
+        networks.sort_unstable();
+        groups.entry((networks.join(", "), path.problem.clone())).or_default().push(path);
+    }
+    for ((networks, problem), paths) in groups {
+        if paths.len() > MAX_LISTED {
+            let hostnames = abbreviate(paths.iter().map(|path| path.hostname.as_str()).collect());
+            let remedy = format!(
+                "check this node first, because {} paths are affected; for {}, {}",
+                paths.len(),
+                paths[0].hostname,
+                paths[0].remedy
+            );
+            findings.add(format!("paths to {hostnames} (network {networks})"), problem, remedy);
+            continue;
+        }
+        for PathProblem { hostname, problem, remedy } in paths {
+            findings.add(format!("path to {hostname} (network {networks})"), problem, remedy);
+        }
+    }
 }
 
 fn add_problems(
@@ -98,7 +121,7 @@ fn diagnose_path(path: &PeerPath, link: &PathRequirements<'_>) -> Option<PathPro
     let PathRequirements { peer, port, mtu, encrypted } = *link;
     let (address, path_mtu) = (&peer.data_path_addr, path.path_mtu);
     let problem = |problem: String, remedy: String| {
-        Some(PathProblem { subject: format!("path to {}", peer.hostname), problem, remedy })
+        Some(PathProblem { hostname: peer.hostname.clone(), problem, remedy })
     };
     if path.accepts_spoofed && encrypted {
         return problem(
@@ -166,6 +189,22 @@ mod tests {
         assert_eq!(problem, "no reply to probe packets");
         let prefix = "check that UDP port 4790 of 192.0.2.2 is reachable from this node";
         assert_eq!(remedy, format!("{prefix}, through the interface that receives the replies"));
+    }
+
+    #[test]
+    fn summarizes_a_problem_of_many_paths() {
+        let path = |n: u32, problem: &str| {
+            let (hostname, remedy) = (format!("w{n:02}"), format!("check {n}"));
+            (PathProblem { hostname, problem: problem.into(), remedy }, vec!["net".to_owned()])
+        };
+        let problems = (1..50).map(|n| path(n, "no reply")).chain([path(50, "small MTU")]);
+        let mut findings = Findings::default();
+        report(problems.collect(), &mut findings);
+        let subjects: Vec<&str> = findings.problems.iter().map(|f| f.subject.as_str()).collect();
+        assert_eq!(
+            subjects,
+            ["paths to w01, w02, w03 and 46 more (network net)", "path to w50 (network net)"]
+        );
     }
 
     #[test]

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use super::Findings;
 use crate::assignment::Assignments;
 
-/// Connection timeout.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Connection timeout. Allows for the retransmission of a lost SYN after one second.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent connection attempts.
 pub(super) const MAX_CONCURRENCY: usize = 64;
 

@@ -1,15 +1,17 @@
 //! Captures packets on all links in a namespace and counts the packets that contain a marker. Used to verify that
 //! traffic on an encrypted network is not readable on the wire.
 
-use std::io::{self, ErrorKind, Read};
-use std::os::fd::OwnedFd;
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use memchr::memmem::Finder;
+use nix::errno::Errno;
 use nix::sys::socket::{
-    AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt,
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
 };
 use nix::sys::time::{TimeVal, TimeValLike};
 
@@ -18,7 +20,9 @@ const MAX_FRAME_SIZE: usize = 65_536 + 18;
 /// Socket receive buffer size in bytes, large enough to absorb a burst while a frame is being scanned.
 const RECV_BUFFER_SIZE: usize = 32 << 20;
 /// Interval at which the capture thread checks the stop flag, in milliseconds.
-const POLL_INTERVAL_MS: i64 = 20;
+const POLL_INTERVAL_MS: i64 = 50;
+/// Maximum time to read queued frames after the capture is stopped. On a busy link, the queue is never empty.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running packet capture, stopped on drop.
 #[derive(Debug)]
@@ -45,7 +49,7 @@ impl Capture {
         setsockopt(&socket, sockopt::RcvBufForce, &RECV_BUFFER_SIZE)?;
         let stop = Arc::new(AtomicBool::new(false));
         let (finder, stop_flag) = (Finder::new(marker).into_owned(), stop.clone());
-        let run = move || read_frames(socket, &finder, &stop_flag);
+        let run = move || read_frames(&socket, &finder, &stop_flag);
         let thread = thread::Builder::new().name("capture".to_owned()).spawn(run)?;
         Ok(Self { stop, thread: Some(thread) })
     }
@@ -65,22 +69,23 @@ impl Drop for Capture {
 }
 
 /// Reads frames until `stop` is set and the socket buffer is drained.
-fn read_frames(socket: OwnedFd, marker: &Finder<'_>, stop: &AtomicBool) -> CaptureStats {
-    let (mut socket, mut frame) = (std::fs::File::from(socket), vec![0; MAX_FRAME_SIZE]);
-    let mut stats = CaptureStats::default();
-    loop {
-        match socket.read(&mut frame) {
-            Ok(length) => {
-                stats.frames += 1;
-                stats.frames_with_marker += u64::from(marker.find(&frame[..length]).is_some());
-            }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                if stop.load(Ordering::Relaxed) {
-                    return stats;
-                }
-            }
-            // A link going down causes a single transient error.
-            Err(_) => {}
+fn read_frames(socket: &OwnedFd, marker: &Finder<'_>, stop: &AtomicBool) -> CaptureStats {
+    let (mut frame, mut stats) = (vec![0; MAX_FRAME_SIZE], CaptureStats::default());
+    let mut read = |flags| -> nix::Result<()> {
+        let length = recv(socket.as_raw_fd(), &mut frame, flags)?;
+        stats.frames += 1;
+        stats.frames_with_marker += u64::from(marker.find(&frame[..length]).is_some());
+        Ok(())
+    };
+    while !stop.load(Ordering::Relaxed) {
+        // Fails on a timeout, and once for each link that goes down.
+        let _ = read(MsgFlags::empty());
+    }
+    let stopped_at = Instant::now();
+    while stopped_at.elapsed() < DRAIN_TIMEOUT {
+        if read(MsgFlags::MSG_DONTWAIT) == Err(Errno::EAGAIN) {
+            break;
         }
     }
+    stats
 }

@@ -1,46 +1,92 @@
 //! Sends ICMP echo requests from the calling thread's namespace. The target's kernel replies regardless of whether any
 //! application is running.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
-/// Interval between retransmissions.
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+use crate::probe::retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
+
 /// ICMP echo request (RFC 792). The kernel sets the checksum and identifier.
 const ECHO_REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];
 
-/// Returns the addresses that respond within `timeout`. Returns early once all have responded.
-pub fn ping_all(addresses: &[Ipv4Addr], timeout: Duration) -> io::Result<BTreeSet<Ipv4Addr>> {
+/// Returns the addresses that do not respond to several requests. Returns early once all have responded.
+pub fn find_unreachable(addresses: &[Ipv4Addr]) -> io::Result<BTreeSet<Ipv4Addr>> {
     let (datagram, cloexec) = (SockType::Datagram, SockFlag::SOCK_CLOEXEC);
     let socket = socket(AddressFamily::Inet, datagram, cloexec, SockProtocol::Icmp)?;
     // An ICMP datagram socket has the same interface as a UDP socket.
     let socket = UdpSocket::from(socket);
-    let (start, mut reachable) = (Instant::now(), BTreeSet::new());
-    let mut pending: BTreeSet<Ipv4Addr> = addresses.iter().copied().collect();
-    while !pending.is_empty() && start.elapsed() < timeout {
-        for address in &pending {
-            // Treat send errors as a missing response.
-            let _ = socket.send_to(&ECHO_REQUEST, (*address, 0));
+    socket.set_write_timeout(Some(BATCH_INTERVAL))?;
+    let pending = addresses.iter().map(|address| (*address, None)).collect();
+    let mut ping = Ping { socket, pending, retry: Retry::default() };
+    while !ping.pending.is_empty() && ping.retry.next_attempt() {
+        let addresses: Vec<Ipv4Addr> = ping.pending.keys().copied().collect();
+        for batch in addresses.chunks(BATCH_SIZE) {
+            batch.iter().for_each(|address| ping.send(*address));
+            ping.receive(BATCH_INTERVAL)?;
         }
-        let sent_at = Instant::now();
-        while let Some(remaining) =
-            RETRY_INTERVAL.checked_sub(sent_at.elapsed()).filter(|remaining| !remaining.is_zero())
-        {
-            socket.set_read_timeout(Some(remaining))?;
-            let Ok((_, from)) = socket.recv_from(&mut [0; 64]) else { continue };
-            if let IpAddr::V4(from) = from.ip()
-                && pending.remove(&from)
-            {
-                reachable.insert(from);
-            }
-            if pending.is_empty() {
+        ping.receive(ping.retry.timeout())?;
+    }
+    Ok(ping.pending.into_keys().collect())
+}
+
+struct Ping {
+    socket: UdpSocket,
+    /// The addresses that have not responded, each with the time of its first request.
+    pending: BTreeMap<Ipv4Addr, Option<Instant>>,
+    retry: Retry,
+}
+
+impl Ping {
+    fn send(&mut self, address: Ipv4Addr) {
+        let Some(sent_at) = self.pending.get_mut(&address) else { return };
+        sent_at.get_or_insert_with(Instant::now);
+        // Treat send errors as a missing response.
+        let _ = self.socket.send_to(&ECHO_REQUEST, (address, 0));
+    }
+
+    /// Receives responses until none is missing or `timeout` expires.
+    fn receive(&mut self, timeout: Duration) -> io::Result<()> {
+        let deadline = Instant::now() + timeout;
+        while !self.pending.is_empty() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 break;
             }
+            self.socket.set_read_timeout(Some(remaining))?;
+            let Ok((_, from)) = self.socket.recv_from(&mut [0; 64]) else { continue };
+            if let IpAddr::V4(from) = from.ip()
+                && let Some(Some(sent_at)) = self.pending.remove(&from)
+            {
+                self.retry.record_response(sent_at.elapsed());
+            }
         }
+        Ok(())
     }
-    Ok(reachable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kernel::netns::{self, NetNs};
+    use crate::kernel::sysctl;
+    use crate::netlink::link::Links;
+
+    #[tokio::test]
+    async fn finds_one_unreachable_address_among_more_than_fit_the_receive_buffer() {
+        let dir = tempfile::tempdir().unwrap();
+        let pin = dir.path().join("ns");
+        let ns = NetNs::create(&pin).await.unwrap();
+        netns::delete(&pin).unwrap();
+        Links::open(&ns).await.unwrap().set_up("lo").await.unwrap();
+        ns.run(sysctl::configure_current_sandbox).await.unwrap().unwrap();
+        let unreachable = Ipv4Addr::new(192, 0, 2, 1);
+        let loopback = (0..2000).map(|n| Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + n));
+        let addresses: Vec<_> = loopback.chain([unreachable]).collect();
+        let found = ns.run(move || find_unreachable(&addresses)).await.unwrap().unwrap();
+        assert_eq!(found, BTreeSet::from([unreachable]));
+    }
 }

@@ -1,5 +1,7 @@
 //! `swarmctl doctor`: runs network diagnostics on every node and reports problems.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use clap::Args;
 use swarm_api::sanitize::escape_control;
@@ -15,6 +17,8 @@ use crate::view::inspect::FormatFlags;
 
 /// Exit code if problems are found.
 const EXIT_UNHEALTHY: u8 = 1;
+/// Maximum number of nodes under which the same finding is printed. If more nodes report it, it is printed once.
+const MAX_REPETITIONS: usize = 3;
 
 /// Options for `doctor`.
 #[derive(Args, Debug)]
@@ -56,7 +60,7 @@ async fn diagnose(client: &Client, task_errors: TaskErrors) -> Result<Diagnosis>
 }
 
 fn format_report(report: &DiagnoseResponse) -> String {
-    let mut lines = Vec::new();
+    let (mut lines, common) = (Vec::new(), common_findings(report));
     for node in &report.nodes {
         let state = match node.findings.len() {
             0 => "healthy".to_owned(),
@@ -67,7 +71,12 @@ fn format_report(report: &DiagnoseResponse) -> String {
         if !node.repairs.is_empty() {
             lines.push(format!("  repaired since startup: {}", format_counts(&node.repairs)));
         }
-        node.findings.iter().for_each(|finding| push_finding(&mut lines, finding));
+        let specific = node.findings.iter().filter(|f| !common.contains_key(&finding_key(f)));
+        specific.for_each(|finding| push_finding(&mut lines, finding));
+    }
+    for (finding, hostnames) in common.values() {
+        lines.push(format!("{} nodes ({}):", hostnames.len(), hostnames.join(", ")));
+        push_finding(&mut lines, finding);
     }
     if !report.findings.is_empty() {
         lines.push("cluster:".to_owned());
@@ -75,6 +84,23 @@ fn format_report(report: &DiagnoseResponse) -> String {
     }
     lines.extend(report.skipped_checks.iter().map(|check| format!("not checked: {check}")));
     lines.join("\n")
+}
+
+/// Returns the findings that many nodes report, each with the hostnames of those nodes.
+fn common_findings(report: &DiagnoseResponse) -> BTreeMap<[&str; 3], (&Finding, Vec<&str>)> {
+    let mut findings = BTreeMap::new();
+    for node in &report.nodes {
+        for finding in &node.findings {
+            let entry = findings.entry(finding_key(finding)).or_insert((finding, Vec::new()));
+            entry.1.push(node.hostname.as_str());
+        }
+    }
+    findings.retain(|_, (_, hostnames)| hostnames.len() > MAX_REPETITIONS);
+    findings
+}
+
+fn finding_key(finding: &Finding) -> [&str; 3] {
+    [&finding.subject, &finding.problem, &finding.remedy]
 }
 
 fn push_finding(lines: &mut Vec<String>, finding: &Finding) {
@@ -110,6 +136,20 @@ fn to_json(report: &DiagnoseResponse) -> Record {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn prints_a_finding_of_many_nodes_once() {
+        let finding = Finding { subject: "path to w9".into(), ..Finding::default() };
+        let node = |n: u8| NodeDiagnosis {
+            hostname: format!("w{n}"),
+            findings: vec![finding.clone()],
+            ..NodeDiagnosis::default()
+        };
+        let nodes = (1..5).map(node).collect();
+        let text = format_report(&DiagnoseResponse { nodes, ..DiagnoseResponse::default() });
+        assert_eq!(text.matches("path to w9").count(), 1, "{text}");
+        assert!(text.contains("4 nodes (w1, w2, w3, w4):\n  path to w9"), "{text}");
+    }
 
     #[test]
     fn prints_findings_with_node_and_remediation() {
