@@ -113,7 +113,9 @@ impl Dashboard {
                     }
                     next_draw = last_draw;
                 }
-                Some(usage) = usage.next(), if has_all_tasks.get().is_some() => self.state.usage = usage,
+                Some(usage) = usage.next(), if has_all_tasks.get().is_some() => {
+                    self.state.usage = usage;
+                }
                 update = updates.next() => {
                     self.state.apply(update, now());
                     let cache = &self.state.cache;

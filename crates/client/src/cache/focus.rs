@@ -34,7 +34,7 @@ pub enum TaskSource {
 pub enum Coverage {
     /// All of its tasks are cached.
     Complete,
-    /// It was not in focus at the last poll.
+    /// The source was not in focus at the last poll.
     Loading,
     /// Its tasks would exceed the limits of the cache.
     TooLarge,
