@@ -169,6 +169,7 @@ impl Lab {
             });
         }
         network::wait_forwarding(&self.layout)?;
+        network::reserve_neighbors(&self.layout, &self.record.hosts)?;
         for host in &self.record.hosts {
             let pid = self.start_locked(host)?;
             progress(ProgressEvent::DaemonStarted { host: host.name.clone(), pid });

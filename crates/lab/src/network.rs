@@ -26,6 +26,9 @@ const MACHINE_PORT: &str = "machine";
 /// Timeout for a bridge port to enter the forwarding state, which usually takes a second.
 const FORWARDING_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Number of hosts up to which a lab uses at most a quarter of the kernel's default limit of 1024 ARP entries.
+const MAX_HOSTS_WITHIN_ARP_LIMIT: usize = 16;
+
 /// Script that disables iptables processing of bridged frames to avoid its overhead.
 const DISABLE_BRIDGE_NETFILTER: &str = "for file in /proc/sys/net/bridge/bridge-nf-call-*; do \
     [ ! -e $file ] || echo 0 > $file; done";
@@ -142,6 +145,23 @@ pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Resu
              link set eth0 address 02:4c:{mac} up\n"
         ),
     )?;
+    Ok(())
+}
+
+/// Exempts the hosts' ARP entries for each other from `gc_thresh3`. All namespaces share that limit, so 33 hosts would
+/// exceed its default and drop packets. The kernel still resolves and refreshes entries with `extern_learn`.
+pub(crate) fn reserve_neighbors(layout: &Layout, hosts: &[HostRecord]) -> Result<(), LabError> {
+    if hosts.len() <= MAX_HOSTS_WITHIN_ARP_LIMIT {
+        return Ok(());
+    }
+    for host in hosts {
+        let entry = |peer: &HostRecord| {
+            format!("neighbor replace {} dev eth0 nud none extern_learn\n", peer.address)
+        };
+        let batch: String = hosts.iter().filter(|peer| peer.name != host.name).map(entry).collect();
+        let pin = layout.namespace_pin(&host.name, "net");
+        run(netns_command(&pin, "ip").args(["-batch", "-"]), &batch)?;
+    }
     Ok(())
 }
 

@@ -15,6 +15,7 @@ mod endpoint;
 mod feed;
 mod http;
 mod liveness;
+mod pacing;
 mod progress;
 mod register;
 mod session;

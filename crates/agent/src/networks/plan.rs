@@ -74,7 +74,7 @@ pub fn network_table(
         ingress: is_ingress,
         encrypted: spec.is_none_or(NetworkSpec::is_encrypted),
         endpoints: remote_endpoints(assignments, &endpoints, local_id, &peers),
-        static_ipv6: endpoints.iter().flat_map(|endpoint| static_ipv6(endpoint)).collect(),
+        static_ipv6: endpoints.iter().flat_map(|e| &e.backends).filter_map(static_ipv6).collect(),
         peers,
         vips: endpoints.iter().filter_map(|endpoint| vip_config(endpoint, is_ingress)).collect(),
     })
@@ -153,12 +153,10 @@ pub(crate) fn ipv6_subnet(network: &NetworkAssignment) -> Result<Option<Ipv6Subn
     Ok(Some(Ipv6Subnet { subnet, gateway }))
 }
 
-/// Returns the IPv4 address and the static IPv6 address of each of the service's tasks that has one.
-pub(crate) fn static_ipv6(
-    endpoint: &EndpointAssignment,
-) -> impl Iterator<Item = (Ipv4Addr, Ipv6Addr)> {
-    let backends = endpoint.backends.iter().filter(|backend| !backend.static_ipv6.is_empty());
-    backends.filter_map(|b| Some((b.address.parse().ok()?, b.static_ipv6.parse().ok()?)))
+/// Returns the IPv4 address and the static IPv6 address of a task that has one.
+pub(crate) fn static_ipv6(backend: &Backend) -> Option<(Ipv4Addr, Ipv6Addr)> {
+    let ipv6 = backend.static_ipv6.parse().ok()?;
+    Some((backend.address.parse().ok()?, ipv6))
 }
 
 /// Returns the ports published on every node.
@@ -196,18 +194,16 @@ pub fn to_net_protocol(to_net_protocol: Protocol) -> NetProtocol {
     }
 }
 
-/// Returns the backends eligible for new connections: the ready tasks or, if there are none, the starting tasks, which
-/// may depend on each other to become ready.
-pub(crate) fn eligible_backends<'b>(
-    backends: impl Iterator<Item = &'b Backend> + Clone,
-) -> impl Iterator<Item = &'b Backend> {
-    let has_ready = backends.clone().any(|backend| backend.ready);
-    backends.filter(move |backend| backend.ready || (!has_ready && backend.starting))
+/// Returns whether a backend is eligible for new connections: it is ready, or it is starting and the service has no ready
+/// task. Starting tasks may depend on each other to become ready.
+pub(crate) fn is_eligible(backend: &Backend, has_ready: bool) -> bool {
+    backend.ready || (!has_ready && backend.starting)
 }
 
 /// Builds the service's virtual IP configuration. Ingress traffic is only sent to ready tasks.
 fn vip_config(endpoint: &EndpointAssignment, is_ingress: bool) -> Option<Vip> {
-    let eligible = eligible_backends(endpoint.backends.iter()).filter(|b| b.ready || !is_ingress);
+    let needs_ready = is_ingress || endpoint.backends.iter().any(|backend| backend.ready);
+    let eligible = endpoint.backends.iter().filter(|backend| is_eligible(backend, needs_ready));
     let mut backends: Vec<Ipv4Addr> = eligible.filter_map(|b| b.address.parse().ok()).collect();
     // Sort so that every node maps a client to the same backend.
     backends.sort_unstable();

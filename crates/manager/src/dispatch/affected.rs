@@ -9,7 +9,9 @@ use swarm_api::{
 use swarm_raft_store::{Action, Change, View};
 
 use super::assignments::{Scope, is_self_contained};
-use super::endpoint::{ingress_network, is_ready, is_routable, is_starting, service_networks};
+use super::endpoint::{
+    has_static_address, ingress_network, is_ready, is_routable, is_starting, service_networks,
+};
 use super::http::HttpChanges;
 use super::{certificates, peer_list, volume};
 use crate::dispatch::lease;
@@ -31,7 +33,9 @@ pub(super) struct Affected {
     /// Nodes whose entry in the peer list changed.
     changed_peers: BTreeSet<String>,
     /// Changed services, each with its affected networks.
-    services: BTreeMap<String, BTreeSet<String>>,
+    pub(super) services: BTreeMap<String, BTreeSet<String>>,
+    /// Whether endpoint changes must be sent without delay, including those of earlier commits.
+    pub(super) is_urgent: bool,
     /// Nodes with a changed session message.
     sessions: BTreeSet<String>,
     /// Whether the session message of every node may have changed.
@@ -50,6 +54,7 @@ impl Affected {
             self.record_task(view, task, change.action, change.old());
         } else if let Some(service) = change.object::<Service>() {
             let versions = [Some(service), change.old()].into_iter().flatten();
+            self.is_urgent = true;
             self.mark_service(&service.id, versions.flat_map(|s| service_networks(view, s)));
             let differs = |old: &Service| old.registry_auth != service.registry_auth;
             // Revoke a removed service's credentials immediately; later task changes no longer reference them.
@@ -105,7 +110,11 @@ impl Affected {
         let routing_state = |t: &Task| (is_routable(view, t), state(t), t.networks.clone());
         let before = old.map(routing_state).filter(|(routable, ..)| *routable);
         let after = Some(routing_state(task)).filter(|(routable, ..)| *routable && !removed);
+        // A task that may start now must find the services that it depends on.
+        self.is_urgent |= old.is_some_and(|old| old.desired_state != task.desired_state);
         if before != after {
+            let can_wait = !removed && old.is_some_and(|old| is_progress(view, old, task));
+            self.is_urgent |= !can_wait;
             self.mark_task(task);
             // Also update the task's previous networks.
             let previous = old.filter(|old| old.networks != task.networks);
@@ -141,6 +150,7 @@ impl Affected {
         self.all_sessions |=
             node.manager_status.is_some() || old.is_some_and(|o| o.manager_status.is_some());
         if peer_list::differs(old, Some(node).filter(|_| action != Action::Removed)) {
+            self.is_urgent = true;
             self.changed_peers.insert(node.id.clone());
         }
         if old.is_none_or(|o| o.attachments != node.attachments)
@@ -149,11 +159,13 @@ impl Affected {
             self.nodes_to_recompute.insert(node.id.clone());
         }
         if action != Action::Updated || old.is_some_and(|o| o.is_down() != node.is_down()) {
+            self.is_urgent = true;
             view.tasks_by_node(&node.id).for_each(|task| self.mark_task(task));
         }
         if attachment_state(node) != old.map_or((false, &[][..]), attachment_state)
             || action != Action::Updated
         {
+            self.is_urgent = true;
             let attachments =
                 old.into_iter().chain([node]).flat_map(|node| &node.container_attachments);
             self.mark_service(
@@ -215,6 +227,17 @@ impl Affected {
     pub(super) fn affects_session(&self, node_id: &str) -> bool {
         self.all_sessions || self.sessions.contains(node_id)
     }
+}
+
+/// Returns whether a task has only advanced towards ready or terminal, so that no connection fails if the nodes learn of
+/// it later: it has no new address, and no backend of an existing service is withdrawn.
+fn is_progress(view: &View, old: &Task, new: &Task) -> bool {
+    let eligibility = |task: &Task| (is_ready(view, task), is_starting(view, task));
+    let is_withdrawn = eligibility(new) < eligibility(old);
+    is_routable(view, old)
+        && (old.canary, &old.networks) == (new.canary, &new.networks)
+        && !has_static_address(new)
+        && !(is_withdrawn && view.get::<Service>(&new.service_id).is_some())
 }
 
 /// Returns whether only the node's volume inventory changed, on which no assignment or session depends.

@@ -160,7 +160,7 @@ pub(crate) fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointA
         .collect()
 }
 
-fn has_static_address(task: &Task) -> bool {
+pub(super) fn has_static_address(task: &Task) -> bool {
     task.spec.as_deref().is_some_and(|spec| spec.has_static_address())
 }
 

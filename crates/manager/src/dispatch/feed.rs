@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use swarm_raft_store::{Lagged, Subscription};
+use tokio::time::{Instant, timeout_at};
 
 use super::Shared;
 use super::affected::Affected;
+use super::pacing::Pacer;
 use super::stream::latest_http;
 
 /// Maximum number of commits coalesced before sessions are notified.
@@ -17,9 +19,13 @@ const NOTIFY_BATCH_SIZE: usize = 16;
 
 /// Notifies the affected sessions of each batch of commits. Runs until dropped.
 pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscription) {
+    let mut pacer = Pacer::default();
     loop {
         let mut changes = Affected::default();
-        let mut event = Some(events.next().await);
+        let mut event = match pacer.deadline() {
+            Some(deadline) => timeout_at(deadline, events.next()).await.ok(),
+            None => Some(events.next().await),
+        };
         for _ in 0..MAX_COALESCED_COMMITS {
             let Some(next) = event else { break };
             let commit = next.unwrap_or_else(|Lagged| Arc::new(events.catch_up()));
@@ -28,6 +34,7 @@ pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscripti
             event = events.next().now_or_never();
         }
         changes.http = latest_http(shared).take_changes();
+        pacer.pace(&shared.store.view(), &mut changes, Instant::now());
         notify(shared, &changes).await;
     }
 }

@@ -19,6 +19,7 @@ use crate::reconcile::tests::World;
 mod assignment_set;
 mod containment;
 mod draining;
+mod pacing;
 mod routes;
 mod sessions;
 mod status_reports;

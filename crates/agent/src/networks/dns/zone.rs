@@ -1,9 +1,10 @@
 //! Computes a network's DNS records from the assignments, initially as a full zone and then as incremental changes.
 //! Performs no I/O.
 //!
-//! Several services may contribute the same record, so records are reference counted. A name changes only when a record
+//! Several services or tasks may contribute the same record, so records are reference counted. A name changes only when a record
 //! is first added or its last reference is removed.
 
+mod part;
 mod visibility;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -15,6 +16,7 @@ use swarm_dns::FALLBACK_STACK;
 use swarm_dns::{Claim, SrvRecord, Zone, ZoneChange, normalize_name};
 use swarm_overlay_net::Ipv6Subnet;
 
+use self::part::Part;
 use self::visibility::Visibility;
 use crate::assignment::Assignments;
 use crate::networks::plan;
@@ -24,8 +26,8 @@ use crate::networks::plan;
 pub struct NetworkRecords {
     network: Arc<NetworkAssignment>,
     ipv6: Option<Ipv6Subnet>,
-    /// Assignment and contributed records, by endpoint ID.
-    endpoints: HashMap<String, (Arc<EndpointAssignment>, ScopedRecords)>,
+    /// Assignments from which the records were computed, by endpoint ID.
+    endpoints: HashMap<String, Arc<EndpointAssignment>>,
     /// All records, each with its reference count.
     entries: HashMap<ScopedKey, BTreeMap<RecordValue, usize>>,
 }
@@ -126,48 +128,75 @@ impl NetworkRecords {
             }
             endpoint_count += 1;
             let existing = self.endpoints.get(id);
-            if existing.is_some_and(|(existing, _)| Arc::ptr_eq(existing, endpoint)) {
+            if existing.is_some_and(|existing| Arc::ptr_eq(existing, endpoint)) {
                 continue;
             }
-            let new = self.scoped_records(endpoint, local_id);
-            let (_, old) = self.endpoints.remove(id).unwrap_or_default();
-            self.replace_records(&old, &new, &mut modified);
-            self.endpoints.insert(id.clone(), (endpoint.clone(), new));
+            let old = self.endpoints.insert(id.clone(), endpoint.clone());
+            let new = self.service_part(endpoint, local_id);
+            let (removed, added) = match &old {
+                Some(old) => self.service_part(old, local_id).diff(new),
+                None => (Vec::new(), new.all()),
+            };
+            // Adding first leaves the records that both versions share unmodified.
+            self.add_records(added, local_id, &mut modified);
+            self.remove_records(removed, local_id, &mut modified);
         }
         if self.endpoints.len() > endpoint_count {
             let removed =
                 self.endpoints.keys().filter(|id| !assignments.endpoints.contains_key(*id));
             for id in removed.cloned().collect::<Vec<_>>() {
-                let (_, old) = self.endpoints.remove(&id).unwrap_or_default();
-                self.replace_records(&old, &ScopedRecords::new(), &mut modified);
+                let Some(old) = self.endpoints.remove(&id) else { continue };
+                let parts = self.service_part(&old, local_id).all();
+                self.remove_records(parts, local_id, &mut modified);
             }
         }
         self.change_for(modified)
     }
 
-    /// Updates the reference counts from `old` to `new` and adds the affected keys to `modified`.
-    fn replace_records(
+    /// Returns the part of an endpoint that stands for the service itself.
+    fn service_part<'e>(&self, endpoint: &'e EndpointAssignment, local_id: &str) -> Part<'e> {
+        let is_ready = |b: &Backend| b.ready && self.running_address(b, local_id).is_some();
+        Part { endpoint, backend: None, has_ready: endpoint.backends.iter().any(is_ready) }
+    }
+
+    /// Increments the reference counts of the records of `parts`, and adds the keys of new records to `modified`.
+    fn add_records(
         &mut self,
-        old: &ScopedRecords,
-        new: &ScopedRecords,
+        parts: Vec<Part<'_>>,
+        local_id: &str,
         modified: &mut BTreeSet<ScopedKey>,
     ) {
-        for (key, value) in old.difference(new) {
-            let Some(values) = self.entries.get_mut(key) else { continue };
-            if let Some(count) = values.get_mut(value).filter(|count| **count > 1) {
-                *count -= 1;
-                continue;
+        for part in parts {
+            for (key, value) in self.scoped_records(part, local_id) {
+                let count = self.entries.entry(key.clone()).or_default().entry(value).or_default();
+                *count += 1;
+                if *count == 1 {
+                    modified.insert(key);
+                }
             }
-            values.remove(value);
-            if values.is_empty() {
-                self.entries.remove(key);
-            }
-            modified.insert(key.clone());
         }
-        for (key, value) in new.difference(old) {
-            let values = self.entries.entry(key.clone()).or_default();
-            *values.entry(value.clone()).or_default() += 1;
-            modified.insert(key.clone());
+    }
+
+    /// Decrements the reference counts of the records of `parts`, and adds the keys of removed records to `modified`.
+    fn remove_records(
+        &mut self,
+        parts: Vec<Part<'_>>,
+        local_id: &str,
+        modified: &mut BTreeSet<ScopedKey>,
+    ) {
+        for part in parts {
+            for (key, value) in self.scoped_records(part, local_id) {
+                let Some(values) = self.entries.get_mut(&key) else { continue };
+                if let Some(count) = values.get_mut(&value).filter(|count| **count > 1) {
+                    *count -= 1;
+                    continue;
+                }
+                values.remove(&value);
+                if values.is_empty() {
+                    self.entries.remove(&key);
+                }
+                modified.insert(key);
+            }
         }
     }
 
@@ -231,16 +260,26 @@ impl NetworkRecords {
         Some(addresses.collect())
     }
 
-    /// Returns the records of a service in each scope: visible to all containers, visible to its own stack, and visible
+    /// Returns the records of a part in each scope: visible to all containers, visible to its own stack, and visible
     /// only as a fallback.
-    fn scoped_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> ScopedRecords {
+    fn scoped_records(&self, part: Part<'_>, local_id: &str) -> ScopedRecords {
+        let endpoint = part.endpoint;
+        let task = match part.backend.map(|b| (b, self.running_address(b, local_id))) {
+            Some((backend, Some(address))) => Some((backend, address)),
+            Some((_, None)) => return ScopedRecords::new(),
+            None => None,
+        };
         if endpoint.service_name.is_empty() {
-            return self.attached_records(endpoint, local_id);
+            return task.map(|task| self.attached_records(task, local_id)).unwrap_or_default();
         }
         let visibility = Visibility::new(endpoint, &self.network);
         let mut records = ScopedRecords::new();
         let mut add = |scope: &str, is_visible: &dyn Fn(&str) -> bool| {
-            for (key, value) in self.service_records(endpoint, local_id, is_visible) {
+            let unscoped = match task {
+                Some(task) => self.task_records(part, task, is_visible),
+                None => self.service_records(endpoint, is_visible),
+            };
+            for (key, value) in unscoped {
                 // Reverse lookups only use the common zone.
                 if scope.is_empty() || !matches!(key, RecordKey::Reverse(_)) {
                     records.insert(((scope.to_owned(), key), value));
@@ -257,103 +296,87 @@ impl NetworkRecords {
         records
     }
 
-    /// Returns the records of one node's attached containers. If several containers claim a name, those on node
-    /// `local_id` win, followed by the oldest claim.
-    fn attached_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> ScopedRecords {
+    /// Returns the records of an attached container. If several containers claim a name, those on node `local_id` win,
+    /// followed by the oldest claim.
+    fn attached_records(
+        &self,
+        (container, address): (&Backend, IpAddr),
+        local_id: &str,
+    ) -> ScopedRecords {
         let mut records = UnscopedRecords::new();
-        for (container, address) in self.running_backends(endpoint, local_id) {
-            self.add_reverse(&mut records, address, &container.task_name);
-            let is_local = container.node_id == local_id;
-            let rank = if is_local { 0 } else { container.claimed_at };
-            let local_names = container.local_names.iter().filter(|_| is_local);
-            for name in container.names.iter().chain(local_names) {
-                let claim = |address| RecordValue::Claim(rank, container.node_id.clone(), address);
-                let key = RecordKey::Attached(normalize_name(name));
-                records
-                    .extend(self.with_ipv6(address).map(|address| (key.clone(), claim(address))));
-            }
+        self.add_reverse(&mut records, address, &container.task_name);
+        let is_local = container.node_id == local_id;
+        let rank = if is_local { 0 } else { container.claimed_at };
+        let local_names = container.local_names.iter().filter(|_| is_local);
+        for name in container.names.iter().chain(local_names) {
+            let claim = |address| RecordValue::Claim(rank, container.node_id.clone(), address);
+            let key = RecordKey::Attached(normalize_name(name));
+            records.extend(self.with_ipv6(address).map(|address| (key.clone(), claim(address))));
         }
         records.into_iter().map(|(key, value)| ((String::new(), key), value)).collect()
     }
 
-    /// Returns a service's records. The service name and aliases resolve to the virtual IP or, if there is none, to the
-    /// eligible tasks. Each task also has its own name. Tasks are resolvable as soon as they start, because clustered
-    /// applications need to discover their peers before becoming ready.
+    /// Returns the records that a service has regardless of its tasks. Its name and aliases resolve to the virtual IP.
     fn service_records(
         &self,
         endpoint: &EndpointAssignment,
-        local_id: &str,
         is_visible: &dyn Fn(&str) -> bool,
     ) -> UnscopedRecords {
         let mut records = UnscopedRecords::new();
         let virtual_ip: Option<IpAddr> = endpoint.virtual_ip.parse().ok();
-        let make_key: fn(String) -> RecordKey =
-            if endpoint.pending_delete { RecordKey::Fallback } else { RecordKey::Name };
-        let running = self.running_backends(endpoint, local_id);
-        let (tasks, stopping): (Vec<_>, Vec<_>) =
-            running.partition(|(task, _)| task.ready || task.starting);
-        let eligible: Vec<IpAddr> = plan::eligible_backends(tasks.iter().map(|(task, _)| *task))
-            .filter_map(|task| task.address.parse().ok())
-            .collect();
-        let names = std::iter::once(&endpoint.service_name).chain(&endpoint.aliases);
-        for name in names.filter(|name| is_visible(name)) {
-            let tasks_name = format!("tasks.{name}");
-            records.extend(
-                [name, &tasks_name]
-                    .map(|name| (make_key(normalize_name(name)), RecordValue::Exists)),
-            );
+        for name in service_names(endpoint).filter(|name| is_visible(name)) {
+            records.insert((service_key(endpoint, name), RecordValue::Exists));
+            records.insert((service_key(endpoint, &format!("tasks.{name}")), RecordValue::Exists));
             if let Some(address) = virtual_ip {
-                self.add_name(&mut records, make_key(normalize_name(name)), address);
+                self.add_name(&mut records, service_key(endpoint, name), address);
                 add_srv_records(&mut records, endpoint, name, name);
-            }
-            for (task, address) in &tasks {
-                self.add_name(&mut records, make_key(normalize_name(&tasks_name)), *address);
-                add_srv_records(&mut records, endpoint, &tasks_name, &task.task_name);
-                if virtual_ip.is_none() && eligible.contains(address) {
-                    self.add_name(&mut records, make_key(normalize_name(name)), *address);
-                    add_srv_records(&mut records, endpoint, name, &task.task_name);
-                }
             }
         }
         if let Some(address) = virtual_ip {
             self.add_reverse(&mut records, address, &endpoint.service_name);
         }
-        // Another task may already use the hostname of a stopping task.
-        let make_host_key: fn(String) -> RecordKey =
-            if endpoint.pending_delete { make_key } else { RecordKey::Host };
-        let tasks = tasks.into_iter().map(|task| (task, make_host_key));
-        let stopping =
-            stopping.into_iter().map(|task| (task, RecordKey::Fallback as fn(String) -> RecordKey));
-        for ((task, address), make_host_key) in tasks.chain(stopping) {
-            if is_visible(&endpoint.service_name) {
-                self.add_name(
-                    &mut records,
-                    RecordKey::Name(normalize_name(&task.task_name)),
-                    address,
-                );
-            }
-            self.add_reverse(&mut records, address, &task.task_name);
-            for name in task.names.iter().filter(|name| is_visible(name)) {
-                self.add_name(&mut records, make_host_key(normalize_name(name)), address);
-            }
-        }
-        self.with_static_ipv6(endpoint, records)
+        records
     }
 
-    /// Replaces the derived IPv6 addresses of the service's tasks with their static ones.
-    fn with_static_ipv6(
+    /// Returns a task's records. Without a virtual IP, the service's names resolve to the eligible tasks. Tasks are
+    /// resolvable as soon as they start, because clustered applications need to discover their peers before becoming ready.
+    fn task_records(
         &self,
-        endpoint: &EndpointAssignment,
-        records: UnscopedRecords,
+        Part { endpoint, has_ready, .. }: Part<'_>,
+        (task, address): (&Backend, IpAddr),
+        is_visible: &dyn Fn(&str) -> bool,
     ) -> UnscopedRecords {
-        let Some(subnet) = self.ipv6 else { return records };
-        let replacements: HashMap<IpAddr, IpAddr> = plan::static_ipv6(endpoint)
-            .map(|(ipv4, ipv6)| (subnet.derive_address(ipv4).into(), ipv6.into()))
-            .collect();
-        if replacements.is_empty() {
-            return records;
+        let mut records = UnscopedRecords::new();
+        let is_stopping = !task.ready && !task.starting;
+        let is_target =
+            endpoint.virtual_ip.parse::<IpAddr>().is_err() && plan::is_eligible(task, has_ready);
+        for name in service_names(endpoint).filter(|name| !is_stopping && is_visible(name)) {
+            let tasks_name = format!("tasks.{name}");
+            for name in std::iter::once(&tasks_name).chain(is_target.then_some(name)) {
+                self.add_name(&mut records, service_key(endpoint, name), address);
+                add_srv_records(&mut records, endpoint, name, &task.task_name);
+            }
         }
-        let replace = |address: IpAddr| replacements.get(&address).copied().unwrap_or(address);
+        if is_visible(&endpoint.service_name) {
+            self.add_name(&mut records, RecordKey::Name(normalize_name(&task.task_name)), address);
+        }
+        self.add_reverse(&mut records, address, &task.task_name);
+        // Another task may already use the hostname of a stopping task.
+        let is_fallback = is_stopping || endpoint.pending_delete;
+        let host_key = if is_fallback { RecordKey::Fallback } else { RecordKey::Host };
+        for name in task.names.iter().filter(|name| is_visible(name)) {
+            self.add_name(&mut records, host_key(normalize_name(name)), address);
+        }
+        self.with_static_ipv6(task, records)
+    }
+
+    /// Replaces the derived IPv6 address of a task with its static one.
+    fn with_static_ipv6(&self, task: &Backend, records: UnscopedRecords) -> UnscopedRecords {
+        let (Some(subnet), Some((ipv4, ipv6))) = (self.ipv6, plan::static_ipv6(task)) else {
+            return records;
+        };
+        let derived = IpAddr::V6(subnet.derive_address(ipv4));
+        let replace = |address: IpAddr| if address == derived { IpAddr::V6(ipv6) } else { address };
         let replaced = records.into_iter().map(|record| match record {
             (key, RecordValue::Address(address)) => (key, RecordValue::Address(replace(address))),
             (RecordKey::Reverse(address), value) => (RecordKey::Reverse(replace(address)), value),
@@ -362,17 +385,12 @@ impl NetworkRecords {
         replaced.collect()
     }
 
-    /// Returns the tasks with running containers. If the network does not span nodes, only local tasks are included.
-    fn running_backends<'e>(
-        &self,
-        endpoint: &'e EndpointAssignment,
-        local_id: &str,
-    ) -> impl Iterator<Item = (&'e Backend, IpAddr)> {
+    /// Returns the address of a task with a running container. If the network does not span nodes, the task must be local.
+    fn running_address(&self, task: &Backend, local_id: &str) -> Option<IpAddr> {
         let is_local = self.network.spec.as_ref().is_some_and(|spec| spec.is_confined_to_node());
-        let is_reachable = move |b: &&Backend| !is_local || b.node_id == local_id;
-        let has_container = |b: &&Backend| b.ready || b.starting || !b.names.is_empty();
-        let running = endpoint.backends.iter().filter(has_container).filter(is_reachable);
-        running.filter_map(|b| Some((b, b.address.parse().ok()?)))
+        let has_container = task.ready || task.starting || !task.names.is_empty();
+        let is_running = has_container && (!is_local || task.node_id == local_id);
+        is_running.then(|| task.address.parse().ok()).flatten()
     }
 
     fn add_name(&self, records: &mut UnscopedRecords, key: RecordKey, address: IpAddr) {
@@ -395,6 +413,17 @@ impl NetworkRecords {
         };
         std::iter::once(address).chain(ipv6)
     }
+}
+
+/// Returns the name and the aliases of a service.
+fn service_names(endpoint: &EndpointAssignment) -> impl Iterator<Item = &String> {
+    std::iter::once(&endpoint.service_name).chain(&endpoint.aliases)
+}
+
+/// Returns the key of one of a service's names.
+fn service_key(endpoint: &EndpointAssignment, name: &str) -> RecordKey {
+    let name = normalize_name(name);
+    if endpoint.pending_delete { RecordKey::Fallback(name) } else { RecordKey::Name(name) }
 }
 
 /// Returns the addresses of the node with the best claim among sorted `values`. Other nodes get no share of the traffic.

@@ -162,6 +162,7 @@ fn removed_service_keeps_name_until_reused() {
 /// Generates endpoints from a small set of names, so that service names, aliases and hostnames collide.
 fn endpoint() -> impl Strategy<Value = EndpointAssignment> {
     let backend = (0u8..6, 0u8..4, 0u8..3).prop_map(|(address, host, state)| Backend {
+        task_id: format!("t{address}"),
         task_name: format!("task-{address}"),
         address: format!("10.0.1.{address}"),
         names: vec![format!("n{host}")],
@@ -190,7 +191,8 @@ fn endpoint() -> impl Strategy<Value = EndpointAssignment> {
 proptest! {
     #[test]
     fn incremental_updates_match_full_zone(
-        changes in proptest::collection::vec((0u8..4, proptest::option::of(endpoint())), 1..20),
+        changes in proptest::collection::vec(
+            (0u8..4, proptest::option::of(endpoint()), any::<bool>()), 1..20),
         bridge: bool, ipv6: bool,
     ) {
         let (mut assignments, mut network) = (Assignments::default(), fixture().1);
@@ -202,7 +204,12 @@ proptest! {
         }
         let network = Arc::new(network);
         let (mut records, mut zone) = NetworkRecords::new(&assignments, &network, "node-1");
-        for (id, endpoint) in changes {
+        for (id, mut endpoint, only_backends) in changes {
+            let old = assignments.endpoints.get(&id.to_string()).filter(|_| only_backends);
+            if let (Some(old), Some(new)) = (old, &mut endpoint) {
+                let backends = std::mem::take(&mut new.backends);
+                *new = EndpointAssignment { backends, ..EndpointAssignment::clone(old) };
+            }
             match endpoint {
                 Some(new) => drop(assignments.endpoints.insert(id.to_string(), new.into())),
                 None => drop(assignments.endpoints.remove(&id.to_string())),

@@ -1,0 +1,96 @@
+//! Limits the rate of endpoint updates while many tasks start or stop (ADR 101). Each update sends all tasks of a service
+//! to every node on its networks, so one update per task would cost the square of the number of tasks on each node.
+//!
+//! Only progress is delayed. New addresses, withdrawn backends, and the first ready task and last change of a service
+//! are sent immediately, together with everything that was delayed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swarm_api::{Node, Task, TaskState};
+use swarm_raft_store::View;
+use tokio::time::Instant;
+
+use super::affected::Affected;
+use super::endpoint::{is_ready, is_routable};
+
+/// Interval between updates per node and task, to which the cost of an update is proportional.
+const INTERVAL_PER_NODE_AND_TASK: Duration = Duration::from_micros(40);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Endpoint changes that the sessions have not been notified of yet.
+#[derive(Debug, Default)]
+pub(super) struct Pacer {
+    /// Delayed services, each with its affected networks.
+    services: BTreeMap<String, BTreeSet<String>>,
+    /// Delayed services whose backends in the HTTP proxy changed too.
+    routed: BTreeSet<String>,
+    /// Services in transition of which a ready task has been sent.
+    serving: BTreeSet<String>,
+    /// Earliest time of the next update that is not urgent.
+    next_update: Option<Instant>,
+}
+
+impl Pacer {
+    /// Returns the time at which [`Self::pace`] releases the delayed changes, if there are any.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.next_update.filter(|_| !self.services.is_empty())
+    }
+
+    /// Either takes the endpoint changes out of `changes`, or adds the delayed ones to them.
+    pub(super) fn pace(&mut self, view: &View, changes: &mut Affected, now: Instant) {
+        let mut can_wait = !changes.is_urgent && self.next_update.is_some_and(|next| now < next);
+        for id in changes.services.keys() {
+            can_wait &= self.observe(view, id);
+        }
+        if can_wait {
+            for (id, networks) in std::mem::take(&mut changes.services) {
+                self.routed.extend(changes.http.services.take(&id));
+                self.services.entry(id).or_default().extend(networks);
+            }
+            return;
+        }
+        for (id, networks) in std::mem::take(&mut self.services) {
+            changes.services.entry(id).or_default().extend(networks);
+        }
+        changes.http.services.append(&mut self.routed);
+        if !changes.services.is_empty() {
+            self.next_update = Some(now + interval(view.count::<Node>(), view.count::<Task>()));
+        }
+    }
+
+    /// Records the state of a changed service. Returns whether its update can wait for further changes.
+    fn observe(&mut self, view: &View, id: &str) -> bool {
+        let tasks = || view.tasks_by_service(id);
+        let in_transition = tasks().any(|task| is_in_transition(view, task));
+        if in_transition && tasks().any(|task| is_ready(view, task)) {
+            return !self.serving.insert(id.to_owned());
+        }
+        self.serving.remove(id);
+        in_transition
+    }
+}
+
+/// Returns whether the task is starting or stopping, so that its endpoint will change again.
+fn is_in_transition(view: &View, task: &Task) -> bool {
+    let (state, desired) = (task.state(), task.desired_state());
+    let is_starting = state < TaskState::Running && desired >= TaskState::Running;
+    (is_starting || desired >= TaskState::Shutdown) && is_routable(view, task)
+}
+
+fn interval(nodes: usize, tasks: usize) -> Duration {
+    let pairs = u32::try_from(nodes.saturating_mul(tasks)).unwrap_or(u32::MAX);
+    INTERVAL_PER_NODE_AND_TASK.saturating_mul(pairs).min(MAX_INTERVAL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interval_is_negligible_in_small_clusters_and_bounded_in_large_ones() {
+        assert!(interval(3, 30) < Duration::from_millis(5));
+        assert_eq!(interval(50, 500), MAX_INTERVAL);
+        assert_eq!(interval(usize::MAX, 2), MAX_INTERVAL);
+    }
+}
