@@ -10,7 +10,7 @@ use crate::usage::{Resource, Sample};
 /// Allowed growth, in addition to the margin.
 const TOLERANCE_PERCENT: u64 = 10;
 /// The margins cover a few more tasks on a node, or its election as the leader.
-const MARGINS: [(Resource, u64); 7] = [
+const MARGINS: [(Resource, u64); 8] = [
     (Resource::MemoryKib, 8 * 1024),
     (Resource::Descriptors, 64),
     (Resource::Threads, 16),
@@ -18,6 +18,8 @@ const MARGINS: [(Resource, u64); 7] = [
     (Resource::Interfaces, 6),
     (Resource::Shims, 4),
     (Resource::DiskKib, 16 * 1024),
+    // The database and an outdated copy of it.
+    (Resource::VolumesKib, 192 * 1024),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use swarm_api::object::Stored;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::volume::RETENTION_PERIOD;
-use swarm_api::{RetainedCopy, Service, Volume, VolumeCondition};
+use swarm_api::{RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind, VolumePhase};
 
 use super::binding::sharing_services;
 use super::{set_owner, unavailable_reason};
@@ -86,6 +86,24 @@ fn retain_outdated_copies(volume: &mut Volume, reported: &[(&str, u64)], now: i6
             let node_id = node_id.to_owned();
             volume.retained.push(RetainedCopy { node_id, generation, expires_at, expired: false });
         }
+    }
+}
+
+/// Expires the ancestors of the current copy that earlier moves left on its node, before another move retires that copy. A volume
+/// that moves back and forth therefore does not fill the disks. A restore or abandonment ends the lineage, so the copies before it
+/// are retained.
+pub(super) fn expire_superseded(volume: &mut Volume) {
+    // Generations are consecutive, and an abandonment is a gap in the history.
+    let mut oldest = volume.generation;
+    for operation in volume.history.iter().rev() {
+        let is_restored = operation.kind() == VolumeOperationKind::Restore
+            && operation.phase() == VolumePhase::Succeeded;
+        if operation.generation == oldest && !is_restored {
+            oldest = oldest.saturating_sub(1);
+        }
+    }
+    for copy in &mut volume.retained {
+        copy.expired |= copy.node_id == volume.node_id && copy.generation >= oldest;
     }
 }
 

@@ -10,7 +10,7 @@ use swarm_api::{
     VolumeOperationKind as Kind, VolumePhase, VolumeStage,
 };
 
-use super::{automatic_move, hostname, owner_hostname, replace, set_owner};
+use super::{automatic_move, copies, hostname, owner_hostname, replace, set_owner};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::WakeupTime;
 use crate::reconcile::slot::bound_copy::{is_live, uses_current_copy, uses_staged_copy};
@@ -275,6 +275,9 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
     let Some(operation) = volume.operation.clone() else { return };
     match operation.kind() {
         Kind::Move | Kind::Restore => {
+            if operation.kind() == Kind::Move {
+                copies::expire_superseded(volume);
+            }
             volume.retire_current_copy(pass.now);
             set_owner(pass, volume, &operation.node_id);
             volume.generation = operation.generation;

@@ -36,6 +36,34 @@ fn task_runs_until_the_final_copy() {
 }
 
 #[test]
+fn node_retains_only_the_copy_of_its_latest_move() {
+    let mut world = world_with_db(|_| {});
+    let operate = |world: &mut World, kind, node: &str| {
+        world.start_operation("data", kind, node);
+        world.finalize("data");
+        world.report_stage("data", VolumeStage::Finished);
+        world.converge_tasks();
+        let retained = world.volume("data").retained.into_iter().filter(|copy| !copy.expired);
+        retained.map(|copy| format!("{}{}", copy.node_id, copy.generation)).collect::<Vec<_>>()
+    };
+    operate(&mut world, Kind::Move, "b");
+    assert_eq!(operate(&mut world, Kind::Move, "a"), ["a1", "b2"]);
+    assert_eq!(operate(&mut world, Kind::Move, "c"), ["b2", "a3"]);
+    operate(&mut world, Kind::Move, "b");
+    assert_eq!(operate(&mut world, Kind::Move, "a"), ["a3", "c4", "b5"]);
+    // The copies before a restore or abandonment have data that the current copy lacks.
+    operate(&mut world, Kind::Restore, "a");
+    assert_eq!(operate(&mut world, Kind::Move, "b"), ["a3", "c4", "b5", "a6", "a7"]);
+    world.abandon("data");
+    world.edit_volume("data", |volume| {
+        volume.node_id = "b".into();
+        volume.set_condition(VolumeCondition::Present);
+    });
+    world.converge_tasks();
+    assert_eq!(operate(&mut world, Kind::Move, "c"), ["a3", "c4", "b5", "a6", "a7", "b8", "b9"]);
+}
+
+#[test]
 fn unsuccessful_move_leaves_the_task_on_the_current_copy() {
     let cases: [Case; 4] = [
         ("disk full", |world| world.report_stage("data", VolumeStage::Failed)),
