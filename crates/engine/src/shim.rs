@@ -30,7 +30,7 @@ pub(crate) use serve::write_exit;
 pub(crate) use setup::{CGROUP_FILE, check_sysctls};
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ use nix::sched::CloneFlags;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::unistd::{ForkResult, Pid};
 
-use self::pipe::pipe;
+use self::pipe::{pipe, read_available};
 use self::streams::Streams;
 use crate::log::WriterSettings;
 use crate::log::writer::Writer;
@@ -145,7 +145,8 @@ fn run(arguments: &Arguments) -> Result<(), String> {
                 &notifier.registration_sender,
                 host,
             );
-            let _ = File::from(result_write).write_all(&report_line(&report));
+            let line = serde_json::to_vec(&report).unwrap_or_default();
+            let _ = File::from(result_write).write_all(&line);
             status::exit(0);
         }
         ForkResult::Parent { child } => child,
@@ -247,30 +248,20 @@ fn blocked_signals() -> SigSet {
     set
 }
 
-/// Reads the report of the setup child. After a success, the child's exit is not awaited: the event loop reaps it.
+/// Waits for the setup child and reads its report. Does not wait for EOF, because the container's main process may still
+/// hold the write end.
 fn wait_for_setup(result_pipe: OwnedFd, child: Pid) -> SetupReport {
-    let mut line = String::new();
-    // If the child is killed, the first process exits too, so the read ends.
-    let _ = BufReader::new(File::from(result_pipe)).read_line(&mut line);
-    let report = serde_json::from_str(&line);
-    if let Ok(report @ SetupReport::Created { .. }) = report {
-        return report;
-    }
     let status = nix::sys::wait::waitpid(child, None);
-    report.unwrap_or_else(|_| {
+    serde_json::from_str(&read_available(result_pipe)).unwrap_or_else(|_| {
         failure_report(format!("container setup exited without a result ({status:?})"))
     })
 }
 
-fn report_line(report: &SetupReport) -> Vec<u8> {
-    let mut line = serde_json::to_vec(report).unwrap_or_default();
-    line.push(b'\n');
-    line
-}
-
 /// Sends the report to the engine as a single JSON line.
 fn send_report(report: &SetupReport) {
-    let _ = nix::unistd::write(std::io::stdout(), &report_line(report));
+    let mut line = serde_json::to_vec(report).unwrap_or_default();
+    line.push(b'\n');
+    let _ = nix::unistd::write(std::io::stdout(), &line);
 }
 
 /// Redirects the standard streams to `/dev/null`, closing the daemon's pipes.

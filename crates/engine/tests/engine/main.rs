@@ -17,6 +17,7 @@ mod node;
 mod power_loss;
 mod restore;
 mod standalone;
+mod start_cost;
 mod storage;
 mod userns;
 mod volume_copies;

@@ -14,7 +14,7 @@ use super::config::OciConfig;
 use super::launch::{Channel, close_descriptors_except};
 use super::mounts::{Filesystem, Sources, dev};
 use super::namespaces;
-use crate::plan::{Plan, StandardStreams};
+use crate::plan::{Plan, SeccompFilter, StandardStreams};
 use crate::shim::process::init::Init;
 use crate::shim::process::{self, Confinement};
 use crate::shim::status::{NOT_FOUND, exit_with_failure};
@@ -44,6 +44,12 @@ pub struct FirstProcess<'a> {
     pub start_pipe: File,
 }
 
+/// The command of a confined first process.
+struct Command {
+    path: PathBuf,
+    init: Option<Init>,
+}
+
 impl FirstProcess<'_> {
     /// Sets up the container and executes its command. If there are hooks, notifies `parent` after mounting and waits
     /// for them. Notifies it when the container is ready to start. Returns an exit code only if the parent or the shim has
@@ -57,10 +63,19 @@ impl FirstProcess<'_> {
         let env = process::environment(self.plan, self.secret_env, self.user, has_terminal);
         self.or_exit(self.enter(filesystem, parent));
         self.or_exit(self.resolve_command(&env));
-        if parent.notify().is_err() || (&self.start_pipe).read_exact(&mut [0]).is_err() {
+        if parent.notify().is_err() {
             return 1;
         }
-        exit_with_failure(self.status_pipe, &self.execute(&env, parent))
+        // Loading the seccomp filter takes a millisecond, so it overlaps with the start request. That is not possible if
+        // start hooks have to run first, or if a custom profile may deny the wait.
+        let can_confine_early =
+            self.plan.hooks.is_empty() && !matches!(self.plan.seccomp, SeccompFilter::Custom(_));
+        let confined = can_confine_early.then(|| self.confine(&env));
+        if (&self.start_pipe).read_exact(&mut [0]).is_err() {
+            return 1;
+        }
+        let command = self.or_exit(confined.unwrap_or_else(|| self.confine(&env)));
+        exit_with_failure(self.status_pipe, &self.execute(command, parent))
     }
 
     /// Unwraps `result`, or reports the failure on the status pipe and exits.
@@ -142,24 +157,23 @@ impl FirstProcess<'_> {
         )
     }
 
-    /// Confines this process and returns the path of the command.
-    fn confine(&self, env: &[String]) -> Result<PathBuf, Failure> {
+    /// Sets the environment, runs the start hooks and confines this process.
+    fn confine(&self, env: &[String]) -> Result<Command, Failure> {
+        process::set_environment(env);
         self.config.run_start_hooks(env).map_err(failure)?;
+        let init = self.plan.init.then(Init::prepare).transpose()?;
         let Some(entry) = &self.userns_entry else {
             let path = self.resolve_command(env)?;
-            return self.confinement.apply(|| Ok(())).map(|()| path);
+            return self.confinement.apply(|| Ok(())).map(|()| Command { path, init });
         };
         entry.enter()?;
         self.confinement.apply(|| entry.switch_user())?;
         // Resolve the command last, because execute permission depends on the container's user.
-        self.resolve_command(env)
+        self.resolve_command(env).map(|path| Command { path, init })
     }
 
     /// Executes the command. Returns only if that fails.
-    fn execute(&self, env: &[String], parent: &Channel) -> Failure {
-        process::set_environment(env);
-        let init = self.plan.init.then(|| self.or_exit(Init::prepare()));
-        let path = self.or_exit(self.confine(env));
+    fn execute(&self, Command { path, init }: Command, parent: &Channel) -> Failure {
         if let Some(init) = init {
             self.or_exit(init.fork_command(&self.descriptors(parent)));
         }
