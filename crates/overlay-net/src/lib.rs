@@ -34,6 +34,7 @@ mod network;
 mod node;
 mod port_range;
 mod probe;
+mod probe_retry;
 mod record;
 mod rules;
 mod table;

@@ -2,7 +2,6 @@
 //! frames. Every node echoes packets that its peers send to its node address.
 
 mod echo;
-pub(crate) mod retry;
 pub(crate) mod spoof;
 
 use std::io;
@@ -13,10 +12,10 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::echo::EchoServer;
-use self::retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
 use crate::error::{Context, Result};
 use crate::kernel::capture::Capture;
 use crate::kernel::netns::NetNs;
+use crate::probe_retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
 
 /// Echo protocol port (RFC 862).
 pub(crate) const ECHO_PORT: u16 = 7;

@@ -18,7 +18,7 @@ use crate::raft::managers::Managers;
 /// Maximum number of concurrent probes. Each node listens on its interfaces during a probe.
 const MAX_CONCURRENCY: usize = 16;
 /// Timeout per node. A probe takes about one second, or longer if packets are lost.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Implementation of the diagnostics gRPC service.
 pub struct DiagnosticsService {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
-use crate::probe::retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
+use crate::probe_retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
 
 /// ICMP echo request (RFC 792). The kernel sets the checksum and identifier.
 const ECHO_REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];

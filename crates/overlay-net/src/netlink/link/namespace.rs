@@ -1,5 +1,5 @@
-//! Reads the network state of a container's namespace in a single pass on one thread. This must be cheap, because every
-//! container is checked every few seconds.
+//! Reads the network state of a container's namespace in a single pass on one thread. This must be cheap, because a
+//! container can cause a check every few seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

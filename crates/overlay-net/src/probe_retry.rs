@@ -9,7 +9,7 @@ pub(crate) const BATCH_SIZE: usize = 16;
 pub(crate) const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// Bounds of the time to wait for responses after each attempt.
 const MIN_TIMEOUT: Duration = Duration::from_millis(200);
-const MAX_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_TIMEOUT: Duration = Duration::from_millis(500);
 /// Number of consecutive attempts without a new response after which the remaining packets are considered lost.
 const MAX_FAILED_ATTEMPTS: u32 = 5;
 const MAX_ATTEMPTS: u32 = 10;
@@ -63,7 +63,7 @@ mod tests {
     fn slow_responses_extend_the_probe_up_to_a_limit() {
         let millis = Duration::from_millis;
         assert_eq!(run(None), (MAX_FAILED_ATTEMPTS, MIN_TIMEOUT));
-        assert_eq!(run(Some(millis(300))), (MAX_ATTEMPTS, millis(600)));
+        assert_eq!(run(Some(millis(200))), (MAX_ATTEMPTS, millis(400)));
         assert_eq!(run(Some(millis(5000))), (MAX_ATTEMPTS, MAX_TIMEOUT));
     }
 }
