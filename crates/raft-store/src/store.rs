@@ -1,6 +1,7 @@
 //! Store interface for reads, transactions and subscriptions, backed by Raft or by memory only.
 
 mod committer;
+mod lock;
 
 use std::sync::{Arc, OnceLock};
 

@@ -31,13 +31,12 @@ pub(crate) struct Assigner<'a> {
 
 impl NodeAccess for Assigner<'_> {
     fn rank(&self, index: usize) -> Option<Rank> {
-        let ClusterView { nodes, rankings, .. } = &*self.cluster;
-        self.search.rank(nodes.get(&rankings.node_ids[index])?, index)
+        self.search.rank(self.cluster.nodes.at(index)?, index)
     }
 
     fn assign(&mut self, index: usize) -> Option<Rank> {
         let ClusterView { nodes, rankings, .. } = &mut *self.cluster;
-        let info = Arc::make_mut(nodes.get_mut(&rankings.node_ids[index])?);
+        let info = Arc::make_mut(nodes.at_mut(index)?);
         info.reserve(self.task_id, &self.search.requirements.reservation);
         rankings.mark_changed(index);
         self.search.rank(info, index)

@@ -3,31 +3,33 @@
 //! The caller keeps the view in sync with the store by adding and removing nodes and tasks individually. The operations
 //! are idempotent. A node must be added before its tasks.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use swarm_api::{GenericResource, Node, PlacementStrategy, Task, TaskState};
 
 use crate::node::{NodeInfo, PlacedTask};
+use crate::nodes::Nodes;
 use crate::ranking_cache::Rankings;
-use crate::reservation::Reservation;
+use crate::reservation::RecentReservations;
 
 /// All nodes and their assigned tasks. Clones share unmodified data.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterView {
-    pub(crate) nodes: BTreeMap<Arc<str>, Arc<NodeInfo>>,
+    pub(crate) nodes: Nodes,
     /// Strategy for choosing among eligible nodes.
     pub strategy: PlacementStrategy,
     /// Priorities by service ID if preemption is enabled; `None` if it is disabled.
     pub priorities: Option<HashMap<String, i32>>,
     pub(crate) rankings: Rankings,
+    pub(crate) reservations: RecentReservations,
 }
 
 impl ClusterView {
     /// Inserts or updates a node, preserving its tasks.
     pub fn put_node(&mut self, node: Node) {
         self.rankings.invalidate();
-        let info = Arc::make_mut(self.nodes.entry(node.id.as_str().into()).or_default());
+        let info = Arc::make_mut(self.nodes.get_or_insert(&node.id));
         info.resources.set_total(node.description.as_ref().and_then(|d| d.resources.as_ref()));
         info.node = Arc::new(node);
     }
@@ -41,14 +43,15 @@ impl ClusterView {
     /// Records the current state of a task. An assigned, non-terminal task reserves resources, and a failed task is
     /// added to the node's failure history. Tasks on unknown nodes are ignored.
     pub fn put_task(&mut self, task: &Task) {
-        let Some(info) = self.node_mut(&task.node_id) else { return };
+        let Some(info) = self.nodes.get_mut(&task.node_id).map(Arc::make_mut) else { return };
+        self.rankings.invalidate();
         info.release(&task.id);
         let state = task.state();
         if task.occupies_node() {
             let not_evicted = task.eviction_reason.is_empty();
             let active = not_evicted && task.desired_state() <= TaskState::Complete;
             let (reservation, generic_resources) =
-                (Arc::new(Reservation::from_task(task)), task.assigned_generic_resources.clone());
+                (self.reservations.for_task(task), task.assigned_generic_resources.clone());
             info.insert_task(&task.id, PlacedTask { reservation, generic_resources, active });
         }
         if matches!(state, TaskState::Failed | TaskState::Rejected) {

@@ -16,6 +16,7 @@ mod filter;
 mod fixture;
 mod group;
 mod node;
+mod nodes;
 mod preempt;
 mod preference;
 mod ranking_cache;

@@ -1,5 +1,6 @@
 //! Per-node scheduler state: available resources, assigned tasks and recent failures.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
@@ -17,17 +18,16 @@ const FAILURE_THRESHOLD: usize = 5;
 /// Maximum number of failures recorded per node and spec. Additional entries would not affect any decision.
 const MAX_RECORDED_FAILURES: usize = 64;
 
-/// A node and its tasks. Clones share unmodified data, because each scheduling pass clones the view and modifies a few
-/// tasks on many nodes.
+/// A node and its tasks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeInfo {
     pub(crate) node: Arc<Node>,
-    pub(crate) tasks: imbl::HashMap<Arc<str>, PlacedTask>,
-    active_by_service: imbl::HashMap<Arc<str>, usize>,
+    pub(crate) tasks: HashMap<Arc<str>, PlacedTask>,
+    active_by_service: HashMap<Arc<str>, usize>,
     active_count: usize,
     pub(crate) resources: NodeResources,
     /// Number of tasks using each protocol and port. The count is 2 while a replacement waits for its predecessor to stop.
-    host_ports: imbl::HashMap<(i32, u32), usize>,
+    host_ports: HashMap<(i32, u32), usize>,
     /// Failure times by task ID, keyed by service ID and spec version.
     failures: HashMap<(String, u64), BTreeMap<String, i64>>,
 }
@@ -116,12 +116,15 @@ impl NodeInfo {
             adjust_count(&mut self.host_ports, *port, sign);
         }
         if placed.active {
-            adjust_count(&mut self.active_by_service, reservation.service_id.as_str().into(), sign);
+            adjust_count(&mut self.active_by_service, Arc::clone(&reservation.service_id), sign);
             self.active_count = self.active_count.saturating_add_signed(sign as isize);
         }
     }
 
     pub(crate) fn remove_failure(&mut self, task: &Task) {
+        if self.failures.is_empty() {
+            return;
+        }
         let key = (task.service_id.clone(), task.spec_version);
         if let Some(times) = self.failures.get_mut(&key) {
             times.remove(&task.id);
@@ -146,11 +149,15 @@ impl NodeInfo {
 }
 
 /// Increments or decrements a counter, removing it when it reaches zero.
-fn adjust_count<K: Eq + Hash + Clone>(counts: &mut imbl::HashMap<K, usize>, key: K, sign: i64) {
-    let count = counts.get(&key).copied().unwrap_or(0).saturating_add_signed(sign as isize);
-    if count == 0 {
-        counts.remove(&key);
-    } else {
-        counts.insert(key, count);
+fn adjust_count<K: Eq + Hash>(counts: &mut HashMap<K, usize>, key: K, sign: i64) {
+    match counts.entry(key) {
+        Entry::Occupied(entry) if sign < 0 && *entry.get() == 1 => {
+            entry.remove();
+        }
+        Entry::Vacant(_) if sign < 0 => {}
+        entry => {
+            let count = entry.or_default();
+            *count = count.saturating_add_signed(sign as isize);
+        }
     }
 }

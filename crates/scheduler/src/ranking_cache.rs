@@ -12,6 +12,7 @@ use swarm_api::{HostAccess, PlacementPreference};
 
 use crate::filter::{Filter, Requirements};
 use crate::node::NodeInfo;
+use crate::nodes::Nodes;
 use crate::preference::label_path;
 
 /// Maximum number of cached rankings. Clusters with many distinct requirements continually create new rankings.
@@ -153,7 +154,7 @@ impl Rankings {
     /// with [`Self::put_back`].
     pub(crate) fn take(
         &mut self,
-        nodes: &BTreeMap<Arc<str>, Arc<NodeInfo>>,
+        nodes: &Nodes,
         requirements: &Requirements,
         profile: &Profile,
     ) -> Ranking {
@@ -167,7 +168,7 @@ impl Rankings {
             return ranking;
         };
         for index in &self.changed_nodes[ranking.applied_changes..] {
-            if let Some(info) = nodes.get(&self.node_ids[*index]) {
+            if let Some(info) = nodes.at(*index) {
                 ranking.update(info, *index);
             }
         }

@@ -1,11 +1,17 @@
 //! Node resources that a task consumes: reservations and host-mode ports. Resource limits are ignored.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use swarm_api::{PortConfig, PublishMode, ResourceRequirements, Resources, Task, TaskSpec};
+
+/// Number of reservations that later tasks can share. The tasks of several services are interleaved in a commit.
+const MAX_RECENT: usize = 16;
 
 /// Reservations and host-mode ports of one task.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Reservation {
-    pub(crate) service_id: String,
+    pub(crate) service_id: Arc<str>,
     /// Empty unless the reservation belongs to a stored task.
     pub(crate) service_name: String,
     pub(crate) nano_cpus: i64,
@@ -23,7 +29,7 @@ impl Reservation {
         let is_static_host_port =
             |p: &&PortConfig| p.mode() == PublishMode::Host && p.published != 0;
         Reservation {
-            service_id: service_id.to_owned(),
+            service_id: service_id.into(),
             service_name: String::new(),
             nano_cpus: reserved.map_or(0, |r| r.nano_cpus),
             memory_bytes: reserved.map_or(0, |r| r.memory_bytes),
@@ -41,10 +47,38 @@ impl Reservation {
         let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
         let reservation = match &task.spec {
             Some(spec) => Reservation::new(&task.service_id, spec, ports),
-            None => Reservation { service_id: task.service_id.clone(), ..Reservation::default() },
+            None => Reservation {
+                service_id: task.service_id.as_str().into(),
+                ..Reservation::default()
+            },
         };
         let service_name = task.service_annotations.as_ref().map(|a| a.name.clone());
         Reservation { service_name: service_name.unwrap_or_default(), ..reservation }
+    }
+}
+
+/// The latest distinct reservations, so that the tasks of a service share one allocation.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecentReservations(VecDeque<Arc<Reservation>>);
+
+/// Always equal: the cache must not affect comparisons of cluster views.
+impl PartialEq for RecentReservations {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl RecentReservations {
+    /// Returns the reservation of a stored task.
+    pub(crate) fn for_task(&mut self, task: &Task) -> Arc<Reservation> {
+        let reservation = Reservation::from_task(task);
+        if let Some(recent) = self.0.iter().find(|recent| ***recent == reservation) {
+            return Arc::clone(recent);
+        }
+        let reservation = Arc::new(reservation);
+        self.0.truncate(MAX_RECENT - 1);
+        self.0.push_front(Arc::clone(&reservation));
+        reservation
     }
 }
 

@@ -106,6 +106,9 @@ impl Affected {
                 self.nodes_with_local_changes.extend(nodes);
             }
         }
+        if old.into_iter().chain([task]).all(|task| task.networks.is_empty()) {
+            return;
+        }
         let state = |t: &Task| (is_ready(view, t), is_starting(view, t), t.canary);
         let routing_state = |t: &Task| (is_routable(view, t), state(t), t.networks.clone());
         let before = old.map(routing_state).filter(|(routable, ..)| *routable);
@@ -201,14 +204,19 @@ impl Affected {
         if self.nodes_to_recompute.contains(node_id) {
             return Scope::all();
         }
-        let attachments = view.get::<Node>(node_id).map_or(&[][..], |n| &n.attachments);
-        let ingress = ingress_network(view).map(|n| n.id.as_str());
+        // Most changes affect only the tasks of a node.
+        let is_shared = !self.services.is_empty()
+            || !self.http.services.is_empty()
+            || !self.certificates.is_empty();
+        let node = is_shared.then(|| view.get::<Node>(node_id)).flatten();
+        let attachments = node.map_or(&[][..], |n| &n.attachments);
+        let ingress = is_shared.then(|| ingress_network(view)).flatten().map(|n| n.id.as_str());
         let is_attached = |id: &String| {
             Some(id.as_str()) == ingress || attachments.iter().any(|a| a.network_id == *id)
         };
         let affected =
             self.services.iter().filter(|(_, networks)| networks.iter().any(is_attached));
-        let is_proxy = view.get::<Node>(node_id).is_some_and(|node| is_proxy_node(view, node));
+        let is_proxy = node.is_some_and(|node| is_proxy_node(view, node));
         let routed = self.http.services.iter().filter(|_| is_proxy);
         Scope {
             all: false,

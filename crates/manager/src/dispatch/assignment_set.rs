@@ -1,8 +1,9 @@
 //! Tracks the assignments sent to an agent and computes incremental updates. Only digests are kept, so that secrets are
 //! not duplicated in memory per agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hasher};
+use std::mem::take;
 
 use prost::Message;
 use prost::bytes::Bytes;
@@ -21,7 +22,7 @@ const MAX_MESSAGE_BYTES: usize = 2 << 20;
 #[derive(Debug)]
 pub(super) struct AssignmentSet {
     node_id: String,
-    digests: BTreeMap<AssignmentKey, u64>,
+    digests: HashMap<AssignmentKey, u64>,
     /// Number of the last peer list change sent.
     last_peer_change: u64,
     version: u64,
@@ -32,7 +33,7 @@ impl AssignmentSet {
     pub(super) fn new(version: u64, node_id: &str) -> AssignmentSet {
         AssignmentSet {
             node_id: node_id.to_owned(),
-            digests: BTreeMap::new(),
+            digests: HashMap::new(),
             last_peer_change: 0,
             version,
         }
@@ -46,10 +47,10 @@ impl AssignmentSet {
     /// Builds the first message of a stream, containing the complete set.
     pub(super) fn complete_message(
         &mut self,
-        desired: BTreeMap<AssignmentKey, Assignment>,
+        mut desired: BTreeMap<AssignmentKey, Assignment>,
         peers: &mut PeerList,
     ) -> AssignmentsMessage {
-        self.digests = desired.iter().map(|(key, item)| (key.clone(), digest(item))).collect();
+        self.digests = desired.iter_mut().map(|(key, item)| (key.clone(), digest(item))).collect();
         self.version += 1;
         let (shared_changes, exclude_self) = self.peer_changes(peers);
         AssignmentsMessage {
@@ -86,16 +87,18 @@ impl AssignmentSet {
             if scope.all || scope.peers { self.peer_changes(peers) } else { Default::default() };
         let is_stale = |key: &&AssignmentKey| scope.covers(key) && !desired.contains_key(*key);
         let is_http = scope.http || !scope.certificates.is_empty();
-        let removed: Vec<AssignmentKey> =
+        let mut removed: Vec<AssignmentKey> =
             if scope.all || scope.node_assignments || is_http || !scope.services.is_empty() {
-                self.digests.keys().rev().filter(is_stale).cloned().collect()
+                self.digests.keys().filter(is_stale).cloned().collect()
             } else {
                 let tasks = scope.tasks.iter().map(|id| AssignmentKey::Task(id.clone()));
                 tasks.filter(|key| is_stale(&key) && self.digests.contains_key(key)).collect()
             };
-        let mut changes: Vec<AssignmentChange> = exclude_self.into_iter().collect();
-        for (key, item) in desired {
-            let digest = digest(&item);
+        removed.sort_unstable_by(|a, b| b.cmp(a));
+        let mut changes = Vec::with_capacity(desired.len());
+        changes.extend(exclude_self);
+        for (key, mut item) in desired {
+            let digest = digest(&mut item);
             if self.digests.insert(key, digest) != Some(digest) {
                 changes.push(update_change(item));
             }
@@ -111,7 +114,9 @@ impl AssignmentSet {
     /// Returns whether the set of networks in `desired` differs from the set that was sent.
     pub(super) fn networks_differ(&self, desired: &BTreeMap<AssignmentKey, Assignment>) -> bool {
         let is_network = |key: &&AssignmentKey| matches!(key, AssignmentKey::Network(_));
-        !self.digests.keys().filter(is_network).eq(desired.keys().filter(is_network))
+        let sent_count = self.digests.keys().filter(is_network).count();
+        let networks = || desired.keys().filter(is_network);
+        networks().count() != sent_count || !networks().all(|key| self.digests.contains_key(key))
     }
 
     fn split_into_messages(
@@ -121,6 +126,10 @@ impl AssignmentSet {
     ) -> Vec<AssignmentsMessage> {
         let mut messages: Vec<AssignmentsMessage> = Vec::new();
         let mut remaining = MAX_MESSAGE_BYTES.saturating_sub(shared_changes.len());
+        let size: usize = changes.iter().map(Message::encoded_len).sum();
+        if shared_changes.is_empty() && !changes.is_empty() && size <= remaining {
+            return vec![AssignmentsMessage { changes, ..self.next_message() }];
+        }
         if !shared_changes.is_empty() {
             messages.push(AssignmentsMessage { shared_changes, ..self.next_message() });
         }
@@ -156,16 +165,17 @@ fn update_change(assignment: Assignment) -> AssignmentChange {
 }
 
 /// Hashes an assignment, excluding agent-reported and manager-only fields so that they do not trigger updates.
-fn digest(item: &Assignment) -> u64 {
+/// Leaves `item` unchanged.
+fn digest(item: &mut Assignment) -> u64 {
     let mut hasher = DefaultHasher::new();
-    match &item.item {
+    match &mut item.item {
         Some(assignment::Item::Task(task)) => {
-            let mut task = task.clone();
-            (task.meta, task.status) = (None, None);
-            (task.start_after, task.running_since) = (None, None);
-            task.spec_version = 0;
-            task.canary = false;
+            let state = (task.meta.take(), task.status.take(), take(&mut task.spec_version));
+            let times = (task.start_after.take(), task.running_since.take());
+            let canary = take(&mut task.canary);
             hasher.write(&task.encode_to_vec());
+            (task.meta, task.status, task.spec_version) = state;
+            ((task.start_after, task.running_since), task.canary) = (times, canary);
         }
         _ => hasher.write(&item.encode_to_vec()),
     }

@@ -16,7 +16,7 @@ use super::endpoint::{EndpointCache, ingress_network};
 use super::volume;
 
 /// Identifies an assignment. Variants are in dependency order, so a task sorts after all of its dependencies.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AssignmentKey {
     /// Secret ID.
     Secret(String),
@@ -232,8 +232,8 @@ fn registry_auth<'a>(view: &'a View, task: &Task) -> Option<&'a RegistryAuth> {
 pub(super) fn is_self_contained(view: &View, task: &Task) -> bool {
     let container = task.spec.as_ref().and_then(|s| s.container.as_ref());
     let mounts_files = container.is_some_and(|c| !c.secrets.is_empty() || !c.configs.is_empty());
-    let attached = view.get::<Node>(&task.node_id).map_or(&[][..], |node| &node.attachments);
-    let is_attached = |id: &String| attached.iter().any(|a| a.network_id == *id);
+    let attached = || view.get::<Node>(&task.node_id).map_or(&[][..], |node| &node.attachments);
+    let is_attached = |id: &String| attached().iter().any(|a| a.network_id == *id);
     !mounts_files
         && registry_auth(view, task).is_none()
         && task.networks.iter().all(|network| is_attached(&network.network_id))

@@ -68,7 +68,10 @@ pub(super) async fn write_reports(
 
 async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RejectedStatus>, StoreError> {
     let updates = batch.iter().flat_map(|r| r.updates.iter().map(|u| (r.node_id.as_str(), u)));
-    record_task_statuses(&shared.store, &shared.clock, &updates.collect::<Vec<_>>()).await
+    let mut updates: Vec<_> = updates.collect();
+    // Adjacent tasks share pages of the store, on every manager. The sort is stable, so a task's updates remain in order.
+    updates.sort_by(|(_, a), (_, b)| a.task_id.cmp(&b.task_id));
+    record_task_statuses(&shared.store, &shared.clock, &updates).await
 }
 
 /// Writes task status updates, each paired with the ID of the reporting node. The updates are split into commits by
@@ -226,7 +229,7 @@ fn should_store(task: &Task, status: &TaskStatus) -> bool {
     }
     let is_unchanged = |previous: &TaskStatus| {
         let timestamp = previous.timestamp;
-        TaskStatus { timestamp, ..status.clone() } == *previous
+        previous.state == status.state && TaskStatus { timestamp, ..status.clone() } == *previous
     };
     let completes_detach = task.networks.iter().any(|attachment| is_detached(attachment, status));
     status.state() >= task.state()

@@ -33,12 +33,12 @@ pub(crate) struct Pass<'a> {
     /// Timestamp of the pass, in nanoseconds since the epoch.
     pub(crate) now: i64,
     id_generator: &'a mut dyn FnMut() -> String,
-    /// Pending task changes by ID. `None` marks a deletion.
-    pub(crate) tasks: HashMap<String, Option<Task>>,
+    /// Pending task changes by ID. `None` marks a deletion. Tasks are boxed because they are expensive to move.
+    pub(crate) tasks: HashMap<String, Option<Box<Task>>>,
     /// IDs of the tasks created in this pass, by service ID.
     created_by_service: BTreeMap<String, Vec<String>>,
     /// IDs of tasks assigned to a different node in this pass, by node ID.
-    assigned_by_node: BTreeMap<String, BTreeSet<String>>,
+    assigned_by_node: HashMap<String, BTreeSet<String>>,
     /// Stored tasks of the most recently queried service. Consecutive steps iterate over the same service.
     last_service_tasks: RefCell<(String, Rc<[&'a Task]>)>,
     /// The most recently interned spec, shared by tasks created from the same template.
@@ -65,7 +65,7 @@ impl<'a> Pass<'a> {
             id_generator,
             tasks: HashMap::new(),
             created_by_service: BTreeMap::new(),
-            assigned_by_node: BTreeMap::new(),
+            assigned_by_node: HashMap::new(),
             last_service_tasks: RefCell::new((String::new(), Rc::new([]))),
             last_spec: CowArc::default(),
             services: BTreeMap::new(),
@@ -95,7 +95,7 @@ impl<'a> Pass<'a> {
 
     pub(crate) fn task(&self, id: &str) -> Option<&Task> {
         match self.tasks.get(id) {
-            Some(pending) => pending.as_ref(),
+            Some(pending) => pending.as_deref(),
             None => self.view.get(id),
         }
     }
@@ -163,26 +163,27 @@ impl<'a> Pass<'a> {
         stored: impl Iterator<Item = &'s Task>,
     ) -> impl Iterator<Item = &'s Task> {
         stored.filter_map(|t| match self.tasks.get(&t.id) {
-            Some(pending) => pending.as_ref(),
+            Some(pending) => pending.as_deref(),
             None => Some(t),
         })
     }
 
     /// Adds or replaces a task.
     pub(crate) fn put_task(&mut self, task: Task) {
-        if self.task(&task.id) == Some(&task) {
+        let stored = self.view.get::<Task>(&task.id);
+        let pending = self.tasks.get(&task.id).map(Option::as_deref);
+        if pending.unwrap_or(stored) == Some(&task) {
             return;
         }
-        let stored = self.view.get::<Task>(&task.id);
+        let is_new = stored.is_none() && pending.is_none();
         if stored.is_none_or(|stored| stored.node_id != task.node_id) {
             self.record_move(&task.id, &task.node_id);
         }
-        let is_new = stored.is_none() && !self.tasks.contains_key(&task.id);
         if is_new {
             let created = self.created_by_service.entry(task.service_id.clone()).or_default();
             created.push(task.id.clone());
         }
-        self.tasks.insert(task.id.clone(), Some(task));
+        self.tasks.insert(task.id.clone(), Some(Box::new(task)));
     }
 
     fn record_move(&mut self, id: &str, node_id: &str) {

@@ -65,9 +65,9 @@ pub(crate) fn is_pending(task: &Task) -> bool {
 
 fn pending_tasks(pass: &Pass<'_>, service_id: &str) -> Vec<Task> {
     let pending = pass.tasks_of_service(service_id).filter(|t| is_pending(t));
-    let mut tasks: Vec<Task> = pending.cloned().collect();
+    let mut tasks: Vec<&Task> = pending.collect();
     tasks.sort_by(|a, b| (a.slot, &a.id).cmp(&(b.slot, &b.id)));
-    tasks
+    tasks.into_iter().cloned().collect()
 }
 
 fn assign_pending_tasks(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, pending: PendingTasks) {
@@ -249,7 +249,7 @@ pub(crate) fn scheduler_view(pass: &Pass<'_>) -> ClusterView {
 fn apply_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
     // Pending node changes do not affect scheduling.
     for (id, task) in &pass.tasks {
-        cluster.apply_task_change(pass.view.get(id), task.as_ref());
+        cluster.apply_task_change(pass.view.get(id), task.as_deref());
     }
     let spec = pass.view.cluster().and_then(|c| c.spec.as_ref());
     cluster.strategy = spec.map_or(PlacementStrategy::Spread, |s| s.placement_strategy());

@@ -139,7 +139,7 @@ impl SnapshotDecoder {
 fn insert_item(state: &mut State, item: SnapshotItem) -> Result<(), WireError> {
     match item {
         SnapshotItem { object: Some(object), .. } if object::kind(&object) != Kind::Unknown => {
-            state.put(state.share_spec(object));
+            state.put(state.share_spec(object, None));
         }
         SnapshotItem { request: Some(request), object: None } => {
             state.record_request(&request.id, request.version);

@@ -8,8 +8,6 @@ use std::sync::Arc;
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
-use prost::Message;
-use swarm_api::RaftCommand;
 use tokio_stream::{Stream, StreamExt};
 
 use super::runtime::run_long_computation;
@@ -17,6 +15,7 @@ use super::snapshot::SnapshotFile;
 use super::{Command, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types};
 use crate::tables::apply::{PrecomputedCell, apply};
 use crate::tables::change::Commit;
+use crate::tables::decode::decode_command;
 use crate::tables::state::State;
 use crate::tables::subscription::Publisher;
 
@@ -88,7 +87,7 @@ impl StateMachine {
             None => {
                 // The command was valid on the leader, so a decode error means that this replica runs an older version
                 // and must not continue.
-                let command = RaftCommand::decode(command.0.clone()).map_err(|error| {
+                let command = decode_command(&self.state, &command.0).map_err(|error| {
                     let message = format!("log entry {index}: {error}");
                     io::Error::new(io::ErrorKind::InvalidData, message)
                 })?;

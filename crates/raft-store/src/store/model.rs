@@ -269,6 +269,8 @@ impl Model {
         assert_eq!(ids(view.tasks_by_node(&node)), scan(&|row| row.1 == n));
         let desired = view.tasks_by_desired_state(DESIRED_STATES[usize::from(n)]);
         assert_eq!(ids(desired), scan(&|row| row.3 == n));
+        let is_stopping = |row: &TaskRow| DESIRED_STATES[usize::from(row.3)] >= TaskState::Shutdown;
+        assert_eq!(ids(view.tasks_desired_to_stop()), scan(&is_stopping));
     }
 
     fn check_services(&self, view: &View, n: u8) {

@@ -5,7 +5,8 @@
 //! while replicas only observe the final state. A batch modifies a private copy of the tables, which equals the result
 //! of applying its command, so the proposer does not need to apply it again.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use prost::bytes::Bytes;
@@ -17,7 +18,7 @@ use super::id::Id;
 use super::state::State;
 use crate::error::StoreError;
 use crate::tables::change::{Action, Change};
-use crate::tables::transaction::Transaction;
+use crate::tables::transaction::{Transaction, UndoRecord};
 use crate::tables::view::View;
 
 /// Size of a command without its actions, in bytes.
@@ -31,9 +32,10 @@ pub(crate) struct Batch {
     index: u64,
     /// Wall-clock time of the first transaction, used for the whole batch.
     now_ns: i64,
-    /// Keys of the written objects, in order of first write.
-    written_keys: Vec<(Kind, Id)>,
-    written_key_set: HashSet<(Kind, Id)>,
+    /// The written objects, in order of first write.
+    writes: Vec<UndoRecord>,
+    /// Position of each object in `writes`. Empty until there is a second transaction.
+    positions: HashMap<(Kind, Id), usize>,
     encoded_bytes: usize,
     transaction_count: usize,
     request_ids: Vec<String>,
@@ -55,8 +57,8 @@ impl Batch {
             base,
             index,
             now_ns,
-            written_keys: Vec::new(),
-            written_key_set: HashSet::new(),
+            writes: Vec::new(),
+            positions: HashMap::new(),
             encoded_bytes: COMMAND_OVERHEAD,
             transaction_count: 0,
             request_ids: Vec::new(),
@@ -100,11 +102,7 @@ impl Batch {
         self.encoded_bytes += bytes + request_id.len();
         self.transaction_count += 1;
         let (mut working, touched) = transaction.into_parts();
-        for key in touched {
-            if self.written_key_set.insert(key) {
-                self.written_keys.push(key);
-            }
-        }
+        self.add_writes(touched);
         if !request_id.is_empty() {
             self.request_ids.push(request_id.to_owned());
             Arc::make_mut(&mut working.0).record_request(request_id, self.index);
@@ -112,12 +110,28 @@ impl Batch {
         self.working_view = Some(working);
     }
 
+    fn add_writes(&mut self, writes: Vec<UndoRecord>) {
+        if self.writes.is_empty() {
+            self.writes = writes;
+            return;
+        }
+        let unindexed = self.writes.iter().enumerate().skip(self.positions.len());
+        self.positions.extend(unindexed.map(|(position, write)| (write.key, position)));
+        for write in writes {
+            match self.positions.entry(write.key) {
+                Entry::Occupied(entry) => self.writes[*entry.get()].after = write.after,
+                Entry::Vacant(entry) => {
+                    entry.insert(self.writes.len());
+                    self.writes.push(write);
+                }
+            }
+        }
+    }
+
     /// Computes the net change for each modified object. Returns `None` if the batch has no effect.
     pub(crate) fn finish(self) -> Option<FinishedBatch> {
         let mut state = self.working_view?.0;
-        let change = |(kind, id): &(Kind, Id)| {
-            let old = self.base.0.table(*kind).get(*id).cloned();
-            let new = state.table(*kind).get(*id).cloned();
+        let change = |UndoRecord { before: old, after: new, .. }| {
             let (action, object) = match (&old, new) {
                 (None, None) => return None,
                 (None, Some(object)) => (Action::Created, object),
@@ -126,7 +140,7 @@ impl Batch {
             };
             Some(Change { action, object, old })
         };
-        let changes: Vec<_> = self.written_keys.iter().filter_map(change).collect();
+        let changes: Vec<_> = self.writes.into_iter().filter_map(change).collect();
         if changes.is_empty() && self.request_ids.is_empty() {
             return None;
         }

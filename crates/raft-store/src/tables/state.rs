@@ -10,6 +10,7 @@ use swarm_api::object::Stored;
 use swarm_api::{Kind, Node, Object, Service, Task, TaskSpec};
 
 use super::id::Id;
+use super::node_index::NodeIndex;
 use super::object;
 use super::object::KIND_COUNT;
 use super::summary::TaskSummaries;
@@ -58,7 +59,8 @@ impl Table {
         &'a self,
         later: &'a Table,
     ) -> impl Iterator<Item = (Option<&'a Arc<Object>>, Option<&'a Arc<Object>>)> {
-        self.by_id.diff(&later.by_id).map(|item| match item {
+        let diff = (!self.by_id.ptr_eq(&later.by_id)).then(|| self.by_id.diff(&later.by_id));
+        diff.into_iter().flatten().map(|item| match item {
             DiffItem::Add(_, Row(new)) => (None, Some(new)),
             DiffItem::Update { old: (_, Row(old)), new: (_, Row(new)) } => (Some(old), Some(new)),
             DiffItem::Remove(_, Row(old)) => (Some(old), None),
@@ -146,8 +148,9 @@ impl Index<Id> {
 pub(crate) struct Indexes {
     /// Keyed by service ID and spec version.
     pub(crate) tasks_by_spec_version: Index<(Id, u64)>,
-    pub(crate) tasks_by_node: Index<Id>,
-    pub(crate) tasks_by_desired_state: Index<i32>,
+    pub(crate) tasks_by_node: NodeIndex,
+    /// Omits the tasks that should run, which are the majority.
+    pub(crate) tasks_desired_to_stop: Index<()>,
     pub(crate) task_summaries: TaskSummaries,
     pub(crate) services_by_network: Index<Id>,
     pub(crate) services_by_secret: Index<Id>,
@@ -174,9 +177,9 @@ impl Indexes {
         let [old_key, new_key] = both.map(|task| task.map(spec_version_key));
         self.tasks_by_spec_version.update(id, old_key, new_key);
         let [old_key, new_key] = both.map(|task| task.map(|t| Id::from(t.node_id.as_str())));
-        self.tasks_by_node.update(id, old_key, new_key);
-        let [old_key, new_key] = both.map(|task| task.map(|t| t.desired_state));
-        self.tasks_by_desired_state.update(id, old_key, new_key);
+        self.tasks_by_node.update(*id, old_key, new_key);
+        let [old_key, new_key] = both.map(|task| task.filter(|t| !t.should_run()).map(|_| ()));
+        self.tasks_desired_to_stop.update(id, old_key, new_key);
     }
 
     fn update_service(&mut self, id: &Id, old: Option<&TaskSpec>, new: Option<&TaskSpec>) {
@@ -243,17 +246,26 @@ impl State {
         self.requests_by_version.iter().map(|(version, id)| (&**id, *version))
     }
 
-    /// Wraps an object for storage. Tasks with the same service and spec version share one spec allocation.
-    pub(crate) fn share_spec(&self, mut object: Object) -> Arc<Object> {
+    /// Wraps an object for storage. Tasks with the same service and spec version share one spec allocation. `old` is the
+    /// stored version of the object, if it is at hand.
+    pub(crate) fn share_spec(&self, mut object: Object, old: Option<&Object>) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
-            let siblings = self.indexes.tasks_by_spec_version.get(spec_version_key(task));
-            let other = siblings.map(|id| self.table(Kind::Task).get(*id)).next().flatten();
-            let shared = other.and_then(|other| Task::from_object(other)?.spec.as_ref());
-            if let Some(shared) = shared.filter(|shared| task.spec.as_ref() == Some(*shared)) {
-                task.spec = Some(shared.clone());
+            let stored = old.and_then(Task::from_object).and_then(|old| old.spec.as_ref());
+            if !stored.zip(task.spec.as_ref()).is_some_and(|(stored, new)| stored.ptr_eq(new)) {
+                self.share_task_spec(task);
             }
         }
         Arc::new(object)
+    }
+
+    /// Replaces the task's spec with the equal spec of a sibling, if there is one.
+    pub(crate) fn share_task_spec(&self, task: &mut Task) {
+        let siblings = self.indexes.tasks_by_spec_version.get(spec_version_key(task));
+        let other = siblings.map(|id| self.table(Kind::Task).get(*id)).next().flatten();
+        let shared = other.and_then(|other| Task::from_object(other)?.spec.as_ref());
+        if let Some(shared) = shared.filter(|shared| task.spec.as_ref() == Some(*shared)) {
+            task.spec = Some(shared.clone());
+        }
     }
 
     /// Inserts or replaces an object and returns the previous value.

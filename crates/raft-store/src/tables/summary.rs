@@ -33,10 +33,14 @@ impl TaskSummaries {
     pub(crate) fn update_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
         if let Some(task) = new {
             let running = self.count_as_running(task);
-            let summary = self.by_service.entry(task.service_id.as_str().into()).or_default();
-            summary.total += 1;
-            summary.running += running;
-            summary.last_write = summary.last_write.max(task.version());
+            let (service, last_write) = (Id::from(&*task.service_id), task.version());
+            if let Some(summary) = self.by_service.get_mut(&service) {
+                summary.total += 1;
+                summary.running += running;
+                summary.last_write = summary.last_write.max(last_write);
+            } else {
+                self.by_service.insert(service, TaskSummary { total: 1, running, last_write });
+            }
         }
         let Some(task) = old else { return };
         let (service, running) = (Id::from(task.service_id.as_str()), self.count_as_running(task));

@@ -21,9 +21,11 @@ use crate::tables::view::View;
 const ACTION_OVERHEAD: usize = 32;
 
 /// Undo record for a written object.
-struct UndoRecord {
-    key: (Kind, Id),
-    before: Option<Arc<Object>>,
+pub(crate) struct UndoRecord {
+    pub(crate) key: (Kind, Id),
+    pub(crate) before: Option<Arc<Object>>,
+    /// The latest value that the transaction wrote.
+    pub(crate) after: Option<Arc<Object>>,
     /// Version of the object before this transaction wrote it, or 0 if the transaction created it.
     base_version: u64,
 }
@@ -65,7 +67,7 @@ impl Transaction {
         if !object.name().is_empty() && self.working.by_name::<T>(object.name()).is_some() {
             return Err(already_exists(object.name()));
         }
-        let index = self.put(object);
+        let index = self.put(object, None);
         self.undo_log[index].base_version = 0;
         Ok(())
     }
@@ -73,8 +75,8 @@ impl Transaction {
     /// Updates an object. Returns [`StoreError::OutOfSequence`] if it was modified since `object` was read, except by
     /// this transaction.
     pub fn update<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
-        let (expected, actual) =
-            (object.version(), self.require_existing::<T>(object.id())?.version());
+        let old = Arc::clone(self.require_existing::<T>(object.id())?);
+        let (expected, actual) = (object.version(), object::version(&old));
         if expected != actual && self.base_version(T::KIND, object.id()) != Some(expected) {
             let id = object.id().to_owned();
             return Err(StoreError::OutOfSequence { kind: T::NOUN, id, expected, actual });
@@ -85,7 +87,7 @@ impl Transaction {
         {
             return Err(StoreError::AlreadyExists { kind: T::NOUN, name: name.to_owned() });
         }
-        self.put(object);
+        self.put(object, Some(&old));
         Ok(())
     }
 
@@ -93,7 +95,7 @@ impl Transaction {
     pub fn remove<T: Stored>(&mut self, id: &str) -> Result<(), StoreError> {
         self.require_existing::<T>(id)?;
         let before = self.state_mut().remove(T::KIND, id);
-        self.record_undo((T::KIND, id.into()), before);
+        self.record_undo((T::KIND, id.into()), before, None);
         Ok(())
     }
 
@@ -104,8 +106,8 @@ impl Transaction {
 
     /// Returns whether the transaction creates an object or grows one by more than `tolerance_bytes`.
     pub fn grows_store(&self, tolerance_bytes: usize) -> bool {
-        self.undo_log.iter().any(|UndoRecord { key: (kind, id), before, .. }| {
-            let after = self.working.0.table(*kind).get(*id).map_or(0, |o| o.encoded_len());
+        self.undo_log.iter().any(|UndoRecord { before, after, .. }| {
+            let after = after.as_ref().map_or(0, |o| o.encoded_len());
             match before {
                 None => after > 0,
                 Some(before) => after > before.encoded_len() + tolerance_bytes,
@@ -116,16 +118,14 @@ impl Transaction {
     /// Returns the old and new value of each written object of kind `T`.
     pub fn changes<T: Stored>(&self) -> impl Iterator<Item = (Option<&T>, Option<&T>)> {
         let records = self.undo_log.iter().filter(|touched| touched.key.0 == T::KIND);
-        records.map(|UndoRecord { key: (kind, id), before, .. }| {
-            let after = self.working.0.table(*kind).get(*id);
-            let after = after.and_then(|object| T::from_object(object));
-            (before.as_deref().and_then(T::from_object), after)
+        records.map(|UndoRecord { before, after, .. }| {
+            (before.as_deref().and_then(T::from_object), after.as_deref().and_then(T::from_object))
         })
     }
 
-    fn require_existing<T: Stored>(&self, id: &str) -> Result<&T, StoreError> {
+    fn require_existing<T: Stored>(&self, id: &str) -> Result<&Arc<Object>, StoreError> {
         let not_found = || StoreError::NotFound { kind: T::NOUN, id: id.to_owned() };
-        self.working.get_including_deleted::<T>(id).ok_or_else(not_found)
+        self.working.0.table(T::KIND).get(id).ok_or_else(not_found)
     }
 
     fn base_version(&self, kind: Kind, id: &str) -> Option<u64> {
@@ -133,28 +133,35 @@ impl Transaction {
         Some(self.undo_log[*index].base_version)
     }
 
-    /// Writes an object and returns the position of its undo record.
-    fn put<T: Stored>(&mut self, mut object: T) -> usize {
-        let mut meta = self.meta;
-        if let Some(old) = self.base.get_including_deleted::<T>(object.id()) {
-            meta.created_at = old.meta().and_then(|m| m.created_at);
-            meta.created_index = old.meta().map_or(0, |m| m.created_index);
+    /// Replaces `old` with `object` and returns the position of its undo record.
+    fn put<T: Stored>(&mut self, mut object: T, old: Option<&Object>) -> usize {
+        let (mut meta, id) = (self.meta, Id::from(object.id()));
+        // An object that the batch has removed and created again is replicated as an update.
+        if let Some(old) = old.or_else(|| self.base.0.table(T::KIND).get(id).map(Arc::as_ref)) {
+            meta.created_at = object::meta(old).and_then(|m| m.created_at);
+            meta.created_index = object::meta(old).map_or(0, |m| m.created_index);
         }
         *object.meta_mut() = Some(meta);
-        let key = (T::KIND, Id::from(object.id()));
-        let object = self.working.0.share_spec(object.into_object());
-        let before = self.state_mut().put(object);
-        self.record_undo(key, before)
+        let object = self.working.0.share_spec(object.into_object(), old);
+        let before = self.state_mut().put(Arc::clone(&object));
+        self.record_undo((T::KIND, id), before, Some(object))
     }
 
-    /// Creates the undo record on the first write to an object and returns its position.
-    fn record_undo(&mut self, key: (Kind, Id), before: Option<Arc<Object>>) -> usize {
+    /// Records a write, creating the undo record on the first write to an object. Returns its position.
+    fn record_undo(
+        &mut self,
+        key: (Kind, Id),
+        before: Option<Arc<Object>>,
+        after: Option<Arc<Object>>,
+    ) -> usize {
         let touched = &mut self.undo_log;
-        *self.undo_positions.entry(key).or_insert_with_key(|key| {
+        let position = *self.undo_positions.entry(key).or_insert_with(|| {
             let base_version = before.as_deref().map_or(0, object::version);
-            touched.push(UndoRecord { key: *key, before, base_version });
+            touched.push(UndoRecord { key, before, after: None, base_version });
             touched.len() - 1
-        })
+        });
+        touched[position].after = after;
+        position
     }
 
     fn state_mut(&mut self) -> &mut State {
@@ -164,20 +171,18 @@ impl Transaction {
     /// Returns an upper bound on the encoded size of the writes, or `None` if they have no net effect.
     pub(crate) fn encoded_size(&self) -> Option<usize> {
         let mut size = None;
-        for UndoRecord { key: (kind, id), before, .. } in &self.undo_log {
-            let after = self.working.0.table(*kind).get(*id);
+        for UndoRecord { before, after, .. } in &self.undo_log {
             if before.is_some() || after.is_some() {
-                let object_bytes =
-                    after.map_or(id::MAX_ID_BYTES, |object_bytes| object_bytes.encoded_len());
+                let object_bytes = after.as_ref().map_or(id::MAX_ID_BYTES, |o| o.encoded_len());
                 *size.get_or_insert(0) += ACTION_OVERHEAD + object_bytes;
             }
         }
         size
     }
 
-    /// Returns the resulting tables and the keys of the written objects, in order of first write.
-    pub(crate) fn into_parts(self) -> (View, impl Iterator<Item = (Kind, Id)>) {
-        (self.working, self.undo_log.into_iter().map(|touched| touched.key))
+    /// Returns the resulting tables and the written objects, in order of first write.
+    pub(crate) fn into_parts(self) -> (View, Vec<UndoRecord>) {
+        (self.working, self.undo_log)
     }
 
     /// Reverts all writes and returns the original tables.

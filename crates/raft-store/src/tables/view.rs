@@ -189,15 +189,14 @@ impl View {
         self.lookup(self.0.indexes().tasks_by_node.get(node_id.into()))
     }
 
-    /// Returns the tasks with this desired state, ordered by ID.
+    /// Returns the tasks with this desired state, ordered by ID. Reads all tasks.
     pub fn tasks_by_desired_state(&self, state: TaskState) -> impl Iterator<Item = &Task> {
-        self.lookup(self.0.indexes().tasks_by_desired_state.get(state as i32))
+        self.all::<Task>().filter(move |task| task.desired_state() == state)
     }
 
     /// Returns the tasks that should no longer run, whether or not they have stopped.
     pub fn tasks_desired_to_stop(&self) -> impl Iterator<Item = &Task> {
-        let index = &self.0.indexes().tasks_by_desired_state;
-        self.lookup(index.range_while(TaskState::Shutdown as i32, |_| true))
+        self.lookup(self.0.indexes().tasks_desired_to_stop.get(()))
     }
 
     /// Returns the services that reference the secret with this ID.

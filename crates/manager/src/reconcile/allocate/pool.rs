@@ -42,7 +42,7 @@ impl IpPools {
     pub(crate) fn new(pass: &Pass<'_>) -> IpPools {
         let mut addresses = pass.cache.addresses().clone();
         for (id, task) in &pass.tasks {
-            addresses.replace(pass.view.get::<Task>(id), task.as_ref());
+            addresses.replace(pass.view.get::<Task>(id), task.as_deref());
         }
         for (id, node) in &pass.nodes {
             addresses.replace(pass.view.get::<Node>(id), Some(node));

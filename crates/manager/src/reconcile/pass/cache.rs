@@ -2,6 +2,7 @@
 //! number of tasks. All data is derived from the view and can be rebuilt.
 
 use std::cell::{Ref, RefCell};
+use std::collections::HashMap;
 
 use swarm_api::{Node, Service, Task, Volume};
 use swarm_raft_store::View;
@@ -9,6 +10,7 @@ use swarm_scheduler::ClusterView;
 
 use super::addresses::AddressIndex;
 use super::volumes::VolumeIndex;
+use crate::reconcile::slot::node_condition::NodeCondition;
 
 /// A store view and the indexes derived from it.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +20,7 @@ pub(crate) struct PassCache {
     scheduler_view: RefCell<ClusterView>,
     addresses: AddressIndex,
     volumes: VolumeIndex,
+    node_conditions: HashMap<String, NodeCondition>,
 }
 
 impl PassCache {
@@ -42,6 +45,8 @@ impl PassCache {
                 Some(node) => cluster.put_node(node.clone()),
                 None => old.iter().for_each(|node| cluster.remove_node(&node.id)),
             }
+            old.iter().for_each(|node| _ = self.node_conditions.remove(&node.id));
+            self.node_conditions.extend(new.map(|n| (n.id.clone(), NodeCondition::for_node(n))));
             if let (None, Some(node)) = (old, new) {
                 // Tasks that reference a new node were not indexed before.
                 view.tasks_by_node(&node.id).for_each(|task| cluster.put_task(task));
@@ -73,6 +78,11 @@ impl PassCache {
 
     pub(crate) fn restore_scheduler_view(&self, cluster: ClusterView) {
         self.scheduler_view.replace(cluster);
+    }
+
+    /// Returns the condition of a node, which a pass never changes.
+    pub(crate) fn node_condition(&self, node_id: &str) -> NodeCondition {
+        self.node_conditions.get(node_id).copied().unwrap_or(NodeCondition::Removed)
     }
 
     pub(crate) fn volumes(&self) -> &VolumeIndex {

@@ -64,10 +64,11 @@ impl Plan {
             let stored = view.get::<Service>(&service.id);
             stored.is_some_and(|stored| stored.spec_version == service.spec_version)
         });
-        let mut tasks: Vec<(String, Option<Task>)> = pass.tasks.into_iter().collect();
+        let mut tasks: Vec<(String, Option<Box<Task>>)> = pass.tasks.into_iter().collect();
         tasks.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        plan.created_tasks.reserve(tasks.len());
         for (id, task) in tasks {
-            plan.add_task(view, id, task);
+            plan.add_task(view, id, task.map(|task| *task));
         }
         let is_stopped = |task: &mut Task| pass.volumes.stopped_task_ids.contains(&task.id);
         plan.stopped_tasks = plan.updated_tasks.extract_if(.., is_stopped).collect();

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use swarm_api::time::{nanos, to_nanos, to_std_or};
-use swarm_api::{NodeAvailability, Task, TaskState, defaults};
+use swarm_api::{Node, NodeAvailability, Task, TaskState, defaults};
 
 use super::status_time;
 use crate::dispatch::lease;
@@ -32,13 +32,18 @@ impl NodeCondition {
         if task.node_id.is_empty() {
             return NodeCondition::Healthy;
         }
-        match pass.node(&task.node_id) {
-            None => NodeCondition::Removed,
-            Some(node) if node.is_down() => NodeCondition::Down,
-            Some(node) if node.availability() == NodeAvailability::Drain => NodeCondition::Draining,
+        match pass.cache.node_condition(&task.node_id) {
             // The node is healthy, but the task is being evicted.
-            Some(_) if !task.eviction_reason.is_empty() => NodeCondition::Draining,
-            Some(_) => NodeCondition::Healthy,
+            NodeCondition::Healthy if !task.eviction_reason.is_empty() => NodeCondition::Draining,
+            condition => condition,
+        }
+    }
+
+    pub(crate) fn for_node(node: &Node) -> NodeCondition {
+        match node.availability() {
+            _ if node.is_down() => NodeCondition::Down,
+            NodeAvailability::Drain => NodeCondition::Draining,
+            NodeAvailability::Active | NodeAvailability::Pause => NodeCondition::Healthy,
         }
     }
 }

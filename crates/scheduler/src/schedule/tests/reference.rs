@@ -36,7 +36,7 @@ fn next_node(cluster: &ClusterView, group: &TaskGroup<'_>, now: i64) -> Option<S
         &group.network_drivers,
     );
     let preferences = &group.spec.placement.as_ref()?.preferences;
-    let path = |id: &str| label_path(&cluster.nodes[id].node, preferences);
+    let path = |id: &str| label_path(&cluster.node(id).unwrap().node, preferences);
     let mut eligible: Vec<&str> = cluster
         .nodes
         .iter()
@@ -58,7 +58,7 @@ fn next_node(cluster: &ClusterView, group: &TaskGroup<'_>, now: i64) -> Option<S
         cluster.strategy == PlacementStrategy::Binpack && requirements.reservation.memory_bytes > 0;
     // Ties are broken by node ID.
     let rank = |id: &&&str| {
-        let info = &cluster.nodes[**id];
+        let info = cluster.node(id).unwrap();
         let failures = info.recent_failures(group.service_id, group.spec_version, now);
         let fullness = if binpack { info.resources.utilization_permille() } else { 0 };
         (failures, -fullness, info.active_for_service(group.service_id), info.active_count())

@@ -1,0 +1,135 @@
+//! Decodes a [`RaftCommand`] with one allocation for each distinct task spec. A command can contain thousands of tasks, and
+//! their specs are most of its size.
+
+use std::collections::HashMap;
+
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint};
+use prost::{DecodeError, Message};
+use swarm_api::cow_arc::CowArc;
+use swarm_api::object::Stored;
+use swarm_api::store_action::Action;
+use swarm_api::{Object, RaftCommand, StoreAction, Task, TaskSpec};
+
+use super::state::State;
+
+/// Field numbers, as in `proto/`.
+const COMMAND_ACTIONS: u32 = 1;
+const ACTION_CREATE: u32 = 1;
+const ACTION_UPDATE: u32 = 2;
+const OBJECT_TASK: u32 = 3;
+const TASK_SPEC: u32 = 3;
+
+/// Returns the same command as [`Message::decode`]. Its tasks share their specs with each other and with those in `state`.
+pub(crate) fn decode_command(state: &State, bytes: &[u8]) -> Result<RaftCommand, DecodeError> {
+    let mut decoder = Decoder { state, specs: HashMap::new() };
+    decode_with(bytes, |command: &mut RaftCommand, field, body| {
+        if field == COMMAND_ACTIONS {
+            command.actions.push(decoder.action(body)?);
+        }
+        Ok(field == COMMAND_ACTIONS)
+    })
+}
+
+struct Decoder<'a> {
+    state: &'a State,
+    /// Specs by their encoding.
+    specs: HashMap<&'a [u8], CowArc<TaskSpec>>,
+}
+
+impl<'a> Decoder<'a> {
+    fn action(&mut self, bytes: &'a [u8]) -> Result<StoreAction, DecodeError> {
+        decode_with(bytes, |action: &mut StoreAction, field, body| {
+            action.action = match (field, &action.action) {
+                (ACTION_CREATE, None) => Some(Action::Create(self.object(body)?)),
+                (ACTION_UPDATE, None) => Some(Action::Update(self.object(body)?)),
+                _ => return Ok(false),
+            };
+            Ok(true)
+        })
+    }
+
+    fn object(&mut self, bytes: &'a [u8]) -> Result<Object, DecodeError> {
+        decode_with(bytes, |object: &mut Object, field, body| {
+            let is_task = field == OBJECT_TASK && object.object.is_none();
+            if is_task {
+                *object = self.task(body)?.into_object();
+            }
+            Ok(is_task)
+        })
+    }
+
+    fn task(&mut self, bytes: &'a [u8]) -> Result<Task, DecodeError> {
+        let mut specs = (None, 0);
+        let mut task: Task = decode_with(bytes, |_, field, body| {
+            if field == TASK_SPEC {
+                specs = (Some(body), specs.1 + 1);
+            }
+            Ok(field == TASK_SPEC)
+        })?;
+        let (Some(spec), 1) = specs else { return Task::decode(bytes) };
+        task.spec = self.specs.get(spec).cloned();
+        if task.spec.is_none() {
+            task.spec = Some(TaskSpec::decode(spec)?.into());
+            self.state.share_task_spec(&mut task);
+            self.specs.extend(task.spec.clone().map(|decoded| (spec, decoded)));
+        }
+        Ok(task)
+    }
+}
+
+/// Decodes a message. Each length-delimited field is first offered to `intercept`, which returns whether it has handled it.
+fn decode_with<'a, M: Message + Default>(
+    mut bytes: &'a [u8],
+    mut intercept: impl FnMut(&mut M, u32, &'a [u8]) -> Result<bool, DecodeError>,
+) -> Result<M, DecodeError> {
+    let mut message = M::default();
+    while !bytes.is_empty() {
+        let (field, wire_type) = decode_key(&mut bytes)?;
+        let mut rest = bytes;
+        if wire_type == WireType::LengthDelimited
+            && let Ok(length) = usize::try_from(decode_varint(&mut rest)?)
+            && let Some((body, rest)) = rest.split_at_checked(length)
+            && intercept(&mut message, field, body)?
+        {
+            bytes = rest;
+        } else {
+            message.merge_field(field, wire_type, &mut bytes, DecodeContext::default())?;
+        }
+    }
+    Ok(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::Node;
+
+    use super::*;
+
+    fn task(id: &str, force_update: u64) -> Object {
+        let spec = Some(TaskSpec { force_update, ..TaskSpec::default() }.into());
+        Task { id: id.into(), service_id: "s".into(), spec, ..Task::default() }.into_object()
+    }
+
+    #[test]
+    fn matches_the_generated_decoder_and_decodes_each_spec_once() {
+        let mut state = State::default();
+        state.put(task("stored", 1).into());
+        let others = [Task::default().into_object(), Node::default().into_object()];
+        let objects = [task("a", 1), task("b", 2), task("c", 2)].into_iter().chain(others);
+        let action = |object| StoreAction { action: Some(Action::Update(object)), base_version: 4 };
+        let actions = objects.map(action).collect();
+        let bytes = RaftCommand { actions, index: 9, ..RaftCommand::default() }.encode_to_vec();
+        for end in 0..=bytes.len() {
+            let bytes = &bytes[..end];
+            assert_eq!(decode_command(&state, bytes).ok(), RaftCommand::decode(bytes).ok());
+        }
+        let command = decode_command(&state, &bytes).unwrap();
+        let spec = |object: &Object| Task::from_object(object).unwrap().spec.clone().unwrap();
+        let decoded = |index: usize| match &command.actions[index].action {
+            Some(Action::Update(object)) => spec(object),
+            _ => panic!("expected an update"),
+        };
+        assert!(decoded(0).ptr_eq(&spec(state.table(Task::KIND).get("stored").unwrap())));
+        assert!(decoded(1).ptr_eq(&decoded(2)));
+    }
+}

@@ -1,0 +1,85 @@
+//! The nodes of a cluster view in ID order, with constant-time access by ID and by position.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::node::NodeInfo;
+
+/// Nodes by ID. Clones share the nodes until they are modified.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Nodes {
+    sorted: Vec<(Arc<str>, Arc<NodeInfo>)>,
+    positions: HashMap<Arc<str>, usize>,
+}
+
+impl Nodes {
+    pub(crate) fn get(&self, id: &str) -> Option<&Arc<NodeInfo>> {
+        self.at(*self.positions.get(id)?)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: &str) -> Option<&mut Arc<NodeInfo>> {
+        self.at_mut(*self.positions.get(id)?)
+    }
+
+    /// Returns the node at `index` in ID order.
+    pub(crate) fn at(&self, index: usize) -> Option<&Arc<NodeInfo>> {
+        self.sorted.get(index).map(|(_, info)| info)
+    }
+
+    pub(crate) fn at_mut(&mut self, index: usize) -> Option<&mut Arc<NodeInfo>> {
+        self.sorted.get_mut(index).map(|(_, info)| info)
+    }
+
+    /// Returns the node, after adding an empty one if it is missing.
+    pub(crate) fn get_or_insert(&mut self, id: &str) -> &mut Arc<NodeInfo> {
+        let index = self.sorted.partition_point(|(other, _)| **other < *id);
+        if !self.positions.contains_key(id) {
+            if index < self.sorted.len() {
+                self.positions.values_mut().filter(|p| **p >= index).for_each(|p| *p += 1);
+            }
+            let id: Arc<str> = id.into();
+            self.positions.insert(Arc::clone(&id), index);
+            self.sorted.insert(index, (id, Arc::default()));
+        }
+        &mut self.sorted[index].1
+    }
+
+    pub(crate) fn remove(&mut self, id: &str) {
+        let Some(index) = self.positions.remove(id) else { return };
+        self.sorted.remove(index);
+        self.positions.values_mut().filter(|p| **p > index).for_each(|p| *p -= 1);
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<NodeInfo>)> {
+        self.sorted.iter().map(|(id, info)| (id, info))
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Arc<NodeInfo>)> {
+        self.sorted.iter_mut().map(|(id, info)| (&*id, info))
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.sorted.iter().map(|(id, _)| id)
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Arc<NodeInfo>> {
+        self.sorted.iter().map(|(_, info)| info)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_follow_insertions_and_removals() {
+        let mut nodes = Nodes::default();
+        for id in ["c", "a", "d", "b", "a"] {
+            nodes.get_or_insert(id);
+        }
+        nodes.remove("b");
+        assert_eq!(nodes.keys().map(|id| &**id).collect::<Vec<_>>(), ["a", "c", "d"]);
+        assert!(nodes.iter().all(|(id, info)| Arc::ptr_eq(nodes.get(id).unwrap(), info)));
+        assert!(nodes.get("b").is_none());
+    }
+}
