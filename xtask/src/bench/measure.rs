@@ -82,7 +82,7 @@ pub fn time_service_create(
     process::capture(&mut create_cmd)?;
     loop {
         let replicas = process::capture(&mut list_cmd)?;
-        if replicas.trim() == expected {
+        if replicas.split_whitespace().next() == Some(&expected) {
             return Ok(start.elapsed().as_secs_f64());
         }
         if start.elapsed() > TIMEOUT {
