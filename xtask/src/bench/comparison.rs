@@ -8,8 +8,8 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::peer::{DEFAULT_SCRIPT, Docker};
 use super::report::Report;
-use super::system::Swarmd;
-use super::{baseline, measure, page};
+use super::system::{Swarmd, System};
+use super::{baseline, measure, overlay, page};
 use crate::{setup, workspace};
 
 const DEFAULT_RUNS: usize = 3;
@@ -106,11 +106,18 @@ fn measure_systems(options: &Options, report: &mut Report) -> Result<()> {
         None => super::prepare_swarmd()?,
     };
     for _ in 0..options.runs.map_or(DEFAULT_RUNS, NonZeroUsize::get) {
-        measure::run_all(&mut swarmd, report)?;
+        measure_once(&mut swarmd, report)?;
         if let Some(docker) = &mut docker {
-            measure::run_all(docker, report)?;
+            measure_once(docker, report)?;
         }
     }
+    Ok(())
+}
+
+fn measure_once(system: &mut dyn System, report: &mut Report) -> Result<()> {
+    measure::run_all(system, report)?;
+    overlay::measure(system, report)?;
+    system.down();
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use super::report::{Metric, Report};
 use super::system::{IMAGE, System};
-use super::{containers, memory, overlay};
+use super::{containers, memory};
 use crate::process;
 
 /// Command of every measured task. The unusual duration identifies the processes on the host.
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Creates clusters of the system, runs all measurements, and removes the clusters.
+/// Creates clusters of the system and runs all cases. The last cluster, with three nodes, remains up.
 pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
     let mut nodes_up = 0;
     for &(nodes, tasks, runs) in CASES {
@@ -48,8 +48,6 @@ pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
         }
         report.add(Metric::start_time(system.name(), nodes, tasks, seconds));
     }
-    overlay::measure(system, report)?;
-    system.down();
     Ok(())
 }
 

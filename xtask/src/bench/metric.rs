@@ -51,8 +51,9 @@ impl Metric {
         Self::for_system(system, label, "MB", vec![kib / KIB_PER_MB])
     }
 
+    #[expect(clippy::expect_used, reason = "strings and numbers can always be serialized")]
     pub fn json(&self) -> String {
-        serde_json::to_string(self).expect("invariant: strings and numbers can be serialized")
+        serde_json::to_string(self).expect("metric should serialize")
     }
 }
 
