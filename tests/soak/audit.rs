@@ -5,12 +5,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use support::check_kernel_state;
 
 use crate::report::Invariant;
-use crate::run::Run;
+use crate::run::{LONG_LIVED_NODES, Run};
 use crate::usage::{self, Resource, Sample};
 
-/// Usage that may remain on a node without workloads, compared with the empty cluster.
-const RESIDUES: [(Resource, u64); 3] =
-    [(Resource::Shims, 0), (Resource::Mounts, 0), (Resource::Interfaces, 0)];
+/// Usage that may remain on a node without workloads, compared with the empty cluster. The descriptors cover the connections
+/// of a node that has become the leader.
+const RESIDUES: [(Resource, u64); 4] = [
+    (Resource::Shims, 0),
+    (Resource::Mounts, 0),
+    (Resource::Interfaces, 0),
+    (Resource::Descriptors, 128),
+];
 
 pub fn check(run: &Run, baseline: &Sample) {
     run.require(Invariant::Recovery, "all tasks are running", || {
@@ -33,6 +38,13 @@ pub fn check(run: &Run, baseline: &Sample) {
         let residues = find_residues(baseline, &usage::measure_all(run));
         if residues.is_empty() { Ok(()) } else { Err(residues.join("; ")) }
     });
+    let last = usage::measure_all(run);
+    for node in LONG_LIVED_NODES {
+        for (time, sample) in [("before", baseline), ("after", &last)] {
+            let usage = sample.nodes.get(node).cloned().unwrap_or_default();
+            run.report.lock().figures.push(format!("{node} {time} the workloads: {usage:?}"));
+        }
+    }
     for node in run.nodes() {
         let log = std::fs::read(run.cluster.lab().log_path(node).unwrap()).unwrap();
         for line in String::from_utf8_lossy(&log).lines().filter(|line| line.contains("panicked")) {

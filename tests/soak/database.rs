@@ -19,10 +19,9 @@ const MOVE_INTERVAL: Duration = Duration::from_secs(45);
 const TIMEOUT: &str = "30";
 
 pub fn deploy(run: &Run) {
-    let load = format!("image load -q -i {}", postgres().display());
-    run.ctl("m1", &load).unwrap();
+    run.load_image("m1", &postgres(), "postgres:test");
     for node in NODES {
-        run.ctl(node, &load).unwrap();
+        run.load_image(node, &postgres(), "postgres:test");
         run.ctl("m1", &format!("node update --label-add db=yes {node}")).unwrap();
     }
     let create = "service create -q --name db --network net -p 5432:5432 --stop-signal INT \

@@ -31,7 +31,7 @@ use swarm_lab::Lab;
 use crate::https::HttpsClient;
 use crate::options::Options;
 use crate::release::Releases;
-use crate::run::{MANAGERS, Run};
+use crate::run::Run;
 
 const USAGE_EXIT_CODE: u8 = 2;
 const INTERRUPTED_EXIT_CODE: i32 = 130;
@@ -59,10 +59,11 @@ fn main() -> ExitCode {
 }
 
 fn soak(run: &mut Run) {
-    let baseline = usage::measure_all(run);
-    for manager in MANAGERS {
-        run.ctl(manager, &format!("image load -q -i {}", busybox().display())).unwrap();
+    // The first container creates the node's default network, which then remains.
+    for node in run.nodes() {
+        run.load_image(node, &busybox(), "busybox");
     }
+    let baseline = usage::measure_all(run);
     run.ctl("m1", "network create net").unwrap();
     let idle = "--stop-signal KILL busybox sleep 1000000";
     run.ctl("m1", &format!("service create -d --name client --network net --mode global {idle}"))

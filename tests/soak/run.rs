@@ -1,5 +1,6 @@
 //! The state that the workloads of a run share.
 
+use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use crate::options::Options;
 use crate::report::{Invariant, Report};
 use crate::timeline::{Cause, Kind, Outage, Request};
 
-pub const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
+const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
 /// Nodes that are partitioned but never restarted, because a restart would hide a leak.
 pub const LONG_LIVED_NODES: [&str; 2] = ["m1", "w1"];
 /// Time within which an operation must succeed, or a node must recover. It spans several faults.
@@ -91,6 +92,12 @@ impl Run {
     pub fn ctl(&self, node: &str, args: &str) -> Result<String, String> {
         let line = format!("timeout --foreground {} swarmctl {args}", COMMAND_TIMEOUT.as_secs());
         output(self.cluster.shell(node, &line))
+    }
+
+    /// Loads an image and runs it once, so that unpacking its layers does not count as growth later.
+    pub fn load_image(&self, node: &str, archive: &Path, name: &str) {
+        self.ctl(node, &format!("image load -q -i {}", archive.display())).unwrap();
+        self.ctl(node, &format!("run --rm {name} sh -c :")).unwrap();
     }
 
     /// Sends a request through `node` and records its result.
