@@ -89,9 +89,9 @@ fn retain_outdated_copies(volume: &mut Volume, reported: &[(&str, u64)], now: i6
     }
 }
 
-/// Expires the ancestors of the current copy that earlier moves left on its node, before another move retires that copy. A volume
-/// that moves back and forth therefore does not fill the disks. A restore or abandonment ends the lineage, so the copies before it
-/// are retained.
+/// Expires the ancestors of the current copy that earlier moves left on its node, before another move retires that copy.
+/// A volume that moves back and forth therefore does not fill the disks. A restore or abandonment ends the lineage, so
+/// the copies before it are retained.
 pub(super) fn expire_superseded(volume: &mut Volume) {
     // Generations are consecutive, and an abandonment is a gap in the history.
     let mut oldest = volume.generation;
