@@ -39,8 +39,13 @@ fn leader_failover_preserves_acknowledged_writes() {
             }
         }
     });
-    // The simulator's `starved` scenario checks the duration of a failover.
+    // The simulator's `leader-exit` scenario checks the duration of a failover.
     acknowledged.insert(create(30).expect("write should succeed after the election"));
+    let has_observed_exit = |node: &String| {
+        let path = cluster.lab().log_path(node).expect("node should exist");
+        std::fs::read_to_string(path).expect("failed to read log").contains("the leader has exited")
+    };
+    assert!(survivors.iter().any(has_observed_exit), "the election should not wait for a timeout");
     for node in &survivors {
         assert!(configs(&cluster, node).is_superset(&acknowledged), "{node}");
     }

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 pub const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// Delays between sessions. Jitter extends each by up to 100%, so that nodes do not reconnect simultaneously.
 pub const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
-    .with_min_delay(Duration::from_millis(50))
+    .with_min_delay(Duration::from_millis(20))
     .with_max_delay(MAX_BACKOFF)
     .with_jitter()
     .without_max_times();

@@ -51,9 +51,10 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
     loop {
         let period = heartbeat_period(&shared.store.view());
         let (interval, now) = (period / CHECKS_PER_PERIOD, Instant::now());
-        let is_late = !missing_since.is_empty()
-            || shared.sessions.next_deadline().is_some_and(|deadline| deadline < now + period * 2);
-        let due = now + if is_late { interval } else { period };
+        // A node without a session has no deadline, and is always late.
+        let next_deadline =
+            if missing_since.is_empty() { shared.sessions.next_deadline() } else { Some(now) };
+        let due = now + check_delay(period, next_deadline.map(|deadline| deadline - now));
         tokio::time::sleep_until(due).await;
         // Extend the deadlines if this manager was too busy to process heartbeats.
         let delay = due.elapsed();
@@ -79,6 +80,12 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
                 .await?;
         }
     }
+}
+
+/// Returns the delay before the next check, given the time until the earliest deadline of a node.
+fn check_delay(period: Duration, remaining: Option<Duration>) -> Duration {
+    let is_late = remaining.is_some_and(|remaining| remaining < period * 2);
+    if is_late { period / CHECKS_PER_PERIOD } else { period }
 }
 
 /// Returns nodes that are not marked down but have had no session for too long.
@@ -152,6 +159,14 @@ pub(super) async fn update_states(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn checks_once_per_period_unless_a_node_is_late() {
+        let delay = |seconds: Option<u64>| {
+            check_delay(DEFAULT_PERIOD, seconds.map(Duration::from_secs)).as_millis()
+        };
+        assert_eq!([None, Some(3), Some(1), Some(0)].map(delay), [1000, 1000, 250, 250]);
+    }
 
     #[test]
     fn period_limits_heartbeat_rate() {

@@ -15,6 +15,7 @@ mod crash;
 mod disk;
 mod full_disk;
 mod group;
+mod idle;
 mod limits;
 mod memory_disk;
 mod power;
