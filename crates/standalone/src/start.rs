@@ -109,13 +109,7 @@ impl Containers {
         let network = self.reserve_network(container, settings).await?;
         let users = self.create_user_namespace(id, settings.is_confined).await?;
         self.sandboxes().host_resolv_conf().refresh().await;
-        let pid = match &settings.pid {
-            None => container.spec().pid.clone(),
-            Some(other) => Sharing::Other(self.namespace_path(other, "pid").map_err(|error| {
-                let message = format!("failed to join PID namespace: {error}");
-                swarm_engine::EngineError::Shim { container: container.name.clone(), message }
-            })?),
-        };
+        let pid = self.pid_sharing(container, settings)?;
         let ports = match settings.network {
             NetworkMode::Private => self.ports_to_publish(container, settings).await,
             NetworkMode::None | NetworkMode::Host | NetworkMode::Container(_) => Vec::new(),
@@ -165,6 +159,20 @@ impl Containers {
         self.entry(id).state.lock().started_at = Some(Instant::now());
         self.entry(id).state.lock().failed_starts = 0;
         Ok(())
+    }
+
+    /// Returns the container's PID namespace mode, with the current namespace of the container that it joins.
+    fn pid_sharing(
+        &self,
+        container: &ContainerState,
+        settings: &ContainerSettings,
+    ) -> Result<Sharing> {
+        let Some(other) = &settings.pid else { return Ok(container.spec().pid.clone()) };
+        let path = self.namespace_path(other, "pid").map_err(|error| {
+            let message = format!("failed to join PID namespace: {error}");
+            swarm_engine::EngineError::Shim { container: container.name.clone(), message }
+        })?;
+        Ok(Sharing::Other(path))
     }
 
     /// Allocates the container's addresses and returns its network namespace, which [`Containers::create_sandbox`]

@@ -15,7 +15,7 @@ use crate::kernel::mount;
 
 /// Maximum number of threads that wait for a job.
 const MAX_IDLE_THREADS: usize = 4;
-/// How long a thread waits for a job before it exits.
+/// Time after which an idle thread exits.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The namespace in which idle threads wait, so that they do not keep a deleted namespace alive.
 const PROCESS_NETNS: &str = "/proc/self/ns/net";
