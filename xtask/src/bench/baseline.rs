@@ -15,7 +15,7 @@ const MIN_RATIO: f64 = 0.8;
 #[derive(Debug, PartialEq)]
 struct Change<'a> {
     label: &'a str,
-    /// How many times better the result is than the baseline. `None` if it was not measured again.
+    /// Lead of the result over the baseline. `None` if it was not measured again.
     ratio: Option<f64>,
 }
 
