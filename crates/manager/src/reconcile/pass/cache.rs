@@ -4,13 +4,35 @@
 use std::cell::{Ref, RefCell};
 use std::collections::HashMap;
 
-use swarm_api::{Node, Service, Task, Volume};
+use swarm_api::{Node, NodeAvailability, Service, Task, Volume};
 use swarm_raft_store::View;
 use swarm_scheduler::ClusterView;
 
 use super::addresses::AddressIndex;
 use super::volumes::VolumeIndex;
-use crate::reconcile::slot::node_condition::NodeCondition;
+
+/// State of a node from the perspective of one of its tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NodeCondition {
+    /// The task can remain on the node, or has no node yet.
+    Healthy,
+    /// The task must move to another node and keeps running until then.
+    Draining,
+    /// The node is unreachable.
+    Down,
+    /// The node was removed from the cluster.
+    Removed,
+}
+
+impl NodeCondition {
+    fn for_node(node: &Node) -> NodeCondition {
+        match node.availability() {
+            _ if node.is_down() => NodeCondition::Down,
+            NodeAvailability::Drain => NodeCondition::Draining,
+            NodeAvailability::Active | NodeAvailability::Pause => NodeCondition::Healthy,
+        }
+    }
+}
 
 /// A store view and the indexes derived from it.
 #[derive(Clone, Debug, Default)]

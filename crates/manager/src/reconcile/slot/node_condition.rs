@@ -4,28 +4,16 @@
 use std::time::Duration;
 
 use swarm_api::time::{nanos, to_nanos, to_std_or};
-use swarm_api::{Node, NodeAvailability, Task, TaskState, defaults};
+use swarm_api::{Task, TaskState, defaults};
 
 use super::status_time;
 use crate::dispatch::lease;
 use crate::reconcile::pass::Pass;
+pub(crate) use crate::reconcile::pass::cache::NodeCondition;
 
 /// Time beyond the stop grace period after which a replacement starts anyway, so that an unkillable container cannot
 /// block its slot indefinitely.
 const STOP_MARGIN: Duration = Duration::from_secs(60);
-
-/// State of a node from the perspective of one of its tasks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NodeCondition {
-    /// The task can remain on the node, or has no node yet.
-    Healthy,
-    /// The task must move to another node and keeps running until then.
-    Draining,
-    /// The node is unreachable.
-    Down,
-    /// The node was removed from the cluster.
-    Removed,
-}
 
 impl NodeCondition {
     pub(crate) fn for_task(pass: &Pass<'_>, task: &Task) -> NodeCondition {
@@ -36,14 +24,6 @@ impl NodeCondition {
             // The node is healthy, but the task is being evicted.
             NodeCondition::Healthy if !task.eviction_reason.is_empty() => NodeCondition::Draining,
             condition => condition,
-        }
-    }
-
-    pub(crate) fn for_node(node: &Node) -> NodeCondition {
-        match node.availability() {
-            _ if node.is_down() => NodeCondition::Down,
-            NodeAvailability::Drain => NodeCondition::Draining,
-            NodeAvailability::Active | NodeAvailability::Pause => NodeCondition::Healthy,
         }
     }
 }
