@@ -2,13 +2,14 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, Read};
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
 use nix::cmsg_space;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 use nix::sys::stat::{Mode, fchmod};
+use rustix::buffer::spare_capacity;
 
 /// Creates a close-on-exec pipe.
 pub fn pipe() -> Result<(OwnedFd, OwnedFd), String> {
@@ -53,14 +54,16 @@ pub fn read_available(pipe: OwnedFd) -> String {
     text
 }
 
-/// Performs a single read. Returns `None` at EOF or on error, and 0 if no data is available.
-pub fn read_some(fd: &OwnedFd, buffer: &mut [u8]) -> Option<usize> {
+/// Replaces the content of `buffer` with a single read of at most its capacity. Returns `None` at EOF or on error, and 0 if
+/// no data is available.
+pub fn read_some(fd: &OwnedFd, buffer: &mut Vec<u8>) -> Option<usize> {
+    buffer.clear();
     loop {
-        match nix::unistd::read(fd.as_fd(), buffer) {
+        match rustix::io::read(fd, spare_capacity(&mut *buffer)) {
             Ok(0) => return None,
             Ok(count) => return Some(count),
-            Err(Errno::EINTR) => {}
-            Err(Errno::EAGAIN) => return Some(0),
+            Err(rustix::io::Errno::INTR) => {}
+            Err(rustix::io::Errno::AGAIN) => return Some(0),
             Err(_) => return None,
         }
     }

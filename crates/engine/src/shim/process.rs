@@ -12,6 +12,7 @@ use nix::sys::signal::{SigSet, SigmaskHow};
 use swarm_image::excerpt;
 
 use super::pipe::send_descriptors;
+use super::seccomp::bpf;
 use super::status::{EXIT_NOT_EXECUTABLE, NOT_FOUND};
 use super::user::User;
 use super::{capabilities, failure};
@@ -182,15 +183,9 @@ fn last_os_failure(message: &str) -> Failure {
 /// Installs a compiled BPF filter. If `notifier` is set, also creates a seccomp listener and sends it to the shim on
 /// that socket.
 fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> Result<(), ()> {
-    let instruction_size = size_of::<libc::sock_filter>();
-    let program: Vec<libc::sock_filter> = filter
-        .chunks_exact(instruction_size)
-        .map(|bytes| libc::sock_filter {
-            code: u16::from_ne_bytes([bytes[0], bytes[1]]),
-            jt: bytes[2],
-            jf: bytes[3],
-            k: u32::from_ne_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]),
-        })
+    let program: Vec<libc::sock_filter> = bpf::decode(filter)
+        .into_iter()
+        .map(|bpf::Instruction(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k })
         .collect();
     let Ok(len) = u16::try_from(program.len()) else { return Err(()) };
     let program = libc::sock_fprog { len, filter: program.as_ptr().cast_mut() };

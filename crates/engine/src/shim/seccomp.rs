@@ -2,20 +2,25 @@
 //! on the profile and the capabilities. The default profile is defined in `profile::seccomp`; `custom` parses
 //! user-supplied profiles.
 
+pub mod bpf;
 mod custom;
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Seek, Write};
 
 use libseccomp::ScmpSyscall;
 use libseccomp::{ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext};
+use rustix::fs::{MemfdFlags, memfd_create};
 
+use self::bpf::{
+    ARCH_OFFSET, AUDIT_ARCH_I386, Instruction, JUMP_IF_EQUAL, LOAD, RETURN, SYSCALL_NR_OFFSET,
+};
 use super::capabilities;
 use crate::plan::{Plan, SeccompFilter};
-use crate::profile::seccomp::{Condition, allow_rules};
+use crate::profile::seccomp::{AllowRule, Condition, allow_rules};
 
 /// Cache format version, included in file names. Increment it when the default profile or compiler settings change.
-const CACHE_VERSION: u32 = 4;
+const CACHE_VERSION: u32 = 5;
 
 /// Returns whether the filter sends user notifications to the shim.
 pub fn needs_notifier(plan: &Plan) -> bool {
@@ -45,46 +50,42 @@ pub fn compiled_filter(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, String> 
 }
 
 fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
-    let mut prelude: &[Instruction] = &[];
-    let context = match &plan.seccomp {
-        SeccompFilter::Custom(name) => {
-            let path = plan.seccomp_dir.join(format!("{name}.json"));
-            let text = fs::read_to_string(path)
-                .map_err(|e| io::Error::new(e.kind(), format!("failed to read profile: {e}")))?;
-            let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-            let host = custom::Host { capabilities: caps, kernel: &kernel };
-            custom::build(&text, &host).map_err(io::Error::other)?
-        }
-        _ => {
-            if needs_notifier(plan) {
-                prelude = NOTIFY_SOCKETCALL;
-            }
-            build_default_filter(caps).map_err(io::Error::other)?
-        }
-    };
-    for Instruction(code, if_true, if_false, value) in prelude {
-        let [low, high] = code.to_ne_bytes();
-        file.write_all(&[low, high, *if_true, *if_false])?;
-        file.write_all(&value.to_ne_bytes())?;
+    if let SeccompFilter::Custom(name) = &plan.seccomp {
+        let path = plan.seccomp_dir.join(format!("{name}.json"));
+        let text = fs::read_to_string(path)
+            .map_err(|e| io::Error::new(e.kind(), format!("failed to read profile: {e}")))?;
+        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        let host = custom::Host { capabilities: caps, kernel: &kernel };
+        let context = custom::build(&text, &host).map_err(io::Error::other)?;
+        return context.export_bpf(file).map_err(io::Error::other);
     }
-    context.export_bpf(file).map_err(io::Error::other)
+    if needs_notifier(plan) {
+        file.write_all(&bpf::encode(NOTIFY_SOCKETCALL))?;
+    }
+    file.write_all(&bpf::encode(&compile_default(caps)?))
 }
 
-/// BPF instruction: opcode, jump offset if true, jump offset if false, and operand.
-struct Instruction(u16, u8, u8, u32);
+/// Compiles the default profile. libseccomp compiles all rules, and the unconditional ones are then replaced by ranges.
+fn compile_default(caps: &[String]) -> io::Result<Vec<Instruction>> {
+    let (mut rules, clone3_returns_enosys) = allow_rules(caps);
+    let complete = compile_rules(&rules, clone3_returns_enosys)?;
+    let Some(ranges) = bpf::allowed_ranges(&complete) else { return Ok(complete) };
+    rules.retain(|(_, condition)| condition.is_some());
+    Ok([ranges, compile_rules(&rules, clone3_returns_enosys)?].concat())
+}
 
-const LOAD: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
-const JUMP_IF_EQUAL: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
-const RETURN: u16 = (libc::BPF_RET | libc::BPF_K) as u16;
+fn compile_rules(rules: &[AllowRule], clone3_returns_enosys: bool) -> io::Result<Vec<Instruction>> {
+    let context = build_filter(rules.to_vec(), clone3_returns_enosys).map_err(io::Error::other)?;
+    let mut file = File::from(memfd_create("seccomp", MemfdFlags::CLOEXEC)?);
+    context.export_bpf(&mut file).map_err(io::Error::other)?;
+    let mut bytes = Vec::new();
+    file.rewind()?;
+    file.read_to_end(&mut bytes)?;
+    Ok(bpf::decode(&bytes))
+}
 
-/// Offset of the system call number in `seccomp_data`; see seccomp(2).
-const SYSCALL_NR_OFFSET: u32 = 0;
-/// Offset of the architecture in `seccomp_data`.
-const ARCH_OFFSET: u32 = 4;
 /// Offset of the first argument in `seccomp_data`.
 const FIRST_ARG_OFFSET: u32 = 16;
-/// `AUDIT_ARCH_I386`, used by 32-bit x86 binaries.
-const AUDIT_ARCH_I386: u32 = 0x4000_0003;
 /// System call number of `socketcall` on 32-bit x86.
 const SOCKETCALL: u32 = 102;
 /// `SYS_SOCKET`, the `socketcall` operation that creates a socket.
@@ -102,8 +103,9 @@ const NOTIFY_SOCKETCALL: &[Instruction] = &[
     Instruction(RETURN, 0, 0, libc::SECCOMP_RET_USER_NOTIF),
 ];
 
-fn build_default_filter(
-    capabilities: &[String],
+fn build_filter(
+    mut rules: Vec<AllowRule>,
+    clone3_returns_enosys: bool,
 ) -> Result<ScmpFilterContext, libseccomp::error::SeccompError> {
     let mut context = ScmpFilterContext::new(ScmpAction::Errno(libc::EPERM))?;
     for arch in compat_architectures() {
@@ -111,7 +113,6 @@ fn build_default_filter(
     }
     // Level 2 generates a binary tree instead of a linear chain, which keeps lookups fast for every system call.
     context.set_ctl_optimize(2)?;
-    let (mut rules, clone3_returns_enosys) = allow_rules(capabilities);
     rules.sort_by_key(|(name, condition)| (*name, condition.is_some()));
     rules.dedup();
     for (name, condition) in rules {
@@ -147,5 +148,38 @@ fn compat_architectures() -> &'static [ScmpArch] {
         "x86_64" => &[ScmpArch::X86, ScmpArch::X32],
         "aarch64" => &[ScmpArch::Arm],
         _ => &[],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::profile::ALL_CAPABILITIES;
+
+    /// Values of the first argument, which is the only one that the default profile tests, as its two halves.
+    fn arguments() -> impl Iterator<Item = (u32, u32)> {
+        let flags = (6..32).map(|bit| 1 << bit).chain([0x2_0008, u32::MAX]);
+        (0..48).chain(flags).map(|low| (low, 0)).chain([(2, 1), (40, 1), (u32::MAX, u32::MAX)])
+    }
+
+    #[test]
+    fn compact_filter_is_equivalent_to_the_output_of_libseccomp() {
+        for caps in [Vec::new(), ALL_CAPABILITIES.iter().map(ToString::to_string).collect()] {
+            let (rules, clone3_returns_enosys) = allow_rules(&caps);
+            let complete = compile_rules(&rules, clone3_returns_enosys).unwrap();
+            let compact = compile_default(&caps).unwrap();
+            assert_eq!(bpf::decode(&bpf::encode(&compact)), compact);
+            assert!(compact.len() < complete.len() / 2, "{} of {}", compact.len(), complete.len());
+            for &(arch, first) in bpf::tables().iter().chain(&[(0x1234, 0)]) {
+                let numbers = first.saturating_sub(2)..first + bpf::TABLE_SIZE + 2;
+                for number in numbers.chain([1 << 31, u32::MAX]) {
+                    for (low, high) in arguments() {
+                        let data = [number, arch, 0, 0, low, high];
+                        let expected = bpf::evaluate(&complete, &data).unwrap();
+                        assert_eq!(bpf::evaluate(&compact, &data), Some(expected), "{data:x?}");
+                    }
+                }
+            }
+        }
     }
 }

@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 use rustix::process::{WaitOptions, wait};
 
 use super::exec::ExecKind;
-use super::pipe::set_nonblocking;
+use super::pipe::{read_some, set_nonblocking};
 use super::streams::Streams;
 use super::terminal::resize;
 use crate::log::writer::Writer;
@@ -43,6 +43,9 @@ const TERMINAL_DRAIN_READS: usize = 64;
 
 /// Delay after a failed accept, to avoid spinning while descriptors or memory are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Delay before code pages are released, so that the release neither competes with an operation nor precedes the next one.
+const RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// Error reported for a container that was killed because its lease expired.
 const LEASE_EXPIRED: &str = "lease expired";
@@ -85,7 +88,10 @@ struct Server {
     /// two nodes at once, even while the local daemon is down.
     lease_deadline: Option<Instant>,
     lease_expired: bool,
-    buffer: Box<[u8; CHUNK_SIZE]>,
+    /// Time at which the code pages of the last operation are released.
+    release_deadline: Option<Instant>,
+    /// Data of the last read. It is not initialized, so that it occupies only the pages that a read has filled.
+    buffer: Vec<u8>,
 }
 
 /// Runs the event loop until the container exits.
@@ -121,8 +127,10 @@ pub fn run(
         exit_status: None,
         lease_deadline: None,
         lease_expired: false,
-        buffer: Box::new([0; CHUNK_SIZE]),
+        release_deadline: None,
+        buffer: Vec::with_capacity(CHUNK_SIZE),
     };
+    server.release_code_pages_later();
     // The container may have exited before the signalfd was created.
     server.reap();
     while server.exit_status.is_none() {
@@ -165,7 +173,14 @@ impl Server {
         self.reap();
         self.kill_expired_hooks();
         self.cleanup();
+        if self.release_deadline.take_if(|deadline| *deadline <= Instant::now()).is_some() {
+            super::release_code_pages();
+        }
         Ok(())
+    }
+
+    fn release_code_pages_later(&mut self) {
+        self.release_deadline = Some(Instant::now() + RELEASE_DELAY);
     }
 
     fn kill_if_lease_expired(&mut self) {
@@ -221,6 +236,7 @@ impl Server {
             fds.push(poll_readable(fd));
         }
         let deadline = self.hooks.iter().filter_map(HookRun::deadline).chain(self.lease_deadline);
+        let deadline = deadline.chain(self.release_deadline);
         let timeout = deadline.min().map(|time| time.saturating_duration_since(Instant::now()));
         // Round up, because a sub-millisecond timeout would cause a busy loop.
         let timeout = timeout.map(|timeout| timeout + Duration::from_millis(1));
@@ -253,21 +269,17 @@ impl Server {
         let output = &mut self.outputs[index];
         let Some(pipe) = &output.pipe else { return };
         let time = now_nanos();
-        match nix::unistd::read(pipe, &mut self.buffer[..]) {
-            Ok(0) => {
-                output.line_splitter.finish(time, &mut self.log);
-                output.pipe = None;
-            }
-            Ok(count) => {
-                output.line_splitter.feed(&self.buffer[..count], time, &mut self.log);
+        match read_some(pipe, &mut self.buffer) {
+            Some(0) => return,
+            Some(_) => {
+                output.line_splitter.feed(&self.buffer, time, &mut self.log);
                 let kind = if index == 0 { FrameKind::Output } else { FrameKind::Stderr };
                 for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Attached) {
-                    client.send_output(kind, &self.buffer[..count]);
+                    client.send_output(kind, &self.buffer);
                 }
             }
-            Err(nix::errno::Errno::EAGAIN | nix::errno::Errno::EINTR) => return,
             // Reading a terminal fails once all processes have closed it.
-            Err(_) => {
+            None => {
                 output.line_splitter.finish(time, &mut self.log);
                 output.pipe = None;
             }
@@ -295,7 +307,7 @@ impl Server {
             Request::Start => {
                 let result = self.start();
                 self.clients[index].send_result(result);
-                super::release_code_pages();
+                self.release_code_pages_later();
             }
             Request::Kill { signal } => {
                 // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time signals.

@@ -12,7 +12,6 @@ use super::{Server, hook, max_drain_reads};
 use crate::shim::exec::{ExecKind, ExecTarget, SpawnedExec, resolve_user, spawn};
 use crate::shim::failure;
 use crate::shim::pipe::{read_some, set_nonblocking};
-use crate::shim::release_code_pages;
 use crate::shim::stdio::ParentStdio;
 use crate::state::ExitStatus;
 use crate::wire::{Command, Failure, FrameKind, HookFailure, StreamOptions};
@@ -62,7 +61,7 @@ impl RunningExec {
     }
 
     /// Reads from the output at index `output`. Returns `None` at EOF.
-    fn read(&mut self, output: usize, buffer: &mut [u8]) -> Option<usize> {
+    fn read(&mut self, output: usize, buffer: &mut Vec<u8>) -> Option<usize> {
         let count = read_some(self.streams.outputs[output].as_ref()?, buffer);
         if count.is_none() {
             self.streams.outputs[output] = None;
@@ -172,7 +171,7 @@ impl Server {
 
     pub(super) fn read_exec_output(&mut self, index: usize, output: usize) {
         let command = &mut self.execs[index];
-        let Some(count @ 1..) = command.read(output, &mut self.buffer[..]) else { return };
+        let Some(count @ 1..) = command.read(output, &mut self.buffer) else { return };
         if let Some(run) = hook::find_by_pid(&mut self.hooks, command.pid) {
             run.add_output(&self.buffer[..count]);
         }
@@ -207,7 +206,7 @@ impl Server {
         self.finish_hook(pid, status.code);
         self.execs.remove(index);
         if self.execs.is_empty() {
-            release_code_pages();
+            self.release_code_pages_later();
         }
     }
 
