@@ -7,18 +7,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message;
-use swarm_api::{RejectedStatus, Task, TaskStatus, TaskStatusUpdate};
+use swarm_api::{RejectedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::tasks::step::{Step, next_step};
 use crate::tasks::store::TaskStore;
 
 /// Maximum number of statuses per call.
 const MAX_BATCH_LEN: usize = 2_000;
 /// Maximum batch size in bytes, unless a single status is larger. Managers accept messages of up to 8 MiB.
 const MAX_BATCH_BYTES: usize = 2 << 20;
-/// Minimum interval between calls while tasks are being prepared or started.
+/// Minimum interval between calls while tasks are being prepared.
 const BURST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Maximum number of rejected statuses retained for diagnostics.
@@ -153,14 +152,12 @@ impl StatusQueue {
         while is_live() && changes.changed().await.is_ok() {}
     }
 
-    /// Waits for [`BURST_INTERVAL`] or until no task is being prepared or started. The tasks of a burst then share a few
+    /// Waits for [`BURST_INTERVAL`] or until no task is being prepared. The tasks of a burst then share a few
     /// commits, and the last one is reported without delay.
     pub async fn wait_for_burst(&self) {
         let mut changes = self.shared.undelivered.subscribe();
-        let is_starting = |task: &Arc<Task>| {
-            matches!(next_step(task.state(), task.desired_state()), Step::Prepare | Step::Start)
-        };
-        let is_busy = || self.shared.tasks.lock().values().any(is_starting);
+        let is_preparing = |task: &Arc<Task>| task.state() == TaskState::Preparing;
+        let is_busy = || self.shared.tasks.lock().values().any(is_preparing);
         let settled = async { while is_busy() && changes.changed().await.is_ok() {} };
         let _ = timeout(BURST_INTERVAL, settled).await;
     }
@@ -237,7 +234,6 @@ impl StatusQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_api::TaskState;
 
     fn status(state: TaskState) -> TaskStatus {
         TaskStatus { state: state.into(), ..TaskStatus::default() }

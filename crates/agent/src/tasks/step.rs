@@ -1,6 +1,6 @@
 //! Determines a task's next step from its current and desired states. Performs no I/O.
 
-use swarm_api::TaskState;
+use swarm_api::{Task, TaskState};
 
 /// Next action of the task actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,8 +38,13 @@ pub fn next_step(state: TaskState, desired: TaskState) -> Step {
 
 /// Returns whether a task usually leaves `state` at once, and can resume from the previous state after a crash.
 /// `Preparing` is not transient, because the task's record must be written when the creation of its resources begins.
-pub fn is_transient(state: TaskState, desired: TaskState) -> bool {
-    state == TaskState::Accepted || next_step(state, desired) == Step::Start
+pub fn is_transient(task: &Task, state: TaskState) -> bool {
+    match state {
+        TaskState::Accepted => true,
+        // The managers publish the task's DNS names in this state, and clustered applications need them to become healthy.
+        TaskState::Starting if !task.networks.is_empty() => false,
+        _ => next_step(state, task.desired_state()) == Step::Start,
+    }
 }
 
 /// Returns the state after a failure in `state`. A task that never started is rejected.
@@ -79,6 +84,14 @@ mod tests {
             assert_eq!(next_step(state, TaskState::Remove), Step::Shutdown);
         }
         assert_eq!(next_step(TaskState::Shutdown, TaskState::Remove), Step::Idle);
+    }
+
+    #[test]
+    fn starting_is_reported_at_once_if_task_has_dns_names() {
+        let mut task = Task { desired_state: TaskState::Running.into(), ..Task::default() };
+        assert!(is_transient(&task, TaskState::Starting));
+        task.networks.push(swarm_api::NetworkAttachment::default());
+        assert!(!is_transient(&task, TaskState::Starting));
     }
 
     #[test]

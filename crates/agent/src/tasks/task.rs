@@ -20,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of transient failures of a step, after which the task fails so that the managers can reschedule it.
 const MAX_RETRIES: u32 = 30;
 /// Time for which a transient state is not reported. Most tasks are running by then, which saves a commit and a file write.
-const TRANSIENT_REPORT_DELAY: Duration = Duration::from_millis(200);
+const TRANSIENT_REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// Status message of a running task.
 const STARTED_MESSAGE: &str = "started";
@@ -438,7 +438,7 @@ impl TaskActor {
                 "failed to release networks of terminated task"
             );
         }
-        if is_transient(state, self.task.desired_state()) {
+        if is_transient(&self.task, state) {
             self.status_queue.record(&self.task, self.status.clone());
             self.report_at.get_or_insert_with(|| Instant::now() + TRANSIENT_REPORT_DELAY);
         } else {
