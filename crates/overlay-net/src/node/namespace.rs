@@ -18,7 +18,7 @@ use crate::kernel::user_namespace::NewUserns;
 
 /// Maximum number of namespaces that wait for a sandbox.
 pub(super) const MAX_SPARES: usize = 4;
-/// Maximum time that a namespace waits for a sandbox. This also limits the age of the sysctls that it has inherited from the host.
+/// Maximum time that a namespace waits for a sandbox. Also limits the age of the sysctls that it has inherited from the host.
 const SPARE_LIFETIME: Duration = Duration::from_secs(5);
 
 /// A namespace with the base configuration and no links except `lo`. It has never been used.
