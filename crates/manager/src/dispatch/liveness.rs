@@ -48,12 +48,14 @@ pub(super) fn heartbeat_timeout(view: &View) -> Duration {
 /// Marks unresponsive nodes down. Runs until the store fails permanently.
 pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchError> {
     let mut missing_since: HashMap<String, Instant> = HashMap::new();
+    // No node has a session when a term starts.
+    let mut has_missing_nodes = true;
     loop {
         let period = heartbeat_period(&shared.store.view());
         let (interval, now) = (period / CHECKS_PER_PERIOD, Instant::now());
         // A node without a session has no deadline, and is always late.
         let next_deadline =
-            if missing_since.is_empty() { shared.sessions.next_deadline() } else { Some(now) };
+            if has_missing_nodes { Some(now) } else { shared.sessions.next_deadline() };
         let due = now + check_delay(period, next_deadline.map(|deadline| deadline - now));
         tokio::time::sleep_until(due).await;
         // Extend the deadlines if this manager was too busy to process heartbeats.
@@ -74,6 +76,7 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
             }
         }
         down.extend(missing_nodes(shared, &view, &mut missing_since));
+        has_missing_nodes = !missing_since.is_empty();
         if !down.is_empty() {
             let has_no_session = |id: &str| !shared.sessions.contains(id);
             update_states(shared, &down, NodeState::NodeDown, "heartbeat failure", has_no_session)
