@@ -175,6 +175,8 @@ async fn dns_queries_are_dropped_while_server_is_down() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
     let a = cluster.create_container(0, 1, 10, vec![]).await;
+    // Close the sockets that were opened with the namespace, as if their server had exited.
+    drop(cluster.hosts[0].net.open_resolver_sockets("c10").await.unwrap());
     let server = (std::net::Ipv4Addr::new(127, 0, 0, 11), 53);
     let query = async || {
         let socket = connect_udp(&a, server).await;
