@@ -17,6 +17,9 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
 const MOVE_INTERVAL: Duration = Duration::from_secs(45);
 /// Timeout of a connection in seconds.
 const TIMEOUT: &str = "30";
+/// Detects a lost host within 10 seconds, so that the client writes again soon after the recovery.
+const CONNECTION: &str = "user=postgres password=secret connect_timeout=10 keepalives_idle=2 \
+    keepalives_interval=1 tcp_user_timeout=10000";
 
 pub fn deploy(run: &Run) {
     run.load_image("m1", &postgres(), "postgres:test");
@@ -36,8 +39,8 @@ pub fn deploy(run: &Run) {
 /// Runs each statement in its own transaction.
 fn psql(run: &Run, node: &str, statements: &[String]) -> Outcome {
     let mut command = Command::new("timeout");
-    command.args([TIMEOUT, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "postgres"]);
-    command.args(["-h", &run.cluster.address(node)]).env("PGPASSWORD", "secret");
+    command.args([TIMEOUT, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-d", CONNECTION]);
+    command.args(["-h", &run.cluster.address(node)]);
     Outcome::run(command.args(statements.iter().flat_map(|statement| ["-c", statement.as_str()])))
 }
 
