@@ -190,6 +190,7 @@ impl TaskActor {
     /// Returns whether the task or the daemon is stopping.
     fn should_stop(&mut self) -> bool {
         self.cancel.is_cancelled()
+            || self.commands.has_changed().is_err()
             || self.must_stop_for_host()
             || self.apply_latest_command()
             || self.task.desired_state() >= TaskState::Shutdown

@@ -102,10 +102,10 @@ async fn reports_transient_states_only_if_they_last() {
         let fake = Arc::new(FakeController::default());
         let start_lock = fake.start_lock.lock().await;
         let task = Task { desired_state: desired.into(), ..task(&[]) };
-        let (_commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task.clone())));
+        let (commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task.clone())));
         let actor =
             TaskActor::new(task, fake.clone(), receiver, queue.clone(), CancellationToken::new());
-        tokio::spawn(actor.run());
+        let actor = tokio::spawn(actor.run());
         let finish_start = async {
             tokio::time::sleep(start_duration).await;
             drop(start_lock);
@@ -118,6 +118,8 @@ async fn reports_transient_states_only_if_they_last() {
             }
         };
         tokio::join!(finish_start, check_reports);
+        drop(commands);
+        assert!(!actor.await.unwrap(), "the actor should exit without removing the task");
     }
 }
 
