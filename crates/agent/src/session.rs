@@ -193,6 +193,25 @@ async fn receive_messages(
     }
 }
 
+/// Cached TLS information of an identity. Determining the issuer verifies a signature, which is too slow for every heartbeat.
+struct TlsReport {
+    identity: Arc<swarm_ca::Identity>,
+    info: swarm_api::NodeTlsInfo,
+}
+
+impl TlsReport {
+    fn new(identity: Arc<swarm_ca::Identity>) -> Self {
+        Self { info: identity.tls_info(), identity }
+    }
+
+    fn get(&mut self, current: Arc<swarm_ca::Identity>) -> swarm_api::NodeTlsInfo {
+        if !Arc::ptr_eq(&self.identity, &current) {
+            *self = Self::new(current);
+        }
+        self.info.clone()
+    }
+}
+
 /// Sends heartbeats periodically, and immediately when the node's certificate, keys, labels, disk pressure or host
 /// network change. Each response renews the singleton lease.
 async fn send_heartbeats(
@@ -214,6 +233,7 @@ async fn send_heartbeats(
     config.http_proxy.take_traffic().await;
     let mut described_at = Instant::now();
     let mut is_repeat_due = false;
+    let mut tls = TlsReport::new(config.credentials.identity());
     loop {
         let mut host_changed = false;
         tokio::select! {
@@ -243,7 +263,7 @@ async fn send_heartbeats(
             description,
             session_id: session_id.to_owned(),
             sent_at: Some(timestamp(SystemTime::now())),
-            tls: Some(config.credentials.identity().tls_info()),
+            tls: Some(tls.get(config.credentials.identity())),
             tunnel_keys: keys.borrow_and_update().clone(),
             disk: Some(disk.borrow_and_update().clone()),
             usage: sample.as_ref().map(|sample| sample.node),

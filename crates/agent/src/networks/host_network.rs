@@ -22,12 +22,14 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{Networks, REPAIR_INTERVAL};
+use super::Networks;
 use crate::assignment::Assignments;
 use crate::networks::plan;
 
 /// Ratio of the check interval to the duration of the last check. Checks can be expensive on hosts with many routes and sockets.
 const INTERVAL_FACTOR: u32 = 100;
+/// Lower bound on the interval between checks.
+const MIN_INTERVAL: Duration = Duration::from_secs(10);
 /// Upper bound on the interval between checks. The interval is derived from the duration of the last check, which can
 /// include time spent waiting for network updates.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
@@ -261,7 +263,7 @@ impl Networks {
                 tracing::warn!("{}: {conflict}", conflict.subject());
             }
             logged = conflicts;
-            let interval = (start.elapsed() * INTERVAL_FACTOR).clamp(REPAIR_INTERVAL, MAX_INTERVAL);
+            let interval = (start.elapsed() * INTERVAL_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
             shutdown.run_until_cancelled(sleep(interval)).await;
         }
     }

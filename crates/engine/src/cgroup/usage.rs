@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{PROCS_FILE, ROOT, children, directories, is_unified};
+
+/// Initial buffer size in bytes, which is enough to read a control file with one system call.
+const READ_SIZE: usize = 4096;
 
 /// Current resource usage of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -136,7 +140,14 @@ struct CgroupDirs(Vec<PathBuf>);
 
 impl CgroupDirs {
     fn read(&self, name: &str) -> Option<String> {
-        self.0.iter().find_map(|directory| fs::read_to_string(directory.join(name)).ok())
+        let read = |directory: &PathBuf| {
+            let mut text = String::with_capacity(READ_SIZE);
+            let file = fs::File::open(directory.join(name)).ok()?;
+            // `take` prevents system calls for the size of the file, which the kernel reports as 0.
+            file.take(u64::MAX).read_to_string(&mut text).ok()?;
+            Some(text)
+        };
+        self.0.iter().find_map(read)
     }
 
     /// Returns the value of the first file in `names` that contains a number.

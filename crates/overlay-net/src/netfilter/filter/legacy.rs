@@ -7,14 +7,12 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
-use rustix::fs::{Mode, OFlags, openat};
 
 use super::extension::{self, read_u16};
 use super::{Backend, Chain, Condition, Field, Rule, Table, Verdict};
-use crate::kernel::mount;
 
 /// List of the tables in the namespace. Checked first because querying a missing table would create it.
-const TABLE_NAMES: &str = "thread-self/net/ip_tables_names";
+const TABLE_NAMES: &str = "/proc/thread-self/net/ip_tables_names";
 const TABLE: &str = "filter";
 const IPT_SO_GET_INFO: i32 = 64;
 const IPT_SO_GET_ENTRIES: i32 = 65;
@@ -62,11 +60,9 @@ const BUILT_IN_CHAINS: [(&str, libc::c_int); 3] = [
 
 /// Reads the table of the calling thread's namespace, if it exists.
 pub(crate) fn read_table() -> io::Result<Option<Table>> {
-    let names =
-        openat(mount::procfs()?, TABLE_NAMES, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
     // The file does not exist if the kernel has no legacy iptables support.
-    let Ok(names) = names else { return Ok(None) };
-    if !io::read_to_string(std::fs::File::from(names))?.lines().any(|name| name == TABLE) {
+    let Ok(names) = std::fs::File::open(TABLE_NAMES) else { return Ok(None) };
+    if !io::read_to_string(names)?.lines().any(|name| name == TABLE) {
         return Ok(None);
     }
     let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
