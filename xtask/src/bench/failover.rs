@@ -102,6 +102,8 @@ fn measure_failover(lab: &Lab, request: Request, round: usize) -> Result<f64> {
     let pid = pid.with_context(|| format!("swarmd is not running on {leader}"))?;
     let mut create_config = lab.node_command(via, &["config", "create", &name, "Cargo.toml"])?;
     let mut create_service = lab.node_command(via, &["service", "create", "--name", &name])?;
+    // By default, the command watches the running task for another five seconds.
+    create_service.args(["--update-monitor", "1ms"]);
     create_service.args(["--constraint", "node.role==worker", IMAGE, "sleep", "1000"]);
     let docker_socket = lab.socket(via)?.with_file_name("docker.sock");
     let start = Instant::now();
