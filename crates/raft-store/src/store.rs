@@ -1,7 +1,6 @@
 //! Store interface for reads, transactions and subscriptions, backed by Raft or by memory only.
 
 mod committer;
-mod lock;
 
 use std::sync::{Arc, OnceLock};
 

@@ -8,12 +8,12 @@
 use std::sync::{Arc, OnceLock};
 
 use futures::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::MAX_COMMAND_BYTES;
-use super::lock::HybridMutex;
 use crate::erased_arc::ErasedArc;
 use crate::error::StoreError;
 use crate::raft::Command;
@@ -44,8 +44,8 @@ pub(crate) struct Committer {
     // Unset until the replica joins a group.
     consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
     precomputed: PrecomputedCell,
-    // Held while one transaction runs. A panicking transaction aborts its batch but leaves the queue usable.
-    queue: HybridMutex<Queue>,
+    // Held while one transaction runs, which takes microseconds. An async lock would be slower because of the wakeup latency.
+    queue: Mutex<Queue>,
     // Held while a command is in flight.
     propose_lock: tokio::sync::Mutex<()>,
     // Runtime that opened the store. A batch is shared by many callers, so it must not depend on one caller's runtime.
@@ -164,7 +164,7 @@ impl Committer {
         consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
         precomputed: PrecomputedCell,
     ) -> Arc<Self> {
-        let (queue, propose_lock) = (HybridMutex::default(), tokio::sync::Mutex::new(()));
+        let (queue, propose_lock) = (Mutex::default(), tokio::sync::Mutex::new(()));
         Arc::new(Self {
             publisher,
             runtime: Handle::current(),
@@ -173,6 +173,11 @@ impl Committer {
             queue,
             propose_lock,
         })
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        // A panicking transaction aborts its batch but leaves the queue usable.
+        self.queue.lock()
     }
 
     pub(crate) async fn transact<R, E: From<StoreError>>(
@@ -186,7 +191,7 @@ impl Committer {
         loop {
             let term = consensus.leader_term().boxed().await?;
             let submission = {
-                let mut queue = self.queue.lock().await;
+                let mut queue = self.queue();
                 if !consensus.is_leader_in(term) {
                     continue;
                 }
@@ -280,16 +285,14 @@ impl Committer {
     async fn propose_batch(self: Arc<Self>, consensus: ErasedArc<Consensus>, id: u64) {
         let _guard = self.propose_lock.lock().await;
         self.wait_for_more_transactions(id).await;
-        let Some(ClosedBatch { term, command, outcome_tx }) = self.close_batch(id).await else {
-            return;
-        };
+        let Some(ClosedBatch { term, command, outcome_tx }) = self.close_batch(id) else { return };
         let outcome = match command {
             Some(command) => consensus.propose(term, command).await,
             None => consensus.confirm_leadership(term).await,
         };
         let outcome = Outcome::from(outcome);
         {
-            let mut queue = self.queue.lock().await;
+            let mut queue = self.queue();
             queue.in_flight = None;
             if let Outcome::Retry(error) | Outcome::Failed(error) = &outcome {
                 // The open batch was based on the result of this failed command.
@@ -305,15 +308,15 @@ impl Committer {
         let (mut last_count, mut idle_yields) = (0, 0);
         while idle_yields < IDLE_YIELDS {
             tokio::task::yield_now().await;
-            let count = self.queue.lock().await.transaction_count(id);
+            let count = self.queue().transaction_count(id);
             idle_yields = if count > last_count { 0 } else { idle_yields + 1 };
             last_count = count;
         }
     }
 
     /// Closes the open batch and marks it as in flight.
-    async fn close_batch(&self, id: u64) -> Option<ClosedBatch> {
-        let mut queue = self.queue.lock().await;
+    fn close_batch(&self, id: u64) -> Option<ClosedBatch> {
+        let mut queue = self.queue();
         let OpenBatch { term, batch, outcome_tx, .. } = queue.open.take_if(|open| open.id == id)?;
         if batch.is_aborted() {
             outcome_tx
@@ -347,7 +350,7 @@ impl Committer {
             return result.unwrap_or_else(stopped_outcome);
         }
         let not_proposed = Outcome::Failed(consensus.no_quorum_error());
-        let mut queue = self.queue.lock().await;
+        let mut queue = self.queue();
         queue.abandon_open_batch(|open| open.id == pending.id, not_proposed);
         let result = pending.outcome_rx.borrow().clone();
         result.unwrap_or(Outcome::Failed(StoreError::Timeout { waited }))
