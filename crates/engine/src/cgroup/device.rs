@@ -9,7 +9,7 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
 
-use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 
 use crate::profile::device::Rule;
 
@@ -55,9 +55,12 @@ const LICENSE: &std::ffi::CStr = c"MIT";
 
 /// Restricts a v2 cgroup to the `allowed` devices.
 pub fn restrict_v2(group: &Path, allowed: &[Rule]) -> io::Result<()> {
-    // Before Linux 5.11, BPF filters count as locked memory. Raising the limit affects only this short-lived process.
+    // Before Linux 5.11, BPF filters count as locked memory. The limit must be restored, because the container inherits it.
+    let (soft, hard) = getrlimit(Resource::RLIMIT_MEMLOCK)?;
     let _ = setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY);
-    let prog_fd = load_program(&assemble(allowed))?;
+    let loaded = load_program(&assemble(allowed));
+    setrlimit(Resource::RLIMIT_MEMLOCK, soft, hard)?;
+    let prog_fd = loaded?;
     let group = File::open(group)?;
     let attributes = AttachAttr {
         target_fd: raw_fd(&group),
@@ -250,6 +253,14 @@ mod tests {
         let rules: Vec<String> = DEFAULT_RULES.iter().map(format_rule).collect();
         assert_eq!(rules[..3], ["c *:* m", "b *:* m", "c 1:3 rwm"]);
         assert!(rules.contains(&"c 136:* rwm".to_owned()));
+    }
+
+    #[test]
+    fn restores_the_memlock_limit() {
+        let (dir, before) = (tempfile::tempdir().unwrap(), getrlimit(Resource::RLIMIT_MEMLOCK));
+        // The filter is loaded, but cannot be attached to a directory that is not a cgroup.
+        restrict_v2(dir.path(), DEFAULT_RULES).unwrap_err();
+        assert_eq!(getrlimit(Resource::RLIMIT_MEMLOCK), before);
     }
 
     #[test]
