@@ -3,7 +3,7 @@
 use swarm_api::object::Stored;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::volume::RETENTION_PERIOD;
-use swarm_api::{RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind, VolumePhase};
+use swarm_api::{RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind};
 
 use super::binding::sharing_services;
 use super::{set_owner, unavailable_reason};
@@ -93,12 +93,11 @@ fn retain_outdated_copies(volume: &mut Volume, reported: &[(&str, u64)], now: i6
 /// A volume that moves back and forth therefore does not fill the disks. A restore or abandonment ends the lineage, so
 /// the copies before it are retained.
 pub(super) fn expire_superseded(volume: &mut Volume) {
-    // Generations are consecutive, and an abandonment is a gap in the history.
+    // Generations are consecutive, and an abandonment is a gap in the history. A restore that the history lists as canceled
+    // may have been committed after the snapshot from which the cluster was recovered.
     let mut oldest = volume.generation;
     for operation in volume.history.iter().rev() {
-        let is_restored = operation.kind() == VolumeOperationKind::Restore
-            && operation.phase() == VolumePhase::Succeeded;
-        if operation.generation == oldest && !is_restored {
+        if operation.generation == oldest && operation.kind() == VolumeOperationKind::Move {
             oldest = oldest.saturating_sub(1);
         }
     }
@@ -113,6 +112,29 @@ fn expire_copies(volume: &mut Volume, now: i64, wakeup: &mut WakeupTime) {
         match copy.expires_at.as_ref().map(to_nanos) {
             Some(time) if time > now && index < MAX_UNEXPIRED_COPIES => wakeup.request_at(time),
             _ => copy.expired = true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{VolumeOperation, VolumePhase};
+
+    use super::*;
+
+    #[test]
+    fn copy_before_an_adopted_restore_is_retained() {
+        for (kind, is_expired) in
+            [(VolumeOperationKind::Move, true), (VolumeOperationKind::Restore, false)]
+        {
+            let mut volume = Volume { node_id: "a".into(), generation: 1, ..Volume::default() };
+            volume.operation =
+                Some(VolumeOperation { kind: kind.into(), generation: 2, ..Default::default() });
+            volume.end_operation(VolumePhase::Canceled, "", 0);
+            volume.retire_current_copy(0);
+            (volume.node_id, volume.generation) = ("a".into(), 2);
+            expire_superseded(&mut volume);
+            assert_eq!(volume.retained[0].expired, is_expired, "{kind:?}");
         }
     }
 }
