@@ -39,7 +39,7 @@ use swarm_api::{
     dispatcher_server,
 };
 use swarm_raft_store::{Store, StoreError, Subscription};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -71,6 +71,10 @@ const SESSION_INVALID: &str = "session invalid";
 /// Maximum wait for other nodes to stop routing traffic to a task. Agents time out earlier, so this limit only matters
 /// for calls whose agent has disconnected.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// Maximum number of concurrent registrations. Each reads all nodes under the store's transaction lock, so thousands at
+/// once would occupy the runtime for longer than the commit timeout, and all of them would fail and retry.
+const MAX_CONCURRENT_REGISTRATIONS: usize = 128;
 
 /// Error that stops the dispatcher.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +110,8 @@ struct Shared {
     /// Canceled when this manager's leadership term is over.
     leadership_lost: CancellationToken,
     sessions: Sessions,
+    /// One permit per running registration. Never closed.
+    registrations: Semaphore,
     streams: TaskTracker,
     /// Serializes assignment computation across nodes. If thousands of agents connect to a new leader simultaneously,
     /// computing their assignments in parallel would starve Raft heartbeats, and this manager would lose leadership.
@@ -146,6 +152,7 @@ impl Dispatcher {
             clock,
             leadership_lost,
             sessions,
+            registrations: Semaphore::new(MAX_CONCURRENT_REGISTRATIONS),
             streams,
             cache: tokio::sync::Mutex::default(),
             http: Mutex::default(),
@@ -227,6 +234,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let node_id = calling_node(&request)?;
         let shared = &self.shared;
+        // Acquired before the session opens, so that its deadline does not run during the wait.
+        let _permit = shared.registrations.acquire().await;
         if is_removed(&shared.store.view(), &node_id) {
             return Err(ApiError::NodeRemoved(node_id).into());
         }

@@ -26,12 +26,13 @@ pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscripti
             Some(deadline) => timeout_at(deadline, events.next()).await.ok(),
             None => Some(events.next().await),
         };
-        for _ in 0..MAX_COALESCED_COMMITS {
+        for count in 1..=MAX_COALESCED_COMMITS {
             let Some(next) = event else { break };
             let commit = next.unwrap_or_else(|Lagged| Arc::new(events.catch_up()));
             let view = shared.store.view();
             commit.changes.iter().for_each(|change| changes.record(&view, change));
-            event = events.next().now_or_never();
+            // A commit that is read after the last iteration would be lost.
+            event = if count < MAX_COALESCED_COMMITS { events.next().now_or_never() } else { None };
         }
         changes.http = latest_http(shared).take_changes();
         pacer.pace(&shared.store.view(), &mut changes, Instant::now());

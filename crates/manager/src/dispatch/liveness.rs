@@ -1,6 +1,6 @@
 //! Node failure detection. A node that misses its heartbeats is marked down, after a grace period for discovering this leader.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use swarm_api::time::{from_nanos, to_std_or};
@@ -104,7 +104,8 @@ fn missing_nodes(
     };
     let is_missing = |n: &&Node| !n.is_down() && !shared.sessions.contains(&n.id);
     let missing: Vec<&Node> = view.all::<Node>().filter(is_missing).collect();
-    missing_since.retain(|id, _| missing.iter().any(|n| n.id == *id));
+    let missing_ids: HashSet<&str> = missing.iter().map(|n| n.id.as_str()).collect();
+    missing_since.retain(|id, _| missing_ids.contains(id.as_str()));
     let now = Instant::now();
     // The grace period starts when this leader first finds the node without a session.
     let mut since = |n: &Node| *missing_since.entry(n.id.clone()).or_insert(now);

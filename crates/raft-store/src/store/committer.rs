@@ -6,12 +6,13 @@
 //! previous ones, even if they share a sync.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::MAX_COMMAND_BYTES;
 use crate::erased_arc::ErasedArc;
@@ -37,6 +38,10 @@ const MAX_BATCH_BYTES: usize = 2 * MAX_COMMAND_BYTES;
 /// Number of runtime yields without a new transaction before a batch is proposed. More than one is needed, because
 /// callers that just received a response may still be preparing their next transaction on another thread.
 const IDLE_YIELDS: usize = 3;
+
+/// Time after which a batch stops waiting for more transactions. A steady stream of them would otherwise keep it open
+/// until its first callers time out.
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// Batches transactions and proposes them to Raft.
 pub(crate) struct Committer {
@@ -306,7 +311,8 @@ impl Committer {
     /// command needs less disk I/O than two alternating ones.
     async fn wait_for_more_transactions(&self, id: u64) {
         let (mut last_count, mut idle_yields) = (0, 0);
-        while idle_yields < IDLE_YIELDS {
+        let deadline = Instant::now() + MAX_BATCH_DELAY;
+        while idle_yields < IDLE_YIELDS && Instant::now() < deadline {
             tokio::task::yield_now().await;
             let count = self.queue().transaction_count(id);
             idle_yields = if count > last_count { 0 } else { idle_yields + 1 };

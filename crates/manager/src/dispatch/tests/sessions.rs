@@ -43,6 +43,21 @@ async fn registration_returns_cluster_information() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn registration_waits_for_a_permit_and_releases_it() {
+    let world = World::new(&["a"]);
+    let leader = start_dispatcher(&world.store);
+    let shared = &leader.dispatcher.shared;
+    let limit = u32::try_from(MAX_CONCURRENT_REGISTRATIONS).unwrap();
+    let permits = shared.registrations.acquire_many(limit).await.unwrap();
+    let mut registration = Box::pin(leader.open_session("a"));
+    assert!(tokio::time::timeout(Duration::from_secs(1), &mut registration).await.is_err());
+    assert!(!shared.sessions.contains("a"));
+    drop(permits);
+    let _agent = registration.await;
+    assert_eq!(shared.registrations.available_permits(), MAX_CONCURRENT_REGISTRATIONS);
+}
+
+#[tokio::test(start_paused = true)]
 async fn rejects_unknown_and_removed_nodes() {
     let world = World::new(&["a"]);
     world.edit::<Cluster>("cluster", |c| {
