@@ -162,7 +162,7 @@ impl NodeNet {
             Ok(ns)
         };
         let ns = spawn_blocking(pin_namespace).await??;
-        // A sandbox without networks has no resolver.
+        // A sandbox without networks may never get a resolver. Otherwise, its sockets are bound again.
         if record.attachments().next().is_some() {
             self.inner.resolver_sockets.lock().insert(record.id.clone(), resolver_sockets);
         }
@@ -263,6 +263,7 @@ impl NodeNet {
             state.sandboxes.values().filter(is_outdated).map(|s| s.record.id.clone()).collect();
         for id in outdated {
             let pin = self.inner.records.sandbox_pin(&id);
+            state.sandbox_mut(&id)?.watch.invalidate();
             for veth in state.veths(&id)?.iter().filter(|veth| veth.network.id == network) {
                 if let Err(error) = veth.repair(&pin, changes).await {
                     // The next sandbox repair retries.

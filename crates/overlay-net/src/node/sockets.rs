@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 use super::NodeNet;
 use crate::error::{Context, NetError, Result};
@@ -17,6 +18,9 @@ const PROXY_PORTS: std::ops::RangeInclusive<u16> = 61000..=65535;
 /// DNS resolver endpoint in every container. Applications are unlikely to bind its listen port explicitly.
 const RESOLVER: Resolver =
     Resolver { address: Ipv4Addr::new(127, 0, 0, 11), query_port: 53, listen_port: 61053 };
+/// Maximum number of retries while the resolver's address is in use, and the delay before each.
+const MAX_BIND_RETRIES: u32 = 50;
+const BIND_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The non-blocking DNS sockets of a sandbox.
 pub(super) type ResolverSockets = (UdpSocket, TcpListener);
@@ -29,7 +33,7 @@ impl NodeNet {
         if let Some(sockets) = unclaimed {
             return Ok(sockets);
         }
-        let result = self.run_in_sandbox(id, bind_resolver_sockets).await?;
+        let result = self.run_in_sandbox(id, || retry_while_in_use(bind_resolver_sockets)).await?;
         result.context(|| format!("bind DNS sockets in sandbox {id}"))
     }
 
@@ -78,4 +82,32 @@ fn bind_resolver_sockets() -> io::Result<ResolverSockets> {
     udp.set_nonblocking(true)?;
     tcp.set_nonblocking(true)?;
     Ok((udp, tcp))
+}
+
+/// Calls `bind` until its address is free. A socket that the daemon has closed stays bound while a child process that was
+/// spawned earlier has not called `exec` yet. Blocks the calling thread.
+fn retry_while_in_use<T>(mut bind: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    for _ in 0..MAX_BIND_RETRIES {
+        match bind() {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                std::thread::sleep(BIND_RETRY_DELAY);
+            }
+            result => return result,
+        }
+    }
+    bind()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind::{AddrInUse, PermissionDenied};
+
+    use super::*;
+
+    #[test]
+    fn bind_is_retried_only_while_address_is_in_use() {
+        let mut errors = [AddrInUse, AddrInUse, PermissionDenied].into_iter();
+        let bind = || errors.next().map_or(Ok(()), |kind| Err(io::Error::from(kind)));
+        assert_eq!(retry_while_in_use(bind).unwrap_err().kind(), PermissionDenied);
+    }
 }
