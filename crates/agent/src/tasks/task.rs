@@ -216,7 +216,11 @@ impl TaskActor {
         let controller = self.controller.clone();
         match self.run_with_retries(move || prepare_once(controller.clone())).await {
             Some(Ok(())) => self.transition(TaskState::Ready, "prepared").await,
-            Some(Err(error)) => self.fail(error.to_string()).await,
+            Some(Err(error)) => {
+                // A previous daemon may have started the container without storing the transient states.
+                let _ = self.controller.shutdown().await;
+                self.fail(error.to_string()).await;
+            }
             None => {}
         }
     }
