@@ -22,6 +22,8 @@ use crate::output::partial_file::PartialFile;
 
 /// Timeout for the response of one node. Longer than the node's own timeout.
 const NODE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for `doctor`, which waits twice for up to 45 s for a node that does not respond.
+const DOCTOR_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum wait for a leader, without which `doctor` skips some checks.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of nodes queried concurrently. Each response is held in memory.
@@ -99,7 +101,7 @@ async fn collect(
         anyhow::Ok(collected)
     };
     let doctor_client = client.with_leader_wait(Some(LEADER_TIMEOUT));
-    let diagnosis = timeout(NODE_TIMEOUT, doctor::report_for_bundle(&doctor_client));
+    let diagnosis = timeout(DOCTOR_TIMEOUT, doctor::report_for_bundle(&doctor_client));
     let (collected, diagnosis) = tokio::join!(nodes, diagnosis);
     match diagnosis.unwrap_or_else(|_| Err(anyhow!("timed out"))) {
         Ok(report) => archive.add("doctor.txt", &report)?,
