@@ -79,11 +79,16 @@ fn submounts_can_stay_writable(cli: &DockerCli) {
 fn copy_checks_types_and_accepts_compressed_archives(cli: &DockerCli) {
     let script = "mkdir -p /a/dir /b; echo text > /a/file; touch /b/dir; ln -s ../a/file /b/link";
     cli.shell(&format!("{RUN} --name files busybox sh -c '{script}'")).ok();
-    cli.shell("docker cp files:/a/file - | gzip | docker cp - files:/b").ok();
+    // A copy locks a stopped container, so a pipe from one copy to another could deadlock.
+    let copy = |from: &str, filter: &str, to: &str| {
+        let download = format!("archive=$(docker cp files:{from} - | {filter} | base64)");
+        cli.shell(&format!("{download}; echo \"$archive\" | base64 -d | docker cp - files:{to}"))
+    };
+    copy("/a/file", "gzip", "/b").ok();
     for source in ["files:/b/file", "-L files:/b/link"] {
         assert_eq!(cli.shell(&format!("docker cp {source} - | tar -xO")).ok(), "text");
     }
-    let error = cli.shell("docker cp files:/b/dir - | docker cp - files:/a").stderr;
+    let error = copy("/b/dir", "cat", "/a").stderr;
     assert!(error.contains("cannot overwrite directory"), "{error}");
     assert!(cli.shell("docker cp files:/a/file/ -").stderr.contains("not a directory"));
 }
