@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
 use super::measure;
+use super::metric::SUBJECT;
 use super::report::{Metric, Report};
 use super::system::System;
 use crate::process;
@@ -30,13 +31,15 @@ struct IperfTotal {
     bits_per_second: f64,
 }
 
-/// Measures a plain network and, if the system supports it on this machine, an encrypted one. Requires two or more
+/// Measures a plain network and, for this project, an encrypted one. Requires two or more
 /// nodes, so that the two tasks are spread.
 pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
-    let mut cases = vec![("plain", "10.211.0", None)];
-    if system.supports_encryption() {
-        cases.push(("encrypted", "10.211.1", Some("--opt=encrypted")));
-    }
+    // This project encrypts by default. Docker's encryption requires IPsec support that many test machines lack.
+    let cases = if system.name() == SUBJECT {
+        vec![("plain", "10.211.0", Some("--opt=encrypted=false")), ("encrypted", "10.211.1", None)]
+    } else {
+        vec![("plain", "10.211.0", None)]
+    };
     for (kind, prefix, option) in cases {
         let (network, subnet) = (format!("bench-{kind}"), format!("--subnet={prefix}.0/24"));
         let mut create = vec!["network", "create", "--driver=overlay", &subnet];

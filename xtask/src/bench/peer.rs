@@ -140,11 +140,6 @@ impl System for Docker {
         &["--no-resolve-image"]
     }
 
-    fn supports_encryption(&self) -> bool {
-        // Docker uses IPsec with AES-GCM, which not every kernel provides.
-        std::fs::read_to_string("/proc/crypto").is_ok_and(|text| text.contains("rfc4106(gcm(aes))"))
-    }
-
     fn measure_memory(&self) -> Result<MemoryUsage> {
         let processes = memory::processes();
         let daemon = first_daemon(&processes)?;

@@ -29,8 +29,6 @@ pub trait System {
     fn docker_socket(&self) -> Result<PathBuf>;
     /// Returns additional flags for `service create`.
     fn create_flags(&self) -> &'static [&'static str];
-    /// Returns whether encrypted overlay networks work on this machine.
-    fn supports_encryption(&self) -> bool;
     /// Measures the memory of the daemons and container shims on the first node.
     fn measure_memory(&self) -> Result<MemoryUsage>;
 }
@@ -116,10 +114,6 @@ impl System for Swarmd {
 
     fn create_flags(&self) -> &'static [&'static str] {
         &[]
-    }
-
-    fn supports_encryption(&self) -> bool {
-        true
     }
 
     fn measure_memory(&self) -> Result<MemoryUsage> {
