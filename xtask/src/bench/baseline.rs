@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use super::metric::SUBJECT;
 use super::report::Report;
 
-/// Lowest accepted ratio to the baseline. Medians of three runs on an idle machine vary by less than this.
+/// Lowest accepted ratio to the baseline. Smaller changes cannot be distinguished from noise.
 const MIN_RATIO: f64 = 0.8;
 
 /// The change of one metric.

@@ -57,11 +57,12 @@ impl Metric {
     }
 }
 
-/// Returns the median, or the upper of the two middle values. Returns NaN without values.
+/// Returns the median, or NaN without values.
 pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN)
+    let at = |index: usize| sorted.get(index).copied().unwrap_or(f64::NAN);
+    at(sorted.len().saturating_sub(1) / 2).midpoint(at(sorted.len() / 2))
 }
 
 /// Returns how many times better `value` is than `reference`. Higher values are better for rates, such as `MB/s` and
@@ -107,6 +108,12 @@ mod tests {
         );
         assert!(Metric::parse("a line of text").is_none());
         assert!(Metric::parse("write\tms\tfast").is_none());
+    }
+
+    #[test]
+    fn median_of_an_even_count_is_the_midpoint() {
+        assert_eq!(median(&[9.0, 1.0, 4.0, 2.0]), 3.0);
+        assert!(median(&[]).is_nan());
     }
 
     #[test]
