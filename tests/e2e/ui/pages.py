@@ -159,12 +159,17 @@ def check_denied(page, node_id):
     assert page.evaluate("async () => (await fetch('/panel/config/shop_site')).status") == 403
 
 
+def starts_with(name):
+    """Returns a pattern for an accessible name. A string would match any part of it, such as "Start" in "Restart"."""
+    return re.compile(f"^{re.escape(name)}")
+
+
 def act(page, button, result, fields=()):
     """Opens the dialog of a button, fills in and submits it, and waits for the result."""
-    page.locator("main").get_by_role("button", name=button).first.click()
+    page.locator("main").get_by_role("button", name=starts_with(button)).first.click()
     dialog = page.get_by_role("dialog")
     for label, value in dict(fields).items():
-        dialog.get_by_role("textbox", name=re.compile(f"^{label}")).fill(value)
+        dialog.get_by_role("textbox", name=starts_with(label)).fill(value)
     dialog.get_by_role("button").filter(has_not_text="Cancel").last.click()
     expect(page.locator("#toast:visible, dialog [role=alert]:visible").last).to_contain_text(result)
 
@@ -209,7 +214,7 @@ def use_containers_and_clients(page, container_path, directory):
     page.keyboard.type("echo $((6 * 7))\n")
     expect(page.locator(".screen .xterm-rows")).to_contain_text("42")
     act(page, "Stop container", "Stopped")
-    page.get_by_role("button", name="Start container").click()
+    page.get_by_role("button", name=starts_with("Start container")).click()
     expect(log).to_have_count(2)
     act(page, "Stop container", "Stopped")
     act(page, "Remove container", "Removed")
