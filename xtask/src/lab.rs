@@ -38,7 +38,7 @@ impl Lab {
     }
 
     /// Returns the `SWARM_HOST` value for a node's daemon.
-    fn daemon_url(&self, node: &str) -> Result<String> {
+    pub fn daemon_url(&self, node: &str) -> Result<String> {
         let export = process::capture(&mut self.command(&["env", node]))?;
         let host = export.lines().find_map(|line| line.strip_prefix("export SWARM_HOST="));
         host.map(|host| host.trim_matches('\'').to_owned())
