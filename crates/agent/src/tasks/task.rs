@@ -218,7 +218,7 @@ impl TaskActor {
             Some(Ok(())) => self.transition(TaskState::Ready, "prepared").await,
             Some(Err(error)) => {
                 // A previous daemon may have started the container without storing the transient states.
-                let _ = self.controller.shutdown().await;
+                self.stop_container().await;
                 self.fail(error.to_string()).await;
             }
             None => {}
@@ -231,7 +231,7 @@ impl TaskActor {
         match self.run_with_retries(move || start_once(controller.clone())).await {
             Some(Ok(())) => self.transition(TaskState::Running, STARTED_MESSAGE).await,
             Some(Err(error)) => {
-                let _ = self.controller.shutdown().await;
+                self.stop_container().await;
                 self.fail(error.to_string()).await;
             }
             None => {}
@@ -317,11 +317,16 @@ impl TaskActor {
         }
     }
 
-    async fn remove(&mut self) {
-        // If removal fails, the container is removed as an orphan at the next daemon startup.
+    /// Stops the container of a task whose state does not depend on the result. Logs a failure.
+    async fn stop_container(&mut self) {
         if let Err(error) = self.controller.shutdown().await {
             tracing::warn!(task = %self.task.id, %error, "failed to stop task container");
         }
+    }
+
+    async fn remove(&mut self) {
+        // If removal fails, the container is removed as an orphan at the next daemon startup.
+        self.stop_container().await;
         if let Err(error) = self.controller.remove().await {
             tracing::warn!(
                 task = %self.task.id, %error,
