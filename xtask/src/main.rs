@@ -10,9 +10,9 @@ mod conformance;
 mod crash;
 mod docker_py;
 mod fix;
-mod fuzz;
 #[cfg(target_arch = "x86_64")]
-mod hot_functions;
+mod function_order;
+mod fuzz;
 mod lab;
 mod package;
 mod process;
@@ -46,8 +46,8 @@ usage: cargo xtask COMMAND
   release            Build packages and a static swarmctl for x86_64 and aarch64 in
                      target/dist; takes the flags of package except --bin-dir, and
                      [--arch ARCH] [--profile release|dev]
-  hot-functions      Record the functions that swarmd executes, which release builds link
-                     next to each other (requires root and x86_64)
+  order-functions    Link the functions that swarmd executes next to each other, to reduce
+                     its memory; run before package or release (requires root and x86_64)
   bench              Compare speed and memory with Docker, and update docs/benchmarks.md
                      [--runs N] [--peer SCRIPT | --no-peer] [--bin-dir DIR]
                      [--save FILE] [--baseline FILE] [--results FILE]
@@ -141,7 +141,7 @@ fn run(args: &[String]) -> Result<()> {
         "release" => release::run(rest),
         "bench" => bench::run(rest),
         #[cfg(target_arch = "x86_64")]
-        "hot-functions" => hot_functions::run(),
+        "order-functions" => function_order::run(),
         "chaos" => chaos::run(rest),
         "conformance" => conformance::run(rest),
         "crash" => crash::run(rest),

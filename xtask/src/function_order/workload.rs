@@ -7,7 +7,6 @@ use std::thread;
 
 use anyhow::{Context, Result, anyhow, bail};
 
-use super::Stage;
 use super::tracer::{TraceEvent, Tracer};
 use crate::lab::Lab;
 use crate::{process, workspace};
@@ -50,6 +49,12 @@ const STAGES: [(&str, &str); 3] = [
         sleep 5",
     ),
 ];
+
+/// The functions that a part of the workload executed for the first time in a process.
+pub struct Stage {
+    pub description: &'static str,
+    pub symbols: Vec<String>,
+}
 
 /// Runs the workload with the release binaries in `target_dir`, and returns the functions of each stage.
 pub fn record(target_dir: &Path) -> Result<Vec<Stage>> {

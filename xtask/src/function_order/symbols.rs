@@ -1,4 +1,4 @@
-//! Function symbols of an executable, and patterns that match them in later builds.
+//! The function symbols and the linker of an executable, as reported by `readelf`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,10 +7,6 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 use crate::process;
-
-/// Prefix of the last path component of a Rust symbol, which is followed by a hash and `E`.
-const HASH_PREFIX: &str = "17h";
-const HASH_DIGITS: usize = 16;
 
 /// Symbol names by their offset from the load address. Identical functions share an offset.
 pub type Functions = BTreeMap<u64, Vec<String>>;
@@ -37,15 +33,10 @@ fn parse(table: &str) -> Functions {
     functions
 }
 
-/// Returns a linker script pattern for `symbol`. The hash is replaced with a wildcard, because it changes with the compiler
-/// and the dependencies. The pattern therefore also matches the other instantiations of a generic function.
-pub fn pattern(symbol: &str) -> String {
-    let symbol = symbol.split_once(".llvm.").map_or(symbol, |(name, _)| name);
-    let path = symbol.strip_suffix('E').and_then(|rest| {
-        let (path, hash) = rest.split_at_checked(rest.len().checked_sub(HASH_DIGITS)?)?;
-        (path.ends_with(HASH_PREFIX) && hash.bytes().all(|b| b.is_ascii_hexdigit())).then_some(path)
-    });
-    path.map_or_else(|| symbol.to_owned(), |path| format!("{path}*"))
+/// Returns whether LLD linked `executable`. It identifies itself in the `.comment` section.
+pub fn is_linked_with_lld(executable: &Path) -> Result<bool> {
+    let comments = process::capture(Command::new("readelf").arg("-p.comment").arg(executable))?;
+    Ok(comments.contains("Linker: LLD"))
 }
 
 #[cfg(test)]
@@ -60,13 +51,5 @@ mod tests {
              3: 0000000000001f00    12 FUNC    LOCAL  HIDDEN    15 alias
              4: 0000000000002000     8 OBJECT  LOCAL  DEFAULT   11 table";
         assert_eq!(parse(table), [(0x1f00, vec!["first".into(), "alias".into()])].into());
-    }
-
-    #[test]
-    fn replaces_hash_with_wildcard() {
-        for suffix in ["", ".llvm.123"] {
-            assert_eq!(pattern(&format!("_ZN1a1b17h0123456789abcdefE{suffix}")), "_ZN1a1b17h*");
-        }
-        assert_eq!(pattern("OPENSSL_FREE"), "OPENSSL_FREE");
     }
 }
