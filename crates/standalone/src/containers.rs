@@ -181,13 +181,16 @@ impl Containers {
         self.inner.entries.lock().remove(id);
     }
 
-    /// Returns whether an exited container is about to be restarted.
+    /// Returns whether the container is between an exit and the start of its command by the restart policy.
     pub fn is_restarting(&self, container: &ContainerState) -> bool {
-        let Phase::Exited(status) = &container.phase else { return false };
-        if container.owner() == Owner::Task {
+        if container.phase == Phase::Running || container.owner() == Owner::Task {
             return false;
         }
         let settings = ContainerSettings::from_container(container);
+        let Phase::Exited(status) = &container.phase else {
+            // The container has been set up again. A manual start resets the count.
+            return settings.started && settings.restart_count > 0;
+        };
         let is_restart_pending =
             self.entry(&container.id).state.lock().restart_token.as_ref().is_none_or(|token| {
                 // A canceled token means that the container was stopped after it exited.

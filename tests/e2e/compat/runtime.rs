@@ -128,3 +128,20 @@ fn health_oom_and_signals_are_reported() {
     assert_eq!(docker("inspect -f {{.State.Status}} crashes").ok(), "exited");
     docker("rm app crashes").ok();
 }
+
+#[test]
+fn container_is_running_or_restarting_throughout_a_restart() {
+    let (cluster, docker) = start_host();
+    let api = Docker::new(&cluster.docker_socket("m1"));
+    docker("run -d --name crashes --network none --restart always busybox false").ok();
+    eventually("the container restarts five times", || {
+        // The state between the setup and the start lasts for milliseconds, so poll without a delay.
+        let has_restarted = (0..500).any(|_| {
+            let container = api.get("/containers/crashes/json").unwrap().body;
+            assert_eq!(container["State"]["Running"], true, "{}", container["State"]);
+            container["RestartCount"].as_u64() >= Some(5)
+        });
+        has_restarted.then_some(()).ok_or_else(|| "too few restarts".to_owned())
+    });
+    docker("rm -f crashes").ok();
+}

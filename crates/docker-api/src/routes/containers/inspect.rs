@@ -65,6 +65,7 @@ fn format_status(container: &ContainerState, state: &str, now: i64) -> String {
         human_duration(Duration::from_nanos(elapsed))
     };
     match &container.phase {
+        Phase::Created if state == "restarting" => "Restarting".to_owned(),
         Phase::Created => "Created".to_owned(),
         Phase::Exited(exit) => {
             let label = if state == "restarting" { "Restarting" } else { "Exited" };

@@ -97,7 +97,7 @@ impl NetworkState {
     pub fn container_state(&self, container: &ContainerState) -> &'static str {
         match container.phase {
             Phase::Running if container.is_paused => "paused",
-            Phase::Exited(_) if self.restarting.contains(&container.id) => "restarting",
+            _ if self.restarting.contains(&container.id) => "restarting",
             _ => container.phase.as_str(),
         }
     }
