@@ -193,5 +193,10 @@ fn signed_image_needs_its_key_but_not_its_registry(fixture: &Fixture<'_>) {
     let image = &fixture.signed.reference;
     fixture.run(&format!("{RUN} {image} true")).ok();
     fixture.run(&format!("trust key rm {TRUSTED_KEY}")).ok();
+    // The command does not wait for a node that has no session yet.
+    support::eventually("the node applies the policy", || {
+        let outcome = fixture.run(&format!("{RUN} {image} true"));
+        if outcome.code == Some(0) { Err(outcome.stderr) } else { Ok(()) }
+    });
     assert_rejected(fixture.run(&format!("{RUN} {image} true")), image);
 }

@@ -63,6 +63,8 @@ fn soak(run: &mut Run) {
     for node in run.nodes() {
         run.load_image(node, &busybox(), "busybox");
     }
+    // With the default interval, the Raft log would be compacted once or twice per hour.
+    run.ctl("m1", "update --snapshot-interval 1000").unwrap();
     let baseline = usage::measure_all(run);
     run.ctl("m1", "network create net").unwrap();
     let idle = "--stop-signal KILL busybox sleep 1000000";

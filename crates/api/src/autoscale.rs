@@ -114,6 +114,11 @@ impl Service {
         self.is_wakeable() && self.replicas() == Some(0)
     }
 
+    /// Returns whether the service has no replicas until a user scales it.
+    pub fn is_stopped(&self) -> bool {
+        !self.is_wakeable() && self.replicas() == Some(0)
+    }
+
     /// Returns the node that ran `slot` before the service was last scaled to zero by the autoscaler.
     pub fn node_before_sleep(&self, slot: u64) -> Option<&str> {
         let mut earlier = self.scale_events.iter().rev().skip_while(|event| event.from > 0);

@@ -4,6 +4,7 @@
 //! the evidence and runs the transaction again, against the policy at that time (see [`Review`] and docs/adr/0090).
 
 mod collection;
+mod pending;
 mod review;
 
 use std::collections::BTreeMap;
@@ -54,6 +55,7 @@ pub(crate) struct Admission {
     pub verifier: Option<Arc<dyn ImageVerifier>>,
     pub scans: Option<Arc<dyn ScanVerdicts>>,
     suspended: Arc<collection::Suspended>,
+    pending: Arc<pending::PendingImages>,
     violations: Arc<Mutex<ViolationCounts>>,
 }
 
@@ -122,6 +124,11 @@ impl Admission {
         };
         let containers = service.spec.iter().filter_map(|spec| spec.container());
         containers.flat_map(|container| container.images()).filter_map(violation).collect()
+    }
+
+    /// Returns the references of the images for which a request is collecting evidence.
+    pub fn pending_images(&self) -> Vec<String> {
+        self.pending.references()
     }
 
     /// Returns the violations in the requests that this manager has handled.

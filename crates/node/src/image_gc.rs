@@ -14,6 +14,8 @@ use swarm_image::GcCandidate;
 
 /// Interval between disk usage checks. Shorter than the time needed to pull a multi-gigabyte image.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Time for which the last use of an image is recorded. Bounds the records of images that users have removed.
+const USAGE_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Minimum time since an image was pulled or used before it can be removed. More recent images are likely to be needed.
 const MIN_AGE: Duration = Duration::from_secs(3600);
 
@@ -55,6 +57,7 @@ pub async fn run(
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = SystemTime::now();
         last_used.extend(images_in_use(&engine).into_iter().map(|id| (id, now)));
+        last_used.retain(|_, used_at| *used_at + USAGE_RETENTION > now);
         if disk_usage_percent(&dir).await < high_watermark {
             continue;
         }

@@ -85,7 +85,7 @@ pub fn revived<'a>(graph: &Graph<'a>) -> Digests<'a> {
 }
 
 /// Returns the content of the visible manifests and tags, and of the images in use, even if they are hidden.
-fn needed_content<'a>(graph: &Graph<'a>) -> Digests<'a> {
+pub fn needed_content<'a>(graph: &Graph<'a>) -> Digests<'a> {
     let visible = graph.manifests(State::Visible).map(|(digest, _)| digest);
     let tagged = graph.visible_tags().map(|tag| tag.digest.as_str());
     let roots = visible.chain(tagged).chain(graph.users.keys().copied());

@@ -10,7 +10,7 @@ use swarm_api::{RegistryImageName, RegistryImageUse, SweepResponse};
 
 use crate::error::Result;
 use crate::files::Files;
-use crate::garbage::{Garbage, revived};
+use crate::garbage::{Garbage, needed_content, revived};
 use crate::graph::Graph;
 use crate::inventory::{Inventory, State};
 use crate::layout::{self, Entry};
@@ -85,10 +85,11 @@ fn restore_needed(
         let graph = Graph::new(name, repository, uses);
         let is_hidden = |digest: &&str| graph.state(digest) == Some(State::Hidden);
         let restored = revived(&graph);
-        for digest in restored.iter().copied().filter(is_hidden) {
-            Entry::manifest(name, digest).restore(files)?;
-            images.push(graph.image_name("", digest));
-        }
+        let (hidden, needed) = (restored.iter().copied().filter(is_hidden), needed_content(&graph));
+        images.extend(hidden.clone().map(|digest| graph.image_name("", digest)));
+        let (subjects, attached): (Vec<_>, Vec<_>) = hidden.partition(|d| needed.contains(d));
+        let restore = |digest| Entry::manifest(name, digest).restore(files);
+        attached.into_iter().try_for_each(restore)?;
         for tag in repository.tags.iter().filter(|tag| tag.is_hidden) {
             let is_used = |(used, _): &(&RegistryImageName, &[String])| {
                 used.tag == tag.name && (used.digest.is_empty() || used.digest == tag.digest)
@@ -100,6 +101,8 @@ fn restore_needed(
                 images.push(graph.image_name(&tag.name, &tag.digest));
             }
         }
+        // Subjects come last: after a crash, the next sweep restores only the signatures of images that are still hidden.
+        subjects.into_iter().try_for_each(restore)?;
     }
     Ok(images)
 }

@@ -32,6 +32,16 @@ impl Repository {
     /// Copies the image of this reference to `destination`. The tag is set last, so it never refers to an image whose
     /// signatures are missing.
     pub async fn copy_to(&self, destination: &Self, tag: Option<&str>) -> Result<CopyResult> {
+        match self.copy_once(destination, tag).await {
+            // Garbage collection may have removed a blob that existed when the copy checked it.
+            Err(ImageError::Registry { .. }) if destination.registry.is_cluster_registry() => {
+                self.copy_once(destination, tag).await
+            }
+            result => result,
+        }
+    }
+
+    async fn copy_once(&self, destination: &Self, tag: Option<&str>) -> Result<CopyResult> {
         let image = self.image_manifest().await?;
         let mut copier =
             Copier { source: self, destination, visited: HashSet::new(), artifacts: 0 };

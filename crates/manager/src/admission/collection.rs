@@ -13,6 +13,7 @@ use swarm_api::{Cluster, ImageEvidence, TrustPolicy};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::pending::PendingGuard;
 use super::{Admission, unresolved};
 use crate::error::ApiError;
 use crate::image_query::ImageQuery;
@@ -35,7 +36,10 @@ pub(super) struct Lookup {
 }
 
 /// A running collection, which is cancelled when dropped.
-pub(super) struct Collection(AbortOnDropHandle<Collected>);
+pub(super) struct Collection {
+    task: AbortOnDropHandle<Collected>,
+    pub images: PendingGuard,
+}
 
 impl Collection {
     /// Starts to collect the evidence for `lookups`, which the result adds to `collected`.
@@ -45,11 +49,12 @@ impl Collection {
         lookups: BTreeMap<String, Lookup>,
         mut collected: Collected,
     ) -> Self {
+        let images = admission.pending.register(lookups.keys().chain(collected.keys()).cloned());
         let admission = Admission::new(admission.verifier.clone(), admission.scans.clone());
         let policy: TrustPolicy = cluster.trust_policy.clone().unwrap_or_default();
         let hosts = cluster.registry.as_ref().map(|r| r.hosts.clone()).unwrap_or_default();
         let deadline = Instant::now() + MAX_ADMISSION_TIME;
-        Self(AbortOnDropHandle::new(swarm_budget::spawn(async move {
+        let task = AbortOnDropHandle::new(swarm_budget::spawn(async move {
             let evaluator = Evaluator { policy: &policy, registry_hosts: &hosts };
             let mut pending = Vec::new();
             for (image, lookup) in lookups {
@@ -58,13 +63,14 @@ impl Collection {
             let results = futures::stream::iter(pending).buffer_unordered(CONCURRENCY);
             collected.extend(results.collect::<Vec<_>>().await);
             collected
-        })))
+        }));
+        Self { task, images }
     }
 
     /// Waits for the result. Cancel safe.
     pub async fn finish(&mut self) -> Result<Collected, ApiError> {
         let failed = |error| ApiError::Internal(format!("image verification failed: {error}"));
-        (&mut self.0).await.map_err(failed)
+        (&mut self.task).await.map_err(failed)
     }
 }
 

@@ -62,6 +62,8 @@ impl Review {
         let mut collection = self.admission.suspended.take(&self.key);
         let mut collected = Collected::new();
         for _ in 0..=MAX_COLLECTIONS {
+            // The images remain pending until the transaction has committed.
+            let _pending = collection.as_ref().map(|collection| collection.images.clone());
             if let Some(collection) = collection.take() {
                 collected = self.wait(collection, respond_at).await?;
             }
@@ -126,7 +128,11 @@ impl Review {
         let Some(evaluator) = view.cluster().and_then(Cluster::trust_evaluator) else {
             return Ok(());
         };
-        for image in images(service.spec.as_ref()) {
+        // A stopped service that resumes a canary release also starts tasks of its stable version.
+        let was_stopped = view.get::<Service>(&service.id).is_some_and(Service::is_stopped);
+        let stable =
+            service.previous_spec.as_ref().filter(|_| was_stopped && service.canary.is_some());
+        for image in [images(service.spec.as_ref()), images(stable)].concat() {
             if !self.update_evidence(&evaluator, service, &image) {
                 continue;
             }

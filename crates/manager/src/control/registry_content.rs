@@ -18,7 +18,7 @@ pub async fn list(
     _: ListRegistryImagesRequest,
 ) -> Result<ListRegistryImagesResponse, ApiError> {
     let view = context.view().await?;
-    let storage = Storage::connect(context.credentials.as_ref(), &view)?;
+    let storage = Storage::connect(context, &view)?;
     storage.wait(storage.client().list_images(storage.request(&view))).await
 }
 
@@ -27,7 +27,7 @@ pub async fn remove(
     request: RemoveRegistryImageRequest,
 ) -> Result<RemoveRegistryImageResponse, ApiError> {
     let view = context.view().await?;
-    let storage = Storage::connect(context.credentials.as_ref(), &view)?;
+    let storage = Storage::connect(context, &view)?;
     let image = parse_name(&request.image, hosts(stored_cluster(&view)?))?;
     let request =
         RemoveStoredImageRequest { storage: Some(storage.request(&view)), image: Some(image) };

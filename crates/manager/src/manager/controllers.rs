@@ -54,6 +54,7 @@ impl Manager {
             clock.clone(),
             self.0.credentials.clone(),
             self.0.audit_recorder.clone(),
+            self.0.admission.clone(),
         );
         let mut leader_state = self.0.leader_state.clone();
         let run = async move {

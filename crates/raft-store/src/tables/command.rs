@@ -36,6 +36,8 @@ pub(crate) fn encode(
     let request_ids = request_ids.to_vec();
     let trailer = RaftCommand { actions: Vec::new(), request_ids, proposed_at_ns, index };
     out.extend_from_slice(&trailer.encode_to_vec());
+    // The log caches the command, and accounts only for its length.
+    out.shrink_to_fit();
     out.into()
 }
 

@@ -13,6 +13,7 @@ use swarm_ca::Credentials;
 use swarm_raft_store::{Change, Store, Transaction, View};
 
 use super::storage::Storage;
+use crate::admission::Admission;
 use crate::audit::Recorder;
 use crate::clock::Clock;
 use crate::control::context::{ControlContext, stored_cluster};
@@ -34,7 +35,7 @@ pub(super) async fn run(
     dry_run: bool,
 ) -> Result<RegistryGarbage, ApiError> {
     let view = context.view().await?;
-    let storage = Storage::connect(context.credentials.as_ref(), &view)?;
+    let storage = Storage::connect(context, &view)?;
     let retention = stored_cluster(&view)?.registry_retention.as_ref();
     let rules = retention.map(|retention| retention.rules.clone()).unwrap_or_default();
     let request = ExpireImagesRequest { storage: Some(storage.request(&view)), rules, dry_run };
@@ -122,10 +123,12 @@ impl GarbageCollector {
         clock: Clock,
         credentials: Credentials,
         recorder: Recorder,
+        admission: Admission,
     ) -> Self {
         let node_id = credentials.identity().node_id.clone();
         let mut context = ControlContext::new(store, managers, clock);
         context.credentials = Some(credentials);
+        context.set_admission(admission);
         Self { context, recorder, node_id }
     }
 

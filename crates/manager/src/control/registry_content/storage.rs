@@ -5,12 +5,12 @@ use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
 use swarm_api::registry_storage_client::RegistryStorageClient;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::{Node, NodeState, RegistryStorageRequest, Service, Task, TaskState, feature_gate};
-use swarm_ca::Credentials;
 use swarm_raft_store::View;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use crate::control::context::stored_cluster;
+use crate::admission::Admission;
+use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
 use crate::feature_gate::unsupported_error;
 use crate::raft::discovery::status_cause;
@@ -20,23 +20,26 @@ pub struct Storage {
     channel: Channel,
     task_id: String,
     node_name: String,
+    admission: Admission,
 }
 
 impl Storage {
     /// Selects the task with the lowest ID, so that one node serializes all changes.
-    pub fn connect(credentials: Option<&Credentials>, view: &View) -> Result<Self, ApiError> {
+    pub fn connect(context: &ControlContext, view: &View) -> Result<Self, ApiError> {
         let (task, node) = find_task(view)?;
         if !node.supports(&feature_gate::REGISTRY_RETENTION) {
             return Err(unsupported_error(&feature_gate::REGISTRY_RETENTION, node));
         }
         let unconnected = || ApiError::Unsupported("this manager cannot contact nodes".into());
         let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
-        let channel = credentials.ok_or_else(unconnected)?.peer_channel(addr, &node.id);
+        let credentials = context.credentials.as_ref().ok_or_else(unconnected)?;
+        let channel = credentials.peer_channel(addr, &node.id);
         let node_name = node.hostname().to_owned();
         let channel = channel.map_err(|error| {
             ApiError::Conflict(format!("failed to connect to node {node_name}: {error}"))
         })?;
-        Ok(Self { channel, task_id: task.id.clone(), node_name })
+        let admission = context.admission.clone();
+        Ok(Self { channel, task_id: task.id.clone(), node_name, admission })
     }
 
     pub fn client(&self) -> RegistryStorageClient<Channel> {
@@ -44,9 +47,10 @@ impl Storage {
             .max_decoding_message_size(MAX_STORAGE_MESSAGE_SIZE)
     }
 
-    /// Returns a request with the images that are in use in `view`.
+    /// Returns a request with the images that are in use in `view` or are being admitted.
     pub fn request(&self, view: &View) -> RegistryStorageRequest {
-        RegistryStorageRequest { task_id: self.task_id.clone(), uses: super::uses::collect(view) }
+        let uses = super::uses::collect(view, &self.admission.pending_images());
+        RegistryStorageRequest { task_id: self.task_id.clone(), uses }
     }
 
     /// Waits for a call to the node. The error is never `Unavailable`, which would make the client repeat the request.

@@ -20,6 +20,7 @@ enum Kind {
     Task,
     ServiceRevision,
     StackRevision,
+    Admission,
 }
 
 /// Names of the users of each reference, with the most direct kind of use.
@@ -31,7 +32,7 @@ impl<'a> Users<'a> {
         for image in container.into_iter().flat_map(ContainerSpec::images) {
             let users = self.0.entry(image).or_default();
             let is_implied = match kind {
-                Kind::Service => false,
+                Kind::Service | Kind::Admission => false,
                 Kind::Task | Kind::ServiceRevision => users.contains(&(Kind::Service, name)),
                 Kind::StackRevision => users.first().is_some_and(|user| user.0 == Kind::Service),
             };
@@ -71,8 +72,8 @@ pub fn references(view: &View) -> impl Iterator<Item = &str> {
     Users::collect(view).0.into_keys()
 }
 
-/// Returns the references to the cluster registry in `view`.
-pub fn collect(view: &View) -> Vec<RegistryImageUse> {
+/// Returns the references to the cluster registry in `view` and among the `pending` images of admissions.
+pub fn collect(view: &View, pending: &[String]) -> Vec<RegistryImageUse> {
     let hosts = view.cluster().map_or(&[][..], super::hosts);
     let is_registry = |host: &str| hosts.iter().any(|own| is_alias(host, own));
     let to_use = |(reference, users): (&str, BTreeSet<(Kind, &str)>)| {
@@ -80,7 +81,11 @@ pub fn collect(view: &View) -> Vec<RegistryImageUse> {
         let users = users.into_iter().map(|(kind, name)| describe(kind, name)).collect();
         Some(RegistryImageUse { image: Some(super::to_name(image)), users })
     };
-    Users::collect(view).0.into_iter().filter_map(to_use).collect()
+    let Users(mut users) = Users::collect(view);
+    for image in pending {
+        users.entry(image).or_insert_with(|| [(Kind::Admission, "")].into());
+    }
+    users.into_iter().filter_map(to_use).collect()
 }
 
 /// Returns whether `host` may reach the registry at `own`. Any name with its port does, because every node publishes the
@@ -98,6 +103,7 @@ fn describe(kind: Kind, name: &str) -> String {
         Kind::Task => format!("a task of service {name}"),
         Kind::ServiceRevision => format!("a revision of service {name}"),
         Kind::StackRevision => format!("a revision of stack {name}"),
+        Kind::Admission => "a deployment that is being verified".to_owned(),
     }
 }
 

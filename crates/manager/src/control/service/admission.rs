@@ -15,7 +15,7 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
     let Some(stored) = stored else { return true };
     let template = |spec: &ServiceSpec| without_empty_sections(spec.clone()).task;
     let is_same = |other: &ServiceSpec| template(other) == template(spec);
-    let is_stopped = stored.replicas() == Some(0) && !stored.is_sleeping();
+    let is_stopped = stored.is_stopped();
     // The stable version of a canary release is still running.
     if !is_stopped && stored.canary.is_some() && stored.previous_spec.as_ref().is_some_and(is_same)
     {
@@ -27,8 +27,8 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
         return false;
     }
     // Any update resumes a paused one, and runs a job again.
-    let starts_tasks =
-        stored.is_update_paused() || (stored.is_job() && stored.schedule().is_none());
+    let remains_scheduled = stored.schedule().is_some() && spec.schedule.is_some();
+    let starts_tasks = stored.is_update_paused() || (stored.is_job() && !remains_scheduled);
     // With autoscaling, a request starts the service.
     let is_started = is_stopped
         && (spec.mode != Some(stored.mode()) || spec.autoscale.as_ref() != stored.autoscale());
@@ -46,4 +46,21 @@ pub fn check(review: &Review, view: &View, service: &mut Service) -> Result<(), 
     evidence.retain(|image, _| images(service).any(|used| used == image));
     service.image_evidence = evidence;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::service_spec::Mode;
+
+    use super::*;
+
+    #[test]
+    fn job_that_loses_its_schedule_is_admitted_again() {
+        let mode = Some(Mode::ReplicatedJob(Default::default()));
+        let unscheduled = ServiceSpec { mode, ..ServiceSpec::default() };
+        let scheduled = ServiceSpec { schedule: Some(Default::default()), ..unscheduled.clone() };
+        let stored = Service { spec: Some(scheduled.clone()), ..Service::default() };
+        assert!(!is_required(Some(&stored), &scheduled));
+        assert!(is_required(Some(&stored), &unscheduled));
+    }
 }

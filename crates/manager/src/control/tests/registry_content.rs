@@ -51,11 +51,14 @@ async fn services_tasks_and_revisions_use_images() {
         Ok::<_, StoreError>(())
     };
     context.store.transact(0, write).await.unwrap();
-    let uses = uses::collect(&context.store.view());
+    let uses = uses::collect(&context.store.view(), &["m1:5000/scanned".into()]);
     let mut repositories: Vec<_> =
         uses.iter().flat_map(|u| &u.image).map(|i| &i.repository).collect();
     repositories.sort();
-    assert_eq!(repositories, ["current", "history", "mounted", "previous", "running", "stack"]);
+    assert_eq!(
+        repositories,
+        ["current", "history", "mounted", "previous", "running", "scanned", "stack"]
+    );
     assert_eq!(uses[0].users, ["service web"]);
 }
 

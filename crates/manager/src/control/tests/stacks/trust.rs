@@ -234,8 +234,10 @@ async fn retry_resumes_a_slow_verification() {
     for _ in 0..2 {
         let error = create_service(&attempt(), spec("web")).await.unwrap_err();
         assert_eq!(ErrorReason::from_status(&error.into()), ErrorReason::VerifyingImages);
+        assert_eq!(fixture.root.admission.pending_images().len(), 1);
     }
     create_service(&attempt(), spec("web")).await.unwrap();
+    assert_eq!(fixture.root.admission.pending_images(), [""; 0]);
     assert_eq!(fixture.query_count(), 1);
 }
 
@@ -260,4 +262,19 @@ async fn canary_release_of_a_service_that_predates_its_rule_can_be_aborted() {
     update(root, |spec| container(spec).image = pinned("2", 'b')).await.unwrap();
     roll_back_service(root, 0).await.unwrap();
     assert_eq!(current_image(root), pinned("1", 'c'));
+}
+
+#[tokio::test]
+async fn stopped_canary_release_does_not_restart_an_unsigned_stable_version() {
+    let fixture = Fixture::without_rules().await;
+    let (root, mut stack) = (&fixture.root, shop_running(&pinned("1", 'c')));
+    web(&mut stack).routes = vec![swarm_api::route::parse("web.example.com:80").unwrap()];
+    web(&mut stack).canary = Some(CanaryConfig::default());
+    deploy(root, stack).await.unwrap();
+    fixture.set_policy(|_| {}).await;
+    update(root, |spec| container(spec).image = pinned("2", 'b')).await.unwrap();
+    let mode = |replicas| Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
+    update(root, |spec| spec.mode = mode(0)).await.unwrap();
+    let error = update(root, |spec| spec.mode = mode(2)).await.unwrap_err();
+    assert!(error.contains(&format!("{} {NOT_SIGNED}", pinned("1", 'c'))), "{error}");
 }
