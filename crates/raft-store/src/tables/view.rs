@@ -168,6 +168,16 @@ impl View {
         )
     }
 
+    /// Returns the service's tasks that have another spec version than the service, without reading its other tasks.
+    pub fn outdated_tasks<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Task> {
+        let (id, current) = (Id::from(service.id.as_str()), service.spec_version);
+        let index = &self.0.indexes().tasks_by_spec_version;
+        let older = index.range_while((id, 0), move |key| *key < (id, current));
+        // An automatic rollback restores an earlier version.
+        let newer = index.range_while((id, current + 1), move |(other, _)| *other == id);
+        self.lookup(older.chain(newer))
+    }
+
     /// Returns the summary of the service's tasks without reading them.
     pub fn task_summary(&self, service_id: &str) -> TaskSummary {
         self.0.indexes().task_summaries.get(service_id)
@@ -222,5 +232,24 @@ impl View {
     /// Returns the version at which the request was applied, if it is still retained.
     pub fn request_version(&self, request_id: &str) -> Option<u64> {
         self.0.request_version(request_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outdated_tasks_include_older_and_newer_versions_of_one_service() {
+        let mut state = State::default();
+        for (service, spec_version) in [("a", 1), ("b", 0), ("b", 5), ("b", 6), ("c", 0)] {
+            let (id, service_id) = (format!("{service}{spec_version}"), service.to_owned());
+            state
+                .put(Task { id, service_id, spec_version, ..Task::default() }.into_object().into());
+        }
+        let view = View(state.into());
+        let service = Service { id: "b".into(), spec_version: 5, ..Service::default() };
+        let ids: Vec<&str> = view.outdated_tasks(&service).map(Stored::id).collect();
+        assert_eq!(ids, ["b0", "b6"]);
     }
 }

@@ -99,7 +99,7 @@ impl QuotaUsage for Service {
         // A slow or paused update leaves tasks with the larger limits of an earlier spec.
         let mut current = self.spec.as_ref().map(|spec| spec_usage(view, spec)).unwrap_or_default();
         let per_task = task_usage(self.task_spec());
-        for task in view.tasks_by_service(&self.id).filter(|t| t.should_run() && !t.is_terminal()) {
+        for task in view.outdated_tasks(self).filter(|t| t.should_run() && !t.is_terminal()) {
             current.add(task_usage(task.spec.as_deref()).combine(per_task, u64::saturating_sub));
         }
         peak.combine(current, u64::max)
@@ -138,12 +138,11 @@ pub fn may_roll_back(view: &View, service: &Service) -> bool {
         return true;
     }
     let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
-    let is_outdated = |task: &Task| task.should_run() && task.spec_version != service.spec_version;
     config.is_some_and(|config| config.failure_action() == FailureAction::FailureRollback)
         && (service.update_state() == UpdateState::Updating
             || service.spec_version != service.previous_spec_version
                 && service.update_status.is_none()
-            || view.tasks_by_service(&service.id).any(is_outdated))
+            || view.outdated_tasks(service).any(Task::should_run))
 }
 
 fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
