@@ -462,3 +462,17 @@ async fn task_changes_do_not_evict_commits_from_a_subscription_without_tasks() {
     assert!(secrets.try_next().unwrap().is_none());
     assert_eq!((secrets.version(), secrets.view().version()), (3, 3));
 }
+
+#[tokio::test]
+async fn few_changes_to_other_objects_outlast_the_task_changes() {
+    let store = Store::standalone();
+    let selector = Selector { kind: Some(Kind::Secret), ..Selector::default() };
+    let mut secrets = store.subscribe().with_selectors(vec![selector]);
+    for name in (0..1000).map(|number| format!("s{number}")) {
+        create(&store, secret(&name, &name)).await.unwrap();
+    }
+    assert_eq!(secrets.try_next().unwrap().unwrap().version, 1);
+    let task = |number: u32| Task { id: format!("t{number}"), ..Task::default() };
+    store.transact(8, |tx| (0..5000).try_for_each(|n| tx.create(task(n)))).await.unwrap();
+    assert_eq!(secrets.try_next().err(), Some(Lagged));
+}

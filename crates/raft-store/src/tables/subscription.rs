@@ -16,6 +16,9 @@ use crate::tables::view::View;
 /// Number of changes retained for lagging and resuming subscribers. Each change holds the previous object, which totals
 /// about 10 MB with large tasks.
 const MAX_BUFFERED_CHANGES: usize = 4096;
+/// Number of changes to other objects that outlast the task changes around them. Each version of a service holds its
+/// revisions, about 60 kB, and without task changes in between, a buffer of the full size would fill up with them.
+const MIN_BUFFERED_WITHOUT_TASKS: usize = 512;
 
 /// Error for a subscriber that missed commits and must restart from a full view with [`Subscription::resync`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +40,9 @@ impl History {
             self.without_tasks.push(Arc::new(Commit { version: commit.version, changes }));
         }
         self.all.push(commit);
+        self.all.evict(MAX_BUFFERED_CHANGES, u64::MAX);
+        // The commits in both buffers share their objects.
+        self.without_tasks.evict(MIN_BUFFERED_WITHOUT_TASKS, self.all.evicted_version);
     }
 }
 
@@ -53,8 +59,14 @@ impl RecentCommits {
     fn push(&mut self, commit: Arc<Commit>) {
         self.change_count += commit.changes.len();
         self.commits.push_back(commit);
-        while self.change_count > MAX_BUFFERED_CHANGES && self.commits.len() > 1 {
-            let Some(oldest) = self.commits.pop_front() else { break };
+    }
+
+    /// Removes the oldest commits up to `max_version` while there are more than `limit` changes. Keeps the latest commit.
+    fn evict(&mut self, limit: usize, max_version: u64) {
+        while self.change_count > limit && self.commits.len() > 1 {
+            let Some(oldest) = self.commits.pop_front_if(|c| c.version <= max_version) else {
+                break;
+            };
             self.change_count -= oldest.changes.len();
             self.evicted_version = oldest.version;
         }
