@@ -20,7 +20,7 @@ pub struct Host {
 /// Handle to a lab: its name and the directory of its binaries.
 #[derive(Debug, Clone)]
 pub struct Lab {
-    bin_dir: PathBuf,
+    pub bin_dir: PathBuf,
     pub name: String,
 }
 

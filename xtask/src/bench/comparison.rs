@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::peer::{DEFAULT_SCRIPT, Docker};
 use super::report::Report;
 use super::system::{Swarmd, System};
-use super::{baseline, measure, overlay, page};
+use super::{baseline, measure, memory, overlay, page};
 use crate::{setup, workspace};
 
 const DEFAULT_RUNS: usize = 3;
@@ -120,6 +120,7 @@ fn measure_systems(options: &Options, report: &mut Report) -> Result<()> {
 }
 
 fn measure_once(system: &mut dyn System, report: &mut Report) -> Result<()> {
+    memory::evict(&system.daemon_executables()?)?;
     measure::run_all(system, report)?;
     overlay::measure(system, report)?;
     system.down();

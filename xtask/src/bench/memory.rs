@@ -2,6 +2,11 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::process::capture;
 
 /// Memory usage of a node in KiB.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -27,6 +32,16 @@ impl MemoryUsage {
             shims_kib: sum(shim_pids, "Pss:"),
         }
     }
+}
+
+/// Removes executables from the page cache. One that was just written has more resident pages than one read from disk.
+pub fn evict(executables: &[PathBuf]) -> Result<()> {
+    for path in executables {
+        capture(Command::new("sync").arg(path))?;
+        let input = format!("if={}", path.display());
+        capture(Command::new("dd").args([&input, "iflag=nocache", "count=0"]))?;
+    }
+    Ok(())
 }
 
 /// A running process.

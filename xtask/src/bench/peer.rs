@@ -140,6 +140,12 @@ impl System for Docker {
         &["--no-resolve-image"]
     }
 
+    fn daemon_executables(&self) -> Result<Vec<PathBuf>> {
+        let script = "command -v dockerd && command -v containerd";
+        let paths = process::capture(with_docker("sh").args(["-c", script]))?;
+        Ok(paths.lines().map(PathBuf::from).collect())
+    }
+
     fn measure_memory(&self) -> Result<MemoryUsage> {
         let processes = memory::processes();
         let daemon = first_daemon(&processes)?;

@@ -29,6 +29,8 @@ pub trait System {
     fn docker_socket(&self) -> Result<PathBuf>;
     /// Returns additional flags for `service create`.
     fn create_flags(&self) -> &'static [&'static str];
+    /// Returns the executables whose memory counts as that of the daemon.
+    fn daemon_executables(&self) -> Result<Vec<PathBuf>>;
     /// Measures the memory of the daemons and container shims on the first node.
     fn measure_memory(&self) -> Result<MemoryUsage>;
 }
@@ -114,6 +116,10 @@ impl System for Swarmd {
 
     fn create_flags(&self) -> &'static [&'static str] {
         &[]
+    }
+
+    fn daemon_executables(&self) -> Result<Vec<PathBuf>> {
+        Ok(vec![self.lab.bin_dir.join("swarmd")])
     }
 
     fn measure_memory(&self) -> Result<MemoryUsage> {

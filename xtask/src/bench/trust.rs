@@ -1,5 +1,7 @@
 //! `cargo xtask bench trust [DIRECTORY]`: the time that a signature rule adds to a deployment and to a restart, and the
 //! memory of an idle daemon, compared with the binaries of an earlier release in `DIRECTORY`.
+//!
+//! `SWARM_BIN_DIR` and `SWARM_LAB` apply as in [`super::cluster`].
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +13,7 @@ use anyhow::{Result, bail, ensure};
 use super::memory;
 use super::report::{Metric, Report};
 use super::system::{IMAGE, Swarmd, System};
-use crate::{process, workspace};
+use crate::process;
 
 /// Number of services with and without a rule. Each has its own repository, so no verification is cached.
 const SERVICES: usize = 15;
@@ -30,13 +32,11 @@ pub fn run(baseline: Option<&String>) -> Result<()> {
     if let Some(dir) = &baseline {
         ensure!(dir.join("swarmd").is_file(), "{} does not contain swarmd", dir.display());
     }
-    let (mut swarmd, mut report) = (super::prepare_swarmd()?, Report::default());
+    let (mut swarmd, mut report) = (super::cluster::prepare()?, Report::default());
     measure_times(&mut swarmd, &mut report)?;
-    evict_daemon(&workspace::metadata()?.target_dir.join("release"))?;
     let current = idle_memory(&mut swarmd)?;
     report.add(Metric::new("memory of an idle daemon", "MB", current.clone()));
     if let Some(dir) = baseline {
-        evict_daemon(&dir)?;
         let earlier = idle_memory(&mut swarmd.with_binaries(&dir))?;
         let added = differences(&earlier, &current);
         report.add(Metric::new("memory of an idle daemon, earlier release", "MB", earlier));
@@ -124,6 +124,7 @@ fn wait_for_process(index: usize, previous: Option<u32>) -> Result<u32> {
 /// Returns the memory in MB of new daemons that use none of the trust features.
 fn idle_memory(swarmd: &mut Swarmd) -> Result<Vec<f64>> {
     let mut values = Vec::new();
+    memory::evict(&swarmd.daemon_executables()?)?;
     for _ in 0..MEMORY_RUNS {
         swarmd.up(1)?;
         sleep(IDLE_TIME);
@@ -131,14 +132,6 @@ fn idle_memory(swarmd: &mut Swarmd) -> Result<Vec<f64>> {
     }
     swarmd.down();
     Ok(values)
-}
-
-/// Removes `swarmd` from the page cache. A binary that was just written has more resident pages than one read from disk.
-fn evict_daemon(dir: &Path) -> Result<()> {
-    let binary = dir.join("swarmd");
-    process::capture(Command::new("sync").arg(&binary))?;
-    let input = format!("if={}", binary.display());
-    process::capture(Command::new("dd").args([&input, "iflag=nocache", "count=0"])).map(drop)
 }
 
 fn differences(before: &[f64], after: &[f64]) -> Vec<f64> {
