@@ -66,6 +66,7 @@ const fn require(
 /// without CMake.
 const REQUIREMENTS: &[Requirement] = &[
     require(Build, "gcc", Binary("cc"), "linker, and C compiler for aws-lc and zstd"),
+    require(Build, "make", Binary("make"), "builds jemalloc"),
     require(Build, "libc6-dev", File("/usr/include/stdlib.h"), "C library headers"),
     require(Build, "pkg-config", Binary("pkg-config"), "finds libseccomp"),
     require(Build, "libseccomp-dev", Library("libseccomp"), "seccomp filters"),

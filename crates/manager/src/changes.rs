@@ -4,14 +4,34 @@ use swarm_api::Service;
 use swarm_api::object::Stored;
 use swarm_raft_store::{Change, Store, Subscription};
 
-/// Waits for a commit with a relevant change. Also returns if the subscription lagged and may have missed one.
+/// Waits for a relevant change to an object other than a task. Also returns if the subscription lagged and may have missed one.
 pub async fn wait_for_change(commits: &mut Subscription, is_relevant: fn(&Change) -> bool) {
-    while let Ok(commit) = commits.next().await {
+    wait_for_commit(commits, Tasks::Ignored, is_relevant).await;
+}
+
+/// Whether changes to tasks can be relevant. During a large deployment, they make a subscription lag.
+#[derive(Clone, Copy)]
+pub enum Tasks {
+    Ignored,
+    Watched,
+}
+
+/// Like [`wait_for_change`], but can also watch tasks.
+pub async fn wait_for_commit(
+    commits: &mut Subscription,
+    tasks: Tasks,
+    is_relevant: fn(&Change) -> bool,
+) {
+    loop {
+        let next = match tasks {
+            Tasks::Ignored => commits.next_without_tasks().await,
+            Tasks::Watched => commits.next().await,
+        };
+        let Ok(commit) = next else { return drop(commits.resync()) };
         if commit.changes.iter().any(is_relevant) {
             return;
         }
     }
-    commits.resync();
 }
 
 /// Waits until a service matches `is_wanted`. May also return if one matched only briefly.
@@ -19,7 +39,7 @@ pub async fn wait_for_service(store: &Store, is_wanted: fn(&Service) -> bool) {
     let mut commits = store.subscribe();
     let mut exists = commits.view().all::<Service>().any(is_wanted);
     while !exists {
-        let next = commits.next().await;
+        let next = commits.next_without_tasks().await;
         exists = match next {
             Ok(commit) => {
                 commit.changes.iter().filter_map(Change::object::<Service>).any(is_wanted)
@@ -37,8 +57,24 @@ pub fn affects<T: Stored>(change: &Change) -> bool {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use swarm_api::Task;
 
     use super::*;
+
+    #[tokio::test]
+    async fn large_deployment_wakes_only_the_watchers_of_tasks() {
+        let store = Store::standalone();
+        let (mut ignoring, mut watching) = (store.subscribe(), store.subscribe());
+        for batch in 0..3 {
+            let task = |slot| Task { id: format!("t{batch}x{slot}"), ..Task::default() };
+            store.transact(0, |tx| (0..5000).try_for_each(|n| tx.create(task(n)))).await.unwrap();
+        }
+        assert!(wait_for_commit(&mut watching, Tasks::Watched, |_| true).now_or_never().is_some());
+        assert!(wait_for_change(&mut ignoring, |_| true).now_or_never().is_none());
+        let service = Service { id: "s".into(), ..Service::default() };
+        store.transact(0, |tx| tx.create(service.clone())).await.unwrap();
+        assert!(wait_for_change(&mut ignoring, affects::<Service>).now_or_never().is_some());
+    }
 
     #[tokio::test]
     async fn waits_only_until_a_matching_service_exists() {

@@ -21,6 +21,7 @@ mod register;
 mod session;
 mod status;
 mod stream;
+mod task_batch;
 mod validate_node;
 mod volume;
 mod wake;

@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use swarm_raft_store::{Change, Store, View};
 use tokio::time::{Instant, sleep_until};
 
-use crate::changes::wait_for_change;
+use crate::changes::{Tasks, wait_for_commit};
 
 /// A kind of recurring job.
 pub trait Job {
@@ -18,6 +18,8 @@ pub trait Job {
     type Input: Clone + PartialEq;
     /// Maximum number of jobs in progress.
     const CONCURRENCY: usize;
+    /// Whether [`Self::is_relevant`] receives changes to tasks.
+    const TASKS: Tasks = Tasks::Ignored;
 
     /// Returns whether a change can affect the result of [`Self::inputs`].
     fn is_relevant(change: &Change) -> bool;
@@ -65,7 +67,7 @@ pub async fn run<J: Job>(store: &Store, job: &J) -> Infallible {
                 running_ids.retain(|running| *running != id);
                 last_runs.insert(id, last);
             }
-            () = wait_for_change(&mut commits, J::is_relevant) => {
+            () = wait_for_commit(&mut commits, J::TASKS, J::is_relevant) => {
                 commits.resync();
                 inputs = J::inputs(&store.view());
             }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) use delivery::Delivery;
 pub use delivery::{SendError, WebhookSender};
 
-use crate::changes::{affects, wait_for_change};
+use crate::changes::{Tasks, affects, wait_for_change, wait_for_commit};
 use crate::clock::Clock;
 use crate::control::incident::{self, Incidents};
 
@@ -50,7 +50,7 @@ pub(crate) async fn detect(store: &Store, clock: &Clock) -> Result<Infallible, J
         sleep(pause).await;
         match result {
             Ok(()) => tokio::select! {
-                () = wait_for_change(&mut commits, incident::is_relevant) => {}
+                () = wait_for_commit(&mut commits, Tasks::Watched, incident::is_relevant) => {}
                 () = sleep(RESCAN_INTERVAL) => {}
             },
             Err(error) => tracing::warn!(%error, "failed to queue notifications; retrying"),

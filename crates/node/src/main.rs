@@ -65,6 +65,10 @@ use crate::config::running::RunningConfig;
 use crate::config::{CommandLine, Config};
 use crate::logging::DaemonLog;
 
+/// See `docs/adr/0106-allocator.md`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Exit code for an invalid configuration. See sysexits(3).
 const EXIT_USAGE: u8 = 64;
 

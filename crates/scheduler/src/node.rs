@@ -2,9 +2,10 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
 use swarm_api::time::to_nanos;
 use swarm_api::{GenericResource, Node, Task};
 
@@ -22,8 +23,8 @@ const MAX_RECORDED_FAILURES: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeInfo {
     pub(crate) node: Arc<Node>,
-    pub(crate) tasks: HashMap<Arc<str>, PlacedTask>,
-    active_by_service: HashMap<Arc<str>, usize>,
+    pub(crate) tasks: FxHashMap<Arc<str>, PlacedTask>,
+    active_by_service: FxHashMap<Arc<str>, usize>,
     active_count: usize,
     pub(crate) resources: NodeResources,
     /// Number of tasks using each protocol and port. The count is 2 while a replacement waits for its predecessor to stop.
@@ -149,7 +150,7 @@ impl NodeInfo {
 }
 
 /// Increments or decrements a counter, removing it when it reaches zero.
-fn adjust_count<K: Eq + Hash>(counts: &mut HashMap<K, usize>, key: K, sign: i64) {
+fn adjust_count<K: Eq + Hash>(counts: &mut HashMap<K, usize, impl BuildHasher>, key: K, sign: i64) {
     match counts.entry(key) {
         Entry::Occupied(entry) if sign < 0 && *entry.get() == 1 => {
             entry.remove();

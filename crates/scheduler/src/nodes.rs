@@ -1,7 +1,8 @@
 //! The nodes of a cluster view in ID order, with constant-time access by ID and by position.
 
-use std::collections::HashMap;
 use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
 
 use crate::node::NodeInfo;
 
@@ -9,7 +10,7 @@ use crate::node::NodeInfo;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Nodes {
     sorted: Vec<(Arc<str>, Arc<NodeInfo>)>,
-    positions: HashMap<Arc<str>, usize>,
+    positions: FxHashMap<Arc<str>, usize>,
 }
 
 impl Nodes {

@@ -38,7 +38,9 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use progress::Progress;
+/// The allocator of the daemon.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const CLUSTER_ID: &str = "fleet";
 /// Number of tasks per service.
@@ -158,17 +160,18 @@ async fn register_agents(
 
 /// Deploys the tasks while the clients use the API at `socket`, and prints the timings.
 async fn run_tasks(store: &Store, (api, socket): (&Handle, PathBuf), workload: Workload) {
-    let (mut progress, tasks) = (Progress::new(store), workload.tasks);
+    let tasks = workload.tasks;
     let (start, done) = (Instant::now(), CancellationToken::new());
     deploy(store, tasks).await;
     let clients = workload
         .has_clients
         .then(|| api.spawn(clients::run(socket, service_name(0), tasks as u64, done.clone())));
-    progress.wait(tasks, |count| count.assigned).await;
+    progress::wait_for_tasks(store, tasks, progress::assigned).await;
     workload.print_metric("all tasks assigned", "s", start.elapsed().as_secs_f64());
-    progress.wait(tasks, |count| count.running).await;
+    progress::wait_for_tasks(store, tasks, progress::running).await;
     workload.print_metric("all tasks reported running", "s", start.elapsed().as_secs_f64());
     done.cancel();
+    progress::verify(&store.view(), tasks);
     let Some(clients) = clients else { return };
     for (name, latencies) in clients.await.unwrap() {
         workload.print_latencies(name, latencies);

@@ -1,67 +1,41 @@
 //! Tracks task progress and the CPU and memory usage of processes.
 #![expect(clippy::unwrap_used, reason = "benchmark code")]
 
-use swarm_api::{Node, Task, TaskState};
-use swarm_raft_store::{Change, Store, Subscription};
+use std::time::Duration;
+
+use swarm_api::{Node, Service, Task, TaskState};
+use swarm_raft_store::{Store, View};
 
 use crate::WAIT_TIMEOUT;
 
-/// Number of tasks that have reached each state.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct TaskCounts {
-    pub assigned: usize,
-    pub running: usize,
+/// Interval between two counts of the tasks.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Returns the number of tasks that have a node, without reading them.
+pub fn assigned(view: &View) -> usize {
+    view.count::<Task>() - view.tasks_by_node("").count()
 }
 
-/// Counts task states incrementally from commits to avoid rescanning millions of tasks.
-pub struct Progress {
-    store: Store,
-    commits: Subscription,
-    counts: TaskCounts,
+/// Returns the number of running tasks, without reading them.
+pub fn running(view: &View) -> usize {
+    let counts = view.all::<Service>().map(|service| view.task_summary(&service.id).running);
+    counts.sum::<u64>().try_into().unwrap()
 }
 
-impl Progress {
-    /// Starts tracking. The store must not contain tasks yet.
-    pub fn new(store: &Store) -> Progress {
-        Progress { store: store.clone(), commits: store.subscribe(), counts: TaskCounts::default() }
-    }
-
-    /// Waits until the counter selected by `select_count` is at least `tasks`.
-    pub async fn wait(&mut self, tasks: usize, select_count: impl Fn(TaskCounts) -> usize) {
-        let done = async {
-            while select_count(self.counts) < tasks {
-                match self.commits.next().await {
-                    Ok(commit) => commit.changes.iter().for_each(|change| self.record(change)),
-                    Err(_) => self.recount(),
-                }
-            }
-        };
-        tokio::time::timeout(WAIT_TIMEOUT, done).await.unwrap();
-    }
-
-    fn record(&mut self, change: &Change) {
-        let Some(task) = change.object::<Task>() else { return };
-        let entered = |state| {
-            task.state() >= state && change.old::<Task>().is_none_or(|old| old.state() < state)
-        };
-        self.counts.assigned += usize::from(entered(TaskState::Assigned));
-        self.counts.running += usize::from(entered(TaskState::Running));
-    }
-
-    /// Recomputes the counts from the store after the subscription has missed commits.
-    fn recount(&mut self) {
-        let view = self.store.view();
-        // If the version has already been evicted, the next read lags again and retries.
-        match self.store.subscribe_after(view.version()) {
-            Ok(commits) => self.commits = commits,
-            Err(_) => return,
+/// Waits until `count` returns at least `tasks`.
+pub async fn wait_for_tasks(store: &Store, tasks: usize, count: fn(&View) -> usize) {
+    let done = async {
+        while count(&store.view()) < tasks {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let count_at = |state| view.all::<Task>().filter(|task| task.state() >= state).count();
-        self.counts = TaskCounts {
-            assigned: count_at(TaskState::Assigned),
-            running: count_at(TaskState::Running),
-        };
-    }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, done).await.unwrap();
+}
+
+/// Reads all tasks and checks that exactly `tasks` exist and run, so that no node was marked down.
+pub fn verify(view: &View, tasks: usize) {
+    let running = view.all::<Task>().filter(|task| task.state() == TaskState::Running).count();
+    assert_eq!((view.count::<Task>(), running), (tasks, tasks));
 }
 
 /// Waits until `nodes` nodes are ready.

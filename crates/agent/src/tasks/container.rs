@@ -313,7 +313,8 @@ impl ContainerController {
 
     /// Stops the container with its configured hooks, signal and grace period.
     async fn stop(&self, container: &ContainerState) -> Result<(), StepError> {
-        Ok(self.node.engine.stop(&container.id, None, None).await.map(drop)?)
+        // Boxed, because this large future would be part of `wait` for the lifetime of every task.
+        Ok(Box::pin(self.node.engine.stop(&container.id, None, None)).await.map(drop)?)
     }
 
     /// Builds an insufficient disk space error. Includes the hostname, because the error is displayed on other nodes.

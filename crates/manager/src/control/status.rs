@@ -73,7 +73,9 @@ fn affects_counts(change: &Change) -> bool {
 /// Returns the distinct reasons why the tasks of a service are not running.
 fn task_errors(view: &View, service: &Service) -> Vec<TaskError> {
     let summary = view.task_summary(&service.id);
-    if summary.running == summary.total {
+    // Grouping is expensive, and during a deployment most tasks start normally.
+    let may_have_error = |t: &Task| t.consecutive_failures > 0 || !t.pending_reason().is_empty();
+    if summary.running == summary.total || !view.tasks_by_service(&service.id).any(may_have_error) {
         return Vec::new();
     }
     let slots = slot::group(view.tasks_by_service(&service.id));

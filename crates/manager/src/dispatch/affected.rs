@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::{
-    Cluster, Config, ContainerAttachment, Network, Node, Secret, Service, Task, Volume,
+    Cluster, Config, ContainerAttachment, Network, Node, Secret, Service, Task, TaskState, Volume,
 };
 use swarm_raft_store::{Action, Change, View};
 
@@ -23,7 +23,9 @@ pub(super) struct Affected {
     /// Nodes with changes to their tasks or task dependencies.
     nodes_with_local_changes: BTreeSet<String>,
     /// Changed tasks that have no dependencies, keyed by node.
-    tasks_by_node: BTreeMap<String, BTreeSet<String>>,
+    pub(super) tasks_by_node: BTreeMap<String, BTreeSet<String>>,
+    /// Whether `tasks_by_node` contains a task that was already assigned.
+    pub(super) has_task_updates: bool,
     /// Nodes that gained or lost a singleton task.
     nodes_with_lease_changes: BTreeSet<String>,
     /// Nodes whose network attachments changed, so that all of their assignments must be recomputed.
@@ -99,6 +101,7 @@ impl Affected {
                 self.nodes_with_lease_changes.extend(nodes.clone());
             }
             if old.into_iter().chain([task]).all(|task| is_self_contained(view, task)) {
+                self.has_task_updates |= old.is_some_and(|old| old.state() >= TaskState::Assigned);
                 for node in nodes {
                     self.tasks_by_node.entry(node).or_default().insert(task.id.clone());
                 }

@@ -1,12 +1,13 @@
 //! Tracks the assignments sent to an agent and computes incremental updates. Only digests are kept, so that secrets are
 //! not duplicated in memory per agent.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 use std::mem::take;
 
 use prost::Message;
 use prost::bytes::Bytes;
+use rustc_hash::FxHashMap;
 use swarm_api::assignment_change::Action;
 use swarm_api::assignments_message::Type;
 use swarm_api::{Assignment, AssignmentChange, AssignmentsMessage, assignment};
@@ -22,7 +23,7 @@ const MAX_MESSAGE_BYTES: usize = 2 << 20;
 #[derive(Debug)]
 pub(super) struct AssignmentSet {
     node_id: String,
-    digests: HashMap<AssignmentKey, u64>,
+    digests: FxHashMap<AssignmentKey, u64>,
     /// Number of the last peer list change sent.
     last_peer_change: u64,
     version: u64,
@@ -33,7 +34,7 @@ impl AssignmentSet {
     pub(super) fn new(version: u64, node_id: &str) -> AssignmentSet {
         AssignmentSet {
             node_id: node_id.to_owned(),
-            digests: HashMap::new(),
+            digests: FxHashMap::default(),
             last_peer_change: 0,
             version,
         }

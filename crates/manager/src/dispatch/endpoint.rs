@@ -31,6 +31,9 @@ pub(super) struct EndpointCache {
 impl EndpointCache {
     /// Advances to `view` and invalidates changed entries. The cost is proportional to the number of changes.
     pub(super) fn advance(&mut self, view: &View) {
+        if self.view.ptr_eq(view) {
+            return;
+        }
         let before = std::mem::replace(&mut self.view, view.clone());
         self.track_removed_services(&before);
         self.track_nodes_with_containers(&before);

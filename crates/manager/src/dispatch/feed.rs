@@ -10,6 +10,7 @@ use super::Shared;
 use super::affected::Affected;
 use super::pacing::Pacer;
 use super::stream::latest_http;
+use super::task_batch::TaskBatch;
 
 /// Maximum number of commits coalesced before sessions are notified.
 const MAX_COALESCED_COMMITS: usize = 1000;
@@ -19,13 +20,13 @@ const NOTIFY_BATCH_SIZE: usize = 16;
 
 /// Notifies the affected sessions of each batch of commits. Runs until dropped.
 pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscription) {
-    let mut pacer = Pacer::default();
+    let (mut pacer, mut new_tasks) = (Pacer::default(), TaskBatch::default());
     loop {
-        let mut changes = Affected::default();
-        let mut event = match pacer.deadline() {
+        let mut event = match pacer.deadline().into_iter().chain(new_tasks.deadline()).min() {
             Some(deadline) => timeout_at(deadline, events.next()).await.ok(),
             None => Some(events.next().await),
         };
+        let mut changes = new_tasks.resume();
         for count in 1..=MAX_COALESCED_COMMITS {
             let Some(next) = event else { break };
             let commit = next.unwrap_or_else(|Lagged| Arc::new(events.catch_up()));
@@ -36,6 +37,7 @@ pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscripti
         }
         changes.http = latest_http(shared).take_changes();
         pacer.pace(&shared.store.view(), &mut changes, Instant::now());
+        new_tasks.pace(&mut changes, Instant::now());
         notify(shared, &changes).await;
     }
 }

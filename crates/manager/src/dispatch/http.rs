@@ -38,6 +38,9 @@ pub(super) struct HttpCache {
 impl HttpCache {
     /// Advances to `view`, which must not be older than the previous one.
     pub(super) fn advance(&mut self, view: &View) {
+        if self.view.ptr_eq(view) {
+            return;
+        }
         let before = std::mem::replace(&mut self.view, view.clone());
         let was_empty = self.services.is_empty();
         let resolver = Resolver::new(view);
@@ -62,8 +65,8 @@ impl HttpCache {
         scope: &Scope,
         assignments: &mut BTreeMap<AssignmentKey, Assignment>,
     ) {
-        let node = self.view.get::<Node>(node_id);
-        if self.services.is_empty() || !node.is_some_and(|node| is_proxy_node(&self.view, node)) {
+        let node = || self.view.get::<Node>(node_id);
+        if self.services.is_empty() || !node().is_some_and(|node| is_proxy_node(&self.view, node)) {
             return;
         }
         let entry = |service: &HttpServiceAssignment| {

@@ -3,6 +3,9 @@
 
 use std::collections::VecDeque;
 
+/// Maximum number of unacknowledged messages that are tracked individually. A node may never acknowledge any.
+const MAX_TRACKED_MESSAGES: usize = 64;
+
 /// Progress of one session. Change numbers and message versions increase monotonically.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
@@ -38,6 +41,8 @@ impl Progress {
     /// Records that messages up to `version` cover the first `change_count` changes.
     pub(super) fn record_sent(&mut self, version: u64, change_count: u64) {
         self.version = self.version.max(version);
+        // The changes of a replaced entry settle with the new one.
+        self.sent.truncate(MAX_TRACKED_MESSAGES - 1);
         self.sent.push_back(SentMessage { version: self.version, change_count });
     }
 
@@ -90,6 +95,15 @@ mod tests {
         progress.touch();
         progress.record_sent(progress.version(), 2);
         assert_eq!(progress.settle(), Some(2));
+    }
+
+    #[test]
+    fn unacknowledged_messages_are_bounded_and_never_settle_early() {
+        let mut progress = Progress::default();
+        (1..=1000).for_each(|number| progress.record_sent(number, number));
+        assert_eq!(progress.sent.len(), MAX_TRACKED_MESSAGES);
+        assert!(progress.record_applied(999) < Some(1000));
+        assert_eq!(progress.record_applied(1000), Some(1000));
     }
 
     #[test]

@@ -22,13 +22,14 @@ use crate::clock::Clock;
 /// Minimum interval between batches, so that one commit covers a burst. A report to an idle leader is written at once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of updates per batch.
-const MAX_BATCH_UPDATES: usize = 5000;
+const MAX_BATCH_UPDATES: usize = 20_000;
 /// Maximum encoded size of a reported host port in bytes, including its address and name.
 const MAX_HOST_PORT_BYTES: usize = 256;
 /// Maximum encoded size of a container status in bytes, including its ID and hostname.
 const MAX_CONTAINER_STATUS_BYTES: usize = 512;
-/// Capacity of the report queue. Agents wait when it is full.
-pub(super) const REPORT_QUEUE_CAPACITY: usize = 1024;
+/// Capacity of the report queue. Agents wait when it is full. A batch that contains the reports of all nodes updates
+/// adjacent tasks, and therefore copies far fewer pages of the store per task.
+pub(super) const REPORT_QUEUE_CAPACITY: usize = 8192;
 
 /// Status updates from one agent request.
 pub(super) struct Report {

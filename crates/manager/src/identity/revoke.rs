@@ -7,17 +7,14 @@ use swarm_api::{Cluster, Node, NodeRole};
 use swarm_ca::{Caller, Credentials};
 use swarm_raft_store::{Action, Change, Store, View};
 
+use crate::changes::wait_for_change;
 use crate::identity::authorize::{is_demoted, is_removed};
 
 /// Watches the store and closes revoked connections until the future is dropped.
 pub async fn run(store: Store, credentials: Credentials) -> Result<(), String> {
     let mut commits = store.subscribe();
     loop {
-        match commits.next().await {
-            Ok(commit) if !commit.changes.iter().any(affects_authorization) => continue,
-            Ok(_) => {}
-            Err(_) => drop(commits.resync()),
-        }
+        wait_for_change(&mut commits, affects_authorization).await;
         let view = store.view();
         let closed = credentials.disconnect(|caller| is_revoked(&view, caller));
         if closed > 0 {

@@ -18,7 +18,7 @@ pub async fn run(replica: Replica) -> Result<(), String> {
             replica.set_log_limits(limits);
         }
         applied_limits = limits;
-        if commits.next().await.is_err() {
+        if commits.next_without_tasks().await.is_err() {
             drop(commits.resync());
         }
     }

@@ -50,6 +50,11 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupT
         } else {
             let stable = update::canary::stable_service(&service);
             replicated::scale(pass, stable.as_ref().unwrap_or(&service));
+            // The remaining steps would read each task of a new service several times, and change nothing.
+            if pass.view.task_summary(service_id).total == 0 && settled::is_settled(pass, &service)
+            {
+                return wakeup;
+            }
         }
         update::adopt_matching_tasks(pass, &service);
         update::advance_update(pass, &service, &mut wakeup);

@@ -10,9 +10,10 @@ pub(crate) mod volumes;
 pub(crate) mod wake;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use rustc_hash::FxHashMap;
 use swarm_api::cow_arc::CowArc;
 use swarm_api::object::Stored;
 use swarm_api::time::{from_nanos, to_nanos};
@@ -34,11 +35,11 @@ pub(crate) struct Pass<'a> {
     pub(crate) now: i64,
     id_generator: &'a mut dyn FnMut() -> String,
     /// Pending task changes by ID. `None` marks a deletion. Tasks are boxed because they are expensive to move.
-    pub(crate) tasks: HashMap<String, Option<Box<Task>>>,
+    pub(crate) tasks: FxHashMap<String, Option<Box<Task>>>,
     /// IDs of the tasks created in this pass, by service ID.
     created_by_service: BTreeMap<String, Vec<String>>,
     /// IDs of tasks assigned to a different node in this pass, by node ID.
-    assigned_by_node: HashMap<String, BTreeSet<String>>,
+    assigned_by_node: FxHashMap<String, BTreeSet<String>>,
     /// Stored tasks of the most recently queried service. Consecutive steps iterate over the same service.
     last_service_tasks: RefCell<(String, Rc<[&'a Task]>)>,
     /// The most recently interned spec, shared by tasks created from the same template.
@@ -63,9 +64,9 @@ impl<'a> Pass<'a> {
             view: cache.view(),
             now,
             id_generator,
-            tasks: HashMap::new(),
+            tasks: FxHashMap::default(),
             created_by_service: BTreeMap::new(),
-            assigned_by_node: HashMap::new(),
+            assigned_by_node: FxHashMap::default(),
             last_service_tasks: RefCell::new((String::new(), Rc::new([]))),
             last_spec: CowArc::default(),
             services: BTreeMap::new(),

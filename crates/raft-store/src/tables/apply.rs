@@ -2,11 +2,11 @@
 //!
 //! This module uses no clock, randomness or I/O.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prost::bytes::Bytes;
+use rustc_hash::FxHashSet;
 use swarm_api::store_action::Action as Act;
 use swarm_api::{Kind, Meta, Object, RaftCommand, StoreAction, Version, time};
 
@@ -57,7 +57,7 @@ impl PrecomputedCell {
 
 /// Single action, validated against the state before the command.
 enum ValidatedAction {
-    Put { object: Box<Object>, old: Option<Arc<Object>> },
+    Put { object: Object, old: Option<Arc<Object>> },
     Remove { old: Arc<Object> },
 }
 
@@ -78,7 +78,8 @@ pub(crate) fn apply(
             return Err(StoreError::DuplicateRequest { request_id: request_id.clone(), version });
         }
     }
-    let mut seen = BTreeSet::new();
+    let mut seen = FxHashSet::default();
+    seen.reserve(command.actions.len());
     let mut steps = Vec::with_capacity(command.actions.len());
     for action in command.actions {
         let (kind, id, step) = validate_action(base, action)?;
@@ -125,7 +126,7 @@ fn validate_action(
                 Some(_) => {
                     Err(StoreError::AlreadyExists { kind: object::kind_name(kind), name: id })
                 }
-                None => Ok((kind, id, ValidatedAction::Put { object: object.into(), old: None })),
+                None => Ok((kind, id, ValidatedAction::Put { object, old: None })),
             }
         }
         Some(Act::Update(object)) => {
@@ -141,7 +142,7 @@ fn validate_action(
                     actual,
                 });
             }
-            Ok((kind, id, ValidatedAction::Put { object: object.into(), old: Some(old) }))
+            Ok((kind, id, ValidatedAction::Put { object, old: Some(old) }))
         }
         Some(Act::Remove(remove)) => {
             let kind = remove.kind();
@@ -182,7 +183,7 @@ fn apply_action(
     let version = Some(Version { index });
     let meta = Meta { version, created_at, updated_at: Some(now), created_index };
     object::set_meta(&mut object, meta);
-    let object = state.share_spec(*object, old.as_deref());
+    let object = state.share_spec(object, old.as_deref());
     state.put(Arc::clone(&object));
     let action = if old.is_some() { Action::Updated } else { Action::Created };
     Ok(Change { action, object, old })

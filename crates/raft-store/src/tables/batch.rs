@@ -5,11 +5,11 @@
 //! while replicas only observe the final state. A batch modifies a private copy of the tables, which equals the result
 //! of applying its command, so the proposer does not need to apply it again.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use prost::bytes::Bytes;
+use rustc_hash::FxHashMap;
 use swarm_api::Kind;
 
 use super::apply::AppliedCommand;
@@ -35,7 +35,7 @@ pub(crate) struct Batch {
     /// The written objects, in order of first write.
     writes: Vec<UndoRecord>,
     /// Position of each object in `writes`. Empty until there is a second transaction.
-    positions: HashMap<(Kind, Id), usize>,
+    positions: FxHashMap<(Kind, Id), usize>,
     encoded_bytes: usize,
     transaction_count: usize,
     request_ids: Vec<String>,
@@ -58,7 +58,7 @@ impl Batch {
             index,
             now_ns,
             writes: Vec::new(),
-            positions: HashMap::new(),
+            positions: FxHashMap::default(),
             encoded_bytes: COMMAND_OVERHEAD,
             transaction_count: 0,
             request_ids: Vec::new(),

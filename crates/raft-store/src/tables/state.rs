@@ -39,7 +39,13 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn get(&self, id: impl Into<Id>) -> Option<&Arc<Object>> {
-        self.by_id.get(&id.into()).map(|Row(object)| object)
+        self.get_by_id(&id.into())
+    }
+
+    // Not generic and not inlined, so that callers that are optimized for size do not compile their own, slower lookup.
+    #[inline(never)]
+    fn get_by_id(&self, id: &Id) -> Option<&Arc<Object>> {
+        self.by_id.get(id).map(|Row(object)| object)
     }
 
     pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<Object>> {

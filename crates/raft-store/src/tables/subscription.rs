@@ -201,10 +201,19 @@ impl Subscription {
 
     /// Waits for the next commit. After [`Lagged`], it keeps failing until [`Self::resync`] is called. Cancel safe.
     pub async fn next(&mut self) -> Result<Arc<Commit>, Lagged> {
+        self.wait_for_next(self.may_match_tasks()).await
+    }
+
+    /// Like [`Self::next`], but skips changes to tasks, which therefore cost nothing and cannot cause [`Lagged`].
+    pub async fn next_without_tasks(&mut self) -> Result<Arc<Commit>, Lagged> {
+        self.wait_for_next(false).await
+    }
+
+    async fn wait_for_next(&mut self, has_tasks: bool) -> Result<Arc<Commit>, Lagged> {
         loop {
             // Mark before reading, so that a later commit wakes the subscriber.
             self.notifier.mark_unchanged();
-            let next = self.take_next()?;
+            let next = self.take_next(has_tasks)?;
             if let Some(commit) = next {
                 self.cursor = commit.version;
                 match self.filter_commit(&commit) {
@@ -219,7 +228,7 @@ impl Subscription {
 
     /// Returns the next commit if one is available, without waiting.
     pub fn try_next(&mut self) -> Result<Option<Arc<Commit>>, Lagged> {
-        while let Some(commit) = self.take_next()? {
+        while let Some(commit) = self.take_next(self.may_match_tasks())? {
             self.cursor = commit.version;
             if let Some(commit) = self.filter_commit(&commit) {
                 return Ok(Some(commit));
@@ -228,9 +237,12 @@ impl Subscription {
         Ok(None)
     }
 
-    fn take_next(&mut self) -> Result<Option<Arc<Commit>>, Lagged> {
-        let may_match_tasks = |selector: &Selector| selector.kind.is_none_or(|k| k == Kind::Task);
-        let has_tasks = self.selectors.is_empty() || self.selectors.iter().any(may_match_tasks);
+    fn may_match_tasks(&self) -> bool {
+        let may_match = |selector: &Selector| selector.kind.is_none_or(|kind| kind == Kind::Task);
+        self.selectors.is_empty() || self.selectors.iter().any(may_match)
+    }
+
+    fn take_next(&mut self, has_tasks: bool) -> Result<Option<Arc<Commit>>, Lagged> {
         let history = self.publisher.recent();
         let recent = if has_tasks { &history.all } else { &history.without_tasks };
         let next = recent.first_after(self.cursor)?.cloned();

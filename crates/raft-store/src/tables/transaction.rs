@@ -3,10 +3,10 @@
 //! A transaction is created by [`crate::Store::transact`]. It modifies the working tables of its batch directly and is
 //! rolled back if it is rejected.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use prost::Message;
+use rustc_hash::FxHashMap;
 use swarm_api::object::Stored;
 use swarm_api::{Kind, Meta, Object, Version, time};
 
@@ -38,7 +38,7 @@ pub struct Transaction {
     meta: Meta,
     undo_log: Vec<UndoRecord>,
     /// Position in `undo_log` of each written object.
-    undo_positions: HashMap<(Kind, Id), usize>,
+    undo_positions: FxHashMap<(Kind, Id), usize>,
 }
 
 impl Transaction {
@@ -47,7 +47,7 @@ impl Transaction {
         let now = Some(time::from_nanos(now_ns));
         let version = Some(Version { index });
         let meta = Meta { version, created_at: now, updated_at: now, created_index: index };
-        Self { base, working, meta, undo_log: Vec::new(), undo_positions: HashMap::new() }
+        Self { base, working, meta, undo_log: Vec::new(), undo_positions: FxHashMap::default() }
     }
 
     /// Returns a view that includes this transaction's writes at their final version.

@@ -61,6 +61,11 @@ impl View {
         self.0.version
     }
 
+    /// Returns whether one view is a clone of the other.
+    pub fn ptr_eq(&self, other: &View) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Returns the object with this ID, unless it is pending deletion.
     pub fn get<T: Stored>(&self, id: &str) -> Option<&T> {
         self.0.table(T::KIND).get(id).and_then(downcast_live)

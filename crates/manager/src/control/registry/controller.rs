@@ -13,7 +13,7 @@ use swarm_raft_store::{Change, Store, View};
 use super::hosts;
 use super::instance::Instance;
 use crate::admission::Admission;
-use crate::changes::affects;
+use crate::changes::{Tasks, affects};
 use crate::clock::Clock;
 use crate::control::context::ControlContext;
 use crate::error::ApiError;
@@ -60,6 +60,7 @@ struct Observed {
 impl Job for Controller {
     type Input = Observed;
     const CONCURRENCY: usize = 1;
+    const TASKS: Tasks = Tasks::Watched;
 
     fn is_relevant(change: &Change) -> bool {
         let is_registry = |name: &str| name.starts_with(REGISTRY_NAME);

@@ -2,8 +2,8 @@
 //! number of tasks. All data is derived from the view and can be rebuilt.
 
 use std::cell::{Ref, RefCell};
-use std::collections::HashMap;
 
+use rustc_hash::FxHashMap;
 use swarm_api::{Node, NodeAvailability, Service, Task, Volume};
 use swarm_raft_store::View;
 use swarm_scheduler::ClusterView;
@@ -42,7 +42,7 @@ pub(crate) struct PassCache {
     scheduler_view: RefCell<ClusterView>,
     addresses: AddressIndex,
     volumes: VolumeIndex,
-    node_conditions: HashMap<String, NodeCondition>,
+    node_conditions: FxHashMap<String, NodeCondition>,
 }
 
 impl PassCache {

@@ -1,0 +1,82 @@
+//! Batches new tasks during a deployment to many nodes (ADR 102). A commit assigns about one task to each node, and a
+//! message and its status report cost the leader more than the task itself.
+//!
+//! The first tasks are sent immediately, and so is any change to an assigned task, together with all delayed tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::affected::Affected;
+
+/// Number of nodes in a batch from which the next batch is delayed.
+const MIN_NODES: u32 = 100;
+/// Interval between batches for each node in the earlier one.
+const INTERVAL_PER_NODE: Duration = Duration::from_micros(200);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
+
+/// New tasks that the sessions have not been notified of yet.
+#[derive(Debug, Default)]
+pub(super) struct TaskBatch {
+    tasks_by_node: BTreeMap<String, BTreeSet<String>>,
+    not_before: Option<Instant>,
+}
+
+impl TaskBatch {
+    /// Returns the time at which [`Self::pace`] releases the delayed tasks, if there are any.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.not_before.filter(|_| !self.tasks_by_node.is_empty())
+    }
+
+    /// Returns the changes to which the next commits are added. They contain the delayed tasks.
+    pub(super) fn resume(&mut self) -> Affected {
+        let mut changes = Affected::default();
+        changes.tasks_by_node = std::mem::take(&mut self.tasks_by_node);
+        changes
+    }
+
+    /// Takes the tasks out of `changes`, which must come from [`Self::resume`], if they can wait.
+    pub(super) fn pace(&mut self, changes: &mut Affected, now: Instant) {
+        if !changes.has_task_updates && self.not_before.is_some_and(|time| now < time) {
+            self.tasks_by_node = std::mem::take(&mut changes.tasks_by_node);
+            return;
+        }
+        let nodes = u32::try_from(changes.tasks_by_node.len()).unwrap_or(u32::MAX);
+        let interval = INTERVAL_PER_NODE.saturating_mul(nodes).min(MAX_INTERVAL);
+        self.not_before = (nodes >= MIN_NODES).then(|| now + interval);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Adds a task to each of `nodes` nodes, and returns the number of tasks that are sent.
+    fn send(batch: &mut TaskBatch, nodes: u32, is_update: bool, now: Instant) -> usize {
+        let mut changes = batch.resume();
+        for node in 0..nodes {
+            let tasks = changes.tasks_by_node.entry(node.to_string()).or_default();
+            tasks.insert(tasks.len().to_string());
+        }
+        changes.has_task_updates = is_update;
+        batch.pace(&mut changes, now);
+        changes.tasks_by_node.values().flatten().count()
+    }
+
+    #[test]
+    fn small_deployments_are_not_delayed() {
+        let (batch, now) = (&mut TaskBatch::default(), Instant::now());
+        assert_eq!([(); 2].map(|()| send(batch, 99, false, now)), [99, 99]);
+    }
+
+    #[test]
+    fn delayed_tasks_are_sent_at_the_deadline_or_with_an_update() {
+        let (batch, now) = (&mut TaskBatch::default(), Instant::now());
+        assert_eq!([(); 3].map(|()| send(batch, 6000, false, now)), [6000, 0, 0]);
+        let later = now + MAX_INTERVAL;
+        assert_eq!(batch.deadline(), Some(later));
+        assert_eq!((send(batch, 0, false, later), batch.deadline()), (12_000, None));
+        assert_eq!([false, true].map(|is_update| send(batch, 1, is_update, later)), [0, 2]);
+    }
+}
