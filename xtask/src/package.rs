@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 
 use crate::architecture::Architecture;
-use crate::{process, workspace};
+use crate::{process, setup, workspace};
 use options::{Format, Options};
 use tree::InstallTree;
 
@@ -50,6 +50,7 @@ pub fn run(args: &[String]) -> Result<()> {
     let dir = match bin_dir {
         Some(dir) => dir,
         None => {
+            setup::run(setup::Purpose::Build)?;
             workspace::build_release()?;
             target.join("release")
         }

@@ -113,6 +113,7 @@ struct Shared {
     sessions: Sessions,
     /// One permit per running registration. Never closed.
     registrations: Semaphore,
+    report_memory: status::ReportMemory,
     streams: TaskTracker,
     /// Serializes assignment computation across nodes. If thousands of agents connect to a new leader simultaneously,
     /// computing their assignments in parallel would starve Raft heartbeats, and this manager would lose leadership.
@@ -154,6 +155,7 @@ impl Dispatcher {
             leadership_lost,
             sessions,
             registrations: Semaphore::new(MAX_CONCURRENT_REGISTRATIONS),
+            report_memory: status::ReportMemory::default(),
             streams,
             cache: tokio::sync::Mutex::default(),
             http: Mutex::default(),
@@ -310,7 +312,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let mut updates = request.into_inner().updates;
         let mut rejected = self.reject_foreign_updates(&node_id, &mut updates);
         let (reply, write_result) = oneshot::channel();
-        let report = Report { node_id, updates, reply };
+        let memory = self.shared.report_memory.reserve(&updates).await;
+        let report = Report { node_id, updates, _memory: memory, reply };
         let term_expired =
             || Status::from(ApiError::Unavailable("the leader's term is over".into()));
         self.reports.send(report).await.map_err(|_| term_expired())?;

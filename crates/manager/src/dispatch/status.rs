@@ -2,6 +2,7 @@
 //! and acknowledged after commit.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
@@ -12,7 +13,7 @@ use swarm_api::{
     TerminationReason, id, name,
 };
 use swarm_raft_store::{Store, StoreError, Transaction};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::{DispatchError, Shared};
@@ -31,10 +32,36 @@ const MAX_CONTAINER_STATUS_BYTES: usize = 512;
 /// adjacent tasks, and therefore copies far fewer pages of the store per task.
 pub(super) const REPORT_QUEUE_CAPACITY: usize = 8192;
 
+/// Maximum total size of the queued reports in bytes.
+const MAX_QUEUED_BYTES: u32 = 64 << 20;
+
+/// Limits the memory of queued reports, which remain queued if their request is canceled.
+pub(super) struct ReportMemory(Arc<Semaphore>);
+
+impl Default for ReportMemory {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_QUEUED_BYTES as usize)))
+    }
+}
+
+impl ReportMemory {
+    /// Waits until `updates` fit, or until the queue is empty if they exceed the limit.
+    pub(super) async fn reserve(
+        &self,
+        updates: &[TaskStatusUpdate],
+    ) -> Option<OwnedSemaphorePermit> {
+        let bytes = size_of_val(updates) + updates.iter().map(Message::encoded_len).sum::<usize>();
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(MAX_QUEUED_BYTES);
+        // The semaphore is never closed.
+        Arc::clone(&self.0).acquire_many_owned(bytes).await.ok()
+    }
+}
+
 /// Status updates from one agent request.
 pub(super) struct Report {
     pub(super) node_id: String,
     pub(super) updates: Vec<TaskStatusUpdate>,
+    pub(super) _memory: Option<OwnedSemaphorePermit>,
     /// Receives the rejected updates after the report is committed.
     pub(super) reply: oneshot::Sender<Result<Vec<RejectedStatus>, StoreError>>,
 }
@@ -235,4 +262,22 @@ fn should_store(task: &Task, status: &TaskStatus) -> bool {
     let completes_detach = task.networks.iter().any(|attachment| is_detached(attachment, status));
     status.state() >= task.state()
         && (completes_detach || !task.status.as_ref().is_some_and(is_unchanged))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn large_report_waits_until_earlier_ones_are_written() {
+        let task_id = "x".repeat(MAX_QUEUED_BYTES as usize / 2);
+        let updates = [TaskStatusUpdate { task_id, status: None }];
+        let memory = ReportMemory::default();
+        let first = memory.reserve(&updates).now_or_never().unwrap();
+        assert!(memory.reserve(&updates).now_or_never().is_none());
+        drop(first);
+        assert!(memory.reserve(&updates).now_or_never().is_some());
+    }
 }

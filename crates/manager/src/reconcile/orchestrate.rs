@@ -29,7 +29,7 @@ pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &str) -> WakeupTime {
     }
 }
 
-/// Like [`orchestrate`], but without the shortcut for settled services.
+/// Like [`orchestrate`], but without the shortcut for services that are already settled.
 pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupTime {
     let mut wakeup = WakeupTime::default();
     orphan::orphan_tasks(pass, service_id, &mut wakeup);
@@ -51,8 +51,9 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupT
             let stable = update::canary::stable_service(&service);
             replicated::scale(pass, stable.as_ref().unwrap_or(&service));
             // The remaining steps would read each task of a new service several times, and change nothing.
-            if pass.view.task_summary(service_id).total == 0 && settled::is_settled(pass, &service)
-            {
+            let is_new = pass.view.task_summary(service_id).total == 0
+                && pass.tasks_of_service(service_id).next().is_some();
+            if is_new && settled::is_settled(pass, &service) {
                 return wakeup;
             }
         }
