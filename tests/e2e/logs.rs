@@ -3,12 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::sync::mpsc;
-use std::time::Duration;
 
-use support::{Cluster, eventually};
-
-/// Maximum time to wait for a log line.
-const LINE_TIMEOUT: Duration = Duration::from_secs(30);
+use support::{Cluster, DEFAULT_TIMEOUT, eventually};
 
 /// Log-following process that is killed on drop, including when the test fails.
 struct KillOnDrop(Child);
@@ -63,7 +59,7 @@ fn logs_support_tail_timestamps_and_follow_across_nodes() {
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
     for _ in 0..3 {
-        let line = receiver.recv_timeout(LINE_TIMEOUT).expect("each task should log a line");
+        let line = receiver.recv_timeout(DEFAULT_TIMEOUT).expect("each task should log a line");
         assert!(line.ends_with("| more"), "{line}");
     }
 }

@@ -1,8 +1,6 @@
 //! Service create, inspect, update and remove, and the errors reported for tasks that do not run.
 
-use std::time::Duration;
-
-use support::{Cluster, eventually, eventually_within};
+use support::{Cluster, eventually};
 
 /// Script that prints the memory and PID limits of a container's cgroup.
 const LIMITS_SCRIPT: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes pids/pids.max \
@@ -262,7 +260,7 @@ fn exited_task_follows_restart_policy() {
     };
     create("done", "--restart-condition on-failure --restart-delay 10ms", "true");
     create("crash", "--restart-condition any --restart-delay 10ms", "sh -c 'exit 7'");
-    eventually_within(Duration::from_secs(30), "the crash service has restarted twice", || {
+    eventually("the crash service has restarted twice", || {
         let tasks = cluster.tasks("m1", "crash");
         let failed = tasks.iter().filter(|t| t.error == "task: non-zero exit (7)").count();
         if failed >= 2 { Ok(()) } else { Err(format!("{tasks:#?}")) }

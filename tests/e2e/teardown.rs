@@ -3,16 +3,12 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use support::{Cluster, Container, eventually};
+use support::{Cluster, Container, DEFAULT_TIMEOUT, eventually};
 
 use crate::network::fetch_page;
-
-/// Connect and read timeout. A broken connection fails within this time.
-const IO_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates a service with a task that ignores SIGTERM, and returns its container.
 fn start_ignoring_sigterm(cluster: &Cluster, name: &str, flags: &str) -> Container {
@@ -33,10 +29,10 @@ fn connect(from: &Container, to: &Container) -> (TcpStream, TcpStream) {
     let address = to.address();
     let listener = to.in_netns(|| TcpListener::bind((address.as_str(), 0))).unwrap();
     let target = listener.local_addr().unwrap();
-    let outbound = from.in_netns(|| TcpStream::connect_timeout(&target, IO_TIMEOUT)).unwrap();
+    let outbound = from.in_netns(|| TcpStream::connect_timeout(&target, DEFAULT_TIMEOUT)).unwrap();
     let (inbound, _) = listener.accept().unwrap();
     for stream in [&outbound, &inbound] {
-        stream.set_read_timeout(Some(IO_TIMEOUT)).unwrap();
+        stream.set_read_timeout(Some(DEFAULT_TIMEOUT)).unwrap();
     }
     (outbound, inbound)
 }

@@ -7,13 +7,11 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
-use support::{Cluster, Outcome, binary, eventually, find_tool, isolate_network, workspace};
+use support::{
+    Cluster, DEFAULT_TIMEOUT, Outcome, binary, eventually, find_tool, isolate_network, workspace,
+};
 use tempfile::TempDir;
-
-/// Read timeout after which an idle event stream is considered closed.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running `swarmctl ui` process.
 struct WebUi {
@@ -68,7 +66,7 @@ impl WebUi {
 
     fn send(&self, method: &str, path: &str, headers: &[&str], body: &str) -> TcpStream {
         let mut stream = TcpStream::connect(&self.host).expect("failed to connect");
-        stream.set_read_timeout(Some(READ_TIMEOUT)).expect("failed to set read timeout");
+        stream.set_read_timeout(Some(DEFAULT_TIMEOUT)).expect("failed to set read timeout");
         let mut head = format!("{method} {path} HTTP/1.0\r\nCookie: {}\r\n", self.cookie);
         if !headers.iter().any(|header| header.starts_with("Host:")) {
             head += &format!("Host: {}\r\n", self.host);

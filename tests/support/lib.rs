@@ -50,4 +50,4 @@ pub use ssh_hosts::SshHosts;
 pub use tasks::TaskRow;
 pub use terminal::Terminal;
 pub use traffic::{LoadReport, Target, under_load, under_route_load};
-pub use wait::{eventually, eventually_within};
+pub use wait::{DEFAULT_TIMEOUT, eventually, eventually_within};

@@ -10,8 +10,8 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// Divisor of the time waited that gives the interval.
 const POLL_DIVISOR: u32 = 4;
-/// Default timeout, long enough for a busy machine.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for anything that is expected to happen. It only detects hangs, so it is long enough for a busy machine.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls `condition` until it returns `Ok`. Panics with the last error on timeout.
 pub fn eventually<T: Debug>(description: &str, condition: impl FnMut() -> Result<T, String>) -> T {

@@ -2,16 +2,12 @@
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
 
 use support::docker::Docker;
-use support::{Cluster, Outcome, eventually};
+use support::{Cluster, DEFAULT_TIMEOUT, Outcome, eventually};
 use tempfile::TempDir;
 
 use super::start_host;
-
-/// Timeout for reading from the API socket.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs `docker LINE`.
 type Cli<'a> = &'a dyn Fn(&str) -> Outcome;
@@ -30,7 +26,7 @@ fn images_events_and_attach_behave_as_in_docker() {
 /// Sends a request. `head` is the request line without the protocol, followed by any headers.
 fn send(cluster: &Cluster, head: &[&str], body: &str) -> UnixStream {
     let mut stream = UnixStream::connect(cluster.docker_socket("m1")).expect("failed to connect");
-    stream.set_read_timeout(Some(READ_TIMEOUT)).expect("failed to set timeout");
+    stream.set_read_timeout(Some(DEFAULT_TIMEOUT)).expect("failed to set timeout");
     let mut lines = vec![format!("{} HTTP/1.1\r\nHost: d", head[0])];
     lines.extend(head[1..].iter().map(|header| (*header).to_owned()));
     lines.push(format!("Content-Length: {}\r\n\r\n{body}", body.len()));

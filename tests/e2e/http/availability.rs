@@ -3,15 +3,16 @@
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use support::{Cluster, HttpConnection, binary, cases, eventually, fetch, get, under_route_load};
+use support::{
+    Cluster, DEFAULT_TIMEOUT, HttpConnection, binary, cases, eventually, fetch, get,
+    under_route_load,
+};
 
 const NODES: [&str; 2] = ["m1", "w1"];
 const REQUESTS_PER_SECOND: u32 = 100;
-const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Port 80 serves the hostname and the client's address. Port 81 starts a response and completes it two seconds later. Port 82
 /// accepts an upgrade and echoes its input.
 const SERVER: &str = r#"mkdir -p /w/cgi-bin; hostname > /w/index.html
@@ -127,7 +128,7 @@ fn install_proxy(dir: &Path) {
 
 fn start_daemon(cluster: &Cluster, node: &str) {
     cluster.lab().start(node).unwrap();
-    cluster.lab().wait_ready(node, START_TIMEOUT).unwrap();
+    cluster.lab().wait_ready(node, DEFAULT_TIMEOUT).unwrap();
 }
 
 #[test]

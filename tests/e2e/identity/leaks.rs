@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use aho_corasick::AhoCorasick;
 use support::{Cluster, Outcome};
 
 const SECRET: &str = "plain-horse-battery-staple-0815";
@@ -75,11 +76,13 @@ fn trace_logs_contain_no_secrets() {
         })
         .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
         .into();
+    // The daemons would keep logging during the search.
+    drop(cluster);
     assert!(logs.iter().all(|log| log.contains("TRACE")), "trace logging should be enabled");
-    for encoding in secrets.iter().flat_map(|secret| encodings(secret)) {
-        for log in &logs {
-            let line = log.lines().find(|line| line.contains(&encoding));
-            assert_eq!(line, None, "{encoding}");
-        }
+    let encodings: Vec<String> = secrets.iter().flat_map(|secret| encodings(secret)).collect();
+    let searcher = AhoCorasick::new(&encodings).expect("patterns should fit in an automaton");
+    for line in logs.iter().flat_map(|log| log.lines()) {
+        let leaked = searcher.find(line).map(|found| &line[found.range()]);
+        assert_eq!(leaked, None, "{line}");
     }
 }
