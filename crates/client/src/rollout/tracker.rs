@@ -199,7 +199,10 @@ impl Tracker {
         };
         let stable_for = elapsed.saturating_sub(*self.stable_since.get_or_insert(elapsed));
         let has_grace = service.is_updating() && !total.is_zero();
-        if stable_for >= if has_grace { total + MONITOR_GRACE } else { total } {
+        let required = if has_grace { total + MONITOR_GRACE } else { total };
+        // Stable tasks of the previous version are not a success. The manager reports how the rollback ends.
+        let has_failed = rollout.state() == State::RollingBack && !self.rollback_requested;
+        if stable_for >= required && !has_failed {
             Status::Done
         } else {
             Status::Stabilizing { remaining: total.saturating_sub(stable_for), total }

@@ -156,6 +156,21 @@ fn requested_rollback_succeeds_when_all_tasks_run() {
 }
 
 #[test]
+fn automatic_rollback_never_succeeds() {
+    for seconds in [0, 5] {
+        let mut wait = Fixture::converging().with_update(UpdateState::RollbackStarted);
+        let monitor = Some(swarm_api::time::to_proto(Duration::from_secs(seconds)));
+        wait.spec().rollback = Some(UpdateConfig { monitor, ..UpdateConfig::default() });
+        for now in [0, 60] {
+            let status = wait.at(now).observe(State::RollingBack, 1, &[running(1)]).status;
+            assert!(matches!(status, Status::Stabilizing { .. }), "{status:?}");
+        }
+        let status = wait.observe(State::RolledBack, 1, &[running(1)]).status;
+        assert_eq!(status, Status::Failed("service rolled back: why".into()));
+    }
+}
+
+#[test]
 fn allows_grace_period_while_manager_monitors() {
     let mut wait = Fixture::converging().with_update(UpdateState::Updating);
     let mut status_at = |now| wait.at(now).observe(State::Progressing, 1, &[running(1)]).status;
