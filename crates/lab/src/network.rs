@@ -124,8 +124,13 @@ fn create_pinned_netns(pin: &Path) -> Result<(), LabError> {
 /// Connects a host's network namespace to the bridge, replacing any stale link from a previous namespace.
 pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Result<(), LabError> {
     let (bridge_pin, name) = (layout.bridge_pin(), host.name.as_str());
-    if bridge_links(layout)?.iter().any(|port| port.ifname == name) {
-        run(netns_command(&bridge_pin, "ip").args(["link", "delete", name]), "")?;
+    let exists = || bridge_links(layout).map(|ports| ports.iter().any(|port| port.ifname == name));
+    // The kernel removes the previous namespace asynchronously, and may delete the link first.
+    if exists()?
+        && let Err(error) = run(netns_command(&bridge_pin, "ip").args(["link", "delete", name]), "")
+        && exists()?
+    {
+        return Err(error);
     }
     let host_pin = layout.namespace_pin(name, "net");
     run(
