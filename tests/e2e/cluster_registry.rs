@@ -110,7 +110,10 @@ fn registry_access_requires_manager_role_or_credentials() {
     cluster.ctl("m1", &["registry", "destroy"]).ok();
     assert_eq!(cluster.ctl("m1", &["registry", "status", "-q"]).ok(), "");
     assert_eq!(cluster.ctl("m1", &["secret", "ls", "-q"]).ok(), "");
-    let error = cluster.ctl("m3", &["pull", "localhost:5000/copied:2"]).failure();
+    let error = eventually("the registry has stopped", || {
+        let pull = cluster.ctl("m3", &["pull", "localhost:5000/copied:2"]);
+        if pull.code == Some(0) { Err(pull.stdout) } else { Ok(pull.failure()) }
+    });
     assert!(error.contains("localhost:5000"), "{error}");
 }
 

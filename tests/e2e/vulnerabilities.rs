@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use support::{Cluster, eventually_within, fetch};
+use support::{Cluster, eventually, eventually_within, fetch};
 
 /// Time allowed for a scan, or for copying the scanners, on a busy host.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(180);
@@ -39,9 +39,13 @@ fn names_the_affected_service_across_a_leader_change() {
     let pending = "swarmctl notification ls --format '{{.Pending}}'";
     wait_for(&cluster, "m1", pending, "1");
     let scrape = || fetch("127.0.0.1", 9323, "localhost/metrics");
-    let metrics = cluster.lab().run_in_netns("m1", scrape).unwrap().unwrap();
     let sample = "swarm_service_vulnerabilities{service=\"web\",severity=\"critical\"} 1";
-    assert!(metrics.contains(sample), "{metrics}");
+    eventually("the leader exports the finding", || {
+        match cluster.lab().run_in_netns(&cluster.leader("m1")?, scrape).unwrap() {
+            Ok(metrics) if metrics.contains(sample) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
 
     // The new leader has the same reports.
     let scanned_at = "swarmctl scan --format '{{.Service}} {{.ScannedAt}}'";

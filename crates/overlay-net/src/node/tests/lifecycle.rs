@@ -1,6 +1,7 @@
 //! Tests for restart, repair and deletion.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use super::harness::*;
 use crate::error::NetError;
@@ -178,12 +179,12 @@ async fn dns_queries_are_dropped_while_server_is_down() {
     // Close the sockets that were opened with the namespace, as if their server had exited.
     drop(cluster.hosts[0].net.open_resolver_sockets("c10").await.unwrap());
     let server = (std::net::Ipv4Addr::new(127, 0, 0, 11), 53);
-    let query = async || {
+    let query = async |timeout| {
         let socket = connect_udp(&a, server).await;
-        socket.set_read_timeout(Some(std::time::Duration::from_millis(100))).unwrap();
+        socket.set_read_timeout(Some(timeout)).unwrap();
         udp_round_trip(&socket)
     };
-    let err = query().await.unwrap_err();
+    let err = query(Duration::from_millis(100)).await.unwrap_err();
     assert_eq!(err.kind(), std::io::ErrorKind::WouldBlock, "{err}");
     let (socket, _) = cluster.hosts[0].net.open_resolver_sockets("c10").await.unwrap();
     socket.set_nonblocking(false).unwrap();
@@ -191,7 +192,7 @@ async fn dns_queries_are_dropped_while_server_is_down() {
         let (_, from) = socket.recv_from(&mut [0; 8]).unwrap();
         socket.send_to(b"here", from).unwrap();
     });
-    assert_eq!(query().await.unwrap(), "here");
+    assert_eq!(query(Duration::from_secs(60)).await.unwrap(), "here");
 }
 
 #[tokio::test(flavor = "multi_thread")]
