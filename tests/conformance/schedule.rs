@@ -158,7 +158,6 @@ impl PlacementRequest {
             spec: &spec,
             ports: &[],
             network_drivers: Vec::new(),
-            has_managed_volumes: false,
             tasks,
         };
         schedule(cluster, &[group], NOW).into_iter().map(|decision| decision.outcome).collect()

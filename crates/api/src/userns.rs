@@ -11,9 +11,6 @@ const MODE_NAMES: &[(&str, Userns)] = &[
     ("default", Userns::Default),
 ];
 
-/// First ID that nodes without [`crate::feature_gate::HIGH_IDS`] cannot map.
-const FIRST_HIGH_ID: u32 = 1 << 16;
-
 /// Capabilities that apply only to host-wide resources and have no effect in a user namespace.
 const HOST_ONLY_CAPABILITIES: &[&str] = &[
     "ALL",
@@ -99,13 +96,6 @@ pub fn private_userns_conflict(spec: &TaskSpec) -> Option<String> {
         "bind propagation {} at {} requires the host user namespace",
         mount.bind_propagation, mount.target
     ))
-}
-
-/// Returns whether `spec` names a user or group ID above 65,535.
-pub fn has_high_id(spec: &TaskSpec) -> bool {
-    let Some(container) = &spec.container else { return false };
-    let ids = container.user.split(':').chain(container.groups.iter().map(String::as_str));
-    ids.filter_map(|id| id.parse::<u32>().ok()).any(|id| id >= FIRST_HIGH_ID)
 }
 
 /// Returns whether the container may mount filesystems. The kernel allows few filesystem types in a user namespace.

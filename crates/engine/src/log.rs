@@ -3,7 +3,6 @@
 //! Only the shim writes to the log ([`writer`]). A segment is named after the number of its first record, so readers
 //! ([`reader`], [`Cursor`]) handle rotation without gaps and know how many records it has deleted.
 
-mod binary;
 mod cursor;
 mod json;
 mod json_file;

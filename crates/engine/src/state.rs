@@ -51,8 +51,7 @@ pub struct ExitStatus {
     pub signal: Option<i32>,
     /// Whether the OOM killer killed a process in the container.
     pub oom_killed: bool,
-    /// Number of processes that the OOM killer killed. Older shims report 0.
-    #[serde(default)]
+    /// Number of processes that the OOM killer killed.
     pub oom_kills: u64,
     /// Exit time in nanoseconds since the Unix epoch.
     pub finished_at: u64,

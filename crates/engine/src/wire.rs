@@ -176,7 +176,7 @@ pub struct TerminalSize {
 /// The kind of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameKind {
-    /// Success. For a command, the payload is its host PID (4 bytes, little endian), which older shims omit.
+    /// Success. For a command, the payload is its host PID (4 bytes, little endian).
     Ok = 0,
     /// A [`Failure`] as JSON.
     Error = 1,

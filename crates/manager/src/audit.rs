@@ -8,12 +8,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use swarm_api::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN};
-use swarm_api::{AuditBatch, AuditEvent, feature_gate, id, sanitize};
+use swarm_api::{AuditBatch, AuditEvent, id, sanitize};
 use swarm_raft_store::{Store, StoreError};
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
-use crate::feature_gate::is_supported;
 use eviction::Eviction;
 
 mod call;
@@ -191,9 +190,6 @@ pub(crate) async fn write_batch(
     dropped: u64,
 ) -> Result<(), StoreError> {
     let (view, now) = (store.view(), clock.now_nanos());
-    if !is_supported(&view, &feature_gate::AUDIT) {
-        return Ok(());
-    }
     // Compute the eviction outside the transaction, which blocks all other writers.
     let eviction = Eviction::plan(&view, now, events);
     let id = id::base36(u128::try_from(now).unwrap_or(0), id::ID_LEN);

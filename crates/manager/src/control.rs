@@ -143,7 +143,7 @@ control! {
     create_api_client(CreateApiClientRequest) -> CreateApiClientResponse = api_client::create;
     remove_api_client(RemoveApiClientRequest) -> RemoveApiClientResponse = api_client::remove;
     get_registry(GetRegistryRequest) -> GetRegistryResponse = registry::get;
-    set_registry(SetRegistryRequest) -> SetRegistryResponse = registry::set;
+    remove_registry(RemoveRegistryRequest) -> RemoveRegistryResponse = registry::remove;
     create_registry(CreateRegistryRequest) -> CreateRegistryResponse = registry::create;
     create_registry_cache(CreateRegistryCacheRequest) -> CreateRegistryCacheResponse =
         registry::cache::create;

@@ -42,13 +42,6 @@ pub struct IdMappings {
     pub gids: Vec<[u32; 3]>,
 }
 
-impl IdMappings {
-    /// Maps only IDs 0 to 65,535, to the range at `base`.
-    pub(crate) fn single_range(base: u32) -> Self {
-        Self { uids: vec![[0, base, RANGE_SIZE]], gids: vec![[0, base, RANGE_SIZE]] }
-    }
-}
-
 /// A configuration and the range that was allocated for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IdLayout {

@@ -1,8 +1,6 @@
 //! State that survives a daemon crash: one small file per network and sandbox, stored in the run directory next to the
 //! namespace pins. A reboot removes the records together with the resources that they describe.
 
-mod legacy;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
@@ -20,7 +18,7 @@ use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
 
 use crate::error::{Context, NetError, Result};
-use crate::id_layout::{IdLayout, IdMappings};
+use crate::id_layout::IdLayout;
 use crate::kernel::user_namespace::NewUserns;
 use crate::link_options::{InterfaceName, UplinkOptions};
 use crate::naming;
@@ -66,15 +64,11 @@ pub(crate) struct SandboxRecord {
     /// Attachment of each link (`eth0`, `eth1`, …), or `None` if that link was disconnected.
     pub links: Vec<Option<Attachment>>,
     /// Interface names by position. A link without an entry is named after its position.
-    #[serde(default)]
     pub names: BTreeMap<usize, String>,
     pub ports: Vec<BoundPort>,
-    /// Written only by earlier versions, and moved to `links` when the record is loaded.
-    pub macvlans: Vec<legacy::MacvlanAttachment>,
     /// First ID of the range reserved for the container's user namespace, if it has one. This user owns the namespace.
     pub ids: Option<u32>,
-    /// Layout of the user namespace. Records of earlier versions have none, and map only the range at `ids`.
-    #[serde(default)]
+    /// Layout of the user namespace. Set together with `ids`.
     pub id_layout: Option<IdLayout>,
 }
 
@@ -82,11 +76,8 @@ impl SandboxRecord {
     /// Returns the parameters of the container's user namespace, if it has one.
     pub fn userns(&self) -> Option<NewUserns> {
         let owner = self.ids?;
-        let mappings = self.id_layout.as_ref().map(IdLayout::mappings);
-        Some(NewUserns {
-            owner,
-            mappings: mappings.unwrap_or_else(|| IdMappings::single_range(owner)),
-        })
+        let mappings = self.id_layout.as_ref()?.mappings();
+        Some(NewUserns { owner, mappings })
     }
 }
 
@@ -246,13 +237,7 @@ impl RecordStore {
     }
 
     pub async fn load_sandboxes(&self) -> Result<Vec<SandboxRecord>> {
-        let mut records: Vec<SandboxRecord> = self.load_all(SANDBOX_KIND).await?;
-        for record in &mut records {
-            for attachment in std::mem::take(&mut record.macvlans) {
-                attachment.migrate(&mut record.links);
-            }
-        }
-        Ok(records)
+        self.load_all(SANDBOX_KIND).await
     }
 
     pub async fn load_ingress(&self) -> Result<Vec<IngressPort>> {

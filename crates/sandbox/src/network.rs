@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4AddrRange, Ipv4Net, Ipv6Net};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 pub use swarm_overlay_net::Ipv6Subnet;
 use swarm_overlay_net::{LanOptions, NODE_LOCAL_PREFIX, NetworkTable, UplinkOptions};
 
@@ -42,22 +42,17 @@ pub struct Network {
     /// Addresses excluded from allocation.
     pub reserved: Vec<Ipv4Addr>,
     pub subnet6: Option<Ipv6Net>,
-    /// IPv6 gateway. Networks created by earlier versions use the first address of the subnet.
-    #[serde(default)]
+    /// IPv6 gateway. Set together with `subnet6`.
     pub gateway6: Option<Ipv6Addr>,
     /// Whether external connectivity is disabled.
     pub is_internal: bool,
     /// Whether the host can reach containers directly at their addresses.
     pub is_reachable: bool,
-    #[serde(default)]
     pub bridge: BridgeOptions,
     /// Set for a macvlan or ipvlan network.
-    #[serde(default)]
     pub lan: Option<LanOptions>,
     /// Only macvlan and ipvlan networks can have several IPv4 subnets.
-    #[serde(default)]
     pub extra_subnets: Vec<ExtraSubnet>,
-    #[serde(deserialize_with = "default_if_null")]
     pub request: NetworkRequest,
 }
 
@@ -75,10 +70,6 @@ pub struct NetworkRequest {
     pub ipam_options: BTreeMap<String, String>,
     /// Name of the configuration that the network was created from, or empty.
     pub config_from: String,
-}
-
-fn default_if_null<'de, D: Deserializer<'de>>(input: D) -> Result<NetworkRequest, D::Error> {
-    Option::deserialize(input).map(Option::unwrap_or_default)
 }
 
 /// A config-only network: options from which other networks are created. Containers cannot connect to it.
@@ -175,8 +166,7 @@ impl Network {
 
     /// Returns the IPv6 subnet and its gateway, if IPv6 is enabled.
     pub fn ipv6(&self) -> Option<Ipv6Subnet> {
-        let subnet = self.subnet6?;
-        Some(Ipv6Subnet { subnet, gateway: self.gateway6.unwrap_or(subnet.network()) })
+        Some(Ipv6Subnet { subnet: self.subnet6?, gateway: self.gateway6? })
     }
 
     /// Returns Docker's name for the host interface. The name `docker0` is left to a Docker Engine on the same host.

@@ -44,15 +44,8 @@ fn measure_rate(mut cluster: ClusterView, services: usize, spec: &TaskSpec) -> u
             .map(|task_id| Candidate { task_id, node_id: None, ..Candidate::default() })
             .collect();
         let network_drivers = vec!["overlay"];
-        let group = TaskGroup {
-            service_id,
-            spec_version: 1,
-            spec,
-            ports: &[],
-            network_drivers,
-            has_managed_volumes: false,
-            tasks,
-        };
+        let group =
+            TaskGroup { service_id, spec_version: 1, spec, ports: &[], network_drivers, tasks };
         let decisions = schedule(&mut cluster, &[group], 0);
         assert!(
             decisions.iter().all(|d| matches!(d.outcome, Outcome::Assigned(_))),

@@ -77,7 +77,7 @@ impl Requirements {
                 .iter()
                 .map(normalize_platform)
                 .collect(),
-            features: feature_gate::required_to_run(spec).collect(),
+            features: feature_gate::GATES.required_to_run(spec),
             max_replicas: placement.map_or(0, |p| p.max_replicas),
             is_exclusive_writer: mounts.iter().any(mount::is_exclusive_writer),
         }
@@ -137,11 +137,10 @@ fn host_access(spec: &TaskSpec) -> Option<&HostAccess> {
     spec.container.as_ref()?.host_access.as_ref()
 }
 
-/// Returns the first requested CDI device that the node lacks. An older node reports no devices, so it may have any.
+/// Returns the first requested CDI device that the node lacks.
 pub(crate) fn missing_device(access: Option<&HostAccess>, node: &Node) -> Option<MissingDevice> {
-    let access = access.filter(|_| node.supports(&feature_gate::CDI_INVENTORY))?;
     let available = node.description.as_ref().map_or(&[][..], |d| &d.cdi_devices);
-    access.resolve_cdi_devices(available).err()
+    access?.resolve_cdi_devices(available).err()
 }
 
 fn matches_platform(platforms: &[(String, String)], node: &Node) -> bool {
@@ -270,4 +269,28 @@ pub(crate) fn normalize_platform(platform: &Platform) -> (String, String) {
         other => other.to_owned(),
     };
     (platform.os.to_lowercase(), arch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NEW_OPTION: Feature = Feature { name: "new-option", min_level: 2 };
+
+    #[test]
+    fn node_below_the_level_of_a_required_feature_is_rejected() {
+        let spec = TaskSpec::default();
+        let mut requirements = Requirements::new(Reservation::new("s1", &spec, &[]), &spec, &[]);
+        requirements.features.push(&NEW_OPTION);
+
+        for (level, expected) in [(1, Some(Filter::FeatureLevel)), (2, None)] {
+            let mut node = crate::fixture::node("a");
+            let description = node.description.get_or_insert_default();
+            description.platform = Some(Platform::default());
+            description.feature_level = level;
+            let cluster = crate::fixture::cluster([node]);
+
+            assert_eq!(requirements.first_failed(cluster.nodes.get("a").unwrap()), expected);
+        }
+    }
 }

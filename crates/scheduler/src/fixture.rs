@@ -80,7 +80,6 @@ pub(crate) fn schedule_tasks(
         spec,
         ports,
         network_drivers: vec![],
-        has_managed_volumes: false,
         tasks,
     };
     let describe = |d: Decision| match d.outcome {

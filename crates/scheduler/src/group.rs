@@ -15,8 +15,6 @@ pub struct TaskGroup<'a> {
     pub ports: &'a [PortConfig],
     /// Drivers of the networks that the tasks attach to.
     pub network_drivers: Vec<&'a str>,
-    /// Whether the tasks are bound to managed volumes, which older nodes do not support.
-    pub has_managed_volumes: bool,
     /// The tasks, in scheduling order.
     pub tasks: Vec<Candidate<'a>>,
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use swarm_api::{PlacementPreference, PlacementStrategy, feature_gate};
+use swarm_api::{PlacementPreference, PlacementStrategy};
 
 use crate::cluster::ClusterView;
 use crate::filter::{Filter, Requirements};
@@ -32,8 +32,7 @@ impl<'g> NodeSearch<'g> {
         // Without reservations a node never fills up, so binpacking would put every task on one node.
         let has_reservations = reservation.nano_cpus > 0 || reservation.memory_bytes > 0;
         let binpack = cluster.strategy == PlacementStrategy::Binpack && has_reservations;
-        let mut requirements = Requirements::new(reservation, group.spec, &group.network_drivers);
-        requirements.features.extend(group.has_managed_volumes.then_some(&feature_gate::VOLUMES));
+        let requirements = Requirements::new(reservation, group.spec, &group.network_drivers);
         NodeSearch { group, requirements, now_ns, binpack }
     }
 

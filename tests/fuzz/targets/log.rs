@@ -38,7 +38,7 @@ fuzz_target!(|input: &[u8]| {
             *tail_len,
         );
     } else {
-        for (segment, records) in [(Segment::Binary(1), first), (Segment::Json(0), second)] {
+        for (segment, records) in [(Segment(0), first), (Segment(1), second)] {
             fs::write(segment.path(&dir), records).expect("failed to write segment");
         }
         for options in [LogOptions::default(), tail, LogOptions { stdout: false, ..tail }] {

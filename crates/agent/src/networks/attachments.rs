@@ -80,9 +80,7 @@ impl Networks {
                 attachments.push(configure(attachment, spec.interfaces.get(id)));
                 continue;
             };
-            // Earlier versions did not record the network's ID.
             let current = existing.iter().find(|a| a.network_id == *id);
-            let current = current.or_else(|| existing.iter().find(|a| a.address == address));
             let mut attachment = configure(Attachment::new(id, address), spec.interfaces.get(id));
             attachment.extra.extend(spec.static_ipv6.get(id).copied().map(IpAddr::V6));
             match (current, network) {

@@ -48,7 +48,7 @@ impl Network {
 
 impl NetworkSpec {
     /// Returns whether each node takes the subnet and options from its own config-only network and allocates the
-    /// addresses. Overlay networks, and networks created by earlier versions, contain a copy of one configuration instead.
+    /// addresses. Overlay networks contain a copy of one configuration instead.
     pub fn is_configured_per_node(&self) -> bool {
         !self.config_from.is_empty()
             && self.ipam.is_empty()

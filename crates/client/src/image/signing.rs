@@ -4,7 +4,7 @@ use swarm_api::{GetAutoSigningRequest, GetAutoSigningResponse};
 use swarm_api::{SignImageRequest, VerifyImageRequest};
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_reference::ImageRef;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::ImageError;
 use crate::frontend::Frontend;
@@ -21,7 +21,6 @@ impl<'a> AutoSigner<'a> {
     pub async fn new(client: &'a Client) -> Result<Self, CallError> {
         let settings = match client.signatures().get_auto_signing(GetAutoSigningRequest {}).await {
             Ok(response) => response.into_inner(),
-            Err(status) if is_unknown_service(&status) => GetAutoSigningResponse::default(),
             Err(status) => return Err(client.classify_error(status).await),
         };
         Ok(Self { client, settings })
@@ -75,12 +74,6 @@ impl<'a> AutoSigner<'a> {
         let response = self.client.signatures().verify_image(request).await;
         response.is_ok_and(|response| response.get_ref().keys.len() < self.settings.keys.len())
     }
-}
-
-/// Returns whether the daemon predates signatures. A worker reports that it is not a manager, and a remote daemon denies
-/// an RPC that it does not know.
-fn is_unknown_service(status: &Status) -> bool {
-    matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition | Code::PermissionDenied)
 }
 
 fn to_error(name: &str, status: &Status) -> ImageError {

@@ -195,8 +195,9 @@ impl Engine {
             .unwrap_or_else(|| self.cgroups().default_cgroup(id))
     }
 
-    /// Moves a stopped container to the current cgroup driver, unless its parent cgroup requires the previous one.
-    pub(super) fn migrate_cgroup(&self, record: &mut Record) {
+    /// Applies a change of `--cgroup-driver` to a stopped container, unless its parent cgroup
+    /// requires the previous driver.
+    pub(super) fn apply_cgroup_driver(&self, record: &mut Record) {
         if cgroup::driver::Driver::of(&record.plan.cgroup) != self.cgroups().driver()
             && let Ok(path) =
                 self.cgroups().container_cgroup(&record.spec.cgroup_parent, &record.id)

@@ -116,7 +116,7 @@ impl Engine {
             profile::device::check_sources(&record.spec).map_err(|message| {
                 EngineError::InvalidSpec { container: record.name.clone(), message }
             })?;
-            engine.migrate_cgroup(&mut record);
+            engine.apply_cgroup_driver(&mut record);
             engine.prepare_ipc(&mut record)?;
             engine.resolve_log_attributes(&mut record)?;
             engine.prepare_run(&record).map(|()| record)

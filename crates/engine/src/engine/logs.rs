@@ -37,7 +37,7 @@ impl ContainerState {
         json_log_path(&self.record)
     }
 
-    /// Returns the name of the container's log driver. Earlier versions did not store it.
+    /// Returns the name of the container's log driver. Internal containers do not store one.
     pub fn log_driver(&self) -> &str {
         match self.spec().log_config.driver.as_str() {
             "" if self.spec().log.max_size == 0 => "none",

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::json::Decoder;
-use super::{LogLine, LogOptions, Segment, binary};
+use super::{LogLine, LogOptions, Segment};
 
 /// Size of the read buffer in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
@@ -22,14 +22,14 @@ const MAX_SKIPPED_RECORDS: u32 = 64;
 pub struct Position {
     segment: Segment,
     offset: u64,
-    /// Number of JSON records before this position, including those that rotation has deleted. Not valid for a cursor
+    /// Number of records before this position, including those that rotation has deleted. Not valid for a cursor
     /// created by [`Cursor::before_end`].
     pub record: u64,
 }
 
 impl Position {
     /// The position before the first record that was ever written.
-    pub const START: Self = Self { segment: Segment::Binary(0), offset: 0, record: 0 };
+    pub const START: Self = Self { segment: Segment(0), offset: 0, record: 0 };
 
     /// Returns the position before the oldest record in `dir`.
     pub fn oldest(dir: &Path) -> Self {
@@ -73,10 +73,7 @@ impl Cursor {
             let mut end = file.metadata()?.len();
             position.get_or_insert(Position::new(segment, end));
             while end > 0 && !tail.is_complete() {
-                let record = match segment {
-                    Segment::Binary(_) => binary::record_before(&file, end)?,
-                    Segment::Json(_) => decoder.record_before(&file, end)?,
-                };
+                let record = decoder.record_before(&file, end)?;
                 end -= record.size;
                 if record.line.is_some_and(|line| tail.visit(&line, options.matches(&line))) {
                     position = Some(Position::new(segment, end));
@@ -126,13 +123,9 @@ impl Cursor {
         let mut reader = BufReader::with_capacity(BUFFER_SIZE, file);
         let mut decoder = Decoder::default();
         while !batch.has_more {
-            let record = match position.segment {
-                Segment::Binary(_) => binary::next_record(&mut reader)?,
-                Segment::Json(_) => decoder.next_record(&mut reader)?,
-            };
-            let Some(record) = record else { break };
+            let Some(record) = decoder.next_record(&mut reader)? else { break };
             position.offset += record.size;
-            position.record += u64::from(matches!(position.segment, Segment::Json(_)));
+            position.record += 1;
             batch.lines.extend(record.line);
             batch.has_more = position.offset >= end;
         }

@@ -27,7 +27,7 @@ pub struct WriterSettings {
 }
 
 impl WriterSettings {
-    /// Loads the settings of the log in `dir`. Daemons of earlier versions do not write any.
+    /// Loads the settings of the log in `dir`, or the defaults if they are unreadable.
     pub fn load(dir: &Path) -> Self {
         let data = fs::read(dir.join(SETTINGS_FILE)).unwrap_or_default();
         serde_json::from_slice(&data).unwrap_or_default()

@@ -4,17 +4,13 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// File name suffix of JSON segments.
+/// File name suffix of segments.
 const JSON_SUFFIX: &str = ".json";
 
-/// A file of a log. Segments are ordered from oldest to newest.
+/// A file of a log, identified by the number of records that were written before it. Segments are
+/// ordered from oldest to newest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Segment {
-    /// A segment written by the shim of an earlier version, with its sequence number.
-    Binary(u64),
-    /// A segment of JSON lines, with the number of JSON records that were written before it.
-    Json(u64),
-}
+pub struct Segment(pub u64);
 
 impl Segment {
     /// Returns the existing segments in `dir`, oldest first.
@@ -27,25 +23,16 @@ impl Segment {
     }
 
     fn parse(name: &str) -> Option<Self> {
-        match name.strip_suffix(JSON_SUFFIX) {
-            Some(number) => number.parse().ok().map(Self::Json),
-            None => name.parse().ok().map(Self::Binary),
-        }
+        name.strip_suffix(JSON_SUFFIX)?.parse().ok().map(Self)
     }
 
     /// Returns the path of the segment in `dir`.
     pub fn path(self, dir: &Path) -> PathBuf {
-        match self {
-            Self::Binary(number) => dir.join(format!("{number:08}")),
-            Self::Json(number) => dir.join(format!("{number:012}{JSON_SUFFIX}")),
-        }
+        dir.join(format!("{:012}{JSON_SUFFIX}", self.0))
     }
 
-    /// Returns the number of the segment's first record. Binary records are not numbered.
+    /// Returns the number of the segment's first record.
     pub fn first_record(self) -> u64 {
-        match self {
-            Self::Binary(_) => 0,
-            Self::Json(number) => number,
-        }
+        self.0
     }
 }

@@ -96,27 +96,9 @@ fn tail_spans_segments_and_counts_whole_lines() {
 }
 
 #[test]
-fn continues_log_of_earlier_version() {
-    let dir = tempfile::tempdir().unwrap();
-    let record = [&7_u64.to_le_bytes()[..], &[1, 3, 0, 0, 0], b"old", &[3, 0, 0, 0]].concat();
-    fs::write(dir.path().join("00000004"), record.repeat(2)).unwrap();
-    write(writer(dir.path(), 1000, 3), b"new\n");
-    assert_eq!(read_all(dir.path()), b"old\nold\nnew\n");
-    assert_eq!(tail(dir.path(), 2), b"old\nnew\n");
-}
-
-#[test]
-fn skips_corrupt_segment_of_earlier_version() {
-    let dir = tempfile::tempdir().unwrap();
-    fs::write(Segment::Binary(1).path(dir.path()), [0xff_u8; 32]).unwrap();
-    write(writer(dir.path(), 1000, 3), b"new\n");
-    assert_eq!(read_all(dir.path()), b"new\n");
-}
-
-#[test]
 fn recovers_from_incomplete_record_and_truncation() {
     let dir = tempfile::tempdir().unwrap();
-    fs::write(Segment::Json(0).path(dir.path()), "{\"log\":\"cut").unwrap();
+    fs::write(Segment(0).path(dir.path()), "{\"log\":\"cut").unwrap();
     let mut cursor = Cursor::new(Position::START);
     assert_eq!(read(dir.path(), &mut cursor), b"");
     write(writer(dir.path(), 1000, 3), b"one\ntwo\n");
@@ -129,7 +111,7 @@ fn recovers_from_incomplete_record_and_truncation() {
 #[test]
 fn reports_output_dropped_on_full_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let segment = Segment::Json(0).path(dir.path());
+    let segment = Segment(0).path(dir.path());
     std::os::unix::fs::symlink("/dev/full", &segment).unwrap();
     let mut writer = Writer::new(dir.path().to_owned(), 1 << 20, 3, WriterSettings::default());
     writer.push(1, LogStream::Stdout, false, b"lost");

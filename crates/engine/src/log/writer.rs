@@ -55,7 +55,7 @@ impl Writer {
             max_files: max_files.max(1),
             json_file: settings.json_file,
             encoder: Encoder::new(&settings.attributes),
-            segment: Segment::Json(newest.map_or(0, Segment::first_record)),
+            segment: Segment(newest.map_or(0, Segment::first_record)),
             segment_size: 0,
             segment_records: None,
             file: None,
@@ -180,7 +180,7 @@ impl Writer {
     fn rotate(&mut self) {
         let count = || count_lines(&self.segment.path(&self.dir)).unwrap_or(0);
         let records = self.segment_records.unwrap_or_else(count);
-        self.segment = Segment::Json(self.segment.first_record() + records.max(1));
+        self.segment = Segment(self.segment.first_record() + records.max(1));
         let segments = Segment::list(&self.dir);
         let excess = segments.len().saturating_sub(self.max_files as usize - 1);
         if let Some(path) = &self.json_file {

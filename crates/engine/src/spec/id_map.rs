@@ -2,9 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Number of IDs in a mapping that is stored as [`StoredIdMap::SingleRange`].
-const SINGLE_RANGE_SIZE: u32 = 1 << 16;
-
 /// The kind of a numeric ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdKind {
@@ -15,7 +12,6 @@ pub enum IdKind {
 /// The mappings of a user namespace. Each entry is a line of `uid_map` or `gid_map`: the first ID in the container, the
 /// first ID on the host, and the number of IDs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "StoredIdMap", into = "StoredIdMap")]
 pub struct IdMap {
     pub uids: Vec<[u32; 3]>,
     pub gids: Vec<[u32; 3]>,
@@ -24,7 +20,7 @@ pub struct IdMap {
 impl IdMap {
     /// Maps only IDs 0 to 65,535, to the host IDs starting at `base`.
     pub fn single_range(base: u32) -> Self {
-        let lines = vec![[0, base, SINGLE_RANGE_SIZE]];
+        let lines = vec![[0, base, 1 << 16]];
         Self { uids: lines.clone(), gids: lines }
     }
 
@@ -62,36 +58,6 @@ fn translate(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
     id.checked_sub(from).filter(|offset| *offset < count)?.checked_add(to)
 }
 
-/// Serialized form of an [`IdMap`].
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-enum StoredIdMap {
-    /// The format of earlier versions. It is also written, because their shims read the plan for each exec.
-    SingleRange(u32),
-    Lines {
-        uids: Vec<[u32; 3]>,
-        gids: Vec<[u32; 3]>,
-    },
-}
-
-impl From<StoredIdMap> for IdMap {
-    fn from(stored: StoredIdMap) -> Self {
-        match stored {
-            StoredIdMap::SingleRange(base) => Self::single_range(base),
-            StoredIdMap::Lines { uids, gids } => Self { uids, gids },
-        }
-    }
-}
-
-impl From<IdMap> for StoredIdMap {
-    fn from(map: IdMap) -> Self {
-        match map.to_host(IdKind::User, 0).filter(|base| map == IdMap::single_range(*base)) {
-            Some(base) => Self::SingleRange(base),
-            None => Self::Lines { uids: map.uids, gids: map.gids },
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,12 +72,5 @@ mod tests {
         assert!(map.check("a file", 99, &[0, 100]).unwrap_err().starts_with("ID 100 of a file"));
         let json = serde_json::to_string(&map).unwrap();
         assert_eq!(serde_json::from_str::<IdMap>(&json).unwrap(), map);
-    }
-
-    #[test]
-    fn format_of_earlier_versions_round_trips() {
-        let map: IdMap = serde_json::from_str("1073741824").unwrap();
-        assert_eq!(map.to_host(IdKind::Group, 65_535), Some(1_073_807_359));
-        assert_eq!(serde_json::to_string(&map).unwrap(), "1073741824");
     }
 }

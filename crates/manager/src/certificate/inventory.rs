@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use swarm_api::certificate::name;
-use swarm_api::feature_gate::HTTP_ROUTES;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::time::{from_nanos, nanos, to_nanos, unix_nanos};
@@ -21,7 +20,6 @@ use super::{hook, schedule};
 use crate::changes::{affects, wait_for_change};
 use crate::clock::Clock;
 use crate::error::ApiError;
-use crate::feature_gate::is_supported;
 
 /// Time for which an ACME certificate is kept without a route, so that a redeployment does not order it again.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -77,7 +75,7 @@ fn is_relevant(change: &Change) -> bool {
 /// Commits one batch of changes. Returns whether there may be more.
 pub(super) async fn pass(store: &Store, now: SystemTime) -> Result<bool, ApiError> {
     let view = store.view();
-    let Some(cluster) = view.cluster().filter(|_| is_supported(&view, &HTTP_ROUTES)) else {
+    let Some(cluster) = view.cluster() else {
         return Ok(false);
     };
     let Some(authority) = source::authority(cluster) else {

@@ -1,6 +1,5 @@
 //! Handlers for the cluster's ACME account. They contact the ACME server, so that invalid settings are never stored.
 
-use std::iter::once;
 use std::time::Duration;
 
 use swarm_acme::{Client, ExternalAccount, Registration};
@@ -10,7 +9,6 @@ use swarm_raft_store::Transaction;
 
 use super::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Maximum size of the account settings in bytes.
 const MAX_ACCOUNT_BYTES: usize = 32 << 10;
@@ -24,7 +22,6 @@ pub(super) async fn enable(
 ) -> Result<EnableAcmeResponse, ApiError> {
     let (mut account, external) = validate(request)?;
     let view = context.view().await?;
-    require_support(&view, once(&feature_gate::HTTP_ROUTES))?;
     let cluster = stored_cluster(&view)?;
     let existing = cluster.acme_account().filter(|a| a.directory_url == account.directory_url);
     let keys = cluster.keys.as_ref().and_then(|keys| keys.certificates.as_ref());
@@ -75,7 +72,6 @@ pub(super) fn update_settings(
     domain: Option<&str>,
     change: impl FnOnce(&mut CertificateSettings, &mut CertificateKeys) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
-    require_support(tx.view(), once(&feature_gate::HTTP_ROUTES))?;
     let mut cluster = stored_cluster(tx.view())?.clone();
     let server = |cluster: &Cluster| cluster.acme_account().map(|a| a.directory_url.clone());
     let previous_server = server(&cluster);

@@ -1,13 +1,11 @@
 //! The age keys that decrypt SOPS files: one series for the cluster and one for each stack. No RPC returns a private key.
 
-use swarm_api::feature_gate::AGE_KEYS;
 use swarm_api::{AgeKey, EnsureAgeKeyRequest, EnsureAgeKeyResponse, name};
 use swarm_raft_store::View;
 
 use super::context::{ControlContext, Sops, stored_cluster};
 use super::operator;
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Maximum number of keys of the cluster or of one stack.
 const MAX_KEYS_PER_SCOPE: usize = 16;
@@ -25,7 +23,6 @@ pub async fn ensure(
     let new_key = if needs_key { Some(generate(context, stack).await?) } else { None };
     if needs_key || request.remove_previous {
         let commit = context.write_idempotent(|tx| {
-            require_support(tx.view(), std::iter::once(&AGE_KEYS))?;
             let mut cluster = stored_cluster(tx.view())?.clone();
             edit(&mut cluster.keys.get_or_insert_default().age_keys, &request, new_key.clone())?;
             Ok(tx.update(cluster)?)

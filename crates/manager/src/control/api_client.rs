@@ -10,7 +10,6 @@ use swarm_raft_store::Transaction;
 
 use super::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 use crate::identity::ca::{Signer, issuing_digest, trusted_roots};
 
 /// Maximum number of clients. The full list is sent to every node.
@@ -90,7 +89,6 @@ fn add_client(
     validity: Duration,
     now: SystemTime,
 ) -> Result<CreateApiClientResponse, ApiError> {
-    require_support(tx.view(), std::iter::once(&feature_gate::API_CLIENTS))?;
     let mut cluster = stored_cluster(tx.view())?.clone();
     // The name of an expired client can be reused.
     cluster

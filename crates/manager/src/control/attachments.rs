@@ -5,7 +5,7 @@ use prost::Message;
 use swarm_api::object::Stored;
 use swarm_api::{
     ContainerAttachment, Driver, Network, Node, NodeRole, RejectedAttachment,
-    SyncAttachmentsRequest, SyncAttachmentsResponse, attachments_server, feature_gate, name,
+    SyncAttachmentsRequest, SyncAttachmentsResponse, attachments_server, name,
 };
 use swarm_raft_store::{Store, Transaction, View};
 use tokio::sync::Mutex;
@@ -14,7 +14,6 @@ use tonic::{Request, Response, Status};
 use super::network::find_overlap;
 use crate::clock::Clock;
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 use crate::identity::authorize::calling_node;
 use crate::reconcile::NetworkConnector;
 
@@ -190,7 +189,6 @@ fn validate_attachment(
     if exists && !accepted.iter().any(|other| is_same_attachment(other, &attachment.network_id)) {
         return Ok(attachment.clone());
     }
-    require_support(view, std::iter::once(&feature_gate::CONTAINER_ATTACHMENTS))?;
     let network = view.resolve::<Network>(&attachment.network_id)?;
     let name = network.name();
     if accepted.iter().any(|other| is_same_attachment(other, &network.id)) {

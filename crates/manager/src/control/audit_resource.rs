@@ -39,7 +39,7 @@ audited_resources! { view;
     CreateApiClientRequest(request) => format!("client {}", request.name);
     RemoveApiClientRequest(request) => format!("client {}", request.client);
     GetRegistryRequest(_request) => "registry".into();
-    SetRegistryRequest(_request) => "registry".into();
+    RemoveRegistryRequest(_request) => "registry".into();
     CreateRegistryRequest(_request) => "registry".into();
     CreateRegistryCacheRequest(request) => format!("registry cache {}", request.upstream);
     RemoveRegistryCacheRequest(request) => format!("registry cache {}", request.upstream);

@@ -11,7 +11,6 @@ use super::context::{ControlContext, stored_cluster};
 use super::in_use;
 use crate::backup_target::{find, repository, stored_credentials};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Maximum number of targets. They are part of the cluster object, which is rewritten on every change.
 const MAX_TARGETS: usize = 32;
@@ -86,7 +85,6 @@ fn store(
     target: BackupTarget,
     credentials: BackupCredentials,
 ) -> Result<(), ApiError> {
-    require_support(tx.view(), std::iter::once(&feature_gate::VOLUMES))?;
     validate::credentials(&target, &credentials)?;
     let mut cluster = stored_cluster(tx.view())?.clone();
     cluster

@@ -9,7 +9,6 @@ use swarm_ca::{JoinToken, Root};
 use super::context::{ControlContext, stored_cluster};
 use super::redact;
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 use crate::identity::tunnel_secret;
 
 pub mod join_token;
@@ -53,26 +52,12 @@ pub async fn update(
             let mut cluster = stored_cluster(tx.view())?.clone();
             let id = cluster.id.clone();
             if let Some(spec) = &request.spec {
-                let before = cluster.spec.as_ref().map_or(Userns::Default, |s| s.default_userns());
-                if spec.default_userns() != before {
-                    require_support(tx.view(), std::iter::once(&feature_gate::USERNS))?;
-                }
-                if spec.default_docker_socket() != DockerSocket::Default {
-                    require_support(tx.view(), std::iter::once(&feature_gate::DOCKER_SOCKET))?;
-                }
-                if spec.reported_raft.is_some() {
-                    require_support(tx.view(), std::iter::once(&feature_gate::REPORTED_RAFT))?;
-                }
-                if spec.forbid_host_access {
-                    require_support(tx.view(), std::iter::once(&feature_gate::HOST_ACCESS))?;
-                }
-                let mut spec = log_settings::resolve(tx.view(), spec, cluster.spec.as_ref())?;
+                let mut spec = log_settings::resolve(spec, cluster.spec.as_ref())?;
                 spec.http.take_if(|settings| *settings == HttpSettings::default());
                 if let Some(settings) = &mut spec.http {
                     settings
                         .canonicalize()
                         .map_err(|error| ApiError::Invalid(format!("HTTP settings: {error}")))?;
-                    require_support(tx.view(), std::iter::once(&feature_gate::HTTP_ROUTES))?;
                 }
                 cluster.spec = Some(spec);
             }

@@ -5,7 +5,6 @@ mod local;
 
 use std::collections::BTreeSet;
 
-use swarm_api::feature_gate::{NETWORK_ORIGIN, PENDING_DELETE};
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
@@ -13,7 +12,6 @@ use swarm_raft_store::{Transaction, View};
 use super::context::ControlContext;
 use super::{filter, in_use};
 use crate::error::ApiError;
-use crate::feature_gate::{is_supported, require_support};
 use crate::reconcile;
 
 pub use ipam::{find_overlap, warnings};
@@ -42,10 +40,6 @@ pub async fn create(
 /// Stores a network whose spec has passed [`validate_spec`].
 pub fn create_one(tx: &mut Transaction, network: Network) -> Result<(), ApiError> {
     check_conflicts(tx.view(), &network)?;
-    let has_origin =
-        |spec: &&NetworkSpec| !spec.ipam_options.is_empty() || !spec.config_from.is_empty();
-    require_support(tx.view(), network.spec.iter().filter(has_origin).map(|_| &NETWORK_ORIGIN))?;
-    local::check_node_support(tx.view(), &network)?;
     Ok(tx.create(network)?)
 }
 
@@ -162,9 +156,8 @@ pub async fn remove(
 pub fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
     let network = tx.view().resolve::<Network>(reference)?.clone();
     check_not_in_use(tx.view(), &network)?;
-    // Skip deferred deletion in two cases. An ingress network must be deleted before it can be replaced, because only one
-    // may exist. Older managers do not support deferred deletion and would reject a new network with the same name.
-    if network.is_ingress() || !is_supported(tx.view(), &PENDING_DELETE) {
+    // Only one ingress network may exist, so a deferred deletion would block its replacement.
+    if network.is_ingress() {
         Ok(tx.remove::<Network>(&network.id)?)
     } else {
         Ok(tx.update(Network { pending_delete: true, ..network })?)

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::{self, Either};
 use futures::{Stream, StreamExt, stream};
-use swarm_api::feature_gate::API_CLIENTS;
 use swarm_api::impersonation::Impersonation;
 use swarm_api::node_engine_client::NodeEngineClient;
 use swarm_api::object::Stored;
@@ -66,10 +65,6 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
             return Err(ApiError::Conflict(format!("node {hostname} is down")).into());
         }
         tracing::debug!(node = node.id, ?caller, "proxying connection to node engine");
-        if client.is_some() && !node.supports(&API_CLIENTS) {
-            let message = format!("{} and does not enforce client roles", node.describe_version());
-            return Err(ApiError::Conflict(message).into());
-        }
         let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
         let channel = self.credentials.peer_channel(addr, &node.id);
         let channel = channel.map_err(|error| ApiError::Internal(error.to_string()))?;

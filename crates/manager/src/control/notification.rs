@@ -10,7 +10,6 @@ use swarm_raft_store::{Action, Subscription};
 use super::context::ControlContext;
 use super::{incident, redact};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Time allowed for a test, which may have to wait for one delivery in progress.
 const TEST_TIMEOUT: Duration = Duration::from_secs(25);
@@ -27,7 +26,6 @@ pub(super) async fn create(
     target.known_incidents = incidents.into_keys().collect();
     let name = target.name();
     let commit = context.write_idempotent(|tx| {
-        require_support(tx.view(), std::iter::once(&feature_gate::NOTIFICATIONS))?;
         if tx.view().by_name::<NotificationTarget>(name).is_some() {
             return Err(ApiError::AlreadyExists(format!(
                 "notification target {name} already exists"

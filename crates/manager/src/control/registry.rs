@@ -15,14 +15,9 @@ use swarm_raft_store::View;
 use self::instance::Instance;
 use super::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
-/// Maximum number of registry hostnames. The full list is sent to every node.
-const MAX_HOSTS: usize = 256;
 /// Maximum number of hostnames that a request may add to those of the managers.
 const MAX_EXTRA_NAMES: usize = 64;
-/// Maximum size in bytes of the certificate, which includes all hostnames.
-const MAX_CERTIFICATE_BYTES: usize = 64 << 10;
 
 pub async fn get(
     context: &ControlContext,
@@ -59,24 +54,17 @@ pub async fn create(
     Ok(CreateRegistryResponse { service_id })
 }
 
-/// Removes the registry with its service and secrets, or records one that a client of an earlier release is creating. The
-/// controller adopts that registry when its service exists.
-pub async fn set(
+/// Removes the registry with its service and secrets.
+pub async fn remove(
     context: &ControlContext,
-    request: SetRegistryRequest,
-) -> Result<SetRegistryResponse, ApiError> {
-    request.registry.as_ref().map_or(Ok(()), validate)?;
+    _: RemoveRegistryRequest,
+) -> Result<RemoveRegistryResponse, ApiError> {
     let commit = context.write_idempotent(|tx| {
-        require_support(tx.view(), std::iter::once(&feature_gate::REGISTRY))?;
         let mut cluster = stored_cluster(tx.view())?.clone();
-        cluster.registry.clone_from(&request.registry);
-        if request.registry.is_none() {
-            return instance::remove(tx, cluster, REGISTRY_NAME);
-        }
-        reject_existing(tx.view())?;
-        Ok(tx.update(cluster)?)
+        cluster.registry = None;
+        instance::remove(tx, cluster, REGISTRY_NAME)
     });
-    commit.await.map(|_| SetRegistryResponse {})
+    commit.await.map(|_| RemoveRegistryResponse {})
 }
 
 /// Returns the expiry of the registry's certificate in seconds since the Unix epoch.
@@ -104,22 +92,4 @@ fn validate_names(names: &[String]) -> Result<(), ApiError> {
         ))),
         None => Ok(()),
     }
-}
-
-fn validate(registry: &ClusterRegistry) -> Result<(), ApiError> {
-    let invalid = |message: String| Err(ApiError::Invalid(message));
-    if registry.hosts.is_empty() || registry.hosts.len() > MAX_HOSTS {
-        return invalid(format!("a registry must have 1 to {MAX_HOSTS} hostnames"));
-    }
-    let is_host = |host: &str| hosts::is_registry_host(host) && hosts::split(host).is_some();
-    if let Some(host) = registry.hosts.iter().find(|host| !is_host(host)) {
-        return invalid(format!("invalid registry host \"{host}\": expected HOST:PORT"));
-    }
-    if registry.certificate_pem.len() > MAX_CERTIFICATE_BYTES {
-        return invalid(format!("registry certificate exceeds {MAX_CERTIFICATE_BYTES} bytes"));
-    }
-    if registry.auth.as_ref().is_none_or(|auth| auth.username.is_empty()) {
-        return invalid("registry credentials are required to prevent anonymous access".into());
-    }
-    Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::cell::OnceCell;
 
-use swarm_api::feature_gate::HTTP_ROUTES;
 use swarm_api::object::Stored;
 use swarm_api::route::{AuthResolver, effective_routes, redact_route};
 use swarm_api::{
@@ -15,7 +14,6 @@ use crate::control::context::ControlContext;
 use crate::control::operator::ownership::stack_name;
 use crate::dispatch::http_backends;
 use crate::error::ApiError;
-use crate::http_settings::is_proxy_node;
 use crate::route_state::has_routers;
 
 /// Maximum number of findings about routes.
@@ -114,9 +112,6 @@ fn proxy_warnings(view: &View) -> Vec<String> {
     }
     let describe = |node: &Node| {
         let name = node.trusted_name();
-        if !node.supports(&HTTP_ROUTES) && !node.is_down() && is_proxy_node(view, node) {
-            return Some(format!("node {name} serves no routes until its swarmd is upgraded"));
-        }
         Some(format!("the HTTP proxy of node {name} fails: {}", node.http_proxy_error()?))
     };
     view.all::<Node>().filter_map(describe).take(MAX_PROXY_WARNINGS).collect()

@@ -1,7 +1,6 @@
 //! Logic shared by secrets and configs: names must be valid file names, data is size-limited and immutable, and objects
 //! in use by a service cannot be removed.
 
-use swarm_api::feature_gate::TEMPLATE_DRIVER;
 use swarm_api::route::effective_routes;
 use swarm_api::{
     Annotations, Config, Secret, Service, ServiceSpec, Version, limits, name, template,
@@ -11,7 +10,6 @@ use swarm_raft_store::{Transaction, View};
 use super::context::{ControlContext, Updatable};
 use super::{in_use, operator};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// A secret or a config.
 pub trait SecretOrConfig: Updatable {
@@ -106,9 +104,6 @@ pub async fn create<T: SecretOrConfig>(
 
 /// Stores an object that has passed [`validate`].
 pub fn create_one<T: SecretOrConfig>(tx: &mut Transaction, new: T) -> Result<(), ApiError> {
-    if !new.template_driver().is_empty() {
-        require_support(tx.view(), std::iter::once(&TEMPLATE_DRIVER))?;
-    }
     Ok(tx.create(new)?)
 }
 

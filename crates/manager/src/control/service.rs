@@ -299,28 +299,7 @@ fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
 
 /// Rejects fields that managers running an older release would drop.
 fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
-    let task_features = service
-        .spec
-        .iter()
-        .filter_map(|spec| spec.task.as_ref())
-        .flat_map(feature_gate::required_to_store);
-    let auth = service.registry_auth.as_ref().map(|_| &feature_gate::REGISTRY_AUTH);
-    let mut dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
-    let restart = dependencies.clone().any(|d| d.restart);
-    let restart = restart.then_some(&feature_gate::DEPENDENCY_RESTART);
-    let ordering =
-        dependencies.any(|d| d.ordering_only).then_some(&feature_gate::ORDERING_DEPENDENCY);
-    let task_features = task_features.chain(service.canary_config().map(|_| &feature_gate::CANARY));
-    let auto_update = service.auto_update().map(|_| &feature_gate::AUTO_UPDATE);
-    let has_routes = service.spec.iter().any(|spec| !spec.routes.is_empty());
-    let routes = has_routes.then_some(&feature_gate::HTTP_ROUTES);
-    let task_features = task_features.chain(auto_update).chain(routes);
-    let autoscale = service.autoscale().filter(|rule| rule.uses_requests());
-    let task_features = task_features.chain(autoscale.map(|_| &feature_gate::REQUEST_AUTOSCALE));
-    crate::feature_gate::require_support(
-        view,
-        task_features.chain(auth).chain(ordering).chain(restart),
-    )
+    crate::feature_gate::require_support(view, &feature_gate::GATES.required_to_store(service))
 }
 
 /// Removes a service. The reconciler then removes its tasks.

@@ -11,7 +11,6 @@ mod api_clients;
 mod attachments;
 mod canary;
 mod certificates;
-mod cluster_registry;
 mod container_attachments;
 mod credentials;
 mod feature_gates;

@@ -1,14 +1,12 @@
 //! Handlers for the keys that sign and verify images. Public keys are part of the trust policy. Private keys are stored
 //! with the cluster's other keys, and no RPC returns them.
 
-use swarm_api::feature_gate::TRUST_KEYS;
 use swarm_api::signing::{KeyError, MAX_KEY_FILE_SIZE, MAX_KEYS, find_key, signing_keys};
 use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::context::{ControlContext, KeyMaterial, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 impl From<KeyError> for ApiError {
     fn from(error: KeyError) -> Self {
@@ -27,7 +25,6 @@ pub async fn create(
         .map_err(|error| ApiError::Invalid(format!("key: {error}")))?;
     let material = obtain_material(context, request.file.take()).await?;
     let commit = context.write_idempotent(|tx| {
-        require_support(tx.view(), std::iter::once(&TRUST_KEYS))?;
         let mut cluster = stored_cluster(tx.view())?.clone();
         let keys = &mut cluster.trust_policy.get_or_insert_default().keys;
         let created_at = Some(time::timestamp(context.clock.now()));

@@ -5,13 +5,11 @@ pub mod nodes;
 pub mod status;
 mod validate;
 
-use swarm_api::feature_gate::TRUST_POLICY;
 use swarm_api::trust::normalize_prefix;
 use swarm_api::*;
 
 use super::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Maximum number of rules. The policy is sent to every node.
 const MAX_RULES: usize = 256;
@@ -30,7 +28,6 @@ pub async fn add_rule(
     let view = context.view().await?;
     let mut warnings = rule_warnings(stored_cluster(&view)?, &written_prefix, &rule);
     let commit = context.write_idempotent(|tx| {
-        require_support(tx.view(), std::iter::once(&TRUST_POLICY))?;
         let mut cluster = stored_cluster(tx.view())?.clone();
         insert(&mut cluster, rule.clone(), request.replace)?;
         if let Some(root) = &request.trusted_root {

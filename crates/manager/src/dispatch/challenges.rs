@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_api::feature_gate::HTTP_ROUTES;
 use swarm_api::{Certificate, Node};
 use tokio::time::timeout;
 
@@ -32,25 +31,6 @@ async fn publish_to(shared: &Shared, node_id: String, scope: &Scope) -> bool {
     is_applied.is_ok() && shared.store.view().get::<Node>(&node_id).is_some_and(is_serving)
 }
 
-/// A node on an older release acknowledges the assignments of the proxy, but ignores them.
 fn is_serving(node: &Node) -> bool {
-    !node.is_down() && node.supports(&HTTP_ROUTES) && node.http_proxy_error().is_none()
-}
-
-#[cfg(test)]
-mod tests {
-    use swarm_api::{NodeDescription, Platform};
-
-    use super::*;
-
-    #[test]
-    fn node_on_an_older_release_serves_no_challenge() {
-        let node = |feature_level| {
-            let platform = Some(Platform::default());
-            let description = NodeDescription { platform, feature_level, ..Default::default() };
-            Node { description: Some(description), ..Node::default() }
-        };
-        assert!(is_serving(&node(HTTP_ROUTES.min_level)));
-        assert!(!is_serving(&node(HTTP_ROUTES.min_level - 1)));
-    }
+    !node.is_down() && node.http_proxy_error().is_none()
 }

@@ -29,13 +29,12 @@ pub(crate) fn explain(
         cluster.release_task(&task.node_id, &task.id);
     }
     let (drivers, tasks) = (network_drivers(&pass), task.into_iter().collect::<Vec<_>>());
-    let Some(mut group) = task_group(service, &tasks, &drivers) else { return Vec::new() };
+    let Some(group) = task_group(service, &tasks, &drivers) else { return Vec::new() };
     // Without a task, evaluate the only slot of the service, or the slot that scaling up would add.
     let next_slot = if replicas(service) > 1 { replicas(service).saturating_add(1) } else { 1 };
     let claims = managed_claims(&pass, service, group.spec, task.map_or(next_slot, |t| t.slot));
-    group.has_managed_volumes = !claims.is_empty();
     let mut fits = swarm_scheduler::explain(&cluster, &group, now);
-    if group.has_managed_volumes {
+    if !claims.is_empty() {
         let volumes: Vec<&Volume> =
             claims.iter().filter_map(|c| pass.volume_by_name(&c.name)).collect();
         restrict_to_site(&pass, group.spec, &volumes, &mut fits);

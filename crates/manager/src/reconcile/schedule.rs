@@ -178,7 +178,6 @@ pub(crate) fn task_group<'a>(
         spec,
         ports: service.endpoint.as_ref().map_or(&[][..], |e| &e.ports),
         network_drivers: spec.networks.iter().filter_map(network).map(String::as_str).collect(),
-        has_managed_volumes: false,
         tasks: tasks.iter().map(|task| candidate(task)).collect(),
     })
 }

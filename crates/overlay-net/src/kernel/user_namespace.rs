@@ -116,7 +116,8 @@ mod tests {
     fn create_forever(mut progress: UnixStream) -> ! {
         let _ = setsid();
         let owner = 0x7000_0000;
-        let userns = NewUserns { owner, mappings: IdMappings::single_range(owner) };
+        let lines = vec![[0, owner, 1 << 16]];
+        let userns = NewUserns { owner, mappings: IdMappings { uids: lines.clone(), gids: lines } };
         while create(&userns).is_ok() && progress.write_all(b".").is_ok() {}
         // SAFETY: `_exit` takes an integer and runs no destructors or exit handlers of the forked test.
         unsafe { libc::_exit(1) }

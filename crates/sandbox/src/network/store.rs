@@ -246,14 +246,6 @@ mod tests {
         );
     }
 
-    #[test]
-    fn loads_record_of_earlier_version() {
-        let text = r#"{"id":"a","name":"bridge","created_at":1,"subnet":"172.17.0.0/16",
-            "gateway":"172.17.0.1","reserved":[],"is_internal":false,"is_reachable":true,
-            "request":null}"#;
-        assert!(serde_json::from_str::<Network>(text).unwrap().is_default());
-    }
-
     #[tokio::test]
     async fn rejects_overlapping_ipv6_subnets() {
         let dir = tempfile::tempdir().unwrap();

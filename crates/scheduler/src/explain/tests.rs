@@ -9,7 +9,6 @@ fn explain_spec(cluster: &ClusterView, spec: &swarm_api::TaskSpec) -> Vec<NodeFi
         spec,
         ports: &[],
         network_drivers: vec![],
-        has_managed_volumes: false,
         tasks: vec![],
     };
     explain(cluster, &group, 10 * SECOND)
@@ -49,7 +48,6 @@ fn top_ranked_node_matches_scheduling_decision() {
         spec: &spec,
         ports: &[],
         network_drivers: vec![],
-        has_managed_volumes: false,
         tasks,
     };
     let placed = schedule(&mut cluster, &[group], 10 * SECOND);

@@ -26,7 +26,6 @@ fn schedule_one(cluster: &mut ClusterView, id: &str, service: &str, memory: i64)
         spec: &spec,
         ports: &[],
         network_drivers,
-        has_managed_volumes: false,
         tasks,
     };
     schedule(cluster, &[group], 0).remove(0).outcome

@@ -27,7 +27,6 @@ fn run_rebalance(
         spec,
         ports: &[],
         network_drivers: vec![],
-        has_managed_volumes: false,
         tasks: all
             .iter()
             .filter(|(service, ..)| *service == service_id)

@@ -22,7 +22,6 @@ fn replace_task(
         spec,
         ports,
         network_drivers: vec![],
-        has_managed_volumes: false,
         tasks,
     };
     schedule(cluster, &[group], SECOND).remove(0).outcome

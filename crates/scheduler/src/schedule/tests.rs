@@ -166,7 +166,6 @@ fn node_with_recent_failures_ranks_last() {
         spec: &spec,
         ports: &[],
         network_drivers: vec![],
-        has_managed_volumes: false,
         tasks,
     };
     let decision = schedule(&mut later, &[group], 400 * SECOND).remove(0);
@@ -186,7 +185,6 @@ fn preassigned_node_is_only_validated() {
         spec: &spec,
         ports: &[],
         network_drivers: vec![],
-        has_managed_volumes: false,
         tasks,
     };
     let actual: Vec<_> =
@@ -284,7 +282,6 @@ fn skips_node_without_required_driver() {
             spec: &spec,
             ports: &[],
             network_drivers,
-            has_managed_volumes: false,
             tasks,
         };
         schedule(&mut cluster, &[group], 0).remove(0).outcome

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::SetRegistryRequest;
+use swarm_api::RemoveRegistryRequest;
 
 use crate::client::{Client, call};
 use crate::output;
@@ -16,7 +16,7 @@ impl DestroyFlags {
     /// Removes the registry. Services keep running because nodes can fetch images from each other.
     pub async fn run(self, client: &Client) -> Result<()> {
         let existing = cluster_registry(client).await?;
-        call!(client, set_registry, SetRegistryRequest { registry: None })?;
+        call!(client, remove_registry, RemoveRegistryRequest {})?;
         Ok(output::line(existing.hosts.first().map_or(REGISTRY_SERVICE, String::as_str))?)
     }
 }

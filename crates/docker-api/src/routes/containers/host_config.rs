@@ -100,7 +100,7 @@ fn effective_config(container: &ContainerState, settings: &ContainerSettings) ->
         init: spec.init.then_some(true),
         ipc_mode: namespaces::ipc_mode(spec),
         pid_mode: namespaces::pid_mode(spec, settings),
-        log_config: log_config(container, settings),
+        log_config: log_config(container),
         masked_paths: restricted_paths.masked,
         network_mode: network_mode(container),
         oom_score_adj: spec.oom_score_adj.map_or(0, i64::from),
@@ -118,13 +118,8 @@ fn effective_config(container: &ContainerState, settings: &ContainerSettings) ->
 }
 
 /// Returns the log configuration with the defaults that were applied at creation.
-fn log_config(container: &ContainerState, settings: &ContainerSettings) -> LogConfig {
-    let stored = &container.spec().log_config;
-    // Earlier versions stored only the request.
-    let requested = settings.request["HostConfig"]["LogConfig"]["Config"].as_object();
-    let requested = requested.filter(|_| stored.driver.is_empty()).into_iter().flatten();
-    let mut config = stored.options.clone();
-    config.extend(requested.map(|(key, value)| (key.clone(), value.as_str().unwrap_or("").into())));
+fn log_config(container: &ContainerState) -> LogConfig {
+    let config = container.spec().log_config.options.clone();
     LogConfig { driver: container.log_driver().to_owned(), config }
 }
 

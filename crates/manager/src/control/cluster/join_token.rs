@@ -8,7 +8,6 @@ use swarm_ca::JoinToken;
 
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 use crate::identity::temporary_token::is_expired;
 
 /// Maximum lifetime of a temporary token.
@@ -30,7 +29,6 @@ pub async fn create(
         used_by: String::new(),
     };
     let commit = context.write_idempotent(|tx| {
-        require_support(tx.view(), std::iter::once(&feature_gate::TEMPORARY_TOKENS))?;
         let mut cluster = stored_cluster(tx.view())?.clone();
         let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
         root_ca.temporary_tokens.retain(|existing| !is_expired(existing, now));

@@ -1,14 +1,11 @@
 //! Validation of the cluster's log settings.
 
-use swarm_api::{ClusterSpec, feature_gate, log_driver};
-use swarm_raft_store::View;
+use swarm_api::{ClusterSpec, log_driver};
 
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Returns `spec` with the credentials that were redacted when the caller read it, and validates its log settings.
 pub(super) fn resolve(
-    view: &View,
     spec: &ClusterSpec,
     stored: Option<&ClusterSpec>,
 ) -> Result<ClusterSpec, ApiError> {
@@ -18,9 +15,6 @@ pub(super) fn resolve(
         .map_err(|error| ApiError::Invalid(error.to_string()))?;
     if let Some(export) = &spec.log_export {
         export.validate().map_err(|error| ApiError::Invalid(error.to_string()))?;
-    }
-    if spec.default_log_driver.is_some() || spec.log_export.is_some() {
-        require_support(view, std::iter::once(&feature_gate::LOG_SETTINGS))?;
     }
     Ok(spec)
 }

@@ -1,13 +1,10 @@
 //! Validation of networks without inter-node tunnels: node-local bridges and macvlan and ipvlan networks on the hosts' LAN.
 
 use ipnet::Ipv6Net;
-use swarm_api::feature_gate::LAN_NETWORKS;
-use swarm_api::{Driver, Network, NetworkSpec, Node};
-use swarm_raft_store::View;
+use swarm_api::{Driver, NetworkSpec};
 
 use super::{DOCKER_MTU_OPTION, check_mtu};
 use crate::error::ApiError;
-use crate::feature_gate::unsupported_error;
 
 /// Driver option that specifies the host interface.
 const PARENT_OPTION: &str = "parent";
@@ -87,22 +84,5 @@ fn check_lan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
         }
         2.. if !is_routed => missing("exactly one IPv4 --subnet in swarm scope"),
         _ => Ok(()),
-    }
-}
-
-/// Rejects a network that an older node would configure differently.
-pub fn check_node_support(view: &View, network: &Network) -> Result<(), ApiError> {
-    let Some(spec) = &network.spec else { return Ok(()) };
-    let is_extended_macvlan = spec.ipv6
-        || !spec.driver_opts.contains_key(PARENT_OPTION)
-        || spec.driver_opts.get(MACVLAN_MODE_OPTION).is_some_and(|mode| mode == "passthru");
-    let is_gated = match network.driver() {
-        Driver::Overlay | Driver::Bridge => spec.is_configured_per_node(),
-        Driver::Macvlan => is_extended_macvlan,
-        Driver::Ipvlan => true,
-    };
-    match view.all::<Node>().find(|node| is_gated && !node.supports(&LAN_NETWORKS)) {
-        Some(node) => Err(unsupported_error(&LAN_NETWORKS, node)),
-        None => Ok(()),
     }
 }

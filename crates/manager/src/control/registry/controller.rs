@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swarm_api::feature_gate::MANAGED_REGISTRY;
 use swarm_api::object::Stored;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::{Cluster, Meta, Node, Service, Task};
@@ -17,7 +16,6 @@ use crate::changes::{Tasks, affects};
 use crate::clock::Clock;
 use crate::control::context::ControlContext;
 use crate::error::ApiError;
-use crate::feature_gate::is_supported;
 use crate::job_runner::{self, Job};
 use crate::raft::managers::Managers;
 
@@ -40,7 +38,6 @@ pub async fn run(store: &Store, clock: &Clock, admission: &Admission) -> Infalli
 pub async fn reconcile(context: &ControlContext, name: &str) -> Result<(), ApiError> {
     let write = context.write(|tx| {
         let instance = Instance::load(context, tx.view(), name);
-        let instance = instance.filter(|_| is_supported(tx.view(), &MANAGED_REGISTRY));
         instance.map_or(Ok(()), |instance| instance.reconcile(tx))
     });
     write.await
@@ -52,7 +49,6 @@ struct Controller(ControlContext);
 #[derive(Clone, PartialEq)]
 struct Observed {
     manager_names: BTreeSet<String>,
-    is_supported: bool,
     /// Metadata of the service, and the number of its active tasks.
     service: Option<(Option<Meta>, usize)>,
 }
@@ -78,7 +74,6 @@ impl Job for Controller {
         let names = cluster.registry.iter().map(|_| REGISTRY_NAME).chain(caches);
         let observe = |name: &str| Observed {
             manager_names: hosts::manager_names(view),
-            is_supported: is_supported(view, &MANAGED_REGISTRY),
             service: view.by_name::<Service>(name).map(|service| {
                 let tasks = view.tasks_by_service(&service.id);
                 (service.meta, tasks.filter(|task| !task.is_terminal()).count())

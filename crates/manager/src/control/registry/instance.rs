@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use swarm_api::feature_gate::MANAGED_REGISTRY;
 use swarm_api::object::Stored;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::*;
@@ -16,7 +15,6 @@ use crate::control::secret_config::{self, SecretOrConfig};
 use crate::control::service::declarative::{self, ServiceApplier};
 use crate::control::service::{self, ports};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Remaining validity at which a server certificate is renewed.
 const RENEW_BEFORE: Duration = Duration::from_secs(VALIDITY.as_secs() / 3);
@@ -39,7 +37,6 @@ impl<'a> Instance<'a> {
         name: &'a str,
         state: RegistryState,
     ) -> Result<(), ApiError> {
-        require_support(tx.view(), std::iter::once(&MANAGED_REGISTRY))?;
         if tx.view().by_name::<Service>(name).is_some() {
             return Err(name_conflict(name));
         }
@@ -49,8 +46,7 @@ impl<'a> Instance<'a> {
     /// Returns the registry that runs as the service `name`, if any.
     pub fn load(context: &'a ControlContext, view: &View, name: &'a str) -> Option<Self> {
         let cluster = view.cluster()?.clone();
-        let stored = cluster.keys.as_ref().and_then(|keys| keys.registries.get(name)).cloned();
-        let state = stored.or_else(|| adopt(view, &cluster).filter(|_| name == REGISTRY_NAME))?;
+        let state = cluster.keys.as_ref()?.registries.get(name)?.clone();
         Some(Self { context, name, cluster, state })
     }
 
@@ -90,7 +86,7 @@ impl<'a> Instance<'a> {
         endpoint.ok_or_else(|| ApiError::Internal(format!("{} has no address", self.name)))
     }
 
-    /// Returns the certificates that clients trust.
+    /// Returns the CA certificate that clients trust.
     fn trusted_pem(&mut self) -> &mut String {
         let Cluster { registry, registry_caches, .. } = &mut self.cluster;
         match registry_caches.iter_mut().find(|cache| cache.service == self.name) {
@@ -167,8 +163,7 @@ impl<'a> Instance<'a> {
         let now = self.context.clock.now();
         if self.state.ca_key_pem.is_empty() {
             let authority = generate_authority(self.name, now).map_err(internal)?;
-            // The tasks of an adopted registry serve its self-signed certificate until they are replaced.
-            self.trusted_pem().insert_str(0, &authority.certificate_pem);
+            self.trusted_pem().clone_from(&authority.certificate_pem);
             self.state.ca_key_pem.clone_from(&authority.key_pem);
             self.state.ca_certificate_pem = authority.certificate_pem;
         }
@@ -202,19 +197,19 @@ impl<'a> Instance<'a> {
         Ok(())
     }
 
-    /// Removes the replaced secrets that are no longer in use. When none is left, clients need to trust only the CA.
-    fn remove_replaced_secrets(&mut self, tx: &mut Transaction) -> Result<(), ApiError> {
+    /// Removes the replaced secrets that are no longer in use.
+    fn remove_replaced_secrets(&self, tx: &mut Transaction) -> Result<(), ApiError> {
         let view = tx.view().clone();
         let tasks = view.tasks_by_service(&view.resolve::<Service>(self.name)?.id);
         let containers = tasks.filter(|task| !task.is_terminal()).filter_map(Task::container);
         let mounted: Vec<&str> = containers.flat_map(ContainerSpec::file_ids).collect();
-        let is_current = |id: &str| self.state.secret_ids.values().any(|current| current == id);
-        let replaced = secret_ids(&view, self.name).into_iter().filter(|id| !is_current(id));
-        let (used, unused): (Vec<&str>, Vec<&str>) = replaced
-            .partition(|id| mounted.contains(id) || !Secret::services_using(&view, id).is_empty());
-        unused.into_iter().try_for_each(|id| tx.remove::<Secret>(id))?;
-        if used.is_empty() && !self.state.ca_certificate_pem.is_empty() {
-            *self.trusted_pem() = self.state.ca_certificate_pem.clone();
+
+        for id in secret_ids(&view, self.name) {
+            let is_current = self.state.secret_ids.values().any(|current| current == id);
+            let is_used = mounted.contains(&id) || !Secret::services_using(&view, id).is_empty();
+            if !is_current && !is_used {
+                tx.remove::<Secret>(id)?;
+            }
         }
         Ok(())
     }
@@ -232,22 +227,6 @@ pub fn remove(tx: &mut Transaction, mut cluster: Cluster, name: &str) -> Result<
         secret_config::remove_one::<Secret>(tx, id)?;
     }
     Ok(tx.update(cluster)?)
-}
-
-/// Derives the state of a registry that a client of an earlier release has created.
-fn adopt(view: &View, cluster: &Cluster) -> Option<RegistryState> {
-    let service = view.by_name::<Service>(REGISTRY_NAME).filter(|s| is_system(s.labels()))?;
-    let secrets = service.spec.as_ref()?.container()?.secrets.iter();
-    let secrets = secrets.map(|s| (service_spec::file_name(s).to_owned(), s.secret_id.clone()));
-    let owned_files = [files::CONFIG, files::CERTIFICATE, files::HTPASSWD];
-    let managers = hosts::manager_names(view);
-    let names = cluster.registry.as_ref()?.hosts.iter().filter_map(|host| hosts::split(host));
-    let is_extra = |name: &&str| !managers.contains(*name) && !hosts::LOOPBACK_NAMES.contains(name);
-    Some(RegistryState {
-        secret_ids: secrets.filter(|(file, _)| owned_files.contains(&file.as_str())).collect(),
-        extra_names: names.map(|(name, _)| name).filter(is_extra).map(str::to_owned).collect(),
-        ..RegistryState::default()
-    })
 }
 
 /// Returns whether `service` runs the registry, and is not another service that has taken its name.

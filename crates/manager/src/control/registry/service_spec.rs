@@ -89,6 +89,6 @@ pub fn set_owned_fields(spec: &mut ServiceSpec, port: u32, secret_ids: &BTreeMap
 }
 
 /// Returns the name of the file in which a container receives the secret.
-pub fn file_name(secret: &SecretReference) -> &str {
+fn file_name(secret: &SecretReference) -> &str {
     secret.file.as_ref().map_or("", |file| &file.name)
 }

@@ -7,7 +7,7 @@ use swarm_api::audit::OUTCOME_DONE;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::{
     AuditEvent, Cluster, ExpireImagesRequest, Finding, Node, RegistryCollection, RegistryGarbage,
-    RegistryRetention, feature_gate, sanitize,
+    RegistryRetention, sanitize,
 };
 use swarm_ca::Credentials;
 use swarm_raft_store::{Change, Store, Transaction, View};
@@ -18,7 +18,6 @@ use crate::audit::Recorder;
 use crate::clock::Clock;
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::is_supported;
 use crate::job_runner::Job;
 use crate::raft::managers::Managers;
 
@@ -59,9 +58,6 @@ async fn record(
 ) -> Result<(), ApiError> {
     let now = context.clock.now_nanos();
     let write = |tx: &mut Transaction| -> Result<(), ApiError> {
-        if !is_supported(tx.view(), &feature_gate::REGISTRY_RETENTION) {
-            return Ok(());
-        }
         let mut cluster = stored_cluster(tx.view())?.clone();
         let retention = cluster.registry_retention.get_or_insert_default();
         let last = retention.last_collection.get_or_insert_default();

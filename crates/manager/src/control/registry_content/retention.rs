@@ -9,7 +9,6 @@ use swarm_reference::ImageRef;
 
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Maximum number of rules.
 const MAX_RULES: usize = 100;
@@ -79,7 +78,6 @@ async fn update(
 ) -> Result<RetentionResponse, ApiError> {
     let now = context.clock.now_nanos();
     let write = |tx: &mut Transaction| -> Result<(), ApiError> {
-        require_support(tx.view(), std::iter::once(&feature_gate::REGISTRY_RETENTION))?;
         let mut cluster = stored_cluster(tx.view())?.clone();
         let mut retention = cluster.registry_retention.take().unwrap_or_default();
         if retention.period().is_none() {

@@ -4,7 +4,7 @@ use swarm_api::object::Stored;
 use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
 use swarm_api::registry_storage_client::RegistryStorageClient;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
-use swarm_api::{Node, NodeState, RegistryStorageRequest, Service, Task, TaskState, feature_gate};
+use swarm_api::{Node, NodeState, RegistryStorageRequest, Service, Task, TaskState};
 use swarm_raft_store::View;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -12,7 +12,6 @@ use tonic::{Code, Response, Status};
 use crate::admission::Admission;
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::unsupported_error;
 use crate::raft::discovery::status_cause;
 
 /// The files of one running registry task. Replicas share their storage.
@@ -27,9 +26,6 @@ impl Storage {
     /// Selects the task with the lowest ID, so that one node serializes all changes.
     pub fn connect(context: &ControlContext, view: &View) -> Result<Self, ApiError> {
         let (task, node) = find_task(view)?;
-        if !node.supports(&feature_gate::REGISTRY_RETENTION) {
-            return Err(unsupported_error(&feature_gate::REGISTRY_RETENTION, node));
-        }
         let unconnected = || ApiError::Unsupported("this manager cannot contact nodes".into());
         let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
         let credentials = context.credentials.as_ref().ok_or_else(unconnected)?;

@@ -1,18 +1,13 @@
 //! Changes the configuration of the scanners. The leader runs them first, so that a broken setup is never stored.
 
-use std::iter::once;
-
 use http::Uri;
 use swarm_api::scanner::{GRYPE, NOT_SET_UP, SYFT};
 use swarm_api::scanner_tool_source::Source;
-use swarm_api::{
-    ImageAccess, ScannerConfig, ScannerTool, ScannerToolSource, SetupScannerRequest, feature_gate,
-};
+use swarm_api::{ImageAccess, ScannerConfig, ScannerTool, ScannerToolSource, SetupScannerRequest};
 use swarm_reference::ImageRef;
 
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 use crate::image_query::ImageQuery;
 use crate::scanner::{ScannerHost, stored_config};
 
@@ -31,7 +26,6 @@ pub(super) async fn apply(
     let SetupScannerRequest { syft, grype, database, database_url } = request;
     database_url.as_deref().map_or(Ok(()), validate_url)?;
     let view = context.view().await?;
-    require_support(&view, once(&feature_gate::SCANNER))?;
     let current = stored_config(&view).cloned();
     drop(view);
     let or_default = |source: Option<ScannerToolSource>, image: &str| {
@@ -50,7 +44,6 @@ pub(super) async fn apply(
     };
     let change = ScannerConfig { syft, grype, database, ..Default::default() };
     let commit = context.write(|tx| {
-        require_support(tx.view(), once(&feature_gate::SCANNER))?;
         let mut cluster = stored_cluster(tx.view())?.clone();
         let config = merge(cluster.scanner.take(), change.clone(), database_url.clone())?;
         cluster.scanner = Some(config.clone());

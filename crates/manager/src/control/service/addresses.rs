@@ -3,13 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv6Net;
-use swarm_api::feature_gate::STATIC_IPV6;
 use swarm_api::object::Stored;
 use swarm_api::{Network, NetworkAttachmentConfig, Node, Service, Task, subnet};
 use swarm_raft_store::View;
 
 use crate::error::ApiError;
-use crate::feature_gate::unsupported_error;
 use crate::reconcile::holds_address;
 
 /// Rejects the static addresses that the service has gained since `before` and cannot have. Must be called after all
@@ -32,10 +30,6 @@ pub fn check(before: &View, view: &View, id: &str) -> Result<(), ApiError> {
             }
             if let Some(user) = find_user(view, service, network, address) {
                 return Err(ApiError::Conflict(describe(format!("is already in use by {user}"))));
-            }
-            let mut nodes = view.all::<Node>().filter(|_| address.is_ipv6());
-            if let Some(node) = nodes.find(|node| !node.supports(&STATIC_IPV6)) {
-                return Err(unsupported_error(&STATIC_IPV6, node));
             }
         }
     }

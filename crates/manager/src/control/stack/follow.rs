@@ -2,7 +2,6 @@
 
 mod authorize;
 
-use swarm_api::feature_gate::GITOPS;
 use swarm_api::gitops::url::Scheme;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
@@ -13,7 +12,6 @@ use crate::control::context::ControlContext;
 use crate::control::service::warnings::trust_violations;
 use crate::control::{operator, trust_key};
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Maximum number of followed stacks. The leader polls all of them.
 const MAX_FOLLOWED: usize = 500;
@@ -30,7 +28,6 @@ pub async fn follow(
     let transport = spec.validate().map_err(|error| ApiError::Invalid(error.to_string()))?;
     spec.interval = Some(time::to_proto(spec.poll_interval()));
     let mut response = change(context, name, |tx| {
-        require_support(tx.view(), std::iter::once(&GITOPS))?;
         authorize::check_spec(context.client.as_ref(), tx.view(), name, &spec)?;
         let stored = tx.view().by_name::<Stack>(name).cloned();
         let is_new = stored.is_none();

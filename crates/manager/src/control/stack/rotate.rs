@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::feature_gate::DATA_VERSIONS;
 use swarm_api::object::Stored;
 use swarm_api::{Config, Secret, Service, StackManifest};
 use swarm_raft_store::View;
@@ -17,7 +16,6 @@ use crate::control::operator::check_readable;
 use crate::control::operator::ownership::members;
 use crate::control::secret_config;
 use crate::error::ApiError;
-use crate::feature_gate::is_supported;
 
 /// Names of the selected versions, keyed by declared name.
 pub type VersionNames = BTreeMap<String, String>;
@@ -87,7 +85,7 @@ pub fn apply<T: StackFile>(
                 let name = version_name(base, declared.next_unused(base, is_used));
                 let id = writer.new_id();
                 let mut new = object.with_identity(&id, &name);
-                if name != base && is_supported(&view, &DATA_VERSIONS) {
+                if name != base {
                     new.set_version_of(base);
                 }
                 secret_config::create_one(writer.tx, new).map_err(|error| error.at(location))?;

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::feature_gate::DATA_VERSIONS;
 use swarm_api::object::Stored;
 use swarm_api::{
     AppliedService, ChangeAction, ContainerSpec, HttpRoute, Secret, Service, ServiceSpec, Stack,
@@ -23,7 +22,6 @@ use crate::control::operator::ownership::{members, stack_name};
 use crate::control::secret_config;
 use crate::control::service::declarative::ServiceApplier;
 use crate::error::ApiError;
-use crate::feature_gate::require_support;
 
 /// Stores `data` under the name of `reference`, and updates the services that use other data of that name. `stack` is the
 /// stack that the object belonged to when the request was authorized.
@@ -147,7 +145,6 @@ fn users<'v>(view: &'v View, ids: &BTreeSet<&str>) -> Vec<&'v Service> {
 
 /// Creates `new`, after renaming the version that has its name.
 fn take_name<T: StackFile>(tx: &mut Transaction, new: T, versions: &[&T]) -> Result<(), ApiError> {
-    require_support(tx.view(), std::iter::once(&DATA_VERSIONS))?;
     if let Some(holder) = versions.iter().find(|file| file.name() == new.name()) {
         let mut replaced = T::clone(holder);
         replaced.rename(&replaced_name(new.name(), |name| tx.view().by_name::<T>(name).is_some()));

@@ -1,7 +1,9 @@
 //! Feature gating in mixed-version clusters.
 
-use super::services::{create_service, spec, update_request};
+use swarm_api::feature_gate::{CURRENT_LEVEL, Feature};
+
 use super::*;
+use crate::feature_gate::require_support;
 
 /// Stores a node with the given feature level.
 async fn add_node(context: &ControlContext, id: &str, role: NodeRole, feature_level: u32) {
@@ -22,57 +24,28 @@ async fn add_node(context: &ControlContext, id: &str, role: NodeRole, feature_le
     context.write(|tx| Ok(tx.create(node.clone())?)).await.unwrap();
 }
 
-fn private_userns_spec(name: &str) -> ServiceSpec {
-    let mut spec = spec(name);
-    let container = spec.task.as_mut().and_then(|task| task.container.as_mut()).unwrap();
-    container.set_userns(Userns::Private);
-    spec
-}
-
 #[tokio::test]
-async fn rejects_features_unsupported_by_older_manager() {
+async fn older_manager_blocks_a_feature_but_older_worker_does_not() {
     let context = test_context().await;
-    add_node(&context, "m1", NodeRole::Manager, feature_gate::CURRENT_LEVEL).await;
-    add_node(&context, "w1", NodeRole::Worker, 0).await;
-    create_service(&context, private_userns_spec("early")).await.unwrap();
-    add_node(&context, "m2", NodeRole::Manager, 0).await;
-    let reason = "requires a newer swarmd: node m2 (id-of-m2) runs swarmd 0.9, upgrade it first";
-    let error = create_service(&context, private_userns_spec("web")).await.unwrap_err();
-    assert_eq!(error.to_string(), format!("userns {reason}"));
-    let plain = create_service(&context, spec("web")).await.unwrap();
-    let error = service::update(&context, update_request(&plain, private_userns_spec("web")))
-        .await
-        .unwrap_err();
-    assert_eq!(error.to_string(), format!("userns {reason}"));
-    let registry_auth = Some(RegistryAuth { registry: "docker.io".into(), ..Default::default() });
-    let request =
-        CreateServiceRequest { spec: Some(spec("app")), registry_auth, ..Default::default() };
-    let error = service::create(&context, request).await.unwrap_err();
-    assert_eq!(error.to_string(), format!("with-registry-auth {reason}"));
-}
+    let feature = Feature { name: "new-option", min_level: 2 };
+    add_node(&context, "m1", NodeRole::Manager, 2).await;
+    add_node(&context, "w1", NodeRole::Worker, 1).await;
+    require_support(&context.store.view(), &[&feature]).unwrap();
 
-#[tokio::test]
-async fn older_manager_blocks_templates_but_worker_does_not() {
-    let context = test_context().await;
-    add_node(&context, "w1", NodeRole::Worker, 0).await;
-    let spec = SecretSpec {
-        annotations: annotations("token"),
-        data: b"{{.Node.Hostname}}".to_vec(),
-        template_driver: template::DRIVER.into(),
-        sops: None,
-    };
-    let request = CreateSecretRequest { spec: Some(spec) };
-    secret::create(&context, request.clone()).await.unwrap();
-    add_node(&context, "m2", NodeRole::Manager, 0).await;
-    let error = secret::create(&context, request).await.unwrap_err().to_string();
-    assert!(error.starts_with("template-driver requires a newer swarmd: node m2"), "{error}");
+    add_node(&context, "m2", NodeRole::Manager, 1).await;
+    require_support(&context.store.view(), &[]).unwrap();
+    let error = require_support(&context.store.view(), &[&feature]).unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "new-option requires a newer swarmd: node m2 (id-of-m2) runs swarmd 0.9, upgrade it first"
+    );
 }
 
 #[tokio::test]
 async fn rejects_promotion_of_older_node() {
     let context = test_context().await;
     add_node(&context, "w1", NodeRole::Worker, 0).await;
-    add_node(&context, "w2", NodeRole::Worker, feature_gate::CURRENT_LEVEL).await;
+    add_node(&context, "w2", NodeRole::Worker, CURRENT_LEVEL).await;
     let promotion = |node_id: &str| UpdateNodeRequest {
         node_id: node_id.into(),
         version: None,
@@ -81,23 +54,4 @@ async fn rejects_promotion_of_older_node() {
     let error = node::update(&context, promotion("w1")).await.unwrap_err().to_string();
     assert!(error.starts_with("node w1 (id-of-w1) runs swarmd 0.9"), "{error}");
     node::update(&context, promotion("w2")).await.unwrap();
-}
-
-#[tokio::test]
-async fn older_manager_blocks_routes_and_older_worker_causes_a_warning() {
-    let context = test_context().await;
-    let level = feature_gate::HTTP_ROUTES.min_level;
-    let routed = |name: &str| ServiceSpec {
-        routes: vec![swarm_api::route::parse(&format!("{name}.test")).unwrap()],
-        ..spec(name)
-    };
-    add_node(&context, "w1", NodeRole::Worker, level - 1).await;
-    add_node(&context, "w2", NodeRole::Worker, level).await;
-    create_service(&context, routed("early")).await.unwrap();
-    let listed = route_status::list(&context, ListRoutesRequest::default()).await.unwrap();
-    let warnings = listed.warnings.join("\n");
-    assert!(warnings.contains("w1 serves no routes") && !warnings.contains("w2"), "{warnings}");
-    add_node(&context, "m1", NodeRole::Manager, level - 1).await;
-    let error = create_service(&context, routed("late")).await.unwrap_err().to_string();
-    assert!(error.contains("requires a newer swarmd: node m1"), "{error}");
 }

@@ -79,12 +79,13 @@ async fn operator_cannot_use_stored_credentials_for_another_repository() {
 #[tokio::test]
 async fn denies_operator_foreign_cluster_registry_repositories() {
     let (admin, operator) = admin_and_operator().await;
-    let registry = Some(ClusterRegistry {
+    let mut cluster = admin.store.view().cluster().unwrap().clone();
+    cluster.registry = Some(ClusterRegistry {
         hosts: vec!["localhost:5000".into()],
         auth: Some(RegistryAuth { username: "swarm".into(), ..RegistryAuth::default() }),
         ..ClusterRegistry::default()
     });
-    registry::set(&admin, SetRegistryRequest { registry }).await.unwrap();
+    admin.write(|tx| Ok(tx.update(cluster.clone())?)).await.unwrap();
     let error =
         create_service(&operator, spec_with_image("localhost:5000/bank/api:1")).await.unwrap_err();
     assert!(matches!(error, ApiError::Denied(_)), "{error}");

@@ -174,37 +174,26 @@ async fn restores_service_and_secrets_with_changes_of_admin() {
     assert_eq!(spec.container().unwrap().env, ["A=1"]);
     assert_eq!((spec.container().unwrap().secrets.len(), spec.ports()[0].published), (3, 5000));
 
-    registry::set(&context, SetRegistryRequest::default()).await.unwrap();
+    registry::remove(&context, RemoveRegistryRequest {}).await.unwrap();
     reconcile(&context).await;
     assert_eq!(context.store.view().all::<Service>().count() + secret_names(&context).len(), 0);
 }
 
 #[tokio::test]
-async fn adopts_registry_without_restart_and_trusts_both_certificates_during_update() {
+async fn stores_single_registry_and_redacts_password() {
     let context = test_context().await;
-    add_manager(&context, "m1").await;
-    create(&context, &["extra"]).await.unwrap();
-    // An earlier release stored no state, and clients trusted the server certificate.
-    let old = served(&context).chain_pem;
-    let mut cluster = context.store.view().cluster().unwrap().clone();
-    cluster.keys = None;
-    let (certificate_pem, certificate_expires_at) = (old.clone(), None);
-    cluster.registry =
-        Some(ClusterRegistry { certificate_pem, certificate_expires_at, ..stored(&context) });
-    write(&context, |tx| tx.update(cluster.clone())).await;
-    start_task(&context).await;
-    let before = spec(&context);
-    reconcile(&context).await;
-    assert_eq!((spec(&context), stored(&context).certificate_pem), (before, old.clone()));
-    assert!(stored(&context).certificate_expires_at.is_some());
+    create(&context, &[]).await.unwrap();
 
-    write(&context, |tx| tx.remove::<Node>("m1")).await;
-    reconcile(&context).await;
-    assert_eq!(served(&context).names, ["localhost", "127.0.0.1", "extra"]);
-    let both = stored(&context).certificate_pem;
-    write(&context, |tx| tx.remove::<Task>("t1")).await;
-    reconcile(&context).await;
-    assert_eq!(both, stored(&context).certificate_pem + &old);
+    let response = registry::get(&context, GetRegistryRequest {}).await.unwrap();
+    assert!(!response.registry.unwrap().auth.unwrap().password.is_empty());
+    let cluster = cluster::get(&context, GetClusterRequest {}).await.unwrap().cluster.unwrap();
+    assert!(cluster.registry.unwrap().auth.unwrap().password.is_empty());
+
+    let error = create(&context, &[]).await.unwrap_err().to_string();
+    assert!(error.contains("already has a registry at localhost:5000"), "{error}");
+
+    registry::remove(&context, RemoveRegistryRequest {}).await.unwrap();
+    create(&context, &[]).await.unwrap();
 }
 
 #[tokio::test]
@@ -240,7 +229,7 @@ async fn caches_are_validated_redacted_and_removed_independently() {
     assert_eq!(hub.url, "https://registry-1.docker.io");
     assert!(hub.auth.as_ref().unwrap().password.is_empty() && cluster.keys.is_none());
 
-    registry::set(&context, SetRegistryRequest::default()).await.unwrap();
+    registry::remove(&context, RemoveRegistryRequest {}).await.unwrap();
     let expected = ["pem", "users", "yml"].map(|suffix| format!("{}.{suffix}", hub.service));
     assert_eq!(secret_names(&context), expected);
     let request = RemoveRegistryCacheRequest { upstream: "docker.io".into() };

@@ -24,9 +24,7 @@ async fn edit<T: Stored>(context: &ControlContext, id: &str, change: impl Fn(&mu
 /// Adds the ready nodes `a`, `b` and `c`, and the backup target `s3`.
 async fn populate(context: &ControlContext) {
     for id in ["a", "b", "c"] {
-        let feature_level = feature_gate::CURRENT_LEVEL;
-        let description =
-            Some(NodeDescription { hostname: id.into(), feature_level, ..Default::default() });
+        let description = Some(NodeDescription { hostname: id.into(), ..Default::default() });
         let status = Some(NodeStatus { state: NodeState::NodeReady.into(), ..Default::default() });
         let spec = Some(NodeSpec::default());
         let node = Node { id: id.into(), spec, description, status, ..Node::default() };

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use swarm_api::feature_gate::TRUST_POLICY;
 use swarm_api::peer_client::PeerClient;
 use swarm_api::sanitize::escape_single_line;
 use swarm_api::workload_violation::Kind;
@@ -102,9 +101,6 @@ fn connect(
     credentials: &swarm_ca::Credentials,
     node: &Node,
 ) -> Result<PeerClient<Channel>, String> {
-    if !node.supports(&TRUST_POLICY) {
-        return Err("its swarmd does not support the trust policy, upgrade it".into());
-    }
     if !node.is_ready() {
         return Err("the node is down".into());
     }

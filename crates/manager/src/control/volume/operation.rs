@@ -8,7 +8,6 @@ use swarm_raft_store::{Transaction, View};
 use super::lookup;
 use crate::control::context::ControlContext;
 use crate::error::ApiError;
-use crate::feature_gate::{require_support, unsupported_error};
 
 /// Position of the operation among the IDs that a request generates.
 const OPERATION_ID_INDEX: usize = 0;
@@ -37,23 +36,12 @@ pub(super) fn start(
     mut operation: VolumeOperation,
     now: i64,
 ) -> Result<(), ApiError> {
-    check_support(tx.view(), [&volume.node_id, &operation.node_id])?;
     ensure_idle(&mut volume, now)?;
     if operation.kind().creates_generation() {
         operation.generation = volume.allocate_generation();
     }
     volume.operation = Some(operation);
     Ok(if volume.meta.is_none() { tx.create(volume) } else { tx.update(volume) }?)
-}
-
-/// Rejects an operation if a manager or one of its nodes runs a release without managed volumes.
-fn check_support(view: &View, node_ids: [&String; 2]) -> Result<(), ApiError> {
-    require_support(view, std::iter::once(&feature_gate::VOLUMES))?;
-    let mut nodes = node_ids.into_iter().filter_map(|id| view.get::<Node>(id));
-    match nodes.find(|node| !node.supports(&feature_gate::VOLUMES)) {
-        Some(node) => Err(unsupported_error(&feature_gate::VOLUMES, node)),
-        None => Ok(()),
-    }
 }
 
 /// Cancels an automatic verification and schedules it again. Fails if any other operation is in progress.

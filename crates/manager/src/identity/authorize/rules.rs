@@ -110,7 +110,7 @@ const ADMIN_METHODS: &str = "\
     UpdateCluster GetUnlockKey GetRecoveryKey RotateRootCa CreateApiClient RemoveApiClient \
     CreateJoinToken RevokeJoinToken \
     CreateNotificationTarget RemoveNotificationTarget TestNotificationTarget \
-    GetRegistry SetRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota \
+    GetRegistry RemoveRegistry UpdateNode RemoveNode Rebalance SetStackQuota RemoveStackQuota \
     SetBackupTarget RemoveBackupTarget GetBackupRepository";
 const DISPATCHER_METHODS: &str =
     "Session Heartbeat UpdateTaskStatus Assignments NetworksApplied AwaitDrained WakeService";

@@ -1,10 +1,9 @@
 //! Volumes in a pass: the indexes that persist across passes, and the pending changes.
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
-use swarm_api::{LocalVolume, Node, Task, Volume, VolumeBinding, feature_gate};
+use swarm_api::{LocalVolume, Node, Task, Volume, VolumeBinding};
 
 use super::Pass;
 
@@ -71,16 +70,9 @@ pub(crate) struct VolumeChanges {
     created_ids: BTreeMap<String, String>,
     /// IDs of the tasks bound in this pass, by volume ID.
     bound_tasks: MultiMap,
-    is_supported: OnceCell<bool>,
 }
 
 impl Pass<'_> {
-    /// Returns whether all managers can store volumes.
-    pub(crate) fn supports_volumes(&self) -> bool {
-        let is_supported = || crate::feature_gate::is_supported(self.view, &feature_gate::VOLUMES);
-        *self.volumes.is_supported.get_or_init(is_supported)
-    }
-
     pub(crate) fn volume(&self, id: &str) -> Option<&Volume> {
         self.volume_including_deleted(id).filter(|volume| !volume.pending_delete)
     }

@@ -120,8 +120,7 @@ impl StatefulScheduler<'_> {
         let volumes: Option<Vec<&Volume>> =
             claims.iter().map(|c| pass.volume_by_name(&c.name)).collect();
         let node_id = pending_restart_node(pass, task, &volumes?)?;
-        let mut group = task_group(service, &[task], self.drivers)?;
-        group.has_managed_volumes = true;
+        let group = task_group(service, &[task], self.drivers)?;
         match self.schedule_on(pass, &group, Some(&node_id))? {
             Outcome::Unschedulable(_) => None,
             outcome => Some((outcome, None)),
@@ -138,7 +137,6 @@ impl StatefulScheduler<'_> {
         let volumes: Vec<&Volume> =
             claims.iter().filter_map(|c| pass.volume_by_name(&c.name)).collect();
         let mut group = task_group(service, &[task], self.drivers)?;
-        group.has_managed_volumes = true;
         predecessor::set_predecessors(pass, &mut group);
         if let Some(node_id) = resume_node(pass, service, task, &volumes) {
             let outcome = self.schedule_ignoring_availability(pass, &group, &node_id)?;

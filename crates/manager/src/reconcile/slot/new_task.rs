@@ -2,11 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::feature_gate::HIGH_IDS;
 use swarm_api::time::from_nanos;
 use swarm_api::{
-    DockerSocket, Node, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, docker_socket,
-    userns,
+    DockerSocket, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, docker_socket, userns,
 };
 
 use super::node_condition::may_be_running;
@@ -98,12 +96,7 @@ pub(crate) fn retry_replacement(
 /// Resolves the user namespace mode for a new task. Later changes to the cluster default affect only later tasks.
 fn resolve_userns(pass: &Pass<'_>, spec: &TaskSpec) -> Userns {
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
-    let mode = userns::resolve(spec, cluster.map_or(Userns::Default, |spec| spec.default_userns()));
-    // An older node rejects such a task instead of falling back.
-    let may_be_rejected = || {
-        userns::has_high_id(spec) && pass.view.all::<Node>().any(|node| !node.supports(&HIGH_IDS))
-    };
-    if mode == Userns::Auto && may_be_rejected() { Userns::Host } else { mode }
+    userns::resolve(spec, cluster.map_or(Userns::Default, |spec| spec.default_userns()))
 }
 
 /// Resolves the Docker API access for a new task. It applies regardless of the task's mounts, because the socket can be

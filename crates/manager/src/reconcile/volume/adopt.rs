@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use swarm_api::volume::claim::{self, Claim};
-use swarm_api::{Service, Task, VolumeCondition, feature_gate};
+use swarm_api::{Service, Task, VolumeCondition};
 
 use super::binding::{bind, ensure_volume, managed_claims};
 use super::unmanaged::data_node;
@@ -33,8 +33,8 @@ pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &str) {
 }
 
 fn unbound_claims<'t>(pass: &Pass<'_>, service: &Service, task: &'t Task) -> Vec<Claim<'t>> {
-    let is_supported = pass.node(&task.node_id).is_some_and(|n| n.supports(&feature_gate::VOLUMES));
-    let Some(spec) = task.spec.as_deref().filter(|_| is_supported) else { return Vec::new() };
+    let has_node = pass.node(&task.node_id).is_some();
+    let Some(spec) = task.spec.as_deref().filter(|_| has_node) else { return Vec::new() };
     let mut claims = managed_claims(pass, service, spec, task.slot);
     claims.retain(|c| c.is_stateful() && task.volumes.iter().all(|binding| binding.name != c.name));
     claims

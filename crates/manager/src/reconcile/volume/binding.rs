@@ -22,9 +22,7 @@ pub(crate) fn managed_claims<'s>(
     let mut claims = claim::claims(service, spec, slot);
     claims.retain(|claim| match pass.volume_by_name(&claim.name) {
         Some(volume) => claim.is_exclusive && !uses_separate_copy(pass, service, spec, volume),
-        None => {
-            claim.is_stateful() && unmanaged::can_manage(pass, service, spec, slot, &claim.name)
-        }
+        None => claim.is_stateful() && unmanaged::can_manage(pass, spec, &claim.name),
     });
     // A volume can be mounted more than once. Keep a writable mount.
     claims.sort_by(|a, b| (&a.name, a.mount.read_only).cmp(&(&b.name, b.mount.read_only)));

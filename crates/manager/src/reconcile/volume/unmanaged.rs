@@ -3,28 +3,18 @@
 
 use std::cmp::Reverse;
 
-use swarm_api::{Node, Service, Task, TaskSpec, Volume, feature_gate};
+use swarm_api::{Node, Service, Task, TaskSpec, Volume};
 use swarm_scheduler::matches_placement;
 
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::bound_copy::mounted_names;
 use crate::reconcile::slot::was_prepared;
 
-/// Returns whether a volume can be created for `name`. It cannot if its data is not stored on the nodes, or if a manager
-/// or the node with the data runs a release without managed volumes.
-pub(crate) fn can_manage(
-    pass: &Pass<'_>,
-    service: &Service,
-    spec: &TaskSpec,
-    slot: u64,
-    name: &str,
-) -> bool {
+/// Returns whether a volume can be created for `name`, which requires that nodes store its data.
+pub(crate) fn can_manage(pass: &Pass<'_>, spec: &TaskSpec, name: &str) -> bool {
     // A node on which the task cannot run must not be able to disable the volume's protection and backups.
     let mut copies = pass.local_volumes(name).into_iter();
-    pass.supports_volumes()
-        && !copies.any(|(node, local)| local.external && matches_placement(node, spec))
-        && data_node(pass, service, spec, slot, name)
-            .is_none_or(|node| node.supports(&feature_gate::VOLUMES))
+    !copies.any(|(node, local)| local.external && matches_placement(node, spec))
 }
 
 /// Returns the node with the unmanaged data that the slot should use as the volume `name`.

@@ -2,7 +2,7 @@
 
 use swarm_api::{
     ContainerSpec, EngineDescription, LogDriver, Mount, Node, NodeState, Protocol,
-    ResourceRequirements, Userns,
+    ResourceRequirements,
 };
 
 use super::*;
@@ -25,10 +25,9 @@ const NO_PLUGIN: &str = "missing plugin on 1 node";
 const PORT_IN_USE: &str = "host-mode port already in use on 1 node";
 const MAX_REPLICAS: &str = "max replicas per node limit exceed on 1 node";
 const HAS_WRITER: &str = "single-writer volume already in use on 1 node";
-const TOO_OLD: &str = "swarmd too old on 1 node";
 const PLACED: &str = "";
 
-const CASES: [TestCase; 27] = [
+const CASES: [TestCase; 25] = [
     ("idle node", |_| {}, |_| {}, PLACED),
     ("paused node", |n| set_availability(n, NodeAvailability::Pause), |_| {}, NOT_AVAILABLE),
     ("drained node", |n| set_availability(n, NodeAvailability::Drain), |_| {}, NOT_AVAILABLE),
@@ -52,13 +51,6 @@ const CASES: [TestCase; 27] = [
     ("missing volume driver", |_| {}, |w| mount_volume(w, "nfs", ""), NO_PLUGIN),
     ("missing log driver", |_| {}, |w| set_log_driver(w, "syslog"), NO_PLUGIN),
     ("no plugins reported", |n| engine(n).plugins.clear(), |w| set_log_driver(w, "syslog"), PLACED),
-    ("userns on an old node", |_| {}, use_private_userns, TOO_OLD),
-    (
-        "userns on a current node",
-        |n| n.description.as_mut().unwrap().feature_level = 1,
-        use_private_userns,
-        PLACED,
-    ),
     ("matching constraint", |_| {}, |w| constrain(w, "node.id==a"), PLACED),
     ("failing constraint", |_| {}, |w| constrain(w, "node.id!=a"), UNMET_CONSTRAINT),
     ("matching platform", |_| {}, |w| require_platform(w, "linux", "aarch64"), PLACED),
@@ -156,11 +148,6 @@ fn mount_volume(input: &mut TaskInput, driver: &str, sharing: &str) {
     let mount = Mount { volume_driver: driver.into(), volume_labels, ..Mount::default() };
     let container = ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() };
     input.spec.container = Some(container);
-}
-
-fn use_private_userns(input: &mut TaskInput) {
-    let userns = Userns::Private.into();
-    input.spec.container = Some(ContainerSpec { userns, ..ContainerSpec::default() });
 }
 
 fn set_log_driver(input: &mut TaskInput, driver: &str) {

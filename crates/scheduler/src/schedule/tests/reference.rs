@@ -152,7 +152,6 @@ proptest! {
                 spec,
                 ports: if params.4 { std::slice::from_ref(&port) } else { &[] },
                 network_drivers: vec![],
-                has_managed_volumes: false,
                 tasks: ids
                     .iter()
                     .map(|task_id| Candidate { task_id, ..Candidate::default() })

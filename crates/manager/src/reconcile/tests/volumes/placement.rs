@@ -1,6 +1,6 @@
 //! The node of a volume is a hard constraint for its tasks.
 
-use swarm_api::{Platform, ReplicatedJobMode};
+use swarm_api::ReplicatedJobMode;
 
 use super::*;
 
@@ -155,24 +155,6 @@ fn services_pinned_to_disjoint_nodes_keep_separate_volumes() {
     world.converge();
     assert_eq!(world.active_tasks("other"), separate);
     assert_eq!(world.volume("data").node_id, "a");
-}
-
-#[test]
-fn volumes_require_the_feature_level() {
-    for (role, expected_volumes) in
-        [(swarm_api::NodeRole::Worker, 1), (swarm_api::NodeRole::Manager, 0)]
-    {
-        let mut world = World::new(&["a", "b"]);
-        world.edit::<Node>("a", |node| {
-            node.set_role(role);
-            let description = node.description.as_mut().unwrap();
-            (description.platform, description.feature_level) = (Some(Platform::default()), 1);
-        });
-        world.create_service("db", 1, with_volume);
-        world.converge();
-        assert_eq!(world.store.view().count::<Volume>(), expected_volumes);
-        assert_eq!(world.running_nodes("db"), [if expected_volumes == 1 { "b" } else { "a" }]);
-    }
 }
 
 #[test]
