@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use swarm_api::{
     GenericResource, Node, NodeState, Placement, PlacementPreference, Platform, Resources, Task,
-    TaskSpec, TaskState, resource,
+    TaskSpec, TaskState,
 };
 use swarm_scheduler::{Candidate, ClusterView, Outcome, TaskGroup, schedule};
 
@@ -26,10 +26,27 @@ pub fn evaluate(case: &Case) -> CaseResult {
     }
 }
 
+/// Returns whether the scheduler places a task with the case's reservations on its only node.
 fn check_generic_resources(case: &Case) -> Option<CaseResult> {
-    let resources =
-        |key: &str| case.input.get(key).and_then(Value::as_object).map(parse_generic_resources);
-    let fits = resource::generic_resources_fit(&resources("reserve")?, &resources("node")?);
+    let attributes = Map::from_iter([("generic".to_owned(), case.input.get("node")?.clone())]);
+    let mut cluster = ClusterView::default();
+    cluster.put_node(ready_node("node", &attributes));
+
+    let generic = parse_generic_resources(case.input.get("reserve")?.as_object()?);
+    let mut spec = TaskSpec::default();
+    spec.resources.get_or_insert_default().reservations =
+        Some(Resources { generic, ..Resources::default() });
+    let group = TaskGroup {
+        service_id: "service",
+        spec_version: 1,
+        spec: &spec,
+        ports: &[],
+        network_drivers: Vec::new(),
+        tasks: vec![Candidate { task_id: "task", ..Candidate::default() }],
+    };
+
+    let decisions = schedule(&mut cluster, &[group], NOW);
+    let fits = decisions.iter().any(|decision| matches!(decision.outcome, Outcome::Assigned(_)));
     Some(CaseResult::Value(json!(fits)))
 }
 

@@ -35,12 +35,6 @@ impl ContainerSpec {
     pub fn images(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.image.as_str()).chain(self.mounted_images())
     }
-
-    /// Like [`Self::images`], for modifying the references.
-    pub fn images_mut(&mut self) -> impl Iterator<Item = &mut String> {
-        let mounts = self.mounts.iter_mut().filter(|mount| mount.r#type() == Type::Image);
-        std::iter::once(&mut self.image).chain(mounts.map(|mount| &mut mount.source))
-    }
 }
 
 /// Returns whether `mount` is a writable mount of a `onewriter` volume.

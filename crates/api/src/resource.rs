@@ -89,24 +89,6 @@ pub fn parse_advertised(entries: &[String]) -> Result<Vec<GenericResource>, Reso
     Ok(resources)
 }
 
-/// Returns the count of a discrete resource, or the number of names of a named resource.
-pub fn generic_amount(resource: &GenericResource) -> i64 {
-    if resource.names.is_empty() {
-        resource.count
-    } else {
-        i64::try_from(resource.names.len()).unwrap_or(i64::MAX)
-    }
-}
-
-/// Returns whether `available` satisfies every resource in `required`.
-pub fn generic_resources_fit(required: &[GenericResource], available: &[GenericResource]) -> bool {
-    required.iter().all(|request| {
-        let total: i64 =
-            available.iter().filter(|a| a.kind == request.kind).map(generic_amount).sum();
-        total >= generic_amount(request)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -144,20 +126,5 @@ mod tests {
         ] {
             assert!(parse(invalid).unwrap_err().contains(reason), "{invalid:?}");
         }
-    }
-
-    #[test]
-    fn named_resources_are_counted_by_name() {
-        let named = GenericResource {
-            kind: "gpu".into(),
-            count: 0,
-            names: vec!["g0".into(), "g1".into(), "g2".into()],
-        };
-        let gpus = |n| vec![parse_generic(&format!("gpu={n}")).unwrap()];
-        assert!(
-            generic_resources_fit(&gpus(2), std::slice::from_ref(&named))
-                && !generic_resources_fit(&gpus(4), &[named])
-        );
-        assert!(!generic_resources_fit(&gpus(1), &[]));
     }
 }
