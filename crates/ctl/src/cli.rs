@@ -1,8 +1,14 @@
 //! Top-level command definitions and dispatch.
+//!
+//! Subcommand enums have `#[command(defer = true)]`, so that clap defines only the arguments of the
+//! invoked command. This has two consequences:
+//!
+//! - Code that inspects or changes arguments must call [`clap::Command::build`] first.
+//! - A struct that derives `Args` must have no doc comment and no `after_help`, because they would
+//!   replace the help text of its command.
 
 mod examples;
 mod help;
-mod partial;
 
 use std::ffi::OsString;
 
@@ -55,6 +61,7 @@ pub struct Cli {
     command: Command,
 }
 
+// Not deferred, because the subcommands of `scan` must exist when their examples are added.
 #[derive(Subcommand, Debug)]
 enum Command {
     #[command(flatten)]
@@ -166,13 +173,12 @@ impl Cli {
         args: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<Self, clap::Error> {
         let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
-        if let Some(Ok(cli)) = partial::parse(&args).as_ref().map(Self::from_arg_matches) {
-            return Ok(cli);
-        }
         let matches = match Self::definition().try_get_matches_from(&args) {
             // Retry in case a boolean flag has a value, such as `--rm=false`.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
-                with_bool_values(Self::definition()).try_get_matches_from(args)
+                let mut command = Self::definition();
+                command.build();
+                with_bool_values(command).try_get_matches_from(args)
             }
             result => result,
         };
@@ -287,7 +293,24 @@ mod tests {
     #[test]
     fn command_definitions_are_valid() {
         Cli::command().debug_assert();
-        with_bool_values(Cli::command()).debug_assert();
+    }
+
+    #[test]
+    fn arguments_are_deferred_and_do_not_replace_help_text() {
+        let deferred = Cli::definition();
+        assert_eq!(deferred.find_subcommand("run").unwrap().get_arguments().count(), 0);
+
+        let mut built = deferred.clone();
+        built.build();
+        assert_same_help_text(&deferred, &built);
+    }
+
+    fn assert_same_help_text(deferred: &clap::Command, built: &clap::Command) {
+        assert_eq!(deferred.get_about(), built.get_about());
+        assert_eq!(deferred.get_after_help(), built.get_after_help());
+        for (deferred, built) in deferred.get_subcommands().zip(built.get_subcommands()) {
+            assert_same_help_text(deferred, built);
+        }
     }
 
     #[test]

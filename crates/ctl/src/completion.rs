@@ -22,7 +22,6 @@ use request::CommandLine;
 /// Hidden subcommand that completion scripts invoke.
 pub const COMPLETE_COMMAND: &str = "__complete";
 
-/// Options for `completion`.
 #[derive(Args, Debug)]
 pub struct CompletionFlags {
     /// Shell to generate the script for

@@ -15,6 +15,7 @@ use crate::view::inspect::PrettyFlags;
 
 /// Subcommands of `swarmctl acme`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum AcmeCommand {
     /// Stop ordering certificates and delete the account key
     Disable,
@@ -27,7 +28,6 @@ pub enum AcmeCommand {
     Inspect(InspectFlags),
 }
 
-/// Options for `acme inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

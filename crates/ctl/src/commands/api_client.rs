@@ -12,6 +12,7 @@ use crate::client::Client;
 
 /// Subcommands of `client`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ApiClientCommand {
     /// Create a client certificate for remote access to the cluster
     Create(create::CreateFlags),

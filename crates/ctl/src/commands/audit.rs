@@ -28,7 +28,6 @@ const COLUMNS: &[Column] = &[
 /// Poll interval for `--follow`. The managers persist audit events about once per second.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Options for `audit`.
 #[derive(Args, Debug)]
 pub struct AuditFlags {
     /// Show events since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m)

@@ -14,8 +14,10 @@ use crate::client::Client;
 
 /// Subcommands of `swarmctl backup-target`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum BackupTargetCommand {
     /// Create a backup target
+    #[command(after_help = create::AFTER_HELP)]
     Create(create::CreateFlags),
     /// Print the shell commands that configure restic for a repository
     Env(env::EnvFlags),

@@ -14,6 +14,7 @@ use crate::output;
 
 /// Subcommands of `swarmctl certificate`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum CertificateCommand {
     /// Print the certificate of the cluster's CA for routes, for clients to trust
     Ca,

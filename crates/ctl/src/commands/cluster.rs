@@ -35,6 +35,7 @@ use set_managers::SetManagersFlags;
 
 /// Cluster commands that are also available at the top level.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ClusterCommand {
     /// Initialize a cluster with this node, or a host reached over SSH, as the first manager
     Init(Box<init::InitFlags>),
@@ -69,6 +70,7 @@ pub enum ClusterCommand {
 
 /// Subcommands of `cluster`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ClusterGroupCommand {
     #[command(flatten)]
     Cluster(ClusterCommand),

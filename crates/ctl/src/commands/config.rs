@@ -14,6 +14,7 @@ use crate::commands::data_object;
 
 /// Subcommands of `config`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ConfigCommand {
     /// Create a config with data read from STDIN or a file
     Create(create::CreateFlags),

@@ -39,6 +39,7 @@ pub use resolve::NodeFlag;
 
 /// Container commands that are also available at the top level.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ContainerCommand {
     /// Create a container and start it
     Run(Box<run::RunFlags>),
@@ -92,6 +93,7 @@ pub enum ContainerCommand {
 
 /// Subcommands in the `container` group.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ContainerGroupCommand {
     #[command(flatten)]
     Common(ContainerCommand),

@@ -14,6 +14,7 @@ use clap::Subcommand;
 
 /// Subcommands of `context`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ContextCommand {
     /// Create a context
     Create(create::CreateFlags),

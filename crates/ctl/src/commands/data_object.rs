@@ -22,7 +22,7 @@ use crate::view::progress::{self, TimeoutFlag};
 
 const FILTERS: FilterKeys = FilterKeys(&[("id", &[]), ("label", &[]), ("name", &[])]);
 
-/// Options for `secret ls` and `config ls`.
+// Options for `secret ls` and `config ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     /// Only show results that match a filter (repeatable)
@@ -51,7 +51,7 @@ pub async fn read_data<T: Stored>(
     Ok(data)
 }
 
-/// Options shared by `secret update` and `config update`.
+// Options shared by `secret update` and `config update`.
 #[derive(Args, Debug)]
 pub struct RolloutFlags {
     /// Return without waiting for the services to converge

@@ -49,7 +49,6 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("volume", &[]),
 ]);
 
-/// Options for `events`.
 #[derive(Args, Debug)]
 pub struct EventsFlags {
     /// Only show results that match a filter (repeatable)

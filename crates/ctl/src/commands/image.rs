@@ -28,7 +28,7 @@ pub use load::load;
 pub use prune::prune;
 pub use transfer::{copy_image, find_image_source, pull, push};
 
-/// `--node` option of the image commands.
+// `--node` option of the image commands.
 #[derive(Args, Debug, Default, Clone)]
 pub struct NodeFlag {
     /// Node name or ID (default: the current node)
@@ -44,6 +44,7 @@ impl NodeFlag {
 
 /// Subcommands of `image`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ImageCommand {
     /// Build an image using a Dockerfile
     Build(Box<build::BuildFlags>),
@@ -83,6 +84,7 @@ pub enum ImageCommand {
 
 /// Top-level aliases for image commands, as in Docker.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ImageShortcut {
     /// Build an image using a Dockerfile
     Build(Box<build::BuildFlags>),
@@ -92,16 +94,22 @@ pub enum ImageShortcut {
     Pull(pull::PullFlags),
     /// Push an image to its registry
     Push(push::PushFlags),
+    /// Shortcut for 'image tag'
     #[command(hide = true)]
     Tag(tag::TagFlags),
+    /// Shortcut for 'image rm'
     #[command(hide = true)]
     Rmi(rm::RmFlags),
+    /// Shortcut for 'image history'
     #[command(hide = true)]
     History(history::HistoryFlags),
+    /// Shortcut for 'image save'
     #[command(hide = true)]
     Save(save::SaveFlags),
+    /// Shortcut for 'image load'
     #[command(hide = true)]
     Load(load::LoadFlags),
+    /// Shortcut for 'image import'
     #[command(hide = true)]
     Import(import::ImportFlags),
 }

@@ -33,7 +33,6 @@ fn object_type_parser() -> PossibleValuesParser {
     PossibleValuesParser::new(OBJECT_TYPES.map(|(kind, _)| kind))
 }
 
-/// Options for `inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     /// Restrict the lookup to one object type

@@ -18,6 +18,7 @@ use crate::output;
 
 /// Subcommands of `lab`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum LabCommand {
     /// Create or extend a lab and form a cluster from its hosts
     Up(up::UpFlags),
@@ -63,7 +64,7 @@ impl LabCommand {
     }
 }
 
-/// `--name` option of the lab commands.
+// `--name` option of the lab commands.
 #[derive(Args, Clone, Debug)]
 struct NameFlag {
     /// Name of the lab

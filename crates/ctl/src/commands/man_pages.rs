@@ -15,7 +15,6 @@ const MANUAL_TITLE: &str = "swarmctl manual";
 /// Program name and version in the page footer.
 const SOURCE: &str = concat!("swarmctl ", env!("CARGO_PKG_VERSION"));
 
-/// Options for `manual`.
 #[derive(Args, Debug)]
 pub struct ManualFlags {
     /// Existing directory to write the pages to

@@ -13,6 +13,7 @@ use crate::client::Client;
 
 /// Subcommands of `manifest`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ManifestCommand {
     /// Set the platform of an image in a manifest list
     Annotate(annotate::AnnotateFlags),

@@ -23,6 +23,7 @@ use crate::commands::system::NodeFlag;
 
 /// Subcommands of `network`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum NetworkCommand {
     /// Create a network
     Create(Box<create::CreateFlags>),

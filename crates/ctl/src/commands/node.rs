@@ -18,6 +18,7 @@ use crate::client::{Client, call};
 
 /// Subcommands of `node`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum NodeCommand {
     /// Install swarmd on hosts over SSH and join them to the cluster
     Add(add::AddFlags),

@@ -12,6 +12,7 @@ use crate::client::{Client, call};
 
 /// Subcommands of `swarmctl notification`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum NotificationCommand {
     /// Create a webhook that receives notifications
     Create(create::CreateFlags),
@@ -25,7 +26,7 @@ pub enum NotificationCommand {
     Test(Targets),
 }
 
-/// Arguments of the subcommands that operate on existing targets.
+// Arguments of the subcommands that operate on existing targets.
 #[derive(Args, Debug)]
 pub struct Targets {
     /// Names of the targets

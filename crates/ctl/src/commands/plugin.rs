@@ -22,6 +22,7 @@ use crate::output;
 
 /// Subcommands of `swarmctl plugin`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum PluginCommand {
     /// Create a plugin from a directory that contains config.json and rootfs
     Create(create::CreateFlags),
@@ -62,7 +63,7 @@ impl PluginCommand {
     }
 }
 
-/// The options that select nodes.
+// The options that select nodes.
 #[derive(Args, Debug)]
 struct NodeSelection {
     #[command(flatten)]

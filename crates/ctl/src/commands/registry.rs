@@ -20,6 +20,7 @@ use crate::client::Client;
 
 /// Subcommands of `swarmctl registry`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum RegistryCommand {
     /// Manage pull-through caches of other registries
     #[command(subcommand)]

@@ -32,6 +32,7 @@ Keys:
 
 /// Subcommands of `swarmctl route`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum RouteCommand {
     /// Show the settings, endpoints and certificates of routes
     Inspect(inspect::InspectFlags),

@@ -16,7 +16,7 @@ use crate::output;
 
 pub use list::with_finding;
 
-/// Options and subcommands of `scan`.
+// Options and subcommands of `scan`.
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct ScanFlags {
@@ -27,6 +27,7 @@ pub struct ScanFlags {
 }
 
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 enum ScanCommand {
     /// Install or upgrade Syft, Grype and the vulnerability database on the managers
     Setup(setup::SetupFlags),

@@ -16,6 +16,7 @@ use crate::commands::data_object;
 
 /// Subcommands of `swarmctl secret`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum SecretCommand {
     /// Create a secret with data read from STDIN or a file
     Create(create::CreateFlags),

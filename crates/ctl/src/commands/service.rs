@@ -28,6 +28,7 @@ pub use ls::{FILTERS, print as list};
 
 /// Subcommands of `swarmctl service`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum ServiceCommand {
     /// Create a service
     Create(Box<create::CreateFlags>),

@@ -31,6 +31,7 @@ use crate::error::join_errors;
 
 /// Subcommands of `swarmctl stack`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum StackCommand {
     /// Output the final Compose file, after merging and interpolation
     Config(config::ConfigFlags),

@@ -11,7 +11,7 @@ use swarm_client::engine::Engine;
 use crate::client::Client;
 use crate::commands::events::EventsFlags;
 
-/// The `--node` option.
+// The `--node` option.
 #[derive(Args, Debug, Default, Clone)]
 pub struct NodeFlag {
     /// Node name or ID (default: the current node)
@@ -28,6 +28,7 @@ impl NodeFlag {
 
 /// Subcommands of `swarmctl system`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum SystemCommand {
     /// Show disk usage of images, containers and volumes
     Df(df::DfFlags),

@@ -11,6 +11,7 @@ use crate::client::Client;
 
 /// Subcommands of `swarmctl trust`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum TrustCommand {
     /// Manage the keys that sign and verify images
     #[command(subcommand)]

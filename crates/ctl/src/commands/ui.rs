@@ -32,7 +32,6 @@ const LISTEN_ADDR: &str = "127.0.0.1";
 /// Delay after a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Options for `ui`.
 #[derive(Args, Debug)]
 pub struct UiFlags {
     /// Print the URL without opening a browser

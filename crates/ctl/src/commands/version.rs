@@ -16,7 +16,6 @@ use crate::view::inspect::FormatFlags;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Options for `version`.
 #[derive(Args, Debug)]
 pub struct VersionFlags {
     #[command(flatten)]

@@ -22,7 +22,7 @@ pub use self::lookup::find_services;
 use crate::client::Client;
 use crate::commands::system::NodeFlag;
 
-/// The `--target` option.
+// The `--target` option.
 #[derive(Args, Debug)]
 struct TargetFlag {
     /// Backup target (default: the target in the volume's backup policy, or the only target)
@@ -39,6 +39,7 @@ impl TargetFlag {
 
 /// Subcommands of `swarmctl volume`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum VolumeCommand {
     /// Give up the data of a volume, so that its tasks start with an empty one
     Abandon(abandon::AbandonFlags),

@@ -15,7 +15,10 @@ const CREATE_COMMANDS: [&str; 2] = ["create", "import"];
 const LAB_COMMAND: &str = "lab";
 
 /// Adds completers that fetch object names from the daemon selected by `target`.
-pub fn with_completers(command: Command, target: &DaemonTarget) -> Command {
+pub fn with_completers(mut command: Command, target: &DaemonTarget) -> Command {
+    // Deferred arguments exist only after the build.
+    command.build();
+
     let parent = command.get_name().to_owned();
     add_completers(command, &parent, target)
 }

@@ -7,7 +7,7 @@ use swarm_api::size::parse_ram;
 use swarm_docker_types::container::{BlockIo, ThrottleDevice, WeightDevice};
 use swarm_docker_types::non_empty;
 
-/// Per-device block I/O weights and limits of a container or task.
+// Per-device block I/O weights and limits of a container or task.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct BlockIoFlags {
     /// Block I/O relative weight on a device (10 to 1000; repeatable)

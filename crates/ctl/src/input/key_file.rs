@@ -12,7 +12,7 @@ use super::terminal;
 /// The variable from which cosign reads the password.
 const PASSWORD_VARIABLE: &str = "COSIGN_PASSWORD";
 
-/// `--password-stdin` option of the commands that read a private key.
+// `--password-stdin` option of the commands that read a private key.
 #[derive(Args, Debug)]
 pub struct PasswordFlag {
     /// Read the password of an encrypted key from STDIN (default: $COSIGN_PASSWORD, or a prompt)

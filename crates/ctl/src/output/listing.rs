@@ -11,7 +11,7 @@ use crate::output::record::Record;
 use crate::output::table::align;
 use crate::output::template::{DataKind, Template};
 
-/// Output options for lists of objects with IDs.
+// Output options for lists of objects with IDs.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ListFlags {
     /// Only display IDs or names
@@ -21,7 +21,7 @@ pub struct ListFlags {
     pub table: TableFlags,
 }
 
-/// Output options shared by all lists.
+// Output options shared by all lists.
 #[derive(Args, Clone, Debug, Default)]
 pub struct TableFlags {
     /// Format output as "table", "json", "table TEMPLATE" or using a Go template (e.g., "{{.Name}}"; "{{json .}}" lists

@@ -18,7 +18,7 @@ use crate::{input, output};
 const MAX_CONCURRENT_LOGINS: usize = 8;
 const NO_ROOT: &str = "failed to obtain root privileges";
 
-/// Options for logging in to hosts.
+// Options for logging in to hosts.
 #[derive(Args, Debug, Default)]
 pub struct LoginFlags {
     /// Read the sudo password from a file ('-' for STDIN) instead of prompting for it

@@ -15,7 +15,7 @@ pub use file::{Format, PackageFile};
 /// Supported architectures: the kernel's name and Debian's name.
 const ARCHITECTURES: [[&str; 2]; 2] = [["x86_64", "amd64"], ["aarch64", "arm64"]];
 
-/// The `--package` option.
+// The `--package` option.
 #[derive(Args, Debug, Default)]
 pub struct PackageFlags {
     /// Package to install (deb, rpm or tar), or a release directory from which one is selected for each host (default:

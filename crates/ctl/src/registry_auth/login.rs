@@ -13,7 +13,6 @@ use crate::client::{Client, into_local_response};
 use crate::input::terminal;
 use crate::{input, output};
 
-/// Options for `login`.
 #[derive(Args)]
 pub struct LoginFlags {
     /// Username

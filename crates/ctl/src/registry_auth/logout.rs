@@ -8,7 +8,6 @@ use super::credentials::CredentialStore;
 use super::parse_host;
 use crate::output;
 
-/// Options for `logout`.
 #[derive(Args, Debug)]
 pub struct LogoutFlags {
     /// Registry server (default: Docker Hub)

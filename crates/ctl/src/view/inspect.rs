@@ -10,7 +10,7 @@ use crate::output;
 use crate::output::format::OutputFormat;
 use crate::output::template::{DataKind, Template};
 
-/// Output format options for `inspect` commands.
+// Output format options for `inspect` commands.
 #[derive(Args, Clone, Debug, Default)]
 pub struct FormatFlags {
     /// Format output as single-line "json" or using a Go template (e.g., "{{.ID}}")
@@ -63,7 +63,7 @@ impl InspectFormat {
     }
 }
 
-/// Output format options for objects that support `--pretty`.
+// Output format options for objects that support `--pretty`.
 #[derive(Args, Debug)]
 pub struct PrettyFlags {
     #[command(flatten)]

@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::error::{interrupted, join_errors};
 use crate::output;
 
-/// The `--timeout` option shared by all commands that wait for convergence.
+// The `--timeout` option shared by all commands that wait for convergence.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq)]
 pub struct TimeoutFlag {
     /// Maximum time to wait for the tasks to start (0s to wait indefinitely). By default, the wait times out after 5m

@@ -60,7 +60,7 @@ const TASK_STATES: &[&str] = &[
     "orphaned",
 ];
 
-/// Options shared by all task listings.
+// Options shared by all task listings.
 #[derive(Args, Debug, Default)]
 pub struct TaskFlags {
     /// Only show results that match a filter (repeatable)

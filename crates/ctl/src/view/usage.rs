@@ -24,7 +24,7 @@ const MAX_SAMPLE_AGE_SECS: i64 = 30;
 /// Placeholder for a missing value.
 const UNKNOWN: &str = "--";
 
-/// Options shared by the `stats` commands.
+// Options shared by the `stats` commands.
 #[derive(Args, Debug)]
 pub struct UsageFlags {
     /// Also show the mean, maximum and trend since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 3h).

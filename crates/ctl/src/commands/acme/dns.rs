@@ -23,6 +23,7 @@ const COLUMNS: &[Column] =
 
 /// Subcommands of `swarmctl acme dns`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum DnsCommand {
     /// List the DNS providers
     #[command(alias = "list")]
@@ -38,7 +39,6 @@ pub enum DnsCommand {
     Set(Box<SetFlags>),
 }
 
-/// Options for `acme dns set`.
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("provider").required(true).args(["rfc2136", "cloudflare", "hook"])))]
 pub struct SetFlags {

@@ -9,7 +9,6 @@ use crate::client::{Client, call};
 use crate::input::{read_secret, read_utf8};
 use crate::output;
 
-/// Options for `acme enable`.
 #[derive(Args, Debug)]
 pub struct EnableFlags {
     /// Accept the terms of service of the ACME server

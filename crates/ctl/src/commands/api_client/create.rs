@@ -17,7 +17,6 @@ use super::Role;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Options for `client create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Role of the client

@@ -25,7 +25,6 @@ const COLUMNS: &[Column] = &[
     ("EXPIRES", "ExpiresAt"),
 ];
 
-/// Options for `client ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

@@ -7,7 +7,6 @@ use swarm_api::RemoveApiClientRequest;
 use crate::batch;
 use crate::client::{Client, call};
 
-/// Options for `client rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Clients to remove

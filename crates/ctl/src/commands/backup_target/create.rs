@@ -10,10 +10,11 @@ use super::flags::TargetFlags;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Options for `backup-target create`.
+/// Text below the options in the help.
+pub const AFTER_HELP: &str = "Without --password-file, a password is generated and printed once. S3 \
+                              credentials default to AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.";
+
 #[derive(Args, Debug)]
-#[command(after_help = "Without --password-file, a password is generated and printed once. S3 \
-                        credentials default to AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")]
 pub struct CreateFlags {
     #[command(flatten)]
     settings: TargetFlags,

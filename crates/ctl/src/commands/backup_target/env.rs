@@ -9,7 +9,6 @@ use swarm_api::{BackupRepository, GetBackupRepositoryRequest};
 use crate::client::{Client, call};
 use crate::output;
 
-/// Options for `backup-target env`.
 #[derive(Args, Debug)]
 pub struct EnvFlags {
     /// Name of the target

@@ -7,7 +7,7 @@ use swarm_api::{BackupCredentials, BackupTarget};
 
 use crate::input::{read_secret, read_utf8};
 
-/// Settings and credentials of a target.
+// Settings and credentials of a target.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct TargetFlags {
     /// Read the password that encrypts the backups from a file, or from stdin with "-". Existing backups can only be read

@@ -20,7 +20,6 @@ const COLUMNS: &[Column] = &[
     ("ERROR", "Error"),
 ];
 
-/// Options for `backup-target ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

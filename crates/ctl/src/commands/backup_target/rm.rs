@@ -7,7 +7,6 @@ use swarm_api::RemoveBackupTargetRequest;
 use crate::batch;
 use crate::client::{Client, call};
 
-/// Options for `backup-target rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Targets to remove

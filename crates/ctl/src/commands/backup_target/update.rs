@@ -9,7 +9,6 @@ use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
 use crate::output;
 
-/// Options for `backup-target update`.
 #[derive(Args, Debug)]
 pub struct UpdateFlags {
     /// New location. Existing backups are not copied to it

@@ -12,7 +12,6 @@ use crate::client::Client;
 use crate::output::record::Record;
 use crate::view::inspect::PrettyFlags;
 
-/// Options for `certificate inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

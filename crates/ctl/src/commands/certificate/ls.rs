@@ -19,7 +19,6 @@ const COLUMNS: &[Column] = &[
     ("ERROR", "Error"),
 ];
 
-/// Options for `certificate ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

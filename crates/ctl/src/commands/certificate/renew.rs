@@ -12,7 +12,6 @@ use crate::client::{Client, call};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Options for `certificate renew`.
 #[derive(Args, Debug)]
 pub struct RenewFlags {
     /// Exit immediately instead of waiting for the new certificate

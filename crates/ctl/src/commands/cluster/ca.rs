@@ -20,7 +20,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time without progress before unavailable nodes are reported. Long enough to ignore transient outages.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Options for `ca`.
 #[derive(Args)]
 pub struct CaFlags {
     /// Rotate the root CA; nodes renew their certificates without downtime

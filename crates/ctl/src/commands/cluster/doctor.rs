@@ -20,7 +20,6 @@ const EXIT_UNHEALTHY: u8 = 1;
 /// Maximum number of nodes under which the same finding is printed. If more nodes report it, it is printed once.
 const MAX_REPETITIONS: usize = 3;
 
-/// Options for `doctor`.
 #[derive(Args, Debug)]
 pub struct DoctorFlags {
     #[command(flatten)]

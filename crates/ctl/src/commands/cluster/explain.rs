@@ -21,7 +21,6 @@ const COLUMNS: &[Column] = &[
     ("VERDICT", "Verdict"),
 ];
 
-/// Options for `explain`.
 #[derive(Args, Debug)]
 pub struct ExplainFlags {
     #[command(flatten)]

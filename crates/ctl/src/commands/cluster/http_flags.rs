@@ -8,7 +8,7 @@ use crate::client::{Client, call};
 use crate::commands::route::print_label_warnings;
 use crate::output;
 
-/// Cluster-wide settings of the HTTP ingress.
+// Cluster-wide settings of the HTTP ingress.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct HttpFlags {
     /// Port on which routes are served over HTTP (default: 80)

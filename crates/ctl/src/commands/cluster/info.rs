@@ -26,7 +26,6 @@ const IPV6_PREFIX_LEN: u32 = 64;
 /// Timeout for the engine's info request, which may itself wait for a leader.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Options for `info`.
 #[derive(Args, Debug)]
 pub struct InfoFlags {
     #[command(flatten)]

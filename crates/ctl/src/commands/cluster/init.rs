@@ -18,7 +18,6 @@ use crate::output;
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Options for `init`.
 #[derive(Args, Debug)]
 pub struct InitFlags {
     /// Address to listen on (format: IP[:PORT]; default: 0.0.0.0:2377)

@@ -20,7 +20,6 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Environment variable for the token, which keeps it out of the process arguments.
 const TOKEN_ENV: &str = "SWARM_JOIN_TOKEN";
 
-/// Options for `join`.
 #[derive(Args)]
 pub struct JoinFlags {
     /// Worker or manager join token (see 'swarmctl join-token')

@@ -21,7 +21,6 @@ use cloud_init::CloudInitFlags;
 /// Default lifetime of a temporary token.
 const DEFAULT_TTL: Duration = Duration::from_secs(3600);
 
-/// Options for `join-token`.
 #[derive(Args, Debug)]
 pub struct JoinTokenFlags {
     /// Node role that the token grants

@@ -7,7 +7,6 @@ use swarm_api::LeaveRequest;
 use crate::client::{Client, into_local_response};
 use crate::output;
 
-/// Options for `leave`.
 #[derive(Args, Debug)]
 pub struct LeaveFlags {
     /// Leave even if the cluster loses quorum or its state

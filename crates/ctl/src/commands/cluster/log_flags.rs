@@ -9,7 +9,7 @@ use swarm_api::{ClusterSpec, LogDriver, LogExport, log_driver};
 /// Value of `--log-export` that disables the export.
 const OFF: &str = "off";
 
-/// Cluster-wide log settings.
+// Cluster-wide log settings.
 #[derive(Args, Debug, Default)]
 pub struct LogFlags {
     /// Send the logs of all containers to an OTLP/HTTP collector, such as http://collector:4318 ("off" to disable)

@@ -9,7 +9,6 @@ use crate::natural_sort::natural_cmp;
 use crate::output;
 use crate::output::table;
 
-/// Options for `rebalance`.
 #[derive(Args, Debug)]
 pub struct RebalanceFlags {
     /// Show the planned moves without applying them

@@ -14,7 +14,6 @@ use crate::error::SilentExit;
 /// Name of the daemon binary, which is installed next to `swarmctl`.
 const DAEMON_BINARY: &str = "swarmd";
 
-/// Options for `cluster recover`.
 #[derive(Args, Debug)]
 pub struct RecoverFlags {
     /// Snapshot file, state directory of a stopped manager, or URL of a backup target. An S3 target requires

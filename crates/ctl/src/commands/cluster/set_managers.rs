@@ -7,7 +7,6 @@ use swarm_api::{ManagerProbeResult, SetManagersRequest};
 use crate::client::{Client, into_local_response};
 use crate::output;
 
-/// Options for `cluster set-managers`.
 #[derive(Args, Debug)]
 pub struct SetManagersFlags {
     /// Current address of a manager (format: HOST[:PORT])

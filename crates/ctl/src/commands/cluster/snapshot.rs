@@ -13,6 +13,7 @@ use crate::client::target::DaemonTarget;
 
 /// Subcommands of `cluster snapshot`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum SnapshotCommand {
     /// Save the state of the running cluster to a file or a backup target
     Save(save::SaveFlags),

@@ -29,7 +29,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of nodes queried concurrently. Each response is held in memory.
 const MAX_CONCURRENCY: usize = 8;
 
-/// Options for `support-bundle`.
 #[derive(Args, Debug)]
 pub struct SupportBundleFlags {
     /// Output file, or "-" for standard output (default: swarm-support-TIME.tar.gz)

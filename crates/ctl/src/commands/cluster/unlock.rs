@@ -7,7 +7,7 @@ use swarm_api::{LocalState, UnlockRequest};
 use crate::client::{Client, into_local_response};
 use crate::input::terminal;
 
-/// Options for `unlock`. The key is read from the terminal or stdin.
+// Options for `unlock`. The key is read from the terminal or stdin.
 #[derive(Args, Debug)]
 pub struct UnlockFlags {}
 

@@ -8,7 +8,6 @@ use super::edit::update_cluster;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Options for `unlock-key`.
 #[derive(Args, Debug)]
 pub struct UnlockKeyFlags {
     /// Rotate the unlock key; managers that are currently down still require the previous key

@@ -35,7 +35,7 @@ enum Strategy {
     Binpack,
 }
 
-/// Cluster configuration options.
+// Cluster configuration options.
 #[derive(Args, Debug, Default)]
 pub struct SpecFlags {
     /// Number of tasks to retain per replica, including the current task (default: 5)
@@ -249,7 +249,6 @@ pub fn validate_cert_expiry(expiry: Duration) -> Result<()> {
     )
 }
 
-/// Options for `update`.
 #[derive(Args, Debug)]
 pub struct UpdateFlags {
     #[command(flatten)]

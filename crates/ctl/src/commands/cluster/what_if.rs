@@ -8,6 +8,7 @@ use crate::view::dry_run::{self, Change};
 
 /// Events that can be simulated.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum WhatIfCommand {
     /// Show where a failed node's tasks would move and which could not be placed
     NodeDown {

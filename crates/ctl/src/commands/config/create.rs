@@ -10,7 +10,6 @@ use crate::commands::data_object::read_data;
 use crate::input::labels;
 use crate::output;
 
-/// Options for `config create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Set a config label (repeatable)

@@ -9,7 +9,6 @@ use crate::client::{Client, call};
 use crate::commands::data_object::format_metadata;
 use crate::view::inspect::PrettyFlags;
 
-/// Options for `config inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

@@ -7,7 +7,6 @@ use swarm_api::RemoveConfigRequest;
 use crate::batch;
 use crate::client::{Client, call};
 
-/// Options for `config rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Configs to remove

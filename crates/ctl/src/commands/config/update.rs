@@ -8,7 +8,6 @@ use swarm_api::{Config, UpdateConfigDataRequest};
 use crate::client::{Client, call};
 use crate::commands::data_object::{RolloutFlags, read_data};
 
-/// Options for `config update`.
 #[derive(Args, Debug)]
 pub struct UpdateFlags {
     #[command(flatten)]

@@ -14,7 +14,6 @@ use super::wait::exit_code;
 use crate::client::Client;
 use crate::error::SilentExit;
 
-/// Options for `attach`.
 #[derive(Args, Debug)]
 pub struct AttachFlags {
     /// Custom key sequence to detach (e.g., ctrl-p,ctrl-q)

@@ -9,7 +9,6 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::output;
 
-/// Options for `commit`.
 #[derive(Args, Debug)]
 pub struct CommitFlags {
     /// Author of the image

@@ -39,7 +39,6 @@ const MODE_DIR: u32 = 1 << 31;
 /// Maximum number of symlinks to follow, matching Linux.
 const MAX_SYMLINKS: usize = 40;
 
-/// Options for `cp`.
 #[derive(Args, Debug)]
 pub struct CpFlags {
     /// Preserve file ownership (UID and GID)

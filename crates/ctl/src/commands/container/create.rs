@@ -29,7 +29,7 @@ enum PullPolicy {
     Never,
 }
 
-/// Options shared by `create` and `run`, named as in Docker.
+// Options shared by `create` and `run`, named as in Docker.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     #[command(flatten)]
@@ -75,7 +75,6 @@ pub struct CreateFlags {
     command: Vec<String>,
 }
 
-/// Options for `create`.
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct CreateCommandFlags {

@@ -11,7 +11,6 @@ use crate::output;
 /// Markers for changed, added and deleted paths, indexed by the `Kind` field of the Docker API.
 const CHANGE_MARKERS: [&str; 3] = ["C", "A", "D"];
 
-/// Options for `diff`.
 #[derive(Args, Debug)]
 pub struct DiffFlags {
     #[command(flatten)]

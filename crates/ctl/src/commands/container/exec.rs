@@ -13,7 +13,6 @@ use crate::commands::service::{parse_env, read_env_file};
 use crate::error::SilentExit;
 use crate::output;
 
-/// Options for `exec`.
 #[derive(Args, Debug)]
 pub struct ExecFlags {
     /// Detached mode: run the command in the background

@@ -10,7 +10,6 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::input::archive;
 
-/// Options for `export`.
 #[derive(Args, Debug)]
 pub struct ExportFlags {
     /// Output file (default: STDOUT)

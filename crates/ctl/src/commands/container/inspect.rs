@@ -8,7 +8,6 @@ use crate::batch;
 use crate::client::Client;
 use crate::view::inspect::{FormatFlags, print};
 
-/// Options for `container inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

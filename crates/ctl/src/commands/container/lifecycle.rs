@@ -12,7 +12,7 @@ use crate::output;
 /// Maximum number of concurrent requests.
 const MAX_CONCURRENCY: usize = 32;
 
-/// Containers to operate on; also the options for `pause` and `unpause`.
+// Containers to operate on; also the options for `pause` and `unpause`.
 #[derive(Args, Debug)]
 pub struct ContainersFlags {
     #[command(flatten)]
@@ -51,7 +51,7 @@ impl ContainersFlags {
     }
 }
 
-/// Options for `stop` and `restart`.
+// Options for `stop` and `restart`.
 #[derive(Args, Debug)]
 pub struct StopFlags {
     /// Signal name or number
@@ -78,7 +78,6 @@ impl StopFlags {
     }
 }
 
-/// Options for `kill`.
 #[derive(Args, Debug)]
 pub struct KillFlags {
     /// Signal name or number

@@ -17,7 +17,6 @@ use crate::commands::service::LogsFlags;
 use crate::error::has_status;
 use crate::input::time::to_docker_timestamp;
 
-/// Options for `logs`.
 #[derive(Args, Debug)]
 #[command(mut_arg("reference", |arg| {
     arg.value_name("CONTAINER|TASK|SERVICE").help("Container, task (e.g., web.1) or service")

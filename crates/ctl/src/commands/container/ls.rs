@@ -92,7 +92,6 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("volume", &[]),
 ]);
 
-/// Options for `ps`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     /// Include containers that are not running

@@ -8,7 +8,6 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::output;
 
-/// Options for `port`.
 #[derive(Args, Debug)]
 pub struct PortFlags {
     #[command(flatten)]

@@ -28,7 +28,6 @@ const MAX_CONNECTIONS: usize = 256;
 /// Delay after a failed `accept`, such as when file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Options for `port-forward`.
 #[derive(Args, Debug)]
 pub struct PortForwardFlags {
     /// Local address to listen on (a non-loopback address allows connections from other hosts)

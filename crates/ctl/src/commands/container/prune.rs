@@ -12,7 +12,6 @@ use crate::{input, output};
 
 const PRUNE_WARNING: &str = "This will remove all stopped containers on the node";
 
-/// Options for `container prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
     /// Only remove objects that match a filter (e.g., until=24h; repeatable)

@@ -6,7 +6,6 @@ use clap::Args;
 use super::resolve::NodeFlag;
 use crate::client::Client;
 
-/// Options for `rename`.
 #[derive(Args, Debug)]
 pub struct RenameFlags {
     #[command(flatten)]

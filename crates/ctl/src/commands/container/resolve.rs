@@ -21,7 +21,7 @@ const MAX_CONCURRENCY: usize = 32;
 /// Timeout for querying a node. Unresponsive nodes are skipped, and listed in the error if the container is not found.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `--node` option of the container commands.
+// `--node` option of the container commands.
 #[derive(Args, Debug, Default, Clone)]
 pub struct NodeFlag {
     /// Node name or ID (default: the current node, or the container's node)

@@ -9,7 +9,6 @@ use crate::client::Client;
 use crate::error::{has_status, join_errors};
 use crate::output;
 
-/// Options for `rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Kill running containers before removal, and ignore missing containers

@@ -16,7 +16,6 @@ use crate::client::Client;
 use crate::error::{EXIT_RUN_FAILED, SilentExit};
 use crate::output;
 
-/// Options for `run`.
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct RunFlags {

@@ -9,7 +9,6 @@ use super::resolve::NodeFlag;
 use super::signals::SignalHandlers;
 use crate::client::Client;
 
-/// Options for `start`.
 #[derive(Args, Debug)]
 pub struct StartFlags {
     /// Attach STDOUT/STDERR and wait for the container to exit

@@ -36,7 +36,6 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 /// Stats responses by container ID.
 type Samples = BTreeMap<String, Stats>;
 
-/// Options for `stats`.
 #[derive(Args, Debug)]
 pub struct StatsFlags {
     /// Include containers that are not running

@@ -10,7 +10,6 @@ use crate::commands::dashboard;
 use crate::output;
 use crate::output::table::align;
 
-/// Options for `top`.
 #[derive(Args, Debug)]
 pub struct TopFlags {
     #[command(flatten)]

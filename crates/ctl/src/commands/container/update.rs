@@ -11,7 +11,6 @@ use crate::batch;
 use crate::client::Client;
 use crate::output;
 
-/// Options for `container update`.
 #[derive(Args, Debug)]
 pub struct UpdateFlags {
     /// Restart policy ("no", "on-failure[:N]", "always", "unless-stopped")

@@ -8,7 +8,6 @@ use super::resolve::NodeFlag;
 use crate::batch;
 use crate::client::Client;
 
-/// Options for `wait`.
 #[derive(Args, Debug)]
 pub struct WaitFlags {
     #[command(flatten)]

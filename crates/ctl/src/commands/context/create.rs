@@ -8,7 +8,6 @@ use swarm_client::endpoint::Endpoint;
 
 use crate::{input, output};
 
-/// Options for `context create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Description of the context

@@ -10,7 +10,6 @@ use swarm_client::config::store::ContextStore;
 
 use crate::output;
 
-/// Options for `context export`.
 #[derive(Args, Debug)]
 pub struct ExportFlags {
     /// Context name

@@ -7,7 +7,6 @@ use swarm_client::config::store::ContextStore;
 
 use crate::{input, output};
 
-/// Options for `context import`.
 #[derive(Args, Debug)]
 pub struct ImportFlags {
     /// Name for the imported context

@@ -8,7 +8,6 @@ use swarm_client::config::store::ContextStore;
 use crate::output::record::Record;
 use crate::view::inspect::{self, FormatFlags};
 
-/// Options for `context inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

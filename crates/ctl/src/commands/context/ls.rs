@@ -12,7 +12,6 @@ use crate::output::record::Record;
 const COLUMNS: &[Column] =
     &[("NAME", "_Name"), ("DESCRIPTION", "Description"), ("ENDPOINT", "DockerEndpoint")];
 
-/// Options for `context ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

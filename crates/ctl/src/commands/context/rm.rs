@@ -7,7 +7,6 @@ use swarm_client::config::store::{ContextStore, DEFAULT_CONTEXT};
 use crate::error::join_errors;
 use crate::output;
 
-/// Options for `context rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Remove a context even if it is the current context, and switch to "default"

@@ -6,7 +6,6 @@ use swarm_client::config::store::ContextStore;
 
 use crate::output;
 
-/// Options for `context show`.
 #[derive(Args, Debug)]
 pub struct ShowFlags {}
 

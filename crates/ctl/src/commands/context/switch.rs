@@ -6,7 +6,6 @@ use swarm_client::config::store::ContextStore;
 
 use crate::output;
 
-/// Options for `context use`.
 #[derive(Args, Debug)]
 pub struct UseFlags {
     /// Context name ("default" for the local daemon)

@@ -19,7 +19,6 @@ use crate::output::json_progress::from_image_error;
 use crate::registry_auth::RegistryRef;
 use crate::{input, output};
 
-/// Options for `build`.
 #[derive(Args, Debug, Default)]
 pub struct BuildFlags {
     /// Image name, with an optional tag (repeatable)

@@ -25,7 +25,6 @@ const COLUMNS: &[Column] = &[
 /// Length of truncated commands in characters.
 const MAX_COMMAND_LEN: usize = 45;
 
-/// Options for `image history`.
 #[derive(Args, Debug)]
 pub struct HistoryFlags {
     /// Do not truncate output

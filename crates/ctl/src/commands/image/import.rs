@@ -14,7 +14,6 @@ use crate::client::Client;
 use crate::input::archive::upload_body;
 use crate::output::json_progress::{ProgressOutput, display_progress};
 
-/// Options for `image import`.
 #[derive(Args, Debug)]
 pub struct ImportFlags {
     /// Modify the image configuration with a Dockerfile instruction (e.g., 'CMD ["/web"]'; repeatable)

@@ -13,7 +13,6 @@ use crate::client::Client;
 use crate::input::archive::upload_body;
 use crate::output::json_progress::{ProgressOutput, display_progress};
 
-/// Options for `image load`.
 #[derive(Args, Debug)]
 pub struct LoadFlags {
     /// Tar archive to load (default: STDIN)

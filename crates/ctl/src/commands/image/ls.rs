@@ -42,7 +42,6 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("until", &[]),
 ]);
 
-/// Options for `image ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     /// Accepted for Docker compatibility; has no effect because there are no intermediate images

@@ -15,7 +15,6 @@ const DANGLING_WARNING: &str = "This will remove all dangling images on the node
 const UNUSED_WARNING: &str =
     "This will remove all images on the node that are not used by a container";
 
-/// Options for `image prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
     /// Also remove tagged images that are unused

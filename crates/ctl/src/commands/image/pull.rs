@@ -11,7 +11,6 @@ use crate::client::Client;
 use crate::output::json_progress::ProgressOutput;
 use crate::{output, registry_auth};
 
-/// Options for `image pull`.
 #[derive(Args)]
 pub struct PullFlags {
     /// Pull all tags of the repository

@@ -10,7 +10,6 @@ use crate::client::Client;
 use crate::output;
 use crate::output::json_progress::ProgressOutput;
 
-/// Options for `image push`.
 #[derive(Args, Debug)]
 pub struct PushFlags {
     /// Push all tags of the image

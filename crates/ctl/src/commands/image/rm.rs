@@ -10,7 +10,6 @@ use crate::client::Client;
 use crate::error::{has_status, join_errors};
 use crate::output;
 
-/// Options for `image rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Force the removal of the image and all its tags

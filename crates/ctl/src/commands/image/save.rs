@@ -11,7 +11,6 @@ use super::NodeFlag;
 use crate::client::Client;
 use crate::input::archive;
 
-/// Options for `image save`.
 #[derive(Args, Debug)]
 pub struct SaveFlags {
     /// Output file (default: STDOUT)

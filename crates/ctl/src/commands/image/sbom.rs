@@ -18,7 +18,6 @@ enum SbomFormat {
     Cyclonedx,
 }
 
-/// Options for `image sbom`.
 #[derive(Args, Debug)]
 pub struct SbomFlags {
     /// Format of the JSON document

@@ -26,7 +26,6 @@ const COLUMNS: &[Column] = &[
     ("FIXED IN", "FixedVersion"),
 ];
 
-/// Options for `image scan`.
 #[derive(Args, Debug)]
 pub struct ScanFlags {
     /// Fail if a vulnerability has at least this severity (negligible, low, medium, high or critical)

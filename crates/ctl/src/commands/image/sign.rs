@@ -11,7 +11,6 @@ use crate::input::key_file::PasswordFlag;
 use crate::registry_auth::cluster::suggest_cluster_registry;
 use crate::{batch, registry_auth};
 
-/// Options for `image sign`.
 #[derive(Args, Debug)]
 pub struct SignFlags {
     /// Key of the cluster, or file with a private key (default: the keys that sign builds)

@@ -8,7 +8,6 @@ use swarm_reference::ImageRef;
 use super::NodeFlag;
 use crate::client::Client;
 
-/// Options for `image tag`.
 #[derive(Args, Debug)]
 pub struct TagFlags {
     #[command(flatten)]

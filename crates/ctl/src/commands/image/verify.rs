@@ -15,7 +15,6 @@ use crate::{batch, input, registry_auth};
 
 const COLUMNS: &[Column] = &[("IMAGE", "Image"), ("SIGNED BY", "SignedBy")];
 
-/// Options for `image verify`.
 #[derive(Args, Debug)]
 pub struct VerifyFlags {
     /// Accept a key of the cluster, or a file with a public key (repeatable; default: all keys of the cluster)

@@ -7,7 +7,6 @@ use tokio::task::spawn_blocking;
 
 use super::{NameFlag, print_step};
 
-/// Options for `lab down`.
 #[derive(Args, Debug)]
 pub struct DownFlags {
     #[command(flatten)]

@@ -6,7 +6,6 @@ use clap::Args;
 use super::NameFlag;
 use crate::output;
 
-/// Options for `lab env`.
 #[derive(Args, Debug)]
 pub struct EnvFlags {
     #[command(flatten)]

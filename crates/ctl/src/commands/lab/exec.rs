@@ -11,7 +11,6 @@ use crate::error::SilentExit;
 /// Offset that shells add to a signal number to form the exit code.
 const SIGNAL_EXIT_BASE: i32 = 128;
 
-/// Options for `lab exec`.
 #[derive(Args, Debug)]
 pub struct ExecFlags {
     #[command(flatten)]

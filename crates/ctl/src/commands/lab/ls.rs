@@ -18,7 +18,6 @@ const COLUMNS: &[Column] = &[
     ("NETWORK", "Network"),
 ];
 
-/// Options for `lab ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     /// Only list the hosts of this lab

@@ -5,7 +5,6 @@ use clap::Args;
 
 use super::NameFlag;
 
-/// Options for `lab cut`.
 #[derive(Args, Debug)]
 pub struct CutFlags {
     #[command(flatten)]
@@ -25,7 +24,6 @@ impl CutFlags {
     }
 }
 
-/// Options for `lab heal`.
 #[derive(Args, Debug)]
 pub struct HealFlags {
     #[command(flatten)]
@@ -51,7 +49,6 @@ impl HealFlags {
     }
 }
 
-/// Options for `lab partition`.
 #[derive(Args, Debug)]
 pub struct PartitionFlags {
     #[command(flatten)]

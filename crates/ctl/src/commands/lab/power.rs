@@ -10,21 +10,18 @@ use super::NameFlag;
 /// Timeout for a started daemon to respond, including the time to load a large store.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Options for `lab kill`.
 #[derive(Args, Debug)]
 pub struct KillFlags {
     #[command(flatten)]
     hosts: HostFlags,
 }
 
-/// Options for `lab stop`.
 #[derive(Args, Debug)]
 pub struct StopFlags {
     #[command(flatten)]
     hosts: HostFlags,
 }
 
-/// Options for `lab start`.
 #[derive(Args, Debug)]
 pub struct StartFlags {
     #[command(flatten)]

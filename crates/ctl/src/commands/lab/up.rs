@@ -15,7 +15,6 @@ use crate::output;
 /// Timeout for a daemon to open its socket, which can take seconds on a busy machine.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Options for `lab up`.
 #[derive(Args, Debug)]
 pub struct UpFlags {
     /// Number of managers (named m1, m2, ...)

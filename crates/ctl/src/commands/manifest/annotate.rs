@@ -6,7 +6,6 @@ use swarm_api::{CreateManifestListRequest, ManifestListEntry};
 
 use crate::client::{Client, into_local_response};
 
-/// Options for `manifest annotate`.
 #[derive(Args, Debug)]
 pub struct AnnotateFlags {
     /// Set the operating system

@@ -11,7 +11,6 @@ use crate::commands::image;
 use crate::output;
 use crate::output::json_progress::ProgressOutput;
 
-/// Options for `manifest create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Add the images to the list if it already exists

@@ -10,7 +10,6 @@ use crate::output::format::OutputFormat;
 use crate::view::inspect::{FormatFlags, InspectFormat};
 use crate::{output, registry_auth};
 
-/// Options for `manifest inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

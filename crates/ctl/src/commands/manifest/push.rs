@@ -9,7 +9,6 @@ use crate::client::Client;
 use crate::commands::image;
 use crate::output::json_progress::ProgressOutput;
 
-/// Options for `manifest push`.
 #[derive(Args, Debug)]
 pub struct PushFlags {
     /// Delete the local copy of the list after pushing

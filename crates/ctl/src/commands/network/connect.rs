@@ -12,7 +12,6 @@ use crate::client::Client;
 use crate::commands::container::NodeFlag;
 use crate::input::labels;
 
-/// Options for `network connect`.
 #[derive(Args, Debug)]
 pub struct ConnectFlags {
     /// Additional DNS name on this network (repeatable)
@@ -40,7 +39,7 @@ pub struct ConnectFlags {
     endpoint: EndpointArgs,
 }
 
-/// Arguments that identify a container's endpoint on a network.
+// Arguments that identify a container's endpoint on a network.
 #[derive(Args, Debug)]
 pub struct EndpointArgs {
     #[command(flatten)]

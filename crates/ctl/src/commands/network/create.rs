@@ -16,7 +16,6 @@ const OVERLAY: &str = "overlay";
 const MACVLAN: &str = "macvlan";
 const IPVLAN: &str = "ipvlan";
 
-/// Options for `network create`.
 #[derive(Args, Debug, Default)]
 pub struct CreateFlags {
     /// Network driver: "overlay" (spans all nodes), "bridge" (local to a node), or "macvlan" or "ipvlan" (use the host

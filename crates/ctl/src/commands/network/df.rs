@@ -21,7 +21,6 @@ const COLUMNS: &[Column] = &[
     ("FREE", "Free"),
 ];
 
-/// Options for `network df`.
 #[derive(Args, Debug, Default)]
 pub struct DfFlags {
     /// Estimate the addresses required to scale a service

@@ -9,7 +9,6 @@ use super::connect::EndpointArgs;
 use crate::client::Client;
 use crate::error::has_status;
 
-/// Options for `network disconnect`.
 #[derive(Args, Debug)]
 pub struct DisconnectFlags {
     /// Do not fail if the container does not exist or the task is not connected

@@ -9,7 +9,6 @@ use crate::batch;
 use crate::client::Client;
 use crate::view::inspect::{self, FormatFlags};
 
-/// Options for `network inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

@@ -26,7 +26,6 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("type", &["custom", "builtin"]),
 ]);
 
-/// Options for `network ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     /// Only show results that match a filter (repeatable)

@@ -12,7 +12,6 @@ use crate::{input, output};
 
 const WARNING: &str = "This will remove all networks that no service or container uses";
 
-/// Options for `network prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
     /// Skip the confirmation prompt

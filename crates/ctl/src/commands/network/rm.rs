@@ -14,7 +14,6 @@ use crate::{input, output};
 const INGRESS_WARNING: &str = "WARNING! Removing the ingress network unpublishes all service \
                                ports; make sure that no node requires it";
 
-/// Options for `network rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Do not prompt before removing the ingress network, and ignore missing networks

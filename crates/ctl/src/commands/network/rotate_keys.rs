@@ -7,7 +7,6 @@ use swarm_api::UpdateClusterRequest;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Options for `network rotate-keys`.
 #[derive(Args, Debug)]
 pub struct RotateKeysFlags {}
 

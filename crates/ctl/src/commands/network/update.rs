@@ -9,7 +9,6 @@ use crate::client::Client;
 use crate::input::labels;
 use crate::output;
 
-/// Options for `network update`.
 #[derive(Args, Debug, Default)]
 pub struct UpdateFlags {
     /// Expand a subnet to a larger one that contains it, preserving assigned addresses (repeatable)

@@ -28,7 +28,6 @@ const COLUMNS: &[Column] = &[
     ("LARGEST PACKET", "PathMTU"),
 ];
 
-/// Options for `network verify`.
 #[derive(Args, Debug)]
 pub struct VerifyFlags {
     #[command(flatten)]

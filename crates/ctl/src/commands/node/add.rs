@@ -22,7 +22,6 @@ use installer::{Installer, NodeOptions};
 /// Maximum number of hosts that are installed concurrently.
 const MAX_CONCURRENCY: usize = 10;
 
-/// Options for `node add`.
 #[derive(Args, Debug)]
 pub struct AddFlags {
     /// Role of the new nodes

@@ -11,7 +11,6 @@ use crate::client::Client;
 use crate::view::inspect::PrettyFlags;
 use swarm_docker_types::node::{availability, reachability, role, state};
 
-/// Options for `node inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

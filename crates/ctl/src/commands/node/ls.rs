@@ -36,7 +36,6 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("role", &["manager", "worker"]),
 ]);
 
-/// Options for `node ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     /// Only show results that match a filter (repeatable)

@@ -9,7 +9,6 @@ use crate::client::Client;
 use crate::error::join_errors;
 use crate::view::task_list::{self, TaskFlags};
 
-/// Options for `node ps`.
 #[derive(Args, Debug)]
 pub struct PsFlags {
     #[command(flatten)]

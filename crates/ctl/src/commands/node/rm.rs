@@ -11,7 +11,6 @@ use crate::client::{Client, call};
 use crate::provision::login::{Login, LoginFlags};
 use uninstall::Uninstaller;
 
-/// Options for `node rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Remove a node even if it is not down. With --uninstall, skip draining and remove standalone containers

@@ -16,7 +16,6 @@ use swarm_docker_types::node::role;
 const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Options for `node promote`.
 #[derive(Args, Debug)]
 pub struct PromoteFlags {
     /// Node names or IDs
@@ -31,7 +30,6 @@ impl PromoteFlags {
     }
 }
 
-/// Options for `node demote`.
 #[derive(Args, Debug)]
 pub struct DemoteFlags {
     /// Node names or IDs

@@ -30,7 +30,6 @@ const HISTORY_COLUMNS: &[Column] = &[
     ("NET I/O", "NetIO"),
 ];
 
-/// Options for `node stats`.
 #[derive(Args, Debug)]
 pub struct StatsFlags {
     #[command(flatten)]

@@ -13,7 +13,6 @@ use crate::commands::cluster::{Availability, Role};
 use crate::input::labels;
 use crate::output;
 
-/// Options for `node update`.
 #[derive(Args, Debug, Default)]
 pub struct UpdateFlags {
     /// Role of the node

@@ -8,7 +8,6 @@ use crate::client::{Client, call};
 use crate::input::{read_secret, read_utf8};
 use crate::output;
 
-/// Options for `notification create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Events to send: deploy-failed, rollback, backup-failed, node-down, job-failed, auto-update-failed,

@@ -21,7 +21,6 @@ const COLUMNS: &[Column] = &[
     ("ERROR", "Error"),
 ];
 
-/// Options for `notification ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

@@ -14,7 +14,6 @@ use swarm_client::engine::{Engine, api_path, stream_body};
 use super::NodeSelection;
 use crate::client::Client;
 
-/// Options for `plugin create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     #[command(flatten)]

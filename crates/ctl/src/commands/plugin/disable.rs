@@ -8,7 +8,6 @@ use swarm_client::engine::Engine;
 use super::NodeSelection;
 use crate::client::Client;
 
-/// Options for `plugin disable`.
 #[derive(Args, Debug)]
 pub struct DisableFlags {
     /// Disable the plugin even if it has volumes

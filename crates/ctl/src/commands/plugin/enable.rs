@@ -8,7 +8,6 @@ use swarm_client::engine::Engine;
 use super::NodeSelection;
 use crate::client::Client;
 
-/// Options for `plugin enable`.
 #[derive(Args, Debug)]
 pub struct EnableFlags {
     /// Time to wait for the plugin to respond

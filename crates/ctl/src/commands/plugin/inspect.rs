@@ -9,7 +9,6 @@ use crate::batch;
 use crate::client::Client;
 use crate::view::inspect::{FormatFlags, print};
 
-/// Options for `plugin inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

@@ -8,7 +8,6 @@ use super::NodeSelection;
 use super::remote::Remote;
 use crate::client::Client;
 
-/// Options for `plugin install`.
 #[derive(Args, Debug)]
 pub struct InstallFlags {
     /// Local name for the plugin

@@ -26,7 +26,6 @@ const FILTERS: FilterKeys = FilterKeys(&[("capability", &[]), ("enabled", BOOL_V
 const SHORT_ID_LEN: usize = 12;
 const SHORT_DESCRIPTION_LEN: usize = 45;
 
-/// Options for `plugin ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     /// Only show results that match a filter (repeatable)

@@ -10,7 +10,6 @@ use super::NodeSelection;
 use crate::client::Client;
 use crate::error::join_errors;
 
-/// Options for `plugin rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Remove a plugin even if it is enabled or has volumes

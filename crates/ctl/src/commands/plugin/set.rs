@@ -7,7 +7,6 @@ use swarm_client::engine::Engine;
 use super::NodeSelection;
 use crate::client::Client;
 
-/// Options for `plugin set`.
 #[derive(Args, Debug)]
 pub struct SetFlags {
     #[command(flatten)]

@@ -8,7 +8,6 @@ use super::NodeSelection;
 use super::remote::Remote;
 use crate::client::Client;
 
-/// Options for `plugin upgrade`.
 #[derive(Args, Debug)]
 pub struct UpgradeFlags {
     /// Grant all privileges that the plugin requires without prompting

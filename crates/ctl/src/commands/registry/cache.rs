@@ -31,6 +31,7 @@ const COLUMNS: &[Column] = &[
 
 /// Subcommands of `swarmctl registry cache`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum CacheCommand {
     /// Create a cache through which all nodes pull the public images of a registry
     Create(Box<CreateFlags>),
@@ -60,7 +61,6 @@ impl CacheCommand {
     }
 }
 
-/// Options for `registry cache create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Registry to cache, as written in image names

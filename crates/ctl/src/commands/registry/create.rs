@@ -21,7 +21,6 @@ const DEFAULT_PORT: u16 = 5000;
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Options for `registry create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Number of tasks (more than one requires a volume shared by all nodes)

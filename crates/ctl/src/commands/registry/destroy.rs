@@ -8,7 +8,6 @@ use crate::client::{Client, call};
 use crate::output;
 use crate::registry_auth::cluster::{REGISTRY_SERVICE, cluster_registry};
 
-/// Options for `registry destroy`.
 #[derive(Args, Debug)]
 pub struct DestroyFlags {}
 

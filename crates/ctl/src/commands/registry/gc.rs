@@ -8,7 +8,6 @@ use swarm_api::size::format_decimal;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Options for `registry gc`.
 #[derive(Args, Debug)]
 pub struct GcFlags {
     /// Show what would be removed, without changing anything

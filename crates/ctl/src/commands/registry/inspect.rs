@@ -8,7 +8,6 @@ use crate::output::record::Record;
 use crate::registry_auth::cluster::{REGISTRY_SERVICE, cluster_registry};
 use crate::view::inspect::{self, FormatFlags};
 
-/// Options for `registry inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

@@ -27,7 +27,6 @@ const COLUMNS: &[Column] = &[
 /// Length of `sha256:` and the first 12 digits.
 pub(super) const SHORT_DIGEST_LEN: usize = 19;
 
-/// Options for `registry ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

@@ -13,7 +13,6 @@ use crate::client::{Client, into_local_response};
 use crate::output;
 use crate::registry_auth::{RegistryRef, try_auth_for};
 
-/// Options for `registry promote`.
 #[derive(Args, Debug)]
 pub struct PromoteFlags {
     /// Image to copy (a name without a registry refers to the built-in registry)

@@ -25,6 +25,7 @@ const COLUMNS: &[Column] = &[
 
 /// Subcommands of `swarmctl registry retention`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum RetentionCommand {
     /// Add or replace a rule; garbage collection removes the tags that it does not keep
     Add(AddFlags),
@@ -46,7 +47,6 @@ pub enum RetentionCommand {
     },
 }
 
-/// Options for `registry retention add`.
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
 pub struct AddFlags {

@@ -12,7 +12,6 @@ use crate::client::{Client, call};
 use crate::error::join_errors;
 use crate::output;
 
-/// Options for `registry rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// REPOSITORY:TAG, or REPOSITORY@DIGEST for an image with all its tags; the registry host is optional

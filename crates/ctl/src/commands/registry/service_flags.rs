@@ -14,7 +14,7 @@ const DEFAULT_CONSTRAINT: &str = "node.role==manager";
 /// Placeholder for the mount target, which the managers set.
 const MOUNT_TARGET: &str = "/storage";
 
-/// Options shared by `registry create` and `registry cache create`.
+// Options shared by `registry create` and `registry cache create`.
 #[derive(Args, Debug)]
 pub struct ServiceFlags {
     /// Image storage: a volume name, a directory shared by all nodes (e.g., /mnt/shared), or a mount specification as in

@@ -13,7 +13,6 @@ use crate::registry_auth::cluster::REGISTRY_SERVICE;
 const COLUMNS: &[Column] =
     &[("REGISTRY", "Registry"), ("SERVICE", "Service"), ("REPLICAS", "Replicas")];
 
-/// Options for `registry status`.
 #[derive(Args, Debug)]
 pub struct StatusFlags {
     #[command(flatten)]

@@ -14,7 +14,6 @@ use crate::client::{Client, call};
 use crate::output::record::Record;
 use crate::view::inspect::PrettyFlags;
 
-/// Options for `route inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

@@ -8,7 +8,6 @@ use crate::client::Client;
 use crate::commands::service::find;
 use crate::commands::service::logs::{LogSource, ReadFlags, print_logs};
 
-/// Options for `route logs`.
 #[derive(Args, Debug)]
 pub struct LogsFlags {
     /// Follow log output

@@ -20,7 +20,6 @@ const COLUMNS: &[Column] = &[
     ("MIDDLEWARE", "Middleware"),
 ];
 
-/// Options for `route ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

@@ -14,6 +14,7 @@ use crate::output;
 
 /// Subcommands of `scan db`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum DbCommand {
     /// Replace the database with one of Grype's archives, for clusters without internet access
     Import {

@@ -39,7 +39,7 @@ const FINDING_COLUMNS: &[Column] = &[
     ("FIXED IN", "FixedVersion"),
 ];
 
-/// Options for `scan` without a subcommand.
+// Options for `scan` without a subcommand.
 #[derive(Args, Debug)]
 pub struct ScanListFlags {
     /// List the services that have this vulnerability (e.g., CVE-2024-3094 or GHSA-jfh8-c2jp-5v3q)

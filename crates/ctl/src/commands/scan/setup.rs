@@ -14,7 +14,7 @@ use super::{db, into_response, status};
 use crate::client::Client;
 use crate::{output, registry_auth};
 
-/// Options for `scan setup`. A later setup keeps what they do not mention.
+// Options for `scan setup`. A later setup keeps what they do not mention.
 #[derive(Args, Debug)]
 pub struct SetupFlags {
     /// Upload this Syft program instead of using an image

@@ -17,7 +17,6 @@ use crate::output::listing::{Listing, TableFlags};
 use crate::output::record::Record;
 use crate::output::{self, table};
 
-/// Options for `scan status`.
 #[derive(Args, Debug)]
 pub struct StatusFlags {
     #[command(flatten)]

@@ -8,7 +8,6 @@ use swarm_api::EnsureAgeKeyRequest;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Options for `secret age-key`.
 #[derive(Args, Debug)]
 pub struct AgeKeyFlags {
     /// Use the key that decrypts only the files of this stack (default: the cluster-wide key)

@@ -12,7 +12,6 @@ use crate::error::reject_unsupported;
 use crate::input::labels;
 use crate::output;
 
-/// Options for `secret create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Set a secret label (repeatable)

@@ -7,7 +7,6 @@ use swarm_api::RemoveSecretRequest;
 use crate::batch;
 use crate::client::{Client, call};
 
-/// Options for `secret rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Secret names or IDs

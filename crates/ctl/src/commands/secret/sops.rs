@@ -3,7 +3,7 @@
 use clap::Args;
 use swarm_api::SopsSource;
 
-/// Options shared by `secret create` and `secret update`.
+// Options shared by `secret create` and `secret update`.
 #[derive(Args, Debug)]
 pub struct SopsFlags {
     /// Store the plaintext of a SOPS file that is encrypted to the key from 'secret age-key'

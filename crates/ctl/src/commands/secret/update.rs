@@ -9,7 +9,6 @@ use super::sops::SopsFlags;
 use crate::client::{Client, call};
 use crate::commands::data_object::{RolloutFlags, read_data};
 
-/// Options for `secret update`.
 #[derive(Args, Debug)]
 pub struct UpdateFlags {
     #[command(flatten)]

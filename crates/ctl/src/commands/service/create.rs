@@ -27,7 +27,6 @@ enum Mode {
     GlobalJob,
 }
 
-/// Options for `service create`.
 #[derive(Args, Debug, Default)]
 pub struct CreateFlags {
     /// Service name (default: randomly generated)

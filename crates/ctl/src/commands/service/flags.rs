@@ -36,7 +36,7 @@ pub enum EndpointModeFlag {
     Dnsrr,
 }
 
-/// Options shared by `service create` and `service update`.
+// Options shared by `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct SharedFlags {
     #[command(flatten)]

@@ -16,7 +16,6 @@ use swarm_docker_types::history::{Version, versions};
 const COLUMNS: &[Column] =
     &[("VERSION", "Version"), ("SINCE", "Since"), ("IMAGE", "Image"), ("CHANGED", "Changed")];
 
-/// Options for `service history`.
 #[derive(Args, Debug)]
 pub struct HistoryFlags {
     #[command(flatten)]

@@ -22,7 +22,6 @@ use crate::client::{Client, call};
 use crate::error::is_not_found;
 use crate::view::inspect::PrettyFlags;
 
-/// Options for `service inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

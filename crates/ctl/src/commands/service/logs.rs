@@ -20,7 +20,6 @@ use crate::input::time::parse_since;
 
 pub use reader::{LogSource, print_logs};
 
-/// Options for `service logs`.
 #[derive(Args, Debug, Default)]
 pub struct LogsFlags {
     #[command(flatten)]
@@ -30,7 +29,7 @@ pub struct LogsFlags {
     pub reference: String,
 }
 
-/// Options that select and format log lines.
+// Options that select and format log lines.
 #[derive(Args, Debug, Default)]
 pub struct ReadFlags {
     /// Follow log output

@@ -32,7 +32,6 @@ pub const FILTERS: FilterKeys = FilterKeys(&[
     ("runtime", &["container", "plugin"]),
 ]);
 
-/// Options for `service ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     /// Only show results that match a filter (repeatable)

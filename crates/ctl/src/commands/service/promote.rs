@@ -10,7 +10,6 @@ use crate::client::{Client, call};
 use crate::output;
 use crate::view::progress::{self, TimeoutFlag};
 
-/// Options for `service promote`.
 #[derive(Args, Debug)]
 pub struct PromoteFlags {
     /// Return without waiting for the tasks to converge

@@ -9,7 +9,6 @@ use crate::client::Client;
 use crate::error::{is_not_found, join_errors};
 use crate::view::task_list::{self, TaskFlags};
 
-/// Options for `service ps`.
 #[derive(Args, Debug)]
 pub struct PsFlags {
     #[command(flatten)]

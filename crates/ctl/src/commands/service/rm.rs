@@ -7,7 +7,6 @@ use swarm_api::RemoveServiceRequest;
 use crate::batch;
 use crate::client::{Client, call};
 
-/// Options for `service rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Service names or IDs

@@ -11,7 +11,6 @@ use crate::output;
 use crate::view::dry_run::{self, Change};
 use crate::view::progress::{self, TimeoutFlag, WaitOptions};
 
-/// Options for `service rollback`.
 #[derive(Args, Debug)]
 pub struct RollbackFlags {
     /// Version to restore, as listed by 'service history' (default: the previous version). The replica count is preserved

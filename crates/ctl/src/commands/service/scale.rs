@@ -12,7 +12,6 @@ use crate::output;
 use crate::view::dry_run::{self, Change};
 use crate::view::progress::{self, TimeoutFlag};
 
-/// Options for `service scale`.
 #[derive(Args, Debug)]
 pub struct ScaleFlags {
     /// Show task placement and scheduling errors without applying any changes

@@ -31,7 +31,6 @@ const HISTORY_COLUMNS: &[Column] = &[
     ("NET I/O", "NetIO"),
 ];
 
-/// Options for `service stats`.
 #[derive(Args, Debug)]
 pub struct StatsFlags {
     #[command(flatten)]

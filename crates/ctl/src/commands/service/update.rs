@@ -20,7 +20,7 @@ use crate::view::dry_run::{self, Change};
 use crate::view::progress;
 use crate::{output, registry_auth};
 
-/// Options for `service update`. All `--X-add` and `--X-rm` options are repeatable.
+// Options for `service update`. All `--X-add` and `--X-rm` options are repeatable.
 #[derive(Args, Debug, Default)]
 pub struct UpdateFlags {
     /// Service image tag
@@ -48,7 +48,7 @@ pub struct UpdateFlags {
     service: String,
 }
 
-/// Commonly used list options.
+// Commonly used list options.
 #[derive(Args, Debug, Default, PartialEq)]
 struct CommonListFlags {
     /// Set a service label
@@ -107,7 +107,7 @@ struct CommonListFlags {
     constraint_rm: Vec<String>,
 }
 
-/// Less commonly used list options.
+// Less commonly used list options.
 #[derive(Args, Debug, Default, PartialEq)]
 struct AdvancedListFlags {
     /// Add a placement preference

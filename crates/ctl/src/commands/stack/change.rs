@@ -13,7 +13,7 @@ use crate::output;
 use crate::view::dry_run;
 use crate::view::progress::{self, TimeoutFlag};
 
-/// Options shared by `stack deploy` and `stack rollback`.
+// Options shared by `stack deploy` and `stack rollback`.
 #[derive(Args, Debug)]
 pub struct ChangeFlags {
     /// Show the changed fields, task placement and scheduling errors without applying any changes

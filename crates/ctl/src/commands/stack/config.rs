@@ -7,7 +7,6 @@ use super::project::ProjectFlags;
 use super::report_warnings;
 use crate::output;
 
-/// Options for `stack config`.
 #[derive(Args, Debug)]
 pub struct ConfigFlags {
     #[command(flatten)]

@@ -4,7 +4,6 @@ use anyhow::Result;
 use clap::Args;
 use swarm_stack_source::{Converter, convert};
 
-/// Options for `stack convert`.
 #[derive(Args, Debug)]
 pub struct ConvertFlags {}
 

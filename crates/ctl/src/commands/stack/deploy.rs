@@ -42,7 +42,6 @@ impl From<ResolvePolicy> for ResolveImage {
     }
 }
 
-/// Options for `stack deploy`.
 #[derive(Args, Debug)]
 pub struct DeployFlags {
     #[command(flatten)]

@@ -9,7 +9,6 @@ use super::revision_parser;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Options for `stack diff`.
 #[derive(Args, Debug)]
 pub struct DiffFlags {
     /// Base revision, as listed by 'stack history' (default: the previous revision)

@@ -13,7 +13,6 @@ use super::validate_name;
 use crate::client::{Client, call};
 use crate::input;
 
-/// Options for `stack follow`.
 #[derive(Args, Debug)]
 pub struct FollowFlags {
     /// Branch, tag or commit ID (default: the repository's default branch)

@@ -22,7 +22,6 @@ const COLUMNS: &[Column] = &[
     ("CHANGED", "Changed"),
 ];
 
-/// Options for `stack history`.
 #[derive(Args, Debug)]
 pub struct HistoryFlags {
     #[command(flatten)]

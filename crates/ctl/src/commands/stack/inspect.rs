@@ -13,7 +13,6 @@ use super::revision_parser;
 use crate::client::{Client, call};
 use crate::view::inspect::{self, FormatFlags};
 
-/// Options for `stack inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     /// Revision to show, as listed by 'stack history' (default: the current state)

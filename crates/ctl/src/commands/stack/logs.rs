@@ -19,7 +19,6 @@ use crate::output;
 /// Capacity of the channel for newly created services, which are consumed promptly.
 const CHANNEL_CAPACITY: usize = 16;
 
-/// Options for `stack logs`.
 #[derive(Args, Debug)]
 pub struct LogsFlags {
     #[command(flatten)]

@@ -20,7 +20,6 @@ const SYNC_COLUMNS: &[Column] = &[
 ];
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 
-/// Options for `stack ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

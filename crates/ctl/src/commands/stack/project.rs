@@ -9,7 +9,7 @@ use swarm_compose::{HostFiles, LoadOptions, MemoryFiles, Source};
 
 use crate::input;
 
-/// Selects Compose files, variables and profiles.
+// Selects Compose files, variables and profiles.
 #[derive(Args, Debug)]
 pub struct ProjectFlags {
     /// Compose file ("-" for STDIN; later files are merged over earlier ones; default: compose.yaml

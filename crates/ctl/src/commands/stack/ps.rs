@@ -8,7 +8,6 @@ use super::{list_stack_services, validate_name};
 use crate::client::Client;
 use crate::view::task_list::{self, TaskFlags};
 
-/// Options for `stack ps`.
 #[derive(Args, Debug)]
 pub struct PsFlags {
     #[command(flatten)]

@@ -25,6 +25,7 @@ const COLUMNS: &[Column] = &[
 
 /// Subcommands of `swarmctl stack quota`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum QuotaCommand {
     /// List quotas with their usage
     #[command(alias = "list")]
@@ -36,7 +37,7 @@ pub enum QuotaCommand {
     Set(SetFlags),
 }
 
-/// Selects a stack's quota or the default quota.
+// Selects a stack's quota or the default quota.
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 pub struct QuotaTarget {
@@ -48,7 +49,6 @@ pub struct QuotaTarget {
     stack: Option<String>,
 }
 
-/// Options for `stack quota set`.
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
 pub struct SetFlags {

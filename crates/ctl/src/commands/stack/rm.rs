@@ -22,7 +22,6 @@ const PROGRESS_DELAY: Duration = Duration::from_secs(3);
 /// Time allowed in addition to the stop grace period, for open connections and busy nodes.
 const STOP_MARGIN: Duration = Duration::from_secs(60);
 
-/// Options for `stack rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Return without waiting for the tasks to stop

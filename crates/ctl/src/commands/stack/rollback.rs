@@ -9,7 +9,6 @@ use super::change::ChangeFlags;
 use super::revision_parser;
 use crate::client::Client;
 
-/// Options for `stack rollback`.
 #[derive(Args, Debug)]
 pub struct RollbackFlags {
     /// Revision to restore, as listed by 'stack history' (default: the previous revision)

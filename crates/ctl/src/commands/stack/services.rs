@@ -10,7 +10,6 @@ use crate::commands::service;
 use crate::output;
 use crate::output::listing::ListFlags;
 
-/// Options for `stack services`.
 #[derive(Args, Debug)]
 pub struct ServicesFlags {
     /// Only show results that match a filter (repeatable)

@@ -22,7 +22,7 @@ use crate::view::progress::{self, TimeoutFlag};
 /// Time after which the status is read again if the watch reports nothing or fails.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Options shared by the commands that request a sync.
+// Options shared by the commands that request a sync.
 #[derive(Args, Debug)]
 pub struct WaitFlags {
     /// Return without waiting for the sync and for the tasks to converge
@@ -36,7 +36,7 @@ pub struct WaitFlags {
     quiet: bool,
 }
 
-/// Options for `stack sync` and `stack resume`.
+// Options for `stack sync` and `stack resume`.
 #[derive(Args, Debug)]
 pub struct SyncFlags {
     #[command(flatten)]
@@ -46,7 +46,7 @@ pub struct SyncFlags {
     stack: String,
 }
 
-/// Options for `stack suspend` and `stack unfollow`.
+// Options for `stack suspend` and `stack unfollow`.
 #[derive(Args, Debug)]
 pub struct StopFlags {
     /// Stack name

@@ -23,7 +23,6 @@ const COLUMNS: &[Column] = &[
 /// Container states in which the writable layer is in use.
 const ACTIVE_STATES: [&str; 3] = ["running", "paused", "restarting"];
 
-/// Options for `system df`.
 #[derive(Args, Debug)]
 pub struct DfFlags {
     /// List the disk usage of each object

@@ -12,7 +12,6 @@ use tokio::net::UnixStream;
 
 use crate::client::target::DaemonTarget;
 
-/// Options for `system dial-stdio` (none).
 #[derive(Args, Debug)]
 pub struct DialStdioFlags {}
 

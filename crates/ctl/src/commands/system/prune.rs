@@ -11,7 +11,6 @@ use crate::commands::image;
 use crate::input::filter;
 use crate::{input, output};
 
-/// Options for `system prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
     /// Also remove tagged images that are unused

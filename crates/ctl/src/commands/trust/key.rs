@@ -12,6 +12,7 @@ use crate::{batch, output};
 
 /// Subcommands of `swarmctl trust key`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum KeyCommand {
     /// Generate a signing key on the managers
     Create(create::CreateFlags),
@@ -37,7 +38,6 @@ pub enum KeyCommand {
     },
 }
 
-/// Options for `trust key update`.
 #[derive(Args, Debug)]
 pub struct UpdateFlags {
     /// Sign the images that builds push

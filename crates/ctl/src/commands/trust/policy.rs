@@ -13,6 +13,7 @@ use crate::{batch, output};
 
 /// Subcommands of `swarmctl trust policy`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub enum PolicyCommand {
     /// Add a rule for the images of a registry or repository
     Add(add::AddFlags),
@@ -26,7 +27,6 @@ pub enum PolicyCommand {
     Test(test::TestFlags),
 }
 
-/// Arguments of `trust policy rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Prefixes of the rules

@@ -18,7 +18,6 @@ const COLUMNS: &[Column] = &[
     ("PROBLEM", "Problem"),
 ];
 
-/// Options for `trust status`.
 #[derive(Args, Debug)]
 pub struct StatusFlags {
     #[command(flatten)]

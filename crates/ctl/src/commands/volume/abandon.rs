@@ -13,7 +13,6 @@ use super::lookup::find_managed;
 use crate::client::{Client, call};
 use crate::{input, output};
 
-/// Options for `volume abandon`.
 #[derive(Args, Debug)]
 pub struct AbandonFlags {
     /// Abandon the volume even if its data is available

@@ -10,7 +10,6 @@ use super::TargetFlag;
 use super::operation::{DetachFlag, Outcome};
 use crate::client::{Client, call};
 
-/// Options for `volume backup`.
 #[derive(Args, Debug)]
 pub struct BackupFlags {
     #[command(flatten)]

@@ -22,7 +22,6 @@ const COLUMNS: &[Column] = &[
     ("NODE", "Node"),
 ];
 
-/// Options for `volume backups`.
 #[derive(Args, Debug)]
 pub struct BackupsFlags {
     #[command(flatten)]

@@ -8,7 +8,6 @@ use swarm_api::CancelVolumeOperationRequest;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Options for `volume cancel`.
 #[derive(Args, Debug)]
 pub struct CancelFlags {
     /// Volume name

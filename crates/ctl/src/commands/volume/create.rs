@@ -9,7 +9,6 @@ use crate::client::Client;
 use crate::input::labels;
 use crate::output;
 
-/// Options for `volume create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Set a volume label (repeatable)

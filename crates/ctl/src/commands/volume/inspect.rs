@@ -16,7 +16,6 @@ use crate::output::record::Record;
 use crate::view::inspect::{FormatFlags, print};
 use crate::{batch, output};
 
-/// Options for `volume inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]

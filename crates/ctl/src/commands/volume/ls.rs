@@ -24,7 +24,6 @@ const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
 const FILTERS: FilterKeys =
     FilterKeys(&[("dangling", BOOL_VALUES), ("driver", &[]), ("label", &[]), ("name", &[])]);
 
-/// Options for `volume ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     /// Only show results that match a filter (repeatable)

@@ -9,7 +9,6 @@ use swarm_api::size::parse_ram;
 use super::operation::DetachFlag;
 use crate::client::{Client, call};
 
-/// Options for `volume move`.
 #[derive(Args, Debug)]
 pub struct MoveFlags {
     /// Maximum bytes per second while the tasks are running (e.g., 50m; default: unlimited)

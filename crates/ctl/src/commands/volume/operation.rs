@@ -25,7 +25,7 @@ use crate::view::volume_progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The `--detach` option.
+// The `--detach` option.
 #[derive(Args, Debug)]
 pub struct DetachFlag {
     /// Print the operation ID and exit instead of waiting for the operation

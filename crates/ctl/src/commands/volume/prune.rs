@@ -12,7 +12,6 @@ use crate::{input, output};
 
 const FILTERS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[])]);
 
-/// Options for `volume prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
     /// Also remove named volumes that are unused

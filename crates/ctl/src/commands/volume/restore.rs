@@ -12,7 +12,6 @@ use super::operation::{DetachFlag, Outcome};
 use crate::client::{Client, call};
 use crate::input::time::parse_since;
 
-/// Options for `volume restore`.
 #[derive(Args, Debug)]
 pub struct RestoreFlags {
     #[command(flatten)]

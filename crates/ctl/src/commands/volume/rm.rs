@@ -18,7 +18,6 @@ use crate::{batch, output};
 const DELETION_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Options for `volume rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Do not fail if a volume does not exist

@@ -9,7 +9,6 @@ use super::TargetFlag;
 use super::operation::{DetachFlag, Outcome};
 use crate::client::{Client, call};
 
-/// Options for `volume verify`.
 #[derive(Args, Debug)]
 pub struct VerifyFlags {
     #[command(flatten)]

@@ -21,7 +21,7 @@ use crate::provision::preflight::{MANAGEMENT_PORT, Ports};
 use crate::provision::progress::{Progress, Status};
 use crate::provision::{DESTINATION_LABEL, cancel_on_interrupt};
 
-/// Options of `init` for a remote host.
+// Options of `init` for a remote host.
 #[derive(Args, Debug)]
 pub struct RemoteFlags {
     /// Install swarmd on this host over SSH and create a context for it (format: [ssh://][USER@]HOST[:PORT])

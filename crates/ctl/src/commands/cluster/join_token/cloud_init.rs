@@ -9,7 +9,6 @@ use crate::provision::script::{self, command_line};
 /// Path of the script on the new machine. It contains the token, so it is not on a disk.
 const SCRIPT_PATH: &str = "/run/swarmd-join.sh";
 
-/// Options for `join-token --cloud-init`.
 #[derive(Args, Debug)]
 pub struct CloudInitFlags {
     /// Print cloud-init user data that joins a new machine with a temporary token

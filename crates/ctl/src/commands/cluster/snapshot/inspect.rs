@@ -11,7 +11,6 @@ use crate::commands::cluster::recover::{daemon_output, exec_daemon};
 use crate::output;
 use crate::view::inspect::FormatFlags;
 
-/// Options for `cluster snapshot inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     /// Path to the recovery key (default: use this node's key, or prompt)

@@ -8,7 +8,6 @@ use crate::client::{Client, call};
 use crate::commands::cluster::edit::update_cluster;
 use crate::output;
 
-/// Options for `cluster snapshot key`.
 #[derive(Args, Debug)]
 pub struct KeyFlags {
     /// Rotate the recovery key; existing snapshots still require the previous key

@@ -15,7 +15,6 @@ use swarm_docker_types::time::rfc3339;
 const COLUMNS: &[Column] =
     &[("SAVED", "SavedSince"), ("INDEX", "Index"), ("SIZE", "Size"), ("FILE", "File")];
 
-/// Options for `cluster snapshot ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

@@ -11,7 +11,6 @@ use crate::client::Client;
 use crate::output;
 use crate::output::partial_file::PartialFile;
 
-/// Options for `cluster snapshot save`.
 #[derive(Args, Debug)]
 pub struct SaveFlags {
     /// Overwrite the file if it exists

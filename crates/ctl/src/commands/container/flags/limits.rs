@@ -8,7 +8,7 @@ use swarm_docker_types::container::{HostConfig, Resources, Ulimit};
 
 use crate::input::block_io::BlockIoFlags;
 
-/// Resource limits that can be updated. CPUs are in nano-CPUs and memory is in bytes.
+// Resource limits that can be updated. CPUs are in nano-CPUs and memory is in bytes.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct ResourceFlags {
     /// Number of CPUs
@@ -49,7 +49,7 @@ pub struct ResourceFlags {
     blkio_weight: Option<u16>,
 }
 
-/// Resource limits of a new container.
+// Resource limits of a new container.
 #[derive(Args, Debug)]
 pub struct LimitFlags {
     #[command(flatten)]

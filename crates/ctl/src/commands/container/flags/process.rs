@@ -64,7 +64,7 @@ pub struct ProcessFlags {
     health: HealthFlags,
 }
 
-/// Health check options.
+// Health check options.
 #[derive(Args, Debug)]
 struct HealthFlags {
     /// Health check command, run in a shell

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::{AutoUpdate, ServiceSpec, duration, time};
 
-/// Options that set `ServiceSpec::auto_update`.
+// Options that set `ServiceSpec::auto_update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct AutoUpdateFlags {
     /// Update the image automatically: "digest" follows its tag, a range such as "^1.2" follows new versions, and "off"

@@ -7,7 +7,7 @@ use clap::Args;
 use swarm_api::time::to_proto;
 use swarm_api::{CanaryConfig, CanaryTimeoutAction, ServiceSpec, canary, duration};
 
-/// Options that set `ServiceSpec::canary`.
+// Options that set `ServiceSpec::canary`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct CanaryFlags {
     /// Shift the requests of the service's routes to a new version in steps, and roll back if errors or latency increase.

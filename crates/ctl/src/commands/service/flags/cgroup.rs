@@ -12,7 +12,7 @@ use crate::input::block_io::BlockIoFlags;
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Swap(Option<i64>);
 
-/// Cgroup options for `service create` and `service update`.
+// Cgroup options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct CgroupFlags {
     /// Swap that a task may use in addition to its memory limit (-1 for unlimited; "default" equals the memory limit)

@@ -17,7 +17,7 @@ const RESET: &str = "RESET";
 /// Value of `--device` that removes all devices.
 const NO_DEVICE: &str = "none";
 
-/// Container options for `service create` and `service update`.
+// Container options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct ContainerFlags {
     /// Working directory of the process

@@ -9,7 +9,7 @@ use swarm_api::{ContainerSpec, HealthConfig};
 /// Minimum non-zero value of a health check duration.
 const MIN_DURATION: Duration = Duration::from_millis(1);
 
-/// Health check options for `service create` and `service update`.
+// Health check options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct HealthFlags {
     /// Health check command, run in a shell

@@ -14,7 +14,7 @@ enum ConcurrencyFlag {
     Replace,
 }
 
-/// Job options for `service create` and `service update`.
+// Job options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct JobFlags {
     /// Limit on a job's concurrent tasks (default: the value of --replicas)

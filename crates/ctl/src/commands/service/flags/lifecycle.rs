@@ -9,7 +9,7 @@ use super::{container_mut, task_mut};
 /// Keys that start the long format of a hook.
 const HOOK_KEYS: [&str; 6] = ["command", "user", "privileged", "workdir", "env", "timeout"];
 
-/// Lifecycle options for `service create` and `service update`.
+// Lifecycle options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct LifecycleFlags {
     /// Shell command that must succeed after the container starts (format: COMMAND or

@@ -33,7 +33,7 @@ pub(super) enum OrderFlag {
     StartFirst,
 }
 
-/// Restart options for `service create` and `service update`.
+// Restart options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RestartFlags {
     /// Condition under which tasks are restarted (default: any)
@@ -78,7 +78,7 @@ impl RestartFlags {
     }
 }
 
-/// Rolling update options.
+// Rolling update options.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct UpdatePolicyFlags {
     /// Number of tasks to update in parallel (0 = all; default: 1)
@@ -120,7 +120,7 @@ impl UpdatePolicyFlags {
     }
 }
 
-/// Rollback options.
+// Rollback options.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RollbackPolicyFlags {
     /// Number of tasks to roll back in parallel (0 = all; default: 1)

@@ -7,7 +7,7 @@ use clap::Args;
 use swarm_api::service_spec::Mode;
 use swarm_api::{HttpMaintenance, HttpRoute, ServiceSpec, UpdateConfig, UpdateOrder, route};
 
-/// Route options of `service update`.
+// Route options of `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RouteFlags {
     /// Add an HTTP route, or replace the route with the same match (format: see --route of 'service create')

@@ -9,7 +9,7 @@ use crate::input::labels;
 /// Value of a list option that removes all entries.
 const NONE: &str = "none";
 
-/// Runtime options for `service create` and `service update`.
+// Runtime options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RuntimeFlags {
     /// GPUs that each task uses ("all", a count, device=ID[,ID...], or "none"). Tasks run on nodes that have them

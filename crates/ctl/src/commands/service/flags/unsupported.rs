@@ -5,7 +5,7 @@ use clap::Args;
 
 use crate::error::reject_unsupported;
 
-/// Unsupported options of `service create` and `service update`.
+// Unsupported options of `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct UnsupportedFlags {
     #[arg(long, hide = true)]

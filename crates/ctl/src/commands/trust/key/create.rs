@@ -8,7 +8,6 @@ use crate::client::{Client, call};
 use crate::input::key_file::PasswordFlag;
 use crate::output;
 
-/// Options for `trust key create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Sign the images that builds push (default: true if no other key does)
@@ -20,7 +19,6 @@ pub struct CreateFlags {
     name: String,
 }
 
-/// Options for `trust key import`.
 #[derive(Args, Debug)]
 pub struct ImportFlags {
     #[command(flatten)]

@@ -20,7 +20,6 @@ const COLUMNS: &[Column] = &[
     ("CREATED", "CreatedAt"),
 ];
 
-/// Options for `trust key ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

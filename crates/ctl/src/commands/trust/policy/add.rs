@@ -9,7 +9,6 @@ use swarm_api::{
 use crate::client::{Client, call};
 use crate::{input, output};
 
-/// Options for `trust policy add`.
 #[derive(Args, Debug)]
 pub struct AddFlags {
     /// Require a signature by this key (see "trust key ls"); with several signers, any one suffices

@@ -17,7 +17,6 @@ const COLUMNS: &[Column] = &[
     ("MAX SEVERITY", "MaxSeverity"),
 ];
 
-/// Options for `trust policy ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

@@ -7,7 +7,6 @@ use swarm_api::TestTrustPolicyRequest;
 use crate::client::{Client, call};
 use crate::{batch, registry_auth};
 
-/// Arguments of `trust policy test`.
 #[derive(Args, Debug)]
 pub struct TestFlags {
     /// Images to test
