@@ -6,16 +6,20 @@
 //! - [`path`]: the location of a container's cgroup.
 //! - [`block_io`]: per-device block I/O limits.
 //! - [`device`]: device access control.
+//! - [`freezer`]: pauses and resumes a container.
 //! - [`limits`]: resource limits.
 //! - [`oom`]: out-of-memory notifications.
-//! - [`running`]: creates a container's cgroup, updates its limits and freezes it.
+//! - [`running`]: creates a container's cgroup and updates its limits.
 //! - [`usage`]: resource usage statistics.
 //! - [`v1`]: the hierarchies and control files of cgroup v1.
+//! - [`v2`]: the control files of cgroup v2.
 
 pub mod block_io;
+mod control_file;
 pub mod device;
 pub mod driver;
-pub mod limits;
+pub mod freezer;
+mod limits;
 pub mod oom;
 pub mod path;
 pub mod running;
@@ -23,6 +27,7 @@ pub mod scope;
 pub mod subtree;
 pub mod usage;
 mod v1;
+mod v2;
 
 use std::fs;
 use std::io;

@@ -27,7 +27,8 @@ mod user;
 mod user_namespace;
 
 pub(crate) use serve::write_exit;
-pub(crate) use setup::{CGROUP_FILE, check_sysctls};
+pub(crate) use setup::CGROUP_FILE;
+pub(crate) use setup::sysctl::check_sysctls;
 
 use std::fs::File;
 use std::io::Write;

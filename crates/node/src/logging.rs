@@ -13,8 +13,7 @@ use crate::args::LogFormat;
 
 /// Filter for libraries that log routine events as warnings, such as connection attempts to a down node, late netlink
 /// responses and calls to a stopped Raft instance. Their callers log the relevant failures.
-const LIBRARY_FILTER: &str =
-    "openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error,libcgroups=error";
+const LIBRARY_FILTER: &str = "openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// Maximum size of the lines kept in memory, in bytes.
 const HISTORY_SIZE: usize = 512 << 10;

@@ -1,4 +1,4 @@
-//! Applies per-device block I/O limits. libcgroups is not used because it ignores the weights on cgroup v1.
+//! Applies per-device block I/O limits.
 
 use std::fs;
 use std::io;

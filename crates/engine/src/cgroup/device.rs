@@ -1,8 +1,7 @@
 //! Device access control for cgroups.
 //!
 //! cgroup v1 uses a list of rules. On cgroup v2, the kernel runs a BPF filter on each device access, and this module
-//! assembles the filter from the same rules. The libcontainer implementation is not used because it requires libbpf and
-//! libelf.
+//! assembles the filter from the same rules. Loading it directly avoids a dependency on libbpf.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,84 +1,145 @@
-//! Converts container resource limits to the format of the OCI runtime specification.
+//! Derives the limits of a container's cgroup from its requested resources: applies the defaults
+//! and omits those that the host does not support.
 
-use serde_json::{Value, json};
-
-use super::{supports_pids_limit, supports_swap_limit};
-use crate::plan::Plan;
-use crate::profile;
+use super::{supports_pids_limit, supports_swap_limit, supports_swappiness};
+use crate::profile::DEFAULT_PIDS_LIMIT;
 use crate::spec::Resources;
 
 /// Length of a CPU scheduling period in microseconds.
 const CPU_PERIOD: u64 = 100_000;
 /// Minimum CPU quota accepted by the kernel, in microseconds.
-const MIN_CPU_QUOTA: u64 = 1_000;
+const MIN_CPU_QUOTA: i64 = 1_000;
+/// The value of a signed limit that removes the limit.
+pub const UNLIMITED: i64 = -1;
 
-/// Returns the OCI resources object for `plan`.
-pub fn oci_resources(plan: &Plan) -> Value {
-    let limits = &plan.resources;
-    let mut value = json!({});
-    // Always set an explicitly requested limit so that a failure to apply it is reported.
-    if limits.pids.is_some() || supports_pids_limit(&plan.cgroup) {
-        value["pids"] = json!({ "limit": limits.pids.unwrap_or(profile::DEFAULT_PIDS_LIMIT) });
-    }
-    if let Some(memory) = memory_limits(limits, &plan.cgroup) {
-        value["memory"] = memory;
-    }
-    let mut cpu = serde_json::Map::new();
-    if let Some(nano_cpus) = limits.nano_cpus {
-        let quota = u128::from(nano_cpus) * u128::from(CPU_PERIOD) / 1_000_000_000;
-        let quota = u64::try_from(quota).unwrap_or(u64::MAX).max(MIN_CPU_QUOTA);
-        cpu.insert("quota".to_owned(), json!(quota));
-        cpu.insert("period".to_owned(), json!(CPU_PERIOD));
-    }
-    if let Some(shares) = limits.cpu_shares {
-        cpu.insert("shares".to_owned(), json!(shares));
-    }
-    if let Some(cpus) = &limits.cpuset_cpus {
-        cpu.insert("cpus".to_owned(), json!(cpus));
-    }
-    if let Some(mems) = &limits.cpuset_mems {
-        cpu.insert("mems".to_owned(), json!(mems));
-    }
-    // An unlimited quota does not override `nano_cpus`.
-    if let Some(quota) = limits.cpu_quota.filter(|_| limits.nano_cpus.is_none()) {
-        cpu.insert("quota".to_owned(), json!(quota));
-    }
-    if let Some(period) = limits.cpu_period {
-        cpu.insert("period".to_owned(), json!(period));
-    }
-    if let Some(runtime) = limits.cpu_rt_runtime {
-        cpu.insert("realtimeRuntime".to_owned(), json!(runtime));
-    }
-    if let Some(period) = limits.cpu_rt_period {
-        cpu.insert("realtimePeriod".to_owned(), json!(period));
-    }
-    if !cpu.is_empty() {
-        value["cpu"] = Value::Object(cpu);
-    }
-    if let Some(weight) = limits.blkio_weight {
-        value["blockIO"] = json!({ "weight": weight });
-    }
-    value
+/// The limits of a cgroup, in the units of cgroup v1. `None` leaves the current value unchanged.
+#[derive(Debug, Default)]
+pub struct Limits {
+    /// Number of processes and threads. Unlimited unless positive.
+    pub pids: Option<i64>,
+    pub memory: MemoryLimits,
+    pub cpu: CpuLimits,
+    /// Relative block I/O weight, from 10 to 1000.
+    pub io_weight: Option<u16>,
 }
 
-/// Returns the OCI memory object. As in Docker, the limit for memory plus swap defaults to twice the memory limit.
-fn memory_limits(limits: &Resources, cgroup: &str) -> Option<Value> {
-    let mut memory = serde_json::Map::new();
-    if let Some(limit) = limits.memory {
-        memory.insert("limit".to_owned(), json!(limit));
-        if supports_swap_limit(cgroup) {
-            let swap = limits.memory_swap.unwrap_or(i64::try_from(limit * 2).unwrap_or(-1));
-            memory.insert("swap".to_owned(), json!(swap));
+/// Memory settings. Sizes are in bytes.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct MemoryLimits {
+    pub limit: Option<u64>,
+    /// Limit for memory plus swap, or [`UNLIMITED`].
+    pub limit_with_swap: Option<i64>,
+    pub reservation: Option<u64>,
+    pub swappiness: Option<u64>,
+    pub disables_oom_killer: bool,
+}
+
+/// CPU settings. Times are in microseconds.
+#[derive(Debug, Default)]
+pub struct CpuLimits {
+    pub shares: Option<u64>,
+    /// CPU time per period, or [`UNLIMITED`].
+    pub quota: Option<i64>,
+    pub period: Option<u64>,
+    pub realtime_runtime: Option<i64>,
+    pub realtime_period: Option<u64>,
+    /// Allowed CPUs, such as `0-3,7`.
+    pub cpus: Option<String>,
+    /// Allowed memory nodes, in the same format.
+    pub mems: Option<String>,
+}
+
+impl Limits {
+    /// Returns the limits for `cgroup` on this host.
+    pub fn new(resources: &Resources, cgroup: &str) -> Self {
+        // A requested limit is always set, so that a failure to apply it is reported.
+        let default_pids = supports_pids_limit(cgroup).then_some(DEFAULT_PIDS_LIMIT);
+        let pids = resources.pids.or(default_pids);
+
+        let mut memory = memory_limits(resources);
+        memory.limit_with_swap = memory.limit_with_swap.filter(|_| supports_swap_limit(cgroup));
+        memory.swappiness = memory.swappiness.filter(|_| supports_swappiness());
+
+        Self {
+            pids,
+            memory,
+            cpu: cpu_limits(resources),
+            io_weight: non_zero(resources.blkio_weight),
         }
     }
-    if let Some(reservation) = limits.memory_reservation {
-        memory.insert("reservation".to_owned(), json!(reservation));
+}
+
+/// Formats a limit for a control file in which `max` means unlimited.
+pub fn positive_or_max(limit: i64) -> String {
+    if limit > 0 { limit.to_string() } else { "max".to_owned() }
+}
+
+/// As in Docker, the limit for memory plus swap defaults to twice the memory limit.
+fn memory_limits(resources: &Resources) -> MemoryLimits {
+    let limit_with_swap = resources.memory.map(|limit| {
+        let doubled = i64::try_from(limit.saturating_mul(2)).unwrap_or(UNLIMITED);
+        resources.memory_swap.unwrap_or(doubled)
+    });
+
+    MemoryLimits {
+        limit: non_zero(resources.memory),
+        limit_with_swap: non_zero(limit_with_swap),
+        reservation: non_zero(resources.memory_reservation),
+        swappiness: resources.swappiness,
+        disables_oom_killer: resources.oom_kill_disable,
     }
-    if let Some(swappiness) = limits.swappiness.filter(|_| super::supports_swappiness()) {
-        memory.insert("swappiness".to_owned(), json!(swappiness));
+}
+
+fn cpu_limits(resources: &Resources) -> CpuLimits {
+    let quota = resources.nano_cpus.map(cpu_quota).or(resources.cpu_quota);
+    let default_period = resources.nano_cpus.is_some().then_some(CPU_PERIOD);
+
+    CpuLimits {
+        shares: non_zero(resources.cpu_shares),
+        quota: non_zero(quota),
+        period: non_zero(resources.cpu_period).or(default_period),
+        realtime_runtime: non_zero(resources.cpu_rt_runtime),
+        realtime_period: non_zero(resources.cpu_rt_period),
+        cpus: resources.cpuset_cpus.clone(),
+        mems: resources.cpuset_mems.clone(),
     }
-    if limits.oom_kill_disable {
-        memory.insert("disableOOMKiller".to_owned(), json!(true));
+}
+
+/// Converts billionths of a CPU to microseconds per [`CPU_PERIOD`].
+fn cpu_quota(nano_cpus: u64) -> i64 {
+    let quota = u128::from(nano_cpus) * u128::from(CPU_PERIOD) / 1_000_000_000;
+    i64::try_from(quota).unwrap_or(i64::MAX).max(MIN_CPU_QUOTA)
+}
+
+/// Treats zero as unset, as the OCI runtimes do.
+fn non_zero<T: Default + PartialEq>(value: Option<T>) -> Option<T> {
+    value.filter(|value| *value != T::default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nano_cpus_override_an_unlimited_quota() {
+        let cpu = cpu_limits(&Resources {
+            nano_cpus: Some(500_000_000),
+            cpu_quota: Some(UNLIMITED),
+            cpu_shares: Some(0),
+            ..Resources::default()
+        });
+        assert_eq!(cpu.quota, Some(50_000));
+        assert_eq!(cpu.period, Some(100_000));
+        assert_eq!(cpu.shares, None);
     }
-    (!memory.is_empty()).then_some(Value::Object(memory))
+
+    #[test]
+    fn memory_plus_swap_defaults_to_twice_the_memory() {
+        for (memory, expected) in
+            [(None, None), (Some(64), Some(128)), (Some(u64::MAX), Some(UNLIMITED))]
+        {
+            let limits = memory_limits(&Resources { memory, ..Resources::default() });
+            assert_eq!(limits.limit_with_swap, expected);
+        }
+    }
 }

@@ -1,18 +1,12 @@
-//! Creates a container's cgroup, applies its limits, and freezes it. Freezing and the limits on cgroup v2 use libcgroups.
+//! Creates a container's cgroup and applies its limits.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use libcgroups::common::{
-    AnyCgroupManager, CgroupConfig, CgroupManager, ControllerOpt, FreezerState,
-    create_cgroup_manager,
-};
-use libcontainer::oci_spec::runtime::LinuxResources;
-
-use super::limits::oci_resources;
+use super::limits::Limits;
 use super::v1::Hierarchies;
-use super::{PROCS_FILE, ROOT, block_io, is_unified, restrict_devices};
+use super::{PROCS_FILE, ROOT, block_io, is_unified, restrict_devices, v2};
 use crate::plan::{Devices, Plan};
 use crate::profile::device::rules;
 
@@ -67,49 +61,15 @@ impl Cgroup {
     }
 
     fn apply_limits(&self, plan: &Plan) -> io::Result<()> {
-        let resources: LinuxResources = serde_json::from_value(oci_resources(plan))?;
-        if let Location::V1(hierarchies) = &self.0 {
-            return hierarchies.apply(&resources);
+        let limits = Limits::new(&plan.resources, &plan.cgroup);
+        match &self.0 {
+            Location::V1(hierarchies) => hierarchies.apply(&limits),
+            Location::V2(directory) => v2::apply(directory, &limits),
         }
-        let options = ControllerOpt {
-            resources: &resources,
-            disable_oom_killer: plan.resources.oom_kill_disable,
-            oom_score_adj: None,
-            freezer_state: None,
-        };
-        let manager = libcgroups::v2::manager::Manager::new(ROOT.into(), (&plan.cgroup).into());
-        manager.map_err(io::Error::other)?.apply(&options).map_err(io::Error::other)
     }
-}
-
-fn cgroup_manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
-    let config = CgroupConfig {
-        cgroup_path: cgroup.into(),
-        systemd_cgroup: false,
-        container_name: String::new(),
-    };
-    let is_rootless = libcontainer::utils::is_in_new_userns().unwrap_or(false);
-    Ok(create_cgroup_manager(config).map_err(io::Error::other)?.with_rootless(is_rootless))
 }
 
 /// Applies the plan's resource limits to a running container.
 pub fn apply_limits(plan: &Plan) -> io::Result<()> {
     Cgroup::locate(&plan.cgroup).apply_limits(plan)
-}
-
-/// Freezes or thaws all processes of a container.
-pub fn set_frozen(cgroup: &str, is_frozen: bool) -> io::Result<()> {
-    let state = if is_frozen { FreezerState::Frozen } else { FreezerState::Thawed };
-    cgroup_manager(cgroup)?.freeze(state).map_err(io::Error::other)
-}
-
-/// Returns whether the container's cgroup is frozen.
-pub fn is_frozen(cgroup: &str) -> bool {
-    let relative = cgroup.trim_start_matches('/');
-    if is_unified() {
-        let state = fs::read_to_string(Path::new(ROOT).join(relative).join("cgroup.freeze"));
-        return state.is_ok_and(|state| state.trim() == "1");
-    }
-    let group = Path::new(ROOT).join("freezer").join(relative);
-    fs::read_to_string(group.join("freezer.state")).is_ok_and(|state| state.trim() != "THAWED")
 }

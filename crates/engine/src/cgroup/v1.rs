@@ -1,13 +1,13 @@
-//! Creates cgroups and writes their limits on cgroup v1. libcgroups is not used, because it parses the mount table for
-//! each controller and operation, and the table grows with the number of containers (ADR 96).
+//! Creates cgroups and writes their limits on cgroup v1. The mount table is not read, because it
+//! grows with the number of containers (ADR 96).
 
 use std::fmt::Display;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
-use libcontainer::oci_spec::runtime::{LinuxCpu, LinuxMemory, LinuxResources};
-
+use super::control_file::write;
+use super::limits::{CpuLimits, Limits, MemoryLimits, positive_or_max};
 use super::mount_points;
 
 /// Controllers in which a container has its own cgroup.
@@ -54,36 +54,32 @@ impl Hierarchies {
         self.0.iter().try_for_each(|(_, group)| write(group, super::TASKS_FILE, 0))
     }
 
-    /// Writes the limits that `resources` specifies.
-    pub fn apply(&self, resources: &LinuxResources) -> io::Result<()> {
-        if let Some(pids) = resources.pids() {
-            let limit = if pids.limit() > 0 { pids.limit().to_string() } else { "max".to_owned() };
-            self.set("pids.max", Some(limit))?;
+    /// Writes the specified limits. Fails if the controller of one of them is not mounted.
+    pub fn apply(&self, limits: &Limits) -> io::Result<()> {
+        self.set("pids.max", limits.pids.map(positive_or_max))?;
+        if limits.memory != MemoryLimits::default() {
+            self.apply_memory(&limits.memory)?;
         }
-        if let Some(memory) = resources.memory() {
-            self.apply_memory(memory)?;
-        }
-        if let Some(cpu) = resources.cpu() {
-            self.apply_cpu(cpu)?;
-        }
-        let weight = resources.block_io().as_ref().and_then(|io| io.weight());
-        let Some(weight) = non_zero(weight) else { return Ok(()) };
+        self.apply_cpu(&limits.cpu)?;
+
+        let Some(weight) = limits.io_weight else { return Ok(()) };
         let has_cfq = self.find("blkio").is_some_and(|group| group.join("blkio.weight").exists());
         self.set(if has_cfq { "blkio.weight" } else { "blkio.bfq.weight" }, Some(weight))
     }
 
-    fn apply_cpu(&self, cpu: &LinuxCpu) -> io::Result<()> {
-        self.set("cpu.shares", non_zero(cpu.shares()))?;
-        self.set("cpu.cfs_period_us", non_zero(cpu.period()))?;
-        self.set("cpu.cfs_quota_us", non_zero(cpu.quota()))?;
-        self.set("cpu.rt_period_us", non_zero(cpu.realtime_period()))?;
-        self.set("cpu.rt_runtime_us", non_zero(cpu.realtime_runtime()))?;
-        self.set("cpuset.cpus", cpu.cpus().as_ref())?;
-        self.set("cpuset.mems", cpu.mems().as_ref())
+    fn apply_cpu(&self, cpu: &CpuLimits) -> io::Result<()> {
+        self.set("cpu.shares", cpu.shares)?;
+        self.set("cpu.cfs_period_us", cpu.period)?;
+        self.set("cpu.cfs_quota_us", cpu.quota)?;
+        self.set("cpu.rt_period_us", cpu.realtime_period)?;
+        self.set("cpu.rt_runtime_us", cpu.realtime_runtime)?;
+        self.set("cpuset.cpus", cpu.cpus.as_ref())?;
+        self.set("cpuset.mems", cpu.mems.as_ref())
     }
 
-    fn apply_memory(&self, memory: &LinuxMemory) -> io::Result<()> {
-        let (limit, swap) = (non_zero(memory.limit()), non_zero(memory.swap()));
+    fn apply_memory(&self, memory: &MemoryLimits) -> io::Result<()> {
+        let limit = memory.limit;
+        let swap = memory.limit_with_swap;
         match self.set(MEMORY_LIMIT, limit) {
             // The limit must not exceed the limit for memory plus swap, so that one has to be raised first.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput && swap.is_some() => {
@@ -96,10 +92,9 @@ impl Hierarchies {
             }
             result => result.and_then(|()| self.set(SWAP_LIMIT, swap))?,
         }
-        self.set("memory.soft_limit_in_bytes", non_zero(memory.reservation()))?;
-        let disables_oom_killer = memory.disable_oom_killer() == Some(true);
-        self.set("memory.oom_control", Some(u8::from(disables_oom_killer)))?;
-        self.set("memory.swappiness", memory.swappiness())
+        self.set("memory.soft_limit_in_bytes", memory.reservation)?;
+        self.set("memory.oom_control", Some(u8::from(memory.disables_oom_killer)))?;
+        self.set("memory.swappiness", memory.swappiness)
     }
 
     /// Writes `value`, if any, to a control file. The file's name starts with its controller.
@@ -116,11 +111,6 @@ impl Hierarchies {
     }
 }
 
-/// Treats zero as unset, as the OCI runtimes do.
-fn non_zero<T: Default + PartialEq>(value: Option<T>) -> Option<T> {
-    value.filter(|value| *value != T::default())
-}
-
 /// Copies the parent's value to an empty cpuset file, because an empty cpuset accepts no processes. Returns the value.
 fn inherit(group: &Path, file: &str) -> io::Result<String> {
     let value = fs::read_to_string(group.join(file))?;
@@ -129,18 +119,8 @@ fn inherit(group: &Path, file: &str) -> io::Result<String> {
     write(group, file, &value).map(|()| value)
 }
 
-fn write(group: &Path, file: &str, value: impl Display) -> io::Result<()> {
-    let text = value.to_string();
-    let opened = File::options().write(true).open(group.join(file));
-    opened.and_then(|mut opened| opened.write_all(text.as_bytes())).map_err(|error| {
-        io::Error::new(error.kind(), format!("failed to write {text:?} to {file}: {error}"))
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -162,10 +142,10 @@ mod tests {
         let quota = dir.path().join("cpu.cfs_quota_us");
         fs::write(&quota, "").unwrap();
         let groups = Hierarchies(vec![("cpu,cpuacct".to_owned(), dir.path().to_owned())]);
-        let apply = |value| groups.apply(&serde_json::from_value(value).unwrap());
-        apply(json!({ "cpu": { "quota": 50_000, "shares": 0 } })).unwrap();
+        let cpu = CpuLimits { quota: Some(50_000), ..CpuLimits::default() };
+        groups.apply(&Limits { cpu, ..Limits::default() }).unwrap();
         assert_eq!(fs::read_to_string(quota).unwrap(), "50000");
-        let error = apply(json!({ "pids": { "limit": 5 } })).unwrap_err();
+        let error = groups.apply(&Limits { pids: Some(5), ..Limits::default() }).unwrap_err();
         assert_eq!(error.to_string(), "the pids controller is not mounted");
     }
 }

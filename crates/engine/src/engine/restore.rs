@@ -135,7 +135,7 @@ impl Engine {
         let entry = Arc::new(ContainerEntry::new(record, phase.clone()));
         if let Some(state) = state {
             self.inner.volumes.restore_plugin_mounts(&entry.id, &entry.record().plugin_volumes);
-            let is_paused = cgroup::running::is_frozen(&entry.record().plan.cgroup);
+            let is_paused = cgroup::freezer::is_frozen(&entry.record().plan.cgroup);
             let mut live = entry.live();
             (live.pid, live.started_at) = (Some(state.pid), state.started_at);
             live.is_paused = is_paused;

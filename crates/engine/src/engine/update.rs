@@ -9,7 +9,7 @@ use super::create::save_record;
 use super::events::{ContainerAction, emit};
 use super::lifecycle::{call_error, invalid_state};
 use super::{ContainerEntry, Engine};
-use crate::cgroup::running;
+use crate::cgroup::{freezer, running};
 use crate::spec::Resources;
 use crate::state::Record;
 use crate::wire::{Request, TerminalSize};
@@ -146,7 +146,7 @@ impl Engine {
         let (cgroup_path, context) =
             (entry.record().plan.cgroup.clone(), "freeze or thaw container");
         let freeze =
-            move || running::set_frozen(&cgroup_path, is_frozen).map_err(EngineError::io(context));
+            move || freezer::set_frozen(&cgroup_path, is_frozen).map_err(EngineError::io(context));
         spawn_blocking(freeze).await??;
         entry.set_paused(is_frozen);
         Ok(())

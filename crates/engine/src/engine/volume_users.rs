@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::events::{ContainerAction, emit};
 use super::{ContainerEntry, Engine};
-use crate::cgroup::running;
+use crate::cgroup::freezer;
 use crate::spec::{ContainerSpec, MountKind};
 use crate::volume::{self, CopyId};
 use crate::{ContainerState, EngineError, Phase};
@@ -57,7 +57,7 @@ impl VolumePause {
         for entry in self.running.iter().filter(|entry| !entry.live().is_paused) {
             self.paused.push(entry.clone());
             std::fs::write(self.engine.pause_marker(&entry.id), "")?;
-            running::set_frozen(&entry.record().plan.cgroup, true)?;
+            freezer::set_frozen(&entry.record().plan.cgroup, true)?;
             entry.set_paused(true);
             emit(&self.engine.inner.events, entry, ContainerAction::Pause);
         }
@@ -127,7 +127,7 @@ impl Engine {
             return;
         }
         if entry.is_set_up()
-            && let Err(error) = running::set_frozen(&entry.record().plan.cgroup, false)
+            && let Err(error) = freezer::set_frozen(&entry.record().plan.cgroup, false)
         {
             return tracing::warn!(container = entry.name(), %error, "failed to unpause container");
         }

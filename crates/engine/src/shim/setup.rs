@@ -8,10 +8,11 @@ mod first_process;
 pub mod launch;
 pub mod mounts;
 pub mod namespaces;
+mod oci_hook;
 pub mod rootfs;
 pub(super) mod secrets;
+pub(super) mod sysctl;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -115,7 +116,9 @@ fn try_create(
     }
     populate_volumes(&plan, &root, userns.as_ref())?;
     chown_streams(&plan, &stdio, &user)?;
-    check_sysctls(&plan.sysctls).map_err(failure)?;
+    sysctl::check_sysctls(&plan.sysctls).map_err(failure)?;
+    sysctl::check_isolation(&plan).map_err(failure)?;
+    namespaces::check_domain_name(&plan).map_err(failure)?;
     let config = OciConfig::new(&plan, &user, run_dir, &root_path).map_err(failure)?;
     set_oom_score(plan.oom_score_adj)?;
     let first = FirstProcess {
@@ -213,15 +216,4 @@ fn populate_subpath(
     let Ok(file) = mounts::subpath::open(volume, subpath) else { return Ok(()) };
     let path = crate::inode::descriptor_path(&file);
     if path.is_dir() { copy_up::populate(root, target, &path) } else { Ok(()) }
-}
-
-/// Rejects unknown sysctls. Per-interface sysctls are not checked because the container's interfaces differ from the host's.
-pub(crate) fn check_sysctls(sysctls: &BTreeMap<String, String>) -> Result<(), String> {
-    let is_per_interface =
-        |name: &str| name.split('.').any(|part| matches!(part, "conf" | "neigh"));
-    let exists = |name: &str| Path::new("/proc/sys").join(name.replace('.', "/")).exists();
-    match sysctls.keys().find(|name| !is_per_interface(name) && !exists(name)) {
-        Some(name) => Err(format!("sysctl {name} does not exist on this node")),
-        None => Ok(()),
-    }
 }

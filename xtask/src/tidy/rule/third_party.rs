@@ -17,8 +17,6 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("granit*", &["swarm-compose", "swarm-engine", "swarm-sops"]),
     ("age", &["swarm-sops"]),
     ("sigstore*", &["swarm-signature"]),
-    ("libcontainer", &["swarm-engine"]),
-    ("libcgroups", &["swarm-engine"]),
     (
         "reqwest",
         &[

@@ -29,7 +29,7 @@ use crate::{apparmor, profile};
 /// Configuration of the first process.
 pub struct FirstProcess<'a> {
     pub plan: &'a Plan,
-    pub config: &'a OciConfig,
+    pub config: &'a OciConfig<'a>,
     /// Mount point of the root filesystem.
     pub root: &'a Path,
     pub user: &'a User,

@@ -29,24 +29,36 @@ impl ChildPidNamespace {
 
 /// Returns the namespaces other than the PID namespace, with their names in the OCI runtime specification.
 pub fn list(plan: &Plan) -> [(&'static str, CloneFlags, Sharing); 5] {
-    let network = match &plan.network {
-        NetworkMode::None => Sharing::Private,
-        NetworkMode::Namespace(path) => Sharing::Other(path.clone()),
-        NetworkMode::Host => Sharing::Host,
-    };
     [
         ("uts", CloneFlags::CLONE_NEWUTS, plan.uts.clone()),
         ("ipc", CloneFlags::CLONE_NEWIPC, plan.ipc.clone()),
-        ("network", CloneFlags::CLONE_NEWNET, network),
+        ("network", CloneFlags::CLONE_NEWNET, network(plan)),
         ("cgroup", CloneFlags::CLONE_NEWCGROUP, plan.cgroup_namespace.clone()),
         ("mount", CloneFlags::CLONE_NEWNS, Sharing::Private),
     ]
+}
+
+/// Returns the sharing mode of the network namespace.
+pub fn network(plan: &Plan) -> Sharing {
+    match &plan.network {
+        NetworkMode::None => Sharing::Private,
+        NetworkMode::Namespace(path) => Sharing::Other(path.clone()),
+        NetworkMode::Host => Sharing::Host,
+    }
 }
 
 /// Moves this process into the namespaces returned by [`list`]. It must already be in the container's cgroup, which
 /// becomes the root of a new cgroup namespace.
 pub fn enter(plan: &Plan) -> Result<(), String> {
     list(plan).iter().try_for_each(|(name, flag, sharing)| unshare_or_join(name, *flag, sharing))
+}
+
+/// Rejects a domain name for a container in the host's UTS namespace.
+pub fn check_domain_name(plan: &Plan) -> Result<(), String> {
+    if plan.uts == Sharing::Host && plan.domainname.is_some() {
+        return Err("domainname cannot be set in the host's UTS namespace".to_owned());
+    }
+    Ok(())
 }
 
 /// Sets the host name and domain name, unless the UTS namespace is shared.
