@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use swarm_api::object::Stored;
+use swarm_api::rollout_status::State;
 use swarm_api::volume::claim::find_mount;
 use swarm_api::{Filters, GetCanaryRequest, ListServicesRequest, Service, Task, Volume};
 use tokio::time::{Instant, timeout};
@@ -75,6 +76,8 @@ pub struct Waiter {
     deadline: Deadline,
     started_at: Instant,
     progressed_at: Instant,
+    /// Time to which the progress of the rollouts refers.
+    evaluated_at: Instant,
     /// Start of the current outage of the managers.
     disconnected_at: Option<Instant>,
 }
@@ -102,6 +105,7 @@ impl Waiter {
             deadline,
             started_at: Instant::now(),
             progressed_at: Instant::now(),
+            evaluated_at: Instant::now(),
             disconnected_at: None,
         }
     }
@@ -121,9 +125,10 @@ impl Waiter {
             if let Ok(update) = timeout(TICK_INTERVAL, self.subscription.next()).await {
                 self.cache.apply(update, std::time::Instant::now());
             }
+            let now = Instant::now();
             // A stale cache must not be mistaken for stable tasks.
-            if self.check_connection()? && self.is_stability_confirmed().await {
-                self.evaluate();
+            if self.check_connection()? && self.is_stability_confirmed(now).await {
+                self.evaluate(now);
                 self.poll_canaries().await;
                 return Ok(true);
             }
@@ -146,11 +151,11 @@ impl Waiter {
         Ok(false)
     }
 
-    /// Compares the cache with the managers' state for the rollouts whose monitor period is about to end. A lost connection
+    /// Compares the cache with the managers' state for the rollouts whose monitor period ends by `now`. A lost connection
     /// takes seconds to detect, and looks like stable tasks until then.
-    async fn is_stability_confirmed(&self) -> bool {
+    async fn is_stability_confirmed(&self, now: Instant) -> bool {
         let is_ending = |rollout: &&Rollout| match rollout.progress.status {
-            Status::Stabilizing { remaining, .. } => remaining <= TICK_INTERVAL,
+            Status::Stabilizing { remaining, .. } => remaining <= now - self.evaluated_at,
             _ => false,
         };
         let ending = self.rollouts.iter().filter(is_ending);
@@ -171,7 +176,7 @@ impl Waiter {
         ids.iter().all(|id| {
             let [actual, cached] = [&current.statuses, &self.cache.statuses]
                 .map(|statuses| statuses.get(id).and_then(|status| status.rollout.as_ref()));
-            actual == cached || actual.is_some_and(|rollout| rollout.done >= rollout.total)
+            actual == cached || actual.is_some_and(|rollout| rollout.state() == State::Converged)
         })
     }
 
@@ -194,7 +199,8 @@ impl Waiter {
     }
 
     /// Updates the progress of the unfinished rollouts from the cache.
-    fn evaluate(&mut self) {
+    fn evaluate(&mut self, now: Instant) {
+        self.evaluated_at = now;
         let mut tasks: HashMap<&str, Vec<&Task>> = HashMap::new();
         for task in self.cache.tasks.values() {
             if self.cache.services.get(&task.service_id).is_some_and(|s| s.is_current_task(task)) {
@@ -216,7 +222,7 @@ impl Waiter {
             if version != entry.task_version || deadline::has_long_running_task(service, tasks) {
                 (entry.task_version, self.progressed_at) = (version, Instant::now());
             }
-            let elapsed = self.started_at.elapsed();
+            let elapsed = now - self.started_at;
             let volumes = &volumes_with_operations(&self.cache, service);
             let observation = Observation { service, rollout, tasks, volumes, elapsed };
             let mut progress = entry.tracker.advance(&observation);

@@ -67,21 +67,13 @@ fn update_state(cluster: &Cluster) -> String {
     run(cluster, "service inspect --format '{{.UpdateStatus.State}}' shop_web").trim().to_owned()
 }
 
-/// Waits for the manager to record the result. The CLI returns earlier if the new tasks are stable and the manager is slow.
-fn wait_completed(cluster: &Cluster) {
-    eventually("the update has completed", || match update_state(cluster) {
-        state if state == "completed" => Ok(()),
-        state => Err(state),
-    });
-}
-
 fn promotes_a_good_version(cluster: &Cluster) {
     assert_lossless(cluster, || {
         let outcome = cluster.deploy_release("", "v2", 0, MEASURED);
         let output = outcome.stderr.clone() + &outcome.ok();
         assert!(output.contains("canary step 2/2, 60% of requests"), "{output}");
     });
-    wait_completed(cluster);
+    assert_eq!(update_state(cluster), "completed");
     cluster.wait_running("m1", "shop_web", 2);
     wait_versions(cluster, &["v2"]);
 }
@@ -116,7 +108,7 @@ fn pauses_without_traffic_until_promoted(cluster: &Cluster) {
         assert_eq!(update_state(cluster), "paused");
         run(cluster, "service promote shop_web");
     });
-    wait_completed(cluster);
+    assert_eq!(update_state(cluster), "completed");
     wait_versions(cluster, &["v4"]);
     let error = cluster.shell("m1", "swarmctl service promote shop_web").failure();
     assert!(error.contains("has no canary release in progress"), "{error}");

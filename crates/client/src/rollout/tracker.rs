@@ -19,11 +19,6 @@ use crate::volume::FailedMoves;
 
 /// Number of failures in one slot after which the wait fails.
 const MAX_SLOT_FAILURES: usize = 3;
-/// Extra time to wait after the monitor period during an update. The manager monitors the tasks for the same period and
-/// may report its result slightly later.
-const MONITOR_GRACE: Duration = Duration::from_secs(2);
-/// Time allowed for the manager to create the tasks of a global service.
-const GLOBAL_TASKS_DELAY: Duration = Duration::from_secs(2);
 
 /// Service state reported by the manager at one point in time.
 pub struct Observation<'a> {
@@ -174,7 +169,8 @@ impl Tracker {
         }))
     }
 
-    /// Verifies that all tasks remain running for the service's monitor period.
+    /// Verifies that all tasks remain running for the service's monitor period. The period can only
+    /// delay a success that the manager has reported.
     fn check_stability(
         &mut self,
         observation: &Observation<'_>,
@@ -193,16 +189,14 @@ impl Tracker {
         }
         let total = match rollout.total {
             _ if !self.verify_stability => Duration::ZERO,
-            0 if service.is_global() => GLOBAL_TASKS_DELAY,
             0 => Duration::ZERO,
             _ => monitor_period(service, self.rolling_back),
         };
         let stable_for = elapsed.saturating_sub(*self.stable_since.get_or_insert(elapsed));
-        let has_grace = service.is_updating() && !total.is_zero();
-        let required = if has_grace { total + MONITOR_GRACE } else { total };
-        // Stable tasks of the previous version are not a success. The manager reports how the rollback ends.
-        let has_failed = rollout.state() == State::RollingBack && !self.rollback_requested;
-        if stable_for >= required && !has_failed {
+
+        let is_release_suspended = service.canary.is_some() && rollout.total == 0;
+        let has_converged = rollout.state() == State::Converged || is_release_suspended;
+        if has_converged && stable_for >= total {
             Status::Done
         } else {
             Status::Stabilizing { remaining: total.saturating_sub(stable_for), total }

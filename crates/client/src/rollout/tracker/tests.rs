@@ -171,12 +171,25 @@ fn automatic_rollback_never_succeeds() {
 }
 
 #[test]
-fn allows_grace_period_while_manager_monitors() {
-    let mut wait = Fixture::converging().with_update(UpdateState::Updating);
-    let mut status_at = |now| wait.at(now).observe(State::Progressing, 1, &[running(1)]).status;
-    status_at(0);
-    assert!(matches!(status_at(6), Status::Stabilizing { .. }));
-    assert_eq!(status_at(7), Status::Done);
+fn update_succeeds_only_when_manager_completes_it() {
+    for target in [WaitTarget::converge, WaitTarget::already_running] {
+        let mut wait = Fixture::new(target).with_update(UpdateState::Updating);
+        for now in [0, 3600] {
+            let status = wait.at(now).observe(State::Progressing, 1, &[running(1)]).status;
+            assert!(!status.is_final(), "{status:?}");
+        }
+        assert_eq!(wait.with_update(UpdateState::UpdateCompleted).converged(), Status::Done);
+    }
+}
+
+#[test]
+fn requested_rollback_succeeds_only_when_manager_completes_it() {
+    let mut wait = Fixture::new(WaitTarget::roll_back).with_update(UpdateState::RollbackStarted);
+    for now in [0, 3600] {
+        let status = wait.at(now).observe(State::RollingBack, 1, &[running(1)]).status;
+        assert!(!status.is_final(), "{status:?}");
+    }
+    assert_eq!(wait.observe(State::RolledBack, 1, &[running(1)]).status, Status::Done);
 }
 
 #[test]
