@@ -8,10 +8,12 @@ pub mod connections;
 pub(crate) mod dns;
 pub mod drain;
 pub(crate) mod host_network;
+pub(crate) mod in_flight;
 pub mod interface;
 pub mod plan;
 mod refcount;
 mod repair;
+pub(crate) mod requests;
 mod tunnel_keys;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -38,6 +40,7 @@ use crate::attachment_set::AttachmentSet;
 use crate::networks::assignment_cache::AssignmentCache;
 use crate::networks::attachments::OnDemandNetwork;
 use crate::networks::drain::AppliedVersion;
+use crate::networks::in_flight::InFlight;
 use crate::networks::refcount::NetworkRefs;
 
 /// Interval at which failed updates are retried, unused networks are removed and the tunnel process is checked.
@@ -77,6 +80,7 @@ struct Shared {
     ref_counts: NetworkRefs,
     /// Version of the assignments that was last applied.
     applied: watch::Sender<AppliedVersion>,
+    in_flight: watch::Sender<InFlight>,
     /// This node's public keys for encrypted networks.
     tunnel_keys: watch::Sender<Vec<TunnelKey>>,
     host_network: watch::Sender<HostNetwork>,
@@ -148,6 +152,7 @@ impl Networks {
             sandboxes,
             ref_counts: NetworkRefs::default(),
             applied: watch::Sender::default(),
+            in_flight: watch::Sender::default(),
             tunnel_keys: watch::Sender::default(),
             host_network: watch::Sender::default(),
             on_demand: Mutex::default(),
@@ -180,6 +185,11 @@ impl Networks {
         self.shared.applied.subscribe()
     }
 
+    /// Subscribes to the former backends to which this node still has packets in flight.
+    pub(crate) fn in_flight(&self) -> watch::Receiver<InFlight> {
+        self.shared.in_flight.subscribe()
+    }
+
     /// Opens the namespace of the ingress network, if that network is set up.
     pub(crate) fn ingress_namespace(&self, assignments: &Assignments) -> Option<NetNs> {
         let id = &assignments.ingress()?.id;
@@ -209,7 +219,12 @@ impl Networks {
             self.apply_loop(assignments, cache).await;
             shutdown.cancel();
         };
-        tokio::join!(apply, self.watch_host(watched, &shutdown));
+        let track = in_flight::track(&self.shared.net, &self.shared.in_flight);
+        tokio::join!(
+            apply,
+            self.watch_host(watched, &shutdown),
+            shutdown.run_until_cancelled(track)
+        );
     }
 
     async fn apply_loop(
@@ -227,6 +242,9 @@ impl Networks {
                 write_cache(&cache, &latest).await;
                 self.remove_stale(&latest, &mut last_applied).await;
                 self.apply(&latest, &mut last_applied).await;
+                self.shared
+                    .in_flight
+                    .send_modify(|state| state.record_applied(&latest.endpoints, Instant::now()));
                 // Report the version even after a failure. The update is retried soon, and stopping tasks would
                 // otherwise be delayed.
                 let applied = AppliedVersion::of(&latest);

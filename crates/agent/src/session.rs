@@ -174,8 +174,9 @@ async fn run_session(
         removal_reason: None,
     });
     let (networks, proxy) = (config.networks.applied(), config.http_proxy.state());
+    let in_flight = config.networks.in_flight();
     tokio::select! {
-        result = report_applied_version(connection, networks, proxy) => result,
+        result = report_applied_version(connection, networks, in_flight, proxy) => result,
         result = receive_messages(config, messages) => result,
         result = send_heartbeats(config, client.clone(), &session_id, heartbeat_period) => result,
         result = receive_assignments(config, client.clone(), &session_id) => result,

@@ -44,6 +44,7 @@ mod tunnel;
 mod uplink;
 
 pub use self::kernel::ping::find_unreachable;
+pub use self::netfilter::conntrack::InFlightFlow;
 pub use self::network::underlay::encapsulation;
 pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::{NetError, PortHolder};

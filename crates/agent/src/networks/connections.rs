@@ -1,5 +1,5 @@
 //! Waits for a task's TCP sockets to reach a given state. A task without a health check is ready when it is listening. A
-//! task is stopped only after its clients have been served, and its network is removed only after all sent data has been
+//! task is stopped only after clients have stopped connecting, and its network is removed only after all sent data has been
 //! acknowledged.
 //!
 //! Every wait has a timeout, because waiting only benefits clients and is not required for correctness.
@@ -21,15 +21,12 @@ const POLL_DIVISOR: u32 = 8;
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for ports that are only exposed by the image, which the task's command often does not serve.
 const EXPOSED_LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of consecutive checks that must observe no change, because a connection may be in flight while none is open.
+/// Number of consecutive checks that must observe no change, because none may be open between two connections.
 const MIN_QUIET_CHECKS: u32 = 6;
-/// Duration after which unchanged connections are considered idle keep-alive connections that clients will reopen.
+/// Quiet period while connections are open, because their clients may reconnect when they close.
 const IDLE_THRESHOLD: Duration = Duration::from_millis(400);
-/// Quiet period of a task whose accept queue has overflowed. A client retransmits a dropped SYN after one second (RFC 6298),
-/// and connection tracking sends it to the same task.
-const SYN_RETRANSMISSION_WAIT: Duration = Duration::from_millis(1300);
-/// Timeout for open connections to be served.
-const SERVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for clients to stop connecting.
+const QUIET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for sent data to be acknowledged. Allows a few retransmissions.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -86,24 +83,19 @@ impl<'a> ConnectionMonitor<'a> {
         self.poll_until(timeout, MIN_LISTEN_POLL_INTERVAL, is_met).await;
     }
 
-    /// Waits until the task has served its clients. The task must already be removed from load balancing.
-    pub async fn wait_until_served(&self) {
+    /// Waits until connections stop opening and closing. Draining does not cover clients that have
+    /// cached the task's address, or nodes that have lost the managers. A quiet task may still have
+    /// requests to serve.
+    pub async fn wait_until_quiet(&self) {
         let mut quiet = QuietPeriod::default();
-        let is_served = move || {
-            quiet.observe(TcpCounters::read(), Instant::now())
-                // The kernel counters exclude these connections. Check them last, because listing sockets is slow.
-                && !has_waiting_client(
-                    &sock_diag::connected_tcp().unwrap_or_default(),
-                    &listening_ports().unwrap_or_default(),
-                )
-        };
-        self.poll_until(SERVE_TIMEOUT, POLL_INTERVAL, is_served).await;
+        let is_quiet = move || quiet.observe(TcpCounters::read(), Instant::now());
+        self.poll_until(QUIET_TIMEOUT, POLL_INTERVAL, is_quiet).await;
     }
 
     /// Waits until all data sent by the task is acknowledged. The kernel discards pending data when the network is removed.
     pub async fn wait_until_acked(&self) {
         let is_acked =
-            || !sock_diag::connected_tcp().unwrap_or_default().iter().any(has_unacked_data);
+            || sock_diag::connected_tcp().is_ok_and(|all| !all.iter().any(has_unacked_data));
         self.poll_until(SEND_TIMEOUT, POLL_INTERVAL, is_acked).await;
     }
 
@@ -143,39 +135,31 @@ struct TcpCounters {
     accepted: u64,
     /// Number of established connections, inbound and outbound.
     established: u64,
-    /// Number of SYNs that listeners have dropped, usually because the accept queue was full.
-    dropped: u64,
 }
 
 impl TcpCounters {
     /// Reads the counters of the calling thread's namespace.
     fn read() -> Self {
-        let read = |name| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
-        Self::parse(&read("snmp").unwrap_or_default(), &read("netstat").unwrap_or_default())
+        Self::parse(&std::fs::read_to_string("/proc/thread-self/net/snmp").unwrap_or_default())
     }
 
-    /// Parses `/proc/net/snmp` and `/proc/net/netstat`, which have a line of names and a line of values for each protocol.
-    /// A missing counter is zero.
-    fn parse(snmp: &str, netstat: &str) -> Self {
-        let counter = |text: &str, protocol: &str, name: &str| -> Option<u64> {
-            let mut lines = text.lines().filter_map(|line| line.strip_prefix(protocol));
+    /// Parses `/proc/net/snmp`, which has a line of names and a line of values for each protocol. A
+    /// missing counter is zero.
+    fn parse(snmp: &str) -> Self {
+        let counter = |name: &str| -> Option<u64> {
+            let mut lines = snmp.lines().filter_map(|line| line.strip_prefix("Tcp: "));
             let position = lines.next()?.split(' ').position(|other| other == name)?;
             lines.next()?.split(' ').nth(position)?.parse().ok()
         };
         Self {
-            accepted: counter(snmp, "Tcp: ", "PassiveOpens").unwrap_or_default(),
-            established: counter(snmp, "Tcp: ", "CurrEstab").unwrap_or_default(),
-            dropped: counter(netstat, "TcpExt: ", "ListenDrops").unwrap_or_default(),
+            accepted: counter("PassiveOpens").unwrap_or_default(),
+            established: counter("CurrEstab").unwrap_or_default(),
         }
     }
 
-    /// Returns how long the counters must remain unchanged before the clients count as served.
+    /// Returns how long the counters must remain unchanged.
     fn min_quiet_time(&self) -> Duration {
-        match (self.dropped, self.established) {
-            (0, 0) => Duration::ZERO,
-            (0, _) => IDLE_THRESHOLD,
-            _ => SYN_RETRANSMISSION_WAIT,
-        }
+        if self.established == 0 { Duration::ZERO } else { IDLE_THRESHOLD }
     }
 }
 
@@ -222,15 +206,6 @@ fn is_non_loopback(socket: &TcpSocket) -> bool {
     !socket.local.ip().is_loopback()
 }
 
-/// Returns whether a client is in the handshake, or has sent a request to a `listening` port that the task has not read yet.
-fn has_waiting_client(sockets: &[TcpSocket], listening: &BTreeSet<u16>) -> bool {
-    sockets.iter().filter(|socket| is_non_loopback(socket)).any(|socket| match socket.state {
-        TcpState::SynReceived => true,
-        TcpState::Other => socket.unread_bytes > 0 && listening.contains(&socket.local.port()),
-        TcpState::SynSent | TcpState::CloseWait | TcpState::Listen => false,
-    })
-}
-
 /// Returns whether any data or FIN of a non-loopback connection has not been acknowledged by the peer.
 fn has_unacked_data(socket: &TcpSocket) -> bool {
     let unsent = socket.unacked_bytes > 0 && socket.state != TcpState::SynSent;
@@ -265,26 +240,14 @@ mod tests {
         ] {
             let socket = TcpSocket {
                 local: "10.0.0.2:80".parse().unwrap(),
+                remote: "10.0.0.9:40000".parse().unwrap(),
                 state,
                 unread_bytes,
                 unacked_bytes,
+                activity: None,
             };
             assert_eq!(has_unacked_data(&socket), expected, "{socket:?}");
         }
-    }
-
-    #[test]
-    fn detects_clients_that_have_not_been_served() {
-        let is_waiting = |local: &str, state, unread_bytes| {
-            let local = local.parse().unwrap();
-            let socket = TcpSocket { local, state, unread_bytes, unacked_bytes: 0 };
-            has_waiting_client(&[socket], &[80].into())
-        };
-        assert!(is_waiting("10.0.0.2:80", TcpState::SynReceived, 0));
-        assert!(is_waiting("10.0.0.2:80", TcpState::Other, 18));
-        assert!(!is_waiting("10.0.0.2:80", TcpState::Other, 0), "idle connection");
-        assert!(!is_waiting("10.0.0.2:40000", TcpState::Other, 18), "outbound connection");
-        assert!(!is_waiting("127.0.0.1:80", TcpState::Other, 18), "health check");
     }
 
     #[test]
@@ -292,19 +255,9 @@ mod tests {
         let snmp = "Ip: Forwarding\nIp: 1\n\
                     Tcp: RtoAlgorithm ActiveOpens PassiveOpens AttemptFails CurrEstab\n\
                     Tcp: 1 4 700 0 3\nUdp: InDatagrams\nUdp: 7\n";
-        let netstat = "TcpExt: ListenOverflows ListenDrops\nTcpExt: 1 2\n";
-        let expected = TcpCounters { accepted: 700, established: 3, dropped: 2 };
-        assert_eq!(TcpCounters::parse(snmp, netstat), expected);
-        assert_eq!(TcpCounters::parse("Ip: Forwarding\nIp: 1\n", ""), TcpCounters::default());
-    }
-
-    #[test]
-    fn waits_for_retransmissions_after_dropped_syns() {
-        let (start, mut quiet) = (Instant::now(), QuietPeriod::default());
-        let counters = TcpCounters { accepted: 700, established: 0, dropped: 1 };
-        let first_quiet =
-            (0..100).find(|check| quiet.observe(counters, start + POLL_INTERVAL * *check));
-        assert!(POLL_INTERVAL * first_quiet.unwrap() > Duration::from_secs(1));
+        let expected = TcpCounters { accepted: 700, established: 3 };
+        assert_eq!(TcpCounters::parse(snmp), expected);
+        assert_eq!(TcpCounters::parse("Ip: Forwarding\nIp: 1\n"), TcpCounters::default());
     }
 
     #[test]
@@ -313,7 +266,7 @@ mod tests {
         let quiet_after = |samples: &[(u64, u64, u64)]| {
             let mut quiet = QuietPeriod::default();
             samples.iter().position(|(millis, accepted, open)| {
-                let counters = TcpCounters { accepted: *accepted, established: *open, dropped: 0 };
+                let counters = TcpCounters { accepted: *accepted, established: *open };
                 quiet.observe(counters, start + Duration::from_millis(*millis))
             })
         };

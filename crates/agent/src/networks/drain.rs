@@ -1,6 +1,7 @@
-//! Removes a task from load balancing before it is stopped, so that no node routes new connections to it. Nodes report
-//! the applied assignment version to the managers, which notify this node once all nodes are up to date. The wait is
-//! bounded so that the task is always stopped.
+//! Removes a task from load balancing before it is stopped, so that no node routes new connections
+//! to it. Each node reports the assignment version that it has applied, and the tasks to which it
+//! still has packets in flight or HTTP requests. The managers combine these reports for the task's
+//! node. The wait is bounded so that the task is always stopped.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -13,13 +14,14 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::assignment::Assignments;
+use crate::networks::in_flight::InFlight;
 use crate::session_state::{Connection, SessionState, next_connection};
 
 /// Maximum time that draining may delay a task's shutdown. Most delays are shorter, because a leader is elected within
 /// seconds and unreachable nodes are marked down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Grace period for connections routed to the task just before its removal.
-const IN_FLIGHT_GRACE: Duration = Duration::from_millis(20);
+/// Delay before asking the managers again. They usually hold the call while the task has requests.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Version of the assignments applied to this node's networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -67,7 +69,7 @@ impl DrainWaiter {
     }
 
     /// Waits until no node routes new connections to the task, for at most [`DRAIN_TIMEOUT`]. Then waits for the requests
-    /// that HTTP proxies have in progress, for at most `grace_period`.
+    /// that are in flight or that HTTP proxies have in progress, for at most `grace_period`.
     pub async fn wait(&self, task: &Task, grace_period: Duration) {
         let Ok(has_requests) = timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await else {
             tracing::warn!(
@@ -76,23 +78,22 @@ impl DrainWaiter {
             );
             return;
         };
-        sleep(IN_FLIGHT_GRACE).await;
         if has_requests && timeout(grace_period, self.wait_for_requests(task)).await.is_err() {
             tracing::info!(
                 task = %task.id, ?grace_period,
-                "the task still has HTTP requests in progress; stopping it"
+                "the task still has requests in progress; stopping it"
             );
         }
     }
 
     async fn wait_for_requests(&self, task: &Task) {
         while self.wait_for_managers(task).await {
-            sleep(IN_FLIGHT_GRACE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Waits for the managers' confirmation, retrying on the next session if the current one closes. Returns whether the
-    /// task has HTTP requests in progress.
+    /// task has requests in progress.
     async fn wait_for_managers(&self, task: &Task) -> bool {
         let mut session = self.session.clone();
         let mut connection = session.borrow().connection.clone();
@@ -128,12 +129,16 @@ async fn await_drained(connection: &Connection, task: &Task) -> Result<bool, Sta
 pub async fn report_applied_version(
     connection: Connection,
     mut networks: watch::Receiver<AppliedVersion>,
+    mut in_flight: watch::Receiver<InFlight>,
     mut proxy: watch::Receiver<ProxyState>,
 ) -> Result<Infallible, Status> {
     let mut client = DispatcherClient::new(connection.channel);
     let mut reported = None;
     loop {
-        let request = applied_request(&networks.borrow_and_update(), &proxy.borrow_and_update());
+        // Read the version first, because the backends that it removed are tracked before it is set.
+        let applied = networks.borrow_and_update().clone();
+        let request =
+            applied_request(&applied, &in_flight.borrow_and_update(), &proxy.borrow_and_update());
         // Versions are only valid within their session.
         if let Some(request) = request.filter(|r| r.session_id == connection.session_id)
             && reported.as_ref() != Some(&request)
@@ -142,6 +147,7 @@ pub async fn report_applied_version(
         }
         tokio::select! {
             Ok(()) = networks.changed() => {}
+            Ok(()) = in_flight.changed() => {}
             Ok(()) = proxy.changed() => {}
             // The agent is shutting down and will drop this future.
             else => std::future::pending::<()>().await,
@@ -151,12 +157,14 @@ pub async fn report_applied_version(
 
 fn applied_request(
     networks: &AppliedVersion,
+    in_flight: &InFlight,
     proxy: &ProxyState,
 ) -> Option<NetworksAppliedRequest> {
+    let draining = proxy.report.draining_tasks.iter().chain(in_flight.task_ids());
     (networks.session_id == proxy.applied.session_id).then(|| NetworksAppliedRequest {
         session_id: networks.session_id.clone(),
         version: networks.version.min(proxy.applied.version),
-        draining_task_ids: proxy.report.draining_tasks.iter().cloned().collect(),
+        draining_task_ids: draining.cloned().collect(),
     })
 }
 
@@ -181,7 +189,7 @@ mod tests {
         let at = |session: &str, version| AppliedVersion { session_id: session.into(), version };
         let reported = |networks, applied| {
             let proxy = ProxyState { applied, ..ProxyState::default() };
-            applied_request(&networks, &proxy).map(|request| request.version)
+            applied_request(&networks, &InFlight::default(), &proxy).map(|request| request.version)
         };
         assert_eq!(reported(at("a", 3), at("a", 2)), Some(2));
         assert_eq!(reported(at("a", 1), at("a", 2)), Some(1));

@@ -44,6 +44,7 @@ use crate::networks::connections::ConnectionMonitor;
 use crate::networks::drain::DrainWaiter;
 use crate::networks::interface::interfaces;
 use crate::networks::plan;
+use crate::networks::requests::wait_until_served;
 use crate::networks::{HostNetwork, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
 use crate::tasks::lease::Lease;
@@ -219,7 +220,10 @@ impl Controller for ContainerController {
         if !networks.is_empty() {
             let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
             self.node.drain.wait(&Task { networks, ..self.task.clone() }, grace).await;
-            self.connections().wait_until_served().await;
+            self.connections().wait_until_quiet().await;
+            let node = &self.node;
+            wait_until_served(&node.networks, &node.engine, &self.task.id, &container.id, grace)
+                .await;
         }
         self.stop(&container).await?;
         self.connections().wait_until_acked().await;

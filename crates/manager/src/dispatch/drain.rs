@@ -14,12 +14,12 @@ use super::session::Session;
 
 /// Poll interval for a node that has no session.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time for which one call waits for the requests of an HTTP proxy. The agent decides how often to repeat the call.
+/// Time for which one call waits for the requests of a node. The agent decides how often to repeat the call.
 const REQUEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Waits until every node on the task's networks has applied the current state of its service. Also waits for nodes
 /// without a session until they are marked down, because their forwarding tables remain active while the daemon restarts
-/// or searches for a new leader. Returns whether an HTTP proxy still has requests to the task.
+/// or searches for a new leader. Returns whether a node still has requests to the task.
 ///
 /// Each call recomputes other nodes' assignments, so `node_id` is limited to its own services and networks.
 pub(super) async fn wait_drained(
@@ -44,10 +44,14 @@ pub(super) async fn wait_drained(
     join_all(nodes).await.contains(&true)
 }
 
-/// Waits until the node has applied `scope`. Returns whether its HTTP proxy still has requests to the task.
+/// Waits until the node has applied `scope`. Returns whether it still has requests to the task, in
+/// flight or in its HTTP proxy.
 async fn drain_node(shared: &Shared, node_id: &str, scope: &Scope, task_id: &str) -> bool {
     wait_applied(shared, node_id, scope).await;
-    let Some(session) = shared.sessions.get(node_id) else { return false };
+    let Some(session) = shared.sessions.get(node_id) else {
+        // The node's report was lost with its session.
+        return shared.store.view().get::<Node>(node_id).is_some_and(|node| !node.is_down());
+    };
     timeout(REQUEST_WAIT, session.wait_task_idle(task_id)).await != Ok(true)
 }
 

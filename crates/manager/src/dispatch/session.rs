@@ -32,7 +32,7 @@ pub(super) struct Session {
     pending: Mutex<Pending>,
     /// Number of changes that the node has applied.
     settled: watch::Sender<u64>,
-    /// IDs of the former backends that still process requests of the node's HTTP proxy.
+    /// IDs of the former backends to which the node has packets in flight or HTTP requests.
     draining_tasks: watch::Sender<BTreeSet<String>>,
     deadline: Mutex<Instant>,
     /// Cached lease requirement, with the singleton change count at which it was computed.
@@ -151,13 +151,13 @@ impl Session {
         }
     }
 
-    /// Records the former backends that still process requests of the node's HTTP proxy.
+    /// Records the former backends to which the node has packets in flight or HTTP requests.
     pub(super) fn record_draining(&self, task_ids: Vec<String>) {
         let valid = task_ids.into_iter().filter(|id| id.len() <= MAX_TASK_ID_LEN);
         self.draining_tasks.send_replace(valid.take(MAX_DRAINING_TASKS).collect());
     }
 
-    /// Waits until the node's HTTP proxy has no requests to the task. Returns false if the session closes first.
+    /// Waits until the node has no requests to the task. Returns false if the session closes first.
     pub(super) async fn wait_task_idle(&self, task_id: &str) -> bool {
         let mut draining = self.draining_tasks.subscribe();
         tokio::select! {

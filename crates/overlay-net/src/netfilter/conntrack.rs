@@ -2,7 +2,7 @@
 //! using the current rules.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
@@ -35,6 +35,8 @@ pub(crate) struct Tuple {
 pub(crate) struct Flow {
     pub original: Tuple,
     pub reply: Tuple,
+    /// Whether the flow is an [`InFlightFlow`].
+    is_in_flight: bool,
     /// The reply tuple in the kernel's encoding, which identifies the flow for deletion. A client can reuse its port between
     /// the dump and the deletion. The new flow then has the same original tuple, but its reply tuple names another backend.
     key: Vec<u8>,
@@ -50,6 +52,14 @@ impl Flow {
     }
 }
 
+/// A TCP connection that is in its handshake, or whose server has not acknowledged all data of the
+/// client. The addresses are those after NAT, and IPv6 addresses are reduced to their IPv4 part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct InFlightFlow {
+    pub client: SocketAddrV4,
+    pub server: SocketAddrV4,
+}
+
 /// Handle to the conntrack table of one namespace. The socket is kept open because closing it after a rule deletion
 /// blocks for about 20 ms, until no CPU uses the deleted rules.
 #[derive(Clone, Debug)]
@@ -58,6 +68,19 @@ pub(crate) struct ConntrackTable(Arc<Mutex<Socket>>);
 impl ConntrackTable {
     pub async fn open(ns: &NetNs) -> Result<Self> {
         Ok(Self(Arc::new(Mutex::new(Socket::open_netfilter(ns).await?))))
+    }
+
+    /// Lists the IPv4 and IPv6 flows that have packets on the way to their server.
+    pub async fn list_in_flight(&self) -> Result<Vec<InFlightFlow>> {
+        let socket = Arc::clone(&self.0);
+        let task = move || list_matching(&socket.lock(), ANY_FAMILY, |flow| flow.is_in_flight);
+        let flows = spawn_blocking(task).await?.context(|| "list conntrack entries".to_owned())?;
+
+        let in_flight = flows.into_iter().map(|(_, Flow { reply, .. })| InFlightFlow {
+            client: SocketAddrV4::new(reply.destination, reply.destination_port),
+            server: SocketAddrV4::new(reply.source, reply.source_port),
+        });
+        Ok(in_flight.collect())
     }
 
     /// Deletes the IPv4 flows matching `is_stale` and returns the number deleted.
@@ -84,23 +107,35 @@ impl ConntrackTable {
     }
 }
 
-fn delete_matching(
+/// Returns the matching flows, each with its address family.
+fn list_matching(
     socket: &Socket,
     family: u8,
-    is_stale: impl Fn(&Flow) -> bool,
-) -> io::Result<usize> {
+    matches: impl Fn(&Flow) -> bool,
+) -> io::Result<Vec<(u8, Flow)>> {
     if count_flows(socket)? == 0 {
-        return Ok(0);
+        return Ok(Vec::new());
     }
+
     let mut request = Buffer::default();
     request.netfilter_message(GET_FLOWS, NLM_F_DUMP, 1, (family, 0), |_| {});
     let mut flows = Vec::new();
     socket.send(&request)?;
     socket.receive(1, |body| {
         let family = body.first().copied().unwrap_or_default();
-        let flow = parse_flow(netfilter_payload(body)).filter(|flow| is_stale(flow));
+        let flow = parse_flow(netfilter_payload(body)).filter(|flow| matches(flow));
         flows.extend(flow.map(|flow| (family, flow)));
     })?;
+    Ok(flows)
+}
+
+fn delete_matching(
+    socket: &Socket,
+    family: u8,
+    is_stale: impl Fn(&Flow) -> bool,
+) -> io::Result<usize> {
+    let flows = list_matching(socket, family, is_stale)?;
+
     let mut deleted = 0;
     for (family, flow) in &flows {
         let mut request = Buffer::default();
@@ -133,6 +168,7 @@ fn count_flows(socket: &Socket) -> io::Result<u32> {
 fn parse_flow(bytes: &[u8]) -> Option<Flow> {
     let (mut original, mut reply) = (None, None);
     let (mut key, mut id) = (Vec::new(), Vec::new());
+    let mut is_in_flight = false;
     for (kind, value) in attributes(bytes) {
         match kind {
             CTA_TUPLE_ORIG => original = parse_tuple(value),
@@ -140,11 +176,32 @@ fn parse_flow(bytes: &[u8]) -> Option<Flow> {
                 reply = parse_tuple(value);
                 key = value.to_vec();
             }
+            CTA_PROTOINFO => is_in_flight = parse_in_flight(value) == Some(true),
             CTA_ID => id = value.to_vec(),
             _ => {}
         }
     }
-    Some(Flow { original: original?, reply: reply?, key, id })
+    Some(Flow { original: original?, reply: reply?, is_in_flight, key, id })
+}
+
+/// Returns whether a `CTA_PROTOINFO` attribute describes an [`InFlightFlow`], or `None` if the
+/// protocol is not TCP.
+fn parse_in_flight(protocol_info: &[u8]) -> Option<bool> {
+    let tcp = find_attribute(protocol_info, CTA_PROTOINFO_TCP)?;
+    let state = *find_attribute(tcp, CTA_PROTOINFO_TCP_STATE)?.first()?;
+    let client_flags = *find_attribute(tcp, CTA_PROTOINFO_TCP_FLAGS_ORIGINAL)?.first()?;
+
+    Some(match state {
+        TCP_CONNTRACK_SYN_SENT | TCP_CONNTRACK_SYN_RECV => true,
+        TCP_CONNTRACK_ESTABLISHED | TCP_CONNTRACK_FIN_WAIT => {
+            client_flags & IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED != 0
+        }
+        _ => false,
+    })
+}
+
+fn find_attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
+    attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
 }
 
 fn parse_tuple(bytes: &[u8]) -> Option<Tuple> {

@@ -2,15 +2,18 @@
 //! to 100 times for listening sockets) because it iterates over every connection on the machine.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use netlink_packet_core::NLM_F_DUMP;
 use nix::sys::socket::SockProtocol;
 
 use crate::error::{Context, Result};
-use crate::netlink::message::{Buffer, Socket};
+use crate::netlink::message::{Buffer, Socket, attributes};
 
-// Constants missing from the `libc` crate (linux/sock_diag.h, net/tcp_states.h).
+// Constants missing from the `libc` crate (linux/{sock,inet}_diag.h, net/tcp_states.h).
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const INET_DIAG_INFO: u16 = 2;
+const TCP_ESTABLISHED: u8 = 1;
 const TCP_SYN_SENT: u8 = 2;
 const TCP_SYN_RECV: u8 = 3;
 const TCP_CLOSE: u8 = 7;
@@ -21,10 +24,20 @@ const IPV4: u8 = libc::AF_INET as u8;
 const IPV6: u8 = libc::AF_INET6 as u8;
 /// An empty `struct inet_diag_sockid`, which matches all sockets.
 const ANY_SOCKET: [u8; 48] = [0; 48];
+/// Requests the `struct tcp_info` of each socket.
+const EXTENSIONS: u8 = 1 << (INET_DIAG_INFO - 1);
 // Offsets in `struct inet_diag_msg`.
-const LOCAL_ADDRESS_RANGE: std::ops::Range<usize> = 8..24;
+const LOCAL_PORT_OFFSET: usize = 4;
+const REMOTE_PORT_OFFSET: usize = 6;
+const LOCAL_ADDRESS_OFFSET: usize = 8;
+const REMOTE_ADDRESS_OFFSET: usize = 24;
 const RECV_QUEUE_OFFSET: usize = 56;
 const SEND_QUEUE_OFFSET: usize = 60;
+const ATTRIBUTES_OFFSET: usize = 72;
+// Offsets in `struct tcp_info`.
+const LAST_DATA_SENT_OFFSET: usize = 44;
+const LAST_DATA_RECV_OFFSET: usize = 52;
+const DATA_SEGS_OUT_OFFSET: usize = 156;
 
 /// TCP socket state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,11 +46,13 @@ pub enum TcpState {
     SynSent,
     /// A SYN-ACK was sent and the client has not acknowledged it yet.
     SynReceived,
+    /// Both sides are open. The connection may still be in the accept queue.
+    Established,
     /// The peer has closed its side of the connection.
     CloseWait,
     /// The socket is listening for connections.
     Listen,
-    /// Any other state.
+    /// This side has closed the connection.
     Other,
 }
 
@@ -46,12 +61,26 @@ pub enum TcpState {
 pub struct TcpSocket {
     /// Local address.
     pub local: SocketAddr,
+    /// Address of the peer. Unspecified for listening sockets.
+    pub remote: SocketAddr,
     pub state: TcpState,
     /// Bytes that the application has not read yet, including one for a received FIN. Has a different meaning for
     /// listening sockets.
     pub unread_bytes: u32,
     /// Bytes that the peer has not acknowledged yet. Has a different meaning for listening sockets.
     pub unacked_bytes: u32,
+    /// Not reported during the handshake and in `TIME_WAIT`.
+    pub activity: Option<TcpActivity>,
+}
+
+/// When a connection last carried data, with the resolution of the kernel's timer tick. A direction
+/// that has carried none reports the age of the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TcpActivity {
+    pub since_sent: Duration,
+    pub since_received: Duration,
+    /// Whether this side has sent any data.
+    pub has_sent: bool,
 }
 
 /// Lists the listening TCP sockets.
@@ -79,7 +108,7 @@ fn list(protocol: libc::c_int, states: u32) -> Result<Vec<TcpSocket>> {
         for family in [IPV4, IPV6] {
             let mut request = Buffer::default();
             request.netlink_message(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, 1, |message| {
-                message.raw(&[family, protocol as u8, 0, 0]);
+                message.raw(&[family, protocol as u8, EXTENSIONS, 0]);
                 message.raw(&states.to_ne_bytes());
                 message.raw(&ANY_SOCKET);
             });
@@ -94,32 +123,53 @@ fn list(protocol: libc::c_int, states: u32) -> Result<Vec<TcpSocket>> {
 
 /// Parses a `struct inet_diag_msg`.
 fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
-    let [family, state, _, _, high, low] = *body.first_chunk()?;
-    let address = body.get(LOCAL_ADDRESS_RANGE)?;
-    let address = match family {
-        IPV4 => IpAddr::from(*address.first_chunk::<4>()?),
-        _ => IpAddr::from(*address.first_chunk::<16>()?).to_canonical(),
+    let [family, state] = *body.first_chunk()?;
+    let read_address = |address_offset: usize, port_offset: usize| {
+        let bytes = body.get(address_offset..)?;
+        let address = match family {
+            IPV4 => IpAddr::from(*bytes.first_chunk::<4>()?),
+            _ => IpAddr::from(*bytes.first_chunk::<16>()?).to_canonical(),
+        };
+        let port = u16::from_be_bytes(*body.get(port_offset..)?.first_chunk()?);
+        Some(SocketAddr::new(address, port))
     };
-    let read_u32 = |offset| Some(u32::from_ne_bytes(*body.get(offset..)?.first_chunk()?));
+    let info = attributes(body.get(ATTRIBUTES_OFFSET..)?).find(|(kind, _)| *kind == INET_DIAG_INFO);
+
     Some(TcpSocket {
-        local: SocketAddr::new(address, u16::from_be_bytes([high, low])),
+        local: read_address(LOCAL_ADDRESS_OFFSET, LOCAL_PORT_OFFSET)?,
+        remote: read_address(REMOTE_ADDRESS_OFFSET, REMOTE_PORT_OFFSET)?,
         state: match state {
+            TCP_ESTABLISHED => TcpState::Established,
             TCP_SYN_SENT => TcpState::SynSent,
             TCP_SYN_RECV => TcpState::SynReceived,
             TCP_CLOSE_WAIT => TcpState::CloseWait,
             TCP_LISTEN => TcpState::Listen,
             _ => TcpState::Other,
         },
-        unread_bytes: read_u32(RECV_QUEUE_OFFSET)?,
-        unacked_bytes: read_u32(SEND_QUEUE_OFFSET)?,
+        unread_bytes: read_u32(body, RECV_QUEUE_OFFSET)?,
+        unacked_bytes: read_u32(body, SEND_QUEUE_OFFSET)?,
+        activity: info.and_then(|(_, info)| parse_activity(info)),
     })
+}
+
+/// Parses a `struct tcp_info`.
+fn parse_activity(info: &[u8]) -> Option<TcpActivity> {
+    Some(TcpActivity {
+        since_sent: Duration::from_millis(read_u32(info, LAST_DATA_SENT_OFFSET)?.into()),
+        since_received: Duration::from_millis(read_u32(info, LAST_DATA_RECV_OFFSET)?.into()),
+        has_sent: read_u32(info, DATA_SEGS_OUT_OFFSET)? > 0,
+    })
+}
+
+fn read_u32(bytes: &[u8], offset: usize) -> Option<u32> {
+    Some(u32::from_ne_bytes(*bytes.get(offset..)?.first_chunk()?))
 }
 
 #[cfg(test)]
 mod tests {
     use std::io::Write;
     use std::net::{TcpListener, TcpStream, UdpSocket};
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
 
     use super::*;
 
@@ -130,6 +180,26 @@ mod tests {
         assert!(bound_udp().unwrap().contains(&local));
         socket.connect(local).unwrap();
         assert!(!bound_udp().unwrap().contains(&local));
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn reports_whether_a_connection_has_sent_data() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let local = listener.local_addr().unwrap();
+        let _client = TcpStream::connect(local).unwrap();
+        let (mut server, remote) = listener.accept().unwrap();
+        let activity = || {
+            let sockets = connected_tcp().unwrap();
+            let socket = sockets.iter().find(|s| s.local == local && s.remote == remote).unwrap();
+            assert_eq!(socket.state, TcpState::Established);
+            socket.activity.unwrap()
+        };
+        assert!(!activity().has_sent);
+
+        server.write_all(b"x").unwrap();
+        let after = activity();
+        assert!(after.has_sent && after.since_sent <= after.since_received, "{after:?}");
     }
 
     /// Covers both address families and tolerates unrelated sockets in the namespace.

@@ -1,0 +1,213 @@
+//! Tracks the packets that this node routed to a task before removing it from load balancing.
+//!
+//! The task's node cannot observe a packet that waits in the queue of a TAP device or WireGuard
+//! socket, or that was dropped and will be retransmitted. This node can: its conntrack entry shows
+//! whether the task has acknowledged the packet. The task is reported as draining until then.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_api::{Backend, EndpointAssignment};
+use swarm_overlay_net::{InFlightFlow, NodeNet};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::assignment::ById;
+
+/// Interval between checks. Each scans the conntrack table of the whole host.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Time allowed for delivery, which covers at least two retransmissions of a SYN. The entry of a
+/// client that has given up remains for minutes.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The former backends to which packets may be in flight.
+#[derive(Debug, Default)]
+pub struct InFlight {
+    /// The endpoints that were last applied, or `None` after the daemon has started.
+    endpoints: Option<ById<EndpointAssignment>>,
+    backends: Vec<FormerBackend>,
+}
+
+#[derive(Debug)]
+struct FormerBackend {
+    task_id: String,
+    network_id: String,
+    address: Ipv4Addr,
+    removed_at: Instant,
+    /// The flows that were in flight at every check, or `None` before the first. Flows are never
+    /// added, so that busy long-lived connections do not hold the task.
+    flows: Option<BTreeSet<InFlightFlow>>,
+}
+
+impl InFlight {
+    /// Returns the tasks that must not be stopped yet. An ID may be repeated.
+    pub fn task_ids(&self) -> impl Iterator<Item = &String> {
+        self.backends.iter().map(|backend| &backend.task_id)
+    }
+
+    /// Starts to track the backends that `endpoints` has removed from load balancing. Must be called
+    /// after the kernel's rules have changed, and before their version is reported.
+    pub(super) fn record_applied(&mut self, endpoints: &ById<EndpointAssignment>, now: Instant) {
+        let previous = self.endpoints.replace(endpoints.clone());
+
+        for (id, endpoint) in endpoints {
+            let old = previous.as_ref().and_then(|endpoints| endpoints.get(id));
+            if old.is_some_and(|old| Arc::ptr_eq(old, endpoint)) {
+                continue;
+            }
+
+            let old_backends = old.into_iter().flat_map(|old| &old.backends);
+            let selectable: BTreeSet<&String> =
+                old_backends.filter(|b| is_selectable(b)).map(|b| &b.task_id).collect();
+            for backend in endpoint.backends.iter().filter(|b| !is_selectable(b)) {
+                // The rules of the previous daemon may have selected any backend.
+                let was_selectable = previous.is_none() || selectable.contains(&backend.task_id);
+                if was_selectable && let Ok(address) = backend.address.parse() {
+                    self.backends.push(FormerBackend {
+                        task_id: backend.task_id.clone(),
+                        network_id: endpoint.network_id.clone(),
+                        address,
+                        removed_at: now,
+                        flows: None,
+                    });
+                }
+            }
+        }
+    }
+
+    fn network_ids(&self) -> BTreeSet<String> {
+        self.backends.iter().map(|backend| backend.network_id.clone()).collect()
+    }
+
+    /// Releases the backends whose packets have arrived. The listing of `flows` began at `listed_at`.
+    fn record_flows(&mut self, network_id: &str, flows: &[InFlightFlow], listed_at: Instant) {
+        for backend in &mut self.backends {
+            if backend.network_id != network_id || backend.removed_at > listed_at {
+                continue;
+            }
+
+            let to_backend = flows.iter().filter(|flow| *flow.server.ip() == backend.address);
+            let mut current: BTreeSet<InFlightFlow> = to_backend.copied().collect();
+            if let Some(previous) = &backend.flows {
+                current.retain(|flow| previous.contains(flow));
+            }
+            backend.flows = Some(current);
+        }
+
+        self.backends
+            .retain(|backend| backend.flows.as_ref().is_none_or(|flows| !flows.is_empty()));
+    }
+
+    fn remove_expired(&mut self, now: Instant) {
+        self.backends.retain(|backend| {
+            let has_expired = now >= backend.removed_at + DELIVERY_TIMEOUT;
+            if has_expired {
+                tracing::info!(
+                    task = %backend.task_id, flows = ?backend.flows.as_ref().map(BTreeSet::len),
+                    "timed out waiting for the task to acknowledge packets in flight"
+                );
+            }
+            !has_expired
+        });
+    }
+}
+
+/// Returns whether load balancing or DNS may direct new connections to the backend.
+fn is_selectable(backend: &Backend) -> bool {
+    backend.ready || backend.starting
+}
+
+/// Polls the conntrack tables whenever `in_flight` has backends. Runs until it is dropped.
+pub(super) async fn track(net: &NodeNet, in_flight: &watch::Sender<InFlight>) {
+    let mut changes = in_flight.subscribe();
+    while changes.wait_for(|state| !state.backends.is_empty()).await.is_ok() {
+        let network_ids = in_flight.borrow().network_ids();
+        let listed_at = Instant::now();
+        for id in network_ids {
+            match net.in_flight_flows(&id).await {
+                Ok(flows) => {
+                    in_flight.send_modify(|state| state.record_flows(&id, &flows, listed_at))
+                }
+                Err(error) => tracing::debug!(network = %id, %error, "failed to list flows"),
+            }
+        }
+
+        in_flight.send_modify(|state| state.remove_expired(listed_at));
+        // A large table takes long to list, and must not keep a CPU busy.
+        sleep(POLL_INTERVAL.max(listed_at.elapsed())).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddrV4;
+
+    use super::*;
+
+    fn endpoints(ready: bool) -> ById<EndpointAssignment> {
+        let backend = Backend {
+            task_id: "task".into(),
+            address: "10.0.0.2".into(),
+            ready,
+            ..Backend::default()
+        };
+        let endpoint = EndpointAssignment {
+            network_id: "net".into(),
+            backends: vec![backend],
+            ..EndpointAssignment::default()
+        };
+        [("web/net".to_owned(), Arc::new(endpoint))].into()
+    }
+
+    fn flow(client_port: u16) -> InFlightFlow {
+        let client = SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 9), client_port);
+        InFlightFlow { client, server: "10.0.0.2:80".parse().unwrap() }
+    }
+
+    fn removed_at(now: Instant) -> InFlight {
+        let mut state = InFlight::default();
+        state.record_applied(&endpoints(true), now);
+        assert_eq!(state.task_ids().count(), 0);
+        state.record_applied(&endpoints(false), now);
+        state
+    }
+
+    #[test]
+    fn holds_task_until_earlier_packets_are_acknowledged() {
+        let now = Instant::now();
+        let mut state = removed_at(now);
+        for flows in [[flow(1), flow(2)], [flow(2), flow(3)]] {
+            state.record_flows("net", &flows, now);
+            assert_eq!(state.task_ids().count(), 1);
+        }
+
+        state.record_flows("net", &[flow(1), flow(3)], now);
+        assert_eq!(state.task_ids().count(), 0);
+
+        state.record_applied(&endpoints(false), now);
+        assert_eq!(state.task_ids().count(), 0);
+    }
+
+    #[test]
+    fn holds_task_without_evidence_until_the_deadline() {
+        let earlier = Instant::now();
+        let now = earlier + POLL_INTERVAL;
+        let mut state = removed_at(now);
+        state.record_flows("net", &[], earlier);
+        state.record_flows("other", &[], now);
+        state.remove_expired(now);
+        assert_eq!(state.task_ids().count(), 1);
+
+        state.remove_expired(now + DELIVERY_TIMEOUT);
+        assert_eq!(state.task_ids().count(), 0);
+    }
+
+    #[test]
+    fn checks_stopping_tasks_after_a_restart() {
+        let mut state = InFlight::default();
+        state.record_applied(&endpoints(false), Instant::now());
+        assert_eq!(state.task_ids().count(), 1);
+    }
+}
