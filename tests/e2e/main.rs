@@ -97,6 +97,7 @@ mod ssh;
 mod stack;
 mod stack_atomicity;
 mod stack_logs;
+mod stalled_log;
 mod state_fixtures;
 mod support_bundle;
 mod teardown;

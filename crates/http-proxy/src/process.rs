@@ -10,6 +10,7 @@ mod sandbox;
 
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -30,9 +31,15 @@ const TERMINATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the last access log records to be written.
 const LOG_FLUSH_DELAY: Duration = Duration::from_millis(50);
 
-/// Runs the proxy in the network namespace that is open as standard input, until it is stopped. The process must be root and
-/// have only one thread.
-pub fn run(log_dir: &Path, socket_path: &Path) -> io::Result<()> {
+/// The resources that the process obtained before it was confined.
+pub struct Confined {
+    status: Status,
+    listener: UnixListener,
+}
+
+/// Binds the control socket, enters the network namespace that is open as standard input, and drops
+/// all privileges. The process must be root and have only one thread.
+pub fn confine(log_dir: &Path, socket_path: &Path) -> io::Result<Confined> {
     swarm_confine::close_inherited_descriptors()?;
     let status = Status {
         binary_id: BinaryId::from_path(Path::new("/proc/self/exe"))?,
@@ -41,6 +48,11 @@ pub fn run(log_dir: &Path, socket_path: &Path) -> io::Result<()> {
     };
     let listener = ipc::listen(socket_path)?;
     sandbox::enter(log_dir)?;
+    Ok(Confined { status, listener })
+}
+
+/// Runs the proxy until it is stopped.
+pub fn run(Confined { status, listener }: Confined) -> io::Result<()> {
     let proxy = Proxy::new()?;
     let lines = proxy.take_access_log().ok_or(io::ErrorKind::NotFound)?;
     let log_file = LogFile::new(sandbox::LOG_DIR.into());

@@ -57,13 +57,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use swarm_budget::{Budgets, Runtimes};
+use swarm_logging::{FlushGuard, Log};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::args::{Args, Command};
 use crate::config::running::RunningConfig;
 use crate::config::{CommandLine, Config};
-use crate::logging::DaemonLog;
 
 /// See `docs/adr/0106-allocator.md`.
 #[global_allocator]
@@ -82,6 +82,7 @@ fn main() -> ExitCode {
     if let Some(path) = &command_line.flags.import_docker_config {
         return exit_code(config::docker::import(path));
     }
+    let _flush = FlushGuard;
     let (config, log) = match configure(&command_line) {
         Ok(Some(configured)) => configured,
         Ok(None) => return ExitCode::SUCCESS,
@@ -111,7 +112,7 @@ fn main() -> ExitCode {
 }
 
 /// Loads the configuration and applies it to the process. Returns `None` if it only had to be validated.
-fn configure(command_line: &CommandLine) -> anyhow::Result<Option<(Config, DaemonLog)>> {
+fn configure(command_line: &CommandLine) -> anyhow::Result<Option<(Config, Log)>> {
     let config = match command_line.load() {
         // An invalid file is a likely reason that the daemon is down, and must not prevent stopping its containers.
         Err(error) if matches!(command_line.flags.command, Some(Command::Shutdown)) => {
@@ -126,7 +127,7 @@ fn configure(command_line: &CommandLine) -> anyhow::Result<Option<(Config, Daemo
     }
     args.proxy.apply_to_process().context("failed to apply the proxy settings")?;
     let filter = logging::parse_filter(&args.log_level, args.debug).map_err(anyhow::Error::msg)?;
-    let log = DaemonLog::start(filter, args.log_format);
+    let log = logging::start(filter, args.log_format).context("failed to start logging")?;
     Ok(Some((config, log)))
 }
 
@@ -134,6 +135,8 @@ fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
+            // The error must follow the log lines that led to it.
+            swarm_logging::flush_before_exit();
             eprintln!("error: {error:#}");
             ExitCode::FAILURE
         }

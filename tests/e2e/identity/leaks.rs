@@ -4,7 +4,9 @@ use std::path::Path;
 use std::process::Command;
 
 use aho_corasick::AhoCorasick;
-use support::{Cluster, Outcome};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use support::{Cluster, Outcome, eventually};
 
 const SECRET: &str = "plain-horse-battery-staple-0815";
 
@@ -31,6 +33,28 @@ fn key_lines(path: &Path) -> Vec<String> {
         text.split_once("PRIVATE KEY-----\n").expect("file should contain a private key");
     let body = after.lines().take_while(|line| !line.starts_with("-----"));
     body.map(str::to_owned).collect()
+}
+
+/// Returns everything that a daemon has logged so far. Fails if a line is missing.
+fn complete_log(cluster: &Cluster, node: &str) -> String {
+    // Lines are written in order, so the message of a reload shows that no earlier one is queued.
+    let pid = cluster.find_pid(node, "swarmd").expect("daemon should be running");
+    kill(Pid::from_raw(pid), Signal::SIGHUP).expect("failed to signal daemon");
+
+    let path = cluster.lab().log_path(node).expect("node should have a log");
+    let log = eventually("the daemon has written its queued lines", || {
+        let bytes = std::fs::read(&path).expect("failed to read log");
+        let log = String::from_utf8_lossy(&bytes).into_owned();
+        if log.contains("reloaded configuration") {
+            Ok(log)
+        } else {
+            Err(format!("no reload in the log of {node}"))
+        }
+    });
+
+    // The only warning of this target reports dropped lines.
+    assert_eq!(log.lines().find(|line| line.contains("WARN swarm_logging:")), None, "{node}");
+    log
 }
 
 #[test]
@@ -69,13 +93,7 @@ fn trace_logs_contain_no_secrets() {
         }
     }
     secrets.extend(keys.into_iter().map(String::into_bytes));
-    let logs: Vec<String> = ["m1", "m2", "w1"]
-        .map(|node| {
-            std::fs::read(cluster.lab().log_path(node).expect("node should have a log"))
-                .expect("failed to read log")
-        })
-        .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-        .into();
+    let logs = ["m1", "m2", "w1"].map(|node| complete_log(&cluster, node));
     // The daemons would keep logging during the search.
     drop(cluster);
     assert!(logs.iter().all(|log| log.contains("TRACE")), "trace logging should be enabled");

@@ -4,8 +4,6 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use tracing_subscriber::EnvFilter;
-
 const USAGE: &str = "usage: swarmd-dns LOG_LEVEL text|json SOCKET (started by swarmd)";
 
 fn main() -> ExitCode {
@@ -16,22 +14,11 @@ fn main() -> ExitCode {
         eprintln!("{USAGE}");
         return ExitCode::from(64);
     };
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(level))
-        .with_writer(std::io::stderr)
-        // Avoid panicking when a log line cannot be written because the disk is full.
-        .log_internal_errors(false);
-    match format {
-        "json" => log.json().init(),
-        _ => log.with_ansi(false).init(),
-    }
+
     // Fails only if the process is already a session leader.
     let _ = nix::unistd::setsid();
-    match swarm_dns::process::run(Path::new(socket)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            tracing::error!(%error, "swarmd-dns failed");
-            ExitCode::FAILURE
-        }
-    }
+
+    swarm_logging::run_helper("swarmd-dns", level, format, || {
+        swarm_dns::process::run(Path::new(socket))
+    })
 }

@@ -4,8 +4,6 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use tracing_subscriber::EnvFilter;
-
 const USAGE: &str =
     "usage: swarmd-proxy LOG_LEVEL text|json LOG_DIR SOCKET < NETNS (started by swarmd)";
 /// These libraries log warnings about invalid input, with which any client could flood the log.
@@ -19,20 +17,12 @@ fn main() -> ExitCode {
         eprintln!("{USAGE}");
         return ExitCode::from(64);
     };
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(format!("{LIBRARY_FILTER},{level}")))
-        .with_writer(std::io::stderr)
-        // Avoid panicking when a log line cannot be written because the disk is full.
-        .log_internal_errors(false);
-    match format {
-        "json" => log.json().init(),
-        _ => log.with_ansi(false).init(),
-    }
-    match swarm_http_proxy::process::run(Path::new(log_dir), Path::new(socket)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            tracing::error!(%error, "swarmd-proxy failed");
-            ExitCode::FAILURE
-        }
-    }
+
+    // The log has a thread, which would escape the confinement if it were started first.
+    let confined = swarm_http_proxy::process::confine(Path::new(log_dir), Path::new(socket));
+
+    let directives = format!("{LIBRARY_FILTER},{level}");
+    swarm_logging::run_helper("swarmd-proxy", &directives, format, || {
+        confined.and_then(swarm_http_proxy::process::run)
+    })
 }

@@ -138,7 +138,10 @@ impl Control {
             }
             Request::Metrics => response.metrics = self.proxy.metrics(),
             Request::Retire => self.retire(),
-            Request::Stop => std::process::exit(0),
+            Request::Stop => {
+                swarm_logging::flush_before_exit();
+                std::process::exit(0)
+            }
         }
         Ok(response)
     }

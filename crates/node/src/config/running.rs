@@ -7,11 +7,12 @@ use anyhow::Result;
 use parking_lot::Mutex;
 use swarm_api::Finding;
 use swarm_image::{ImageStore, RegistryAccess};
+use swarm_logging::Log;
 use tokio::sync::watch;
 
 use super::error::ConfigError;
 use super::load::{CommandLine, Config, Values};
-use crate::logging::{self, DaemonLog};
+use crate::logging;
 
 /// Keys that a reload applies. All others require a restart.
 const RELOADABLE: [&str; 6] =
@@ -23,7 +24,7 @@ pub struct RunningConfig(Arc<Inner>);
 
 struct Inner {
     command_line: CommandLine,
-    log: DaemonLog,
+    log: Log,
     labels: watch::Sender<BTreeMap<String, String>>,
     values: Mutex<Values>,
     stats: Mutex<ReloadStats>,
@@ -56,7 +57,7 @@ impl Changes {
 
 impl RunningConfig {
     /// Records `config`, with which the daemon starts.
-    pub fn new(command_line: CommandLine, config: &Config, log: DaemonLog) -> Self {
+    pub fn new(command_line: CommandLine, config: &Config, log: Log) -> Self {
         if let Some(file) = &config.file {
             tracing::info!(file = %file.display(), "loaded configuration");
         }

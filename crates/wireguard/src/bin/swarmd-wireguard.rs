@@ -4,8 +4,6 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use tracing_subscriber::EnvFilter;
-
 const USAGE: &str = "usage: swarmd-wireguard LOG_LEVEL text|json SOCKET (started by swarmd)";
 
 fn main() -> ExitCode {
@@ -16,26 +14,15 @@ fn main() -> ExitCode {
         eprintln!("{USAGE}");
         return ExitCode::from(64);
     };
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(level))
-        .with_writer(std::io::stderr)
-        // Otherwise, failing to write a log line to a full disk would panic.
-        .log_internal_errors(false);
-    match format {
-        "json" => log.json().init(),
-        _ => log.with_ansi(false).init(),
-    }
+
     // This fails only if the process is already a session leader.
     let _ = nix::unistd::setsid();
-    // A core dump would contain keys.
-    if let Err(error) = nix::sys::prctl::set_dumpable(false) {
-        tracing::warn!(%error, "failed to disable core dumps, which may expose keys");
-    }
-    match swarm_wireguard::process::run(Path::new(socket)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            tracing::error!(%error, "swarmd-wireguard failed");
-            ExitCode::FAILURE
+
+    swarm_logging::run_helper("swarmd-wireguard", level, format, || {
+        // A core dump would contain keys.
+        if let Err(error) = nix::sys::prctl::set_dumpable(false) {
+            tracing::warn!(%error, "failed to disable core dumps, which may expose keys");
         }
-    }
+        swarm_wireguard::process::run(Path::new(socket))
+    })
 }

@@ -14,15 +14,19 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-image", &["swarm-disk", "swarm-reference"]),
     ("swarm-engine", &["swarm-disk", "swarm-image"]),
     ("swarm-supervisor", &[]),
-    ("swarm-wireguard", &["swarm-supervisor"]),
+    ("swarm-logging", &[]),
+    ("swarm-wireguard", &["swarm-logging", "swarm-supervisor"]),
     ("swarm-overlay-net", &["swarm-supervisor", "swarm-wireguard", "swarm-disk"]),
     ("swarm-proxy", &[]),
     ("swarm-confine", &[]),
-    ("swarm-http-proxy", &["swarm-api", "swarm-budget", "swarm-confine", "swarm-supervisor"]),
+    (
+        "swarm-http-proxy",
+        &["swarm-api", "swarm-budget", "swarm-confine", "swarm-logging", "swarm-supervisor"],
+    ),
     ("swarm-volume", &["swarm-confine"]),
     ("swarm-stack-source", STACK_SOURCE_DEPS),
     ("swarm-gitops", &["swarm-api", "swarm-client", "swarm-raft-store", "swarm-stack-source"]),
-    ("swarm-dns", &["swarm-proxy", "swarm-supervisor"]),
+    ("swarm-dns", &["swarm-logging", "swarm-proxy", "swarm-supervisor"]),
     ("swarm-ca", &["swarm-api", "swarm-disk"]),
     ("swarm-acme", &["swarm-api"]),
     ("swarm-scheduler", &["swarm-api"]),
@@ -165,6 +169,7 @@ const FUZZ_DEPS: &[&str] = &[
 
 /// The daemon crate assembles all components, so it may use every crate except the client-side ones.
 const NODE_DEPS: &[&str] = &[
+    "swarm-logging",
     "swarm-reference",
     "swarm-scan",
     "swarm-signature",
