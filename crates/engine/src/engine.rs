@@ -25,6 +25,7 @@ mod masked_paths;
 mod mount_list;
 mod mounts;
 mod oom;
+mod operation_lock;
 mod pending_volumes;
 mod plugin_volumes;
 mod propagation;
@@ -58,6 +59,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use client::ShimCall;
+use operation_lock::OperationLock;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use shim_binary::ShimBinary;
 use swarm_image::{ImageStore, RegistryAccess};
@@ -133,7 +135,7 @@ struct ContainerEntry {
     /// Set to `true` when the container is removed.
     removed: watch::Sender<bool>,
     /// Serializes setup, start and update operations.
-    op_lock: Arc<tokio::sync::Mutex<()>>,
+    op_lock: OperationLock,
     /// Whether the container has exited and its log is complete.
     exited: watch::Sender<bool>,
     health: watch::Sender<HealthState>,
@@ -170,7 +172,7 @@ impl ContainerEntry {
             phase: watch::Sender::new(phase),
             last_exit: watch::Sender::new(last_exit),
             removed: watch::Sender::new(false),
-            op_lock: Arc::default(),
+            op_lock: OperationLock::default(),
             exited: watch::Sender::new(exited),
             health: watch::Sender::new(HealthState::None),
             health_failure: Mutex::default(),

@@ -17,6 +17,7 @@ fn mounts_and_copies_behave_as_in_docker() {
             tmpfs_flags_apply_in_order,
             submounts_can_stay_writable,
             copy_checks_types_and_accepts_compressed_archives,
+            large_copy_can_be_piped_into_same_container,
         ]
     );
 }
@@ -79,16 +80,20 @@ fn submounts_can_stay_writable(cli: &DockerCli) {
 fn copy_checks_types_and_accepts_compressed_archives(cli: &DockerCli) {
     let script = "mkdir -p /a/dir /b; echo text > /a/file; touch /b/dir; ln -s ../a/file /b/link";
     cli.shell(&format!("{RUN} --name files busybox sh -c '{script}'")).ok();
-    // A copy locks a stopped container, so a pipe from one copy to another could deadlock.
-    let copy = |from: &str, filter: &str, to: &str| {
-        let download = format!("archive=$(docker cp files:{from} - | {filter} | base64)");
-        cli.shell(&format!("{download}; echo \"$archive\" | base64 -d | docker cp - files:{to}"))
-    };
-    copy("/a/file", "gzip", "/b").ok();
+    cli.shell("docker cp files:/a/file - | gzip | docker cp - files:/b").ok();
     for source in ["files:/b/file", "-L files:/b/link"] {
         assert_eq!(cli.shell(&format!("docker cp {source} - | tar -xO")).ok(), "text");
     }
-    let error = copy("/b/dir", "cat", "/a").stderr;
+    let error = cli.shell("docker cp files:/b/dir - | docker cp - files:/a").stderr;
     assert!(error.contains("cannot overwrite directory"), "{error}");
     assert!(cli.shell("docker cp files:/a/file/ -").stderr.contains("not a directory"));
+}
+
+fn large_copy_can_be_piped_into_same_container(cli: &DockerCli) {
+    let script = "mkdir /b; head -c 16000000 /dev/urandom > /large; md5sum < /large";
+    let checksum = cli.shell(&format!("{RUN} --name piped busybox sh -c '{script}'")).ok();
+
+    cli.shell("docker cp piped:/large - | docker cp - piped:/b").ok();
+
+    assert_eq!(cli.shell("docker cp piped:/b/large - | tar -xO | md5sum").ok(), checksum);
 }

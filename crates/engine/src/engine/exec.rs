@@ -12,7 +12,8 @@ use rustix::io::Errno;
 use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::io::unix::AsyncFd;
 use tokio::process::Child;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OwnedMutexGuard, watch};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::Engine;
 use super::client::{CallError, Response, ShimCall, send_request, with_timeout};
@@ -20,7 +21,7 @@ use super::exec_sync::reject_nul_bytes;
 use super::lifecycle::call_error;
 use crate::log::LogStream;
 use crate::volume::PluginMounts;
-use crate::wire::{Command, FileAction, Request, StreamOptions, TerminalSize, UNKNOWN_USER_CODE};
+use crate::wire::{Command, Request, StreamOptions, TerminalSize, UNKNOWN_USER_CODE};
 use crate::{EngineError, ExitStatus};
 
 /// Exit code reported for a process that was killed by a signal.
@@ -73,6 +74,8 @@ pub(super) enum Process {
     Shim(ShimCall),
     /// The command is a child process of the daemon. The container cannot be started until this value is dropped.
     Helper { child: Box<Child>, _mounts: PluginMounts, _start_guard: OwnedMutexGuard<()> },
+    /// A task relays the streams of a helper, and sets the exit code after the last output.
+    Relay { exit_code: watch::Receiver<Option<i32>>, _task: AbortOnDropHandle<()> },
 }
 
 impl Process {
@@ -81,6 +84,9 @@ impl Process {
         match self {
             Self::Shim(call) => call.readable().await,
             Self::Helper { child, .. } => child.wait().await.map(drop),
+            Self::Relay { exit_code, .. } => {
+                exit_code.changed().await.map_err(std::io::Error::other)
+            }
         }
     }
 
@@ -89,6 +95,10 @@ impl Process {
             Self::Shim(call) => call.next_response().await,
             Self::Helper { child, .. } => {
                 let code = child.wait().await?.code().unwrap_or(KILLED_EXIT_CODE);
+                Ok(Response::Exit(ExitStatus { code, ..ExitStatus::default() }))
+            }
+            Self::Relay { exit_code, .. } => {
+                let code = exit_code.borrow().unwrap_or(KILLED_EXIT_CODE);
                 Ok(Response::Exit(ExitStatus { code, ..ExitStatus::default() }))
             }
         }
@@ -119,19 +129,7 @@ impl Engine {
         }
     }
 
-    /// Starts a file operation in a container. Its input and output use the session's streams.
-    pub async fn start_file_operation(
-        &self,
-        id: &str,
-        action: FileAction,
-    ) -> Result<(Session, SessionInput), EngineError> {
-        match self.lock_if_stopped(id).await? {
-            Some(guard) => self.start_offline_file_op(guard, &action).await,
-            None => self.start_session(id, Request::Files(action), false).await,
-        }
-    }
-
-    async fn start_session(
+    pub(super) async fn start_session(
         &self,
         id: &str,
         request: Request,
@@ -185,7 +183,7 @@ impl Session {
     pub fn pid(&self) -> Option<i32> {
         match &self.process {
             Process::Shim(call) => call.pid,
-            Process::Helper { .. } => None,
+            Process::Helper { .. } | Process::Relay { .. } => None,
         }
     }
 

@@ -1,42 +1,97 @@
-//! File access for stopped containers through a helper process, and filesystem diffs.
+//! File access through a helper process, and filesystem diffs.
+//!
+//! The helper of a running container is started by its shim and needs no lock. The helper of a
+//! stopped container holds the container's lock, and is separated from the client by a `relay`.
+
+mod relay;
 
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
+use self::relay::Transfer;
 use super::exec::Process;
 use super::{ContainerEntry, Engine, Session, SessionInput};
 use crate::diff::{Change, changes};
 use crate::shim::FILES_SUBCOMMAND;
-use crate::wire::FileAction;
+use crate::wire::{FileAction, Request};
 use crate::{EngineError, Phase};
 
+/// Time that a file operation waits for a container that is set up to be started.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Guard that prevents a stopped container from being started.
-pub(super) struct StoppedGuard {
+struct StoppedGuard {
     entry: Arc<ContainerEntry>,
     guard: OwnedMutexGuard<()>,
 }
 
 impl Engine {
-    /// Prevents a container from being started. Returns `None` if it is running or already set up.
-    pub(super) async fn lock_if_stopped(
+    /// Starts a file operation in a container. Its input and output use the session's streams, and
+    /// an extraction may not begin until the input is closed. A caller that stops reading or
+    /// writing does not block other operations on the container.
+    pub async fn start_file_operation(
         &self,
         id: &str,
-    ) -> Result<Option<StoppedGuard>, EngineError> {
+        action: FileAction,
+    ) -> Result<(Session, SessionInput), EngineError> {
+        let Some(stopped) = self.lock_if_stopped(id).await? else {
+            return self.start_online_helper(id, action).await;
+        };
+        let entry = stopped.entry.clone();
+
+        let transfer = if matches!(action, FileAction::Unpack { .. }) {
+            // Reject a fenced volume before the upload. The check is repeated afterward.
+            self.check_volumes(&entry).await?;
+            drop(stopped);
+            Transfer::Upload(action)
+        } else {
+            let (helper, _) = self.start_offline_helper(stopped, &action).await?;
+            Transfer::Download(Box::new(helper))
+        };
+
+        relay::start(self.clone(), entry, transfer)
+    }
+
+    /// Prevents a container from being started. Returns `None` if it is running or already set up.
+    async fn lock_if_stopped(&self, id: &str) -> Result<Option<StoppedGuard>, EngineError> {
         let entry = self.find_entry(id)?;
         if *entry.phase.borrow() == Phase::Running {
             return Ok(None);
         }
-        let guard = entry.op_lock.clone().lock_owned().await;
+
+        let mut guard = entry.op_lock.lock().await;
+        if entry.is_set_up() {
+            // Setup and start take the lock separately, and this operation was queued between them.
+            drop(guard);
+            let mut phase = entry.phase.subscribe();
+            let _ = timeout(START_TIMEOUT, phase.wait_for(|phase| *phase != Phase::Created)).await;
+            guard = entry.op_lock.lock().await;
+        }
+
+        if *entry.removed.borrow() {
+            return Err(EngineError::NotFound(id.to_owned()));
+        }
         let is_active = *entry.phase.borrow() == Phase::Running || entry.is_set_up();
         Ok((!is_active).then_some(StoppedGuard { entry, guard }))
     }
 
-    /// Starts a file operation on a stopped container, using a helper process.
-    pub(super) async fn start_offline_file_op(
+    /// Starts the helper of a running container.
+    async fn start_online_helper(
+        &self,
+        id: &str,
+        action: FileAction,
+    ) -> Result<(Session, SessionInput), EngineError> {
+        self.start_session(id, Request::Files(action), false).await
+    }
+
+    /// Starts the helper of a stopped container. The session holds the lock until it is dropped.
+    async fn start_offline_helper(
         &self,
         StoppedGuard { entry, guard }: StoppedGuard,
         action: &FileAction,

@@ -24,7 +24,7 @@ const MAX_MEMORY: usize = 1 << 20;
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(10);
 /// Size of the header before each chunk in the file: the stream ID and the length.
 const HEADER_LEN: usize = 5;
-/// Maximum backlog in bytes. A reader that exceeds it is disconnected so that it cannot fill the disk.
+/// Default maximum backlog in bytes. A reader that exceeds it is disconnected so that it cannot fill the disk.
 const MAX_BACKLOG: u64 = 1 << 30;
 /// Number of consumed bytes after which their disk space is released.
 const PUNCH_HOLE_SIZE: u64 = 16 << 20;
@@ -33,8 +33,9 @@ const PUNCH_HOLE_SIZE: u64 = 16 << 20;
 type Chunk = (LogStream, Bytes);
 
 /// A single-producer, single-consumer output queue.
-#[derive(Default)]
 pub struct Spool {
+    /// Maximum number of unread bytes on disk.
+    max_backlog: u64,
     queue: Mutex<Queue>,
     /// Notified when a chunk is added or the spool is closed.
     changed: Notify,
@@ -59,7 +60,23 @@ struct OverflowFile {
     punched_offset: u64,
 }
 
+impl Default for Spool {
+    fn default() -> Self {
+        Self {
+            max_backlog: MAX_BACKLOG,
+            queue: Mutex::default(),
+            changed: Notify::new(),
+            consumed: Notify::new(),
+        }
+    }
+}
+
 impl Spool {
+    /// Creates a spool that accepts chunks until the disk pressure is critical.
+    pub fn limited_by_disk_space() -> Self {
+        Self { max_backlog: u64::MAX, ..Self::default() }
+    }
+
     /// Appends a chunk, creating the overflow file in `dir` if necessary. If the chunk cannot be stored, closes the
     /// spool instead of blocking the writer and returns `false`. The reader still receives all earlier chunks.
     pub async fn push(&self, dir: &Path, stream: LogStream, bytes: Bytes) -> bool {
@@ -71,12 +88,11 @@ impl Spool {
                 "disconnecting attached client that is too slow to read container output");
             self.close().await;
         }
-        self.changed.notify_one();
         result.is_ok()
     }
 
     /// Waits for space in memory, unless chunks are already spilling to disk.
-    async fn wait_for_capacity(&self, length: usize) {
+    pub async fn wait_for_capacity(&self, length: usize) {
         loop {
             let queue = self.queue.lock().await;
             if queue.overflow.is_some() || queue.has_capacity(length) {
@@ -87,11 +103,13 @@ impl Spool {
         }
     }
 
-    async fn try_push(&self, dir: &Path, stream: LogStream, bytes: &Bytes) -> io::Result<()> {
+    /// Appends a chunk without waiting for the reader. Fails if it cannot be stored in `dir`.
+    pub async fn try_push(&self, dir: &Path, stream: LogStream, bytes: &Bytes) -> io::Result<()> {
         let mut queue = self.queue.lock().await;
         if queue.overflow.is_none() && queue.has_capacity(bytes.len()) {
             queue.memory_bytes += bytes.len();
             queue.in_memory.push_back((stream, bytes.clone()));
+            self.changed.notify_one();
             return Ok(());
         }
         if queue.overflow.is_none() {
@@ -105,8 +123,11 @@ impl Spool {
             });
         }
         let Some(overflow) = &mut queue.overflow else { return Ok(()) };
-        if overflow.write_offset - overflow.read_offset > MAX_BACKLOG {
-            return Err(io::Error::other(format!("unread output exceeds {MAX_BACKLOG} bytes")));
+        if overflow.write_offset - overflow.read_offset > self.max_backlog {
+            return Err(io::Error::other(format!(
+                "unread output exceeds {} bytes",
+                self.max_backlog
+            )));
         }
         let mut record = Vec::with_capacity(HEADER_LEN + bytes.len());
         record.push(stream as u8);
@@ -121,6 +142,7 @@ impl Spool {
         })
         .await??;
         overflow.write_offset += length;
+        self.changed.notify_one();
         Ok(())
     }
 
@@ -130,17 +152,23 @@ impl Spool {
         self.changed.notify_one();
     }
 
-    /// Waits for the next chunk. Returns `None` after the last chunk.
+    /// Like [`Self::try_next`], but treats an error as the end of the output.
     pub async fn next(&self) -> Option<Chunk> {
+        self.try_next().await.ok().flatten()
+    }
+
+    /// Waits for the next chunk. Returns `None` after the last chunk. Fails if chunks were lost
+    /// because they could not be read from disk.
+    pub async fn try_next(&self) -> io::Result<Option<Chunk>> {
         loop {
             {
                 let mut queue = self.queue.lock().await;
                 if let Some(chunk) = queue.pop().await {
                     self.consumed.notify_one();
-                    return Some(chunk);
+                    return chunk.map(Some);
                 }
                 if queue.is_closed {
-                    return None;
+                    return Ok(None);
                 }
             }
             self.changed.notified().await;
@@ -154,10 +182,10 @@ impl Queue {
         self.memory_bytes + length <= MAX_MEMORY.max(length)
     }
 
-    async fn pop(&mut self) -> Option<Chunk> {
+    async fn pop(&mut self) -> Option<io::Result<Chunk>> {
         if let Some(chunk) = self.in_memory.pop_front() {
             self.memory_bytes -= chunk.1.len();
-            return Some(chunk);
+            return Some(Ok(chunk));
         }
         let overflow = self.overflow.as_mut()?;
         let (file, offset) = (overflow.file.clone(), overflow.read_offset);
@@ -186,8 +214,7 @@ impl Queue {
             let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
             let _ = spawn_blocking(move || fallocate(&*file, flags, start, length)).await;
         }
-        // Chunks that cannot be read from disk are lost.
-        chunk.ok()
+        Some(chunk)
     }
 }
 

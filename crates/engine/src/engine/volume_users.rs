@@ -152,7 +152,7 @@ impl Engine {
         let in_use = |container| EngineError::VolumeInUse { volume: name.to_owned(), container };
         for id in self.inner.volumes.containers_using(name) {
             let entry = self.find_entry(&id).map_err(|_| in_use(id))?;
-            match timeout(LOCK_TIMEOUT, entry.op_lock.clone().lock_owned()).await {
+            match timeout(LOCK_TIMEOUT, entry.op_lock.lock()).await {
                 Ok(guard) if !is_busy(&entry) => guards.push(guard),
                 _ => return Err(in_use(entry.name())),
             }

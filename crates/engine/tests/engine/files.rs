@@ -1,6 +1,7 @@
 //! Tests for copying files into and out of containers.
 
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::symlink;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +9,11 @@ use std::time::Duration;
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use swarm_engine::wire::EXIT_READ_ONLY;
-use swarm_engine::{Container, ContainerSpec, FileAction, FileInfo};
+use swarm_engine::{
+    Container, ContainerSpec, FileAction, FileInfo, LogStream, RemoveVolumes, Session,
+    SessionEvent, SessionInput,
+};
+use tokio::time::timeout;
 
 use crate::canary::Canary;
 use crate::exec::collect_session;
@@ -99,6 +104,48 @@ pub fn archive_with(name: &str, content: &[u8]) -> Vec<u8> {
     archive.into_inner().unwrap()
 }
 
+/// Returns more data than all pipes and memory buffers hold. The period of the pattern is prime, so
+/// that reordered chunks are detected.
+fn large_content() -> Vec<u8> {
+    (0..251).collect::<Vec<u8>>().repeat(32 << 10)
+}
+
+/// Returns the content of the entry with the file name `name`.
+fn file_in_archive(archive: &[u8], name: &str) -> Vec<u8> {
+    let mut archive = tar::Archive::new(archive);
+    let mut entries = archive.entries().unwrap().map(Result::unwrap);
+    let mut entry = entries.find(|entry| entry.path().unwrap().ends_with(name)).unwrap();
+
+    let mut content = Vec::new();
+    entry.read_to_end(&mut content).unwrap();
+    content
+}
+
+async fn start_action(
+    node: &TestNode,
+    container: &Container,
+    action: FileAction,
+) -> (Session, SessionInput) {
+    let start = node.engine.start_file_operation(&container.id, action);
+    timeout(STEP_TIMEOUT, start).await.expect("container should not stay locked").unwrap()
+}
+
+async fn successful_output(session: Session) -> Vec<u8> {
+    let (code, output, errors) = collect_session(session).await;
+    assert_eq!(code, 0, "{}", String::from_utf8_lossy(&errors));
+    output
+}
+
+async fn upload(node: &TestNode, container: &Container, directory: &str, archive: &[u8]) {
+    let (code, _, errors) =
+        node.run_file_action(container, unpack_action(directory), archive).await;
+    assert_eq!(code, 0, "{errors}");
+}
+
+fn pack_action(directory: &str) -> FileAction {
+    FileAction::Pack { path: directory.into(), name: String::new() }
+}
+
 fn unpack_action(directory: &str) -> FileAction {
     FileAction::Unpack { dir: directory.into(), keep_owners: false, options: Default::default() }
 }
@@ -138,8 +185,9 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
     let node = node().await;
     let spec = ContainerSpec { mounts: vec![volume("", "/v")], ..standalone_sh("true") };
     let container = node.create(spec).await;
-    let (session, mut input) =
-        node.engine.start_file_operation(&container.id, unpack_action("/v")).await.unwrap();
+    upload(&node, &container, "/v", &archive_with("file", &large_content())).await;
+    // The helper keeps running until its output is read.
+    let (session, _) = start_action(&node, &container, pack_action("/v")).await;
     let find_confined_process = || {
         let pids = fs::read_to_string(node.cgroups().first()?.join("cgroup.procs")).ok()?;
         let process = format!("/proc/{}", pids.lines().next()?);
@@ -147,7 +195,7 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
         let has = |line| status.contains(line);
         (has("Seccomp:\t2") && has("CapEff:\t000000000000001b")).then_some(process)
     };
-    let poll = tokio::time::timeout(STEP_TIMEOUT, async {
+    let poll = timeout(STEP_TIMEOUT, async {
         loop {
             match find_confined_process() {
                 Some(process) => break process,
@@ -168,8 +216,6 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
     let probe = std::process::Command::new("/bin/busybox").args(["sh", "-c", &script]).output();
     let errors = String::from_utf8(probe.unwrap().stderr).unwrap();
     assert!(errors.contains("/dev/kmsg: Operation not permitted"), "{errors}");
-    input.write(&archive_with("file", b"text")).await;
-    input.close();
     assert_eq!(collect_session(session).await.0, 0);
     assert!(node.cgroups().is_empty());
     node.remove_all_containers().await;
@@ -225,5 +271,83 @@ async fn copies_hard_links_repeatedly_before_start() {
     node.engine.start(&container.id).await.unwrap();
     node.wait_for_exit(&container).await;
     assert_eq!(node.log_output(&container).await, "2\n");
+    node.remove_all_containers().await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn download_can_be_piped_into_same_stopped_container() {
+    let node = node().await;
+    let container = node.create(standalone_sh("true")).await;
+    let content = large_content();
+    upload(&node, &container, "/data", &archive_with("large", &content)).await;
+
+    let (mut source, _) = start_action(&node, &container, pack_action("/data")).await;
+    let (destination, mut input) = start_action(&node, &container, unpack_action("/etc")).await;
+    while let SessionEvent::Output(LogStream::Stdout, chunk) = source.next().await.unwrap() {
+        input.write(&chunk).await;
+    }
+    input.close();
+    successful_output(source).await;
+    successful_output(destination).await;
+
+    let (copy, _) = start_action(&node, &container, pack_action("/etc")).await;
+    assert!(file_in_archive(&successful_output(copy).await, "large") == content);
+    node.remove_all_containers().await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn unread_downloads_do_not_block_diff_start_or_remove() {
+    let node = node().await;
+    let container = node.create(standalone_sh("true")).await;
+    let content = large_content();
+    upload(&node, &container, "/data", &archive_with("large", &content)).await;
+
+    let (export, _) = start_action(&node, &container, FileAction::Export).await;
+    timeout(STEP_TIMEOUT, node.engine.changes(&container.id)).await.unwrap().unwrap();
+    timeout(STEP_TIMEOUT, node.engine.start(&container.id)).await.unwrap().unwrap();
+    node.wait_for_exit(&container).await;
+
+    let (copy, _) = start_action(&node, &container, pack_action("/data")).await;
+    let remove = node.engine.remove(&container.id, RemoveVolumes::Keep);
+    timeout(STEP_TIMEOUT, remove).await.unwrap().unwrap();
+
+    for session in [export, copy] {
+        assert!(file_in_archive(&successful_output(session).await, "large") == content);
+    }
+    node.remove_all_containers().await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn stalled_uploads_do_not_block_start_or_remove() {
+    let node = node().await;
+    let container = node.create(standalone_sh("sleep 1000")).await;
+    let content = large_content();
+    let archive = archive_with("large", &content);
+    let (head, tail) = archive.split_at(archive.len() / 2);
+
+    let (session, mut input) = start_action(&node, &container, unpack_action("/data")).await;
+    input.write(head).await;
+    timeout(STEP_TIMEOUT, node.engine.start(&container.id)).await.unwrap().unwrap();
+    input.write(tail).await;
+    input.close();
+    successful_output(session).await;
+
+    let (copy, _) = start_action(&node, &container, pack_action("/data")).await;
+    assert!(file_in_archive(&successful_output(copy).await, "large") == content);
+    node.engine.kill_and_wait(&container.id).await.unwrap();
+
+    let (session, mut input) = start_action(&node, &container, unpack_action("/data")).await;
+    input.write(head).await;
+    let remove = node.engine.remove(&container.id, RemoveVolumes::Keep);
+    timeout(STEP_TIMEOUT, remove).await.unwrap().unwrap();
+    input.write(tail).await;
+    input.close();
+
+    let (code, _, errors) = collect_session(session).await;
+    let errors = String::from_utf8(errors).unwrap();
+    assert!(code == 1 && errors.contains("no such container"), "{code} {errors}");
     node.remove_all_containers().await;
 }
