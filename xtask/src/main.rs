@@ -10,8 +10,6 @@ mod conformance;
 mod crash;
 mod docker_py;
 mod fix;
-#[cfg(target_arch = "x86_64")]
-mod function_order;
 mod fuzz;
 mod lab;
 mod package;
@@ -46,8 +44,6 @@ usage: cargo xtask COMMAND
   release            Build packages and a static swarmctl for x86_64 and aarch64 in
                      target/dist; takes the flags of package except --bin-dir, and
                      [--arch ARCH] [--profile release|dev]
-  order-functions    Link the functions that swarmd executes next to each other, to reduce
-                     its memory; run before package or release (requires root and x86_64)
   bench              Compare speed and memory with Docker, and update docs/benchmarks.md
                      [--runs N] [--peer SCRIPT | --no-peer] [--bin-dir DIR]
                      [--save FILE] [--baseline FILE] [--results FILE]
@@ -140,8 +136,6 @@ fn run(args: &[String]) -> Result<()> {
         "package" => package::run(rest),
         "release" => release::run(rest),
         "bench" => bench::run(rest),
-        #[cfg(target_arch = "x86_64")]
-        "order-functions" => function_order::run(),
         "chaos" => chaos::run(rest),
         "conformance" => conformance::run(rest),
         "crash" => crash::run(rest),

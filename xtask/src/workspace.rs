@@ -46,23 +46,7 @@ pub fn build_debug() -> Result<PathBuf> {
 /// Builds the default workspace members, which cover a cluster and the demo, in release mode. A different selection
 /// would enable different features and rebuild all libraries.
 pub fn build_release() -> Result<()> {
-    let mut command = cargo();
-    use_function_order(&mut command)?;
-    process::run(command.args(["build", "--release", "--locked"]))
-}
-
-/// Returns the path of the list that `cargo xtask order-functions` records.
-pub fn function_order_file() -> Result<PathBuf> {
-    Ok(metadata()?.target_dir.join("release/function-order.txt"))
-}
-
-/// Makes a release build for this machine link `swarmd` in the recorded function order, if there is one.
-pub fn use_function_order(cargo: &mut Command) -> Result<()> {
-    let path = function_order_file()?;
-    if path.exists() {
-        cargo.env("SWARM_FUNCTION_ORDER", path);
-    }
-    Ok(())
+    process::run(cargo().args(["build", "--release", "--locked"]))
 }
 
 /// Creates a directory for build output, and removes any previous content.

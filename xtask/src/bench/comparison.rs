@@ -103,12 +103,7 @@ fn measure_systems(options: &Options, report: &mut Report) -> Result<()> {
             setup::run(setup::Purpose::Bench)?;
             Swarmd::new(&workspace::metadata()?.target_dir)?.with_binaries(&dir.canonicalize()?)
         }
-        None => {
-            let swarmd = super::prepare_swarmd()?;
-            #[cfg(target_arch = "x86_64")]
-            crate::function_order::apply_if_supported()?;
-            swarmd
-        }
+        None => super::prepare_swarmd()?,
     };
     for _ in 0..options.runs.map_or(DEFAULT_RUNS, NonZeroUsize::get) {
         measure_once(&mut swarmd, report)?;

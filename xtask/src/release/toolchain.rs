@@ -54,9 +54,6 @@ impl FromStr for Profile {
 pub fn build_binaries(architecture: Architecture, profile: Profile) -> Result<PathBuf> {
     let mut command = cargo_build("build", profile);
     if architecture.is_host() {
-        if profile == Profile::Release {
-            workspace::use_function_order(&mut command)?;
-        }
         process::run(&mut command)?;
         return profile.bin_dir(None);
     }
