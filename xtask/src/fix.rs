@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use crate::process;
 use crate::workspace::cargo;
-use crate::{fuzz, setup, tidy};
+use crate::{setup, tidy};
 
 /// Applies all automatic fixes. Does not run tests.
 pub fn run() -> Result<()> {
@@ -12,6 +12,5 @@ pub fn run() -> Result<()> {
     let clippy_args = ["--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"];
     process::run(cargo().arg("clippy").args(clippy_args))?;
     process::run(cargo().args(["fmt", "--all"]))?;
-    process::run(cargo().args(["fmt", "--manifest-path"]).arg(fuzz::MANIFEST))?;
     tidy::run()
 }

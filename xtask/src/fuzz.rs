@@ -1,22 +1,40 @@
 //! `cargo xtask fuzz [TARGET|all] [SECONDS]`: coverage-guided fuzzing of the parsers with libFuzzer. The targets and
 //! their corpora are in `tests/fuzz`. With 0 seconds, only the corpus is replayed, as a regression test.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
-use crate::process;
 use crate::workspace::{self, cargo};
+use crate::{process, setup};
 
-/// Directory of the fuzz targets. It is a separate workspace because it requires the nightly compiler.
-pub const DIR: &str = "tests/fuzz";
-/// Manifest of the fuzz workspace.
+/// Directory of the fuzz package.
+const DIR: &str = "tests/fuzz";
+/// Manifest of the fuzz package.
 pub const MANIFEST: &str = "tests/fuzz/Cargo.toml";
-/// Pinned `cargo-fuzz` version that works with the targets.
-const CARGO_FUZZ: &str = "cargo-fuzz@0.13.2";
+/// The coverage instrumentation that guides libFuzzer. Only sanitizers require a nightly compiler,
+/// and safe code does not need them.
+const RUSTFLAGS: [&str; 6] = [
+    "--cfg=fuzzing",
+    "-Cpasses=sancov-module",
+    "-Cllvm-args=-sanitizer-coverage-level=4",
+    "-Cllvm-args=-sanitizer-coverage-inline-8bit-counters",
+    "-Cllvm-args=-sanitizer-coverage-pc-table",
+    "-Cllvm-args=-sanitizer-coverage-trace-compares",
+];
+/// Large packages in which the targets spend little or no time.
+const UNOPTIMIZED_PACKAGES: [&str; 8] = [
+    "swarm-builder",
+    "swarm-client",
+    "swarm-ctl",
+    "swarm-docker-api",
+    "swarm-overlay-net",
+    "swarm-standalone",
+    "swarm-tui",
+    "swarm-web-ui",
+];
 /// Default run time per target in seconds.
 const DEFAULT_SECONDS: u32 = 300;
 /// Memory-backed working directory, because some targets are write-heavy.
@@ -33,10 +51,12 @@ const SANDBOX_SCRIPT: &str = "ip link set lo up && mount -t tmpfs -o size=8m non
  \"$PWD\" && \
      exec \"$0\" \"$@\"";
 
-/// A fuzz target.
-struct Target {
-    name: String,
-    features: Vec<String>,
+/// What happens to the inputs that reach new code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NewInputs {
+    /// They are added to the corpus in the repository.
+    Save,
+    Discard,
 }
 
 /// Runs one target, or all targets sequentially.
@@ -51,64 +71,74 @@ pub fn run(args: &[String]) -> Result<()> {
         }
         _ => bail!("usage: cargo xtask fuzz [TARGET|all] [SECONDS]"),
     };
-    let mut targets = targets()?;
-    let available: Vec<String> = targets.iter().map(|target| target.name.clone()).collect();
-    targets.retain(|target| name == "all" || target.name == name);
-    if targets.is_empty() {
+    let available = targets()?;
+    if name == "all" {
+        return run_targets(&available, seconds, NewInputs::Save);
+    }
+    if !available.iter().any(|target| target == name) {
         bail!("unknown target {name}: expected all or one of {}", available.join(", "));
     }
-    let bin_dir = build(&targets, name)?;
-    targets.iter().try_for_each(|target| fuzz(&target.name, &bin_dir, seconds))
+    run_targets(&[name.to_owned()], seconds, NewInputs::Save)
 }
 
-fn targets() -> Result<Vec<Target>> {
-    let metadata = workspace::raw_metadata(DIR)?;
-    let strings = |value: &serde_json::Value| -> Vec<String> {
-        let list = value.as_array().into_iter().flatten();
-        list.filter_map(|text| text.as_str().map(str::to_owned)).collect()
-    };
-    let binaries = metadata["packages"][0]["targets"].as_array().into_iter().flatten();
-    let target = |binary: &serde_json::Value| Target {
-        name: binary["name"].as_str().unwrap_or_default().to_owned(),
-        features: strings(&binary["required-features"]),
-    };
-    Ok(binaries.map(target).collect())
+/// Fuzzes each target for `seconds`, even if an earlier one has failed.
+pub fn run_targets(targets: &[String], seconds: u32, new_inputs: NewInputs) -> Result<()> {
+    let bin_dir = build(targets)?;
+
+    let mut failed = Vec::new();
+    for target in targets {
+        if let Err(error) = fuzz(target, &bin_dir, seconds, new_inputs) {
+            failed.push(format!("{target}: {error:#}"));
+        }
+    }
+    ensure!(failed.is_empty(), "fuzzing failed:\n{}", failed.join("\n"));
+    Ok(())
+}
+
+/// Returns the sorted names of all targets.
+pub fn targets() -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(workspace::root().join(DIR).join("bin"))? {
+        let file_name = entry?.file_name();
+        if let Some(name) = file_name.to_string_lossy().strip_suffix(".rs") {
+            names.push(name.to_owned());
+        }
+    }
+    names.sort();
+    Ok(names)
 }
 
 /// Builds the targets and returns the directory of their binaries.
-fn build(targets: &[Target], name: &str) -> Result<PathBuf> {
-    if !process::succeeds(nightly_cargo().arg("--version")) {
-        bail!("fuzzing requires the nightly compiler: rustup toolchain install nightly");
+fn build(targets: &[String]) -> Result<PathBuf> {
+    setup::run(setup::Purpose::Lab)?;
+    // libFuzzer is written in C++.
+    if !process::is_installed("c++") {
+        setup::install(&["g++"])?;
     }
-    if !process::succeeds(cargo().args(["fuzz", "--version"])) {
-        process::run(cargo().args(["install", "--quiet", "--locked", "--debug", CARGO_FUZZ]))?;
+
+    let mut command = cargo();
+    command.args(["build", "--locked", "--manifest-path", MANIFEST, "--features", "libfuzzer"]);
+    for target in targets {
+        command.arg(format!("--bin=fuzz-{target}"));
     }
-    let target_dir = workspace::metadata()?.target_dir.join("fuzz");
-    let mut command = nightly_cargo();
-    // A single codegen unit has no benefit here and doubles the compile time.
-    command.args(["fuzz", "build", "--fuzz-dir", DIR, "--codegen-units", "16"]);
-    // Safe code does not need a sanitizer.
-    command.args(["--sanitizer", "none", "--target-dir"]).arg(&target_dir);
-    let features: BTreeSet<&str> =
-        targets.iter().flat_map(|target| &target.features).map(String::as_str).collect();
-    if !features.is_empty() {
-        command.arg("--features").arg(features.into_iter().collect::<Vec<_>>().join(","));
-    }
-    if name != "all" {
-        command.arg(name);
-    }
-    process::run(&mut command)?;
+
+    // With an explicit target, Cargo does not instrument build scripts, which would fail to link.
     let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    Ok(target_dir.join(platform).join("release"))
+    let target_dir = workspace::metadata()?.target_dir.join("fuzz");
+    command.args(["--target", &platform, "--target-dir"]).arg(&target_dir);
+    command.env("RUSTFLAGS", RUSTFLAGS.join(" ")).env("CARGO_INCREMENTAL", "0");
+
+    // The development profile keeps overflow checks and debug assertions.
+    command.args(["--config=profile.dev.opt-level=1", "--config=profile.dev.lto='off'"]);
+    for package in UNOPTIMIZED_PACKAGES {
+        command.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
+    }
+
+    process::run(&mut command)?;
+    Ok(target_dir.join(platform).join("debug"))
 }
 
-fn nightly_cargo() -> Command {
-    let mut command = Command::new("cargo");
-    command.arg("+nightly").current_dir(workspace::root());
-    command
-}
-
-fn fuzz(target: &str, bin_dir: &Path, seconds: u32) -> Result<()> {
+fn fuzz(target: &str, bin_dir: &Path, seconds: u32, new_inputs: NewInputs) -> Result<()> {
     let corpus = workspace::root().join(DIR).join("corpus").join(format!("{target}.tar.gz"));
     let scratch = ScratchDir::new(target)?;
     let [inputs, minimized, work] =
@@ -122,8 +152,8 @@ fn fuzz(target: &str, bin_dir: &Path, seconds: u32) -> Result<()> {
     let artifact_prefix = bin_dir.join(format!("fault-{target}-"));
     let fuzzer = || {
         let mut command = Command::new("unshare");
-        command.args(["--net", "--mount", "sh", "-c", SANDBOX_SCRIPT]).arg(bin_dir.join(target));
-        command.current_dir(&work);
+        command.args(["--net", "--mount", "sh", "-c", SANDBOX_SCRIPT]);
+        command.arg(bin_dir.join(format!("fuzz-{target}"))).current_dir(&work);
         command.args([
             format!("-timeout={INPUT_TIMEOUT_SECS}"),
             format!("-rss_limit_mb={RSS_LIMIT_MB}"),
@@ -138,6 +168,10 @@ fn fuzz(target: &str, bin_dir: &Path, seconds: u32) -> Result<()> {
     let result = process::run(
         fuzzer().arg(format!("-max_total_time={seconds}")).arg("-print_final_stats=1").arg(&inputs),
     );
+    if new_inputs == NewInputs::Discard {
+        return result;
+    }
+
     // Ignore hit counts, which would keep thousands of near-duplicate inputs.
     process::run(fuzzer().args(["-merge=1", "-use_counters=0"]).arg(&minimized).arg(&inputs))?;
     fs::create_dir_all(corpus.parent().unwrap_or(&corpus))?;

@@ -83,7 +83,7 @@ usage: cargo xtask COMMAND
   crash [--cycles N] [--seed S] [--backend redb|sled]
                      Test store durability across kills and power failures
   fuzz [TARGET|all] [SECONDS]
-                     Fuzz the parsers with libFuzzer (requires nightly Rust)
+                     Fuzz the parsers with libFuzzer (requires root)
   sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]
                      Run managers in the simulator
   soak [--nodes N] [--duration D] [--seed S]

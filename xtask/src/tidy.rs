@@ -13,15 +13,14 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 
-use crate::{fuzz, workspace};
+use crate::workspace;
 use tree::Tree;
 use violation::Violation;
 
 /// Runs all rules and prints the violations.
 pub fn run() -> Result<()> {
     let tree = Tree::read(&workspace::root())?;
-    let mut packages = workspace::metadata()?.packages;
-    packages.push(workspace::separate_package(fuzz::DIR)?);
+    let packages = workspace::metadata()?.packages;
     let mut violations = rule::check(&tree, &packages);
     violations.sort();
     if violations.is_empty() {

@@ -85,24 +85,11 @@ pub struct Metadata {
     pub binaries: Vec<String>,
 }
 
-/// Reads the workspace metadata.
+/// Reads the workspace metadata. Does not require network access.
 pub fn metadata() -> Result<Metadata> {
-    parse(&raw_metadata(".")?).context("failed to parse cargo metadata")
-}
-
-/// Returns the only package of the separate workspace in `dir`.
-pub fn separate_package(dir: &str) -> Result<Package> {
-    let mut packages = parse(&raw_metadata(dir)?)?.packages;
-    let package = packages.pop().with_context(|| format!("{dir} has no package"))?;
-    Ok(Package { dir: dir.to_owned(), ..package })
-}
-
-/// Runs `cargo metadata` for the workspace in `dir`. Does not require network access.
-pub fn raw_metadata(dir: &str) -> Result<Value> {
-    let mut command = cargo();
-    command.args(["metadata", "--no-deps", "--format-version", "1", "--manifest-path"]);
-    let text = process::capture(command.arg(format!("{dir}/Cargo.toml")))?;
-    serde_json::from_str(&text).context("failed to parse cargo metadata")
+    let text = process::capture(cargo().args(["metadata", "--no-deps", "--format-version", "1"]))?;
+    let value = serde_json::from_str(&text).context("cargo metadata printed invalid JSON")?;
+    parse(&value).context("failed to parse cargo metadata")
 }
 
 fn parse(value: &Value) -> Result<Metadata> {

@@ -19,5 +19,7 @@ mod view;
 
 pub use cli::{Cli, is_run_command, run};
 pub use completion::{COMPLETE_COMMAND, complete};
+// Exported for fuzzing.
+pub use output::template;
 
 use swarm_api::natural_sort;

@@ -71,6 +71,13 @@ use node_proxy::{Forwarded, NodeProxy, READ_ONLY_HEADER};
 pub use references::ClusterReferences;
 pub use user::{ClientFactory, User};
 
+/// The parsers of request bodies and headers, exported for fuzzing.
+pub mod parsers {
+    pub use crate::container_spec::parse as parse_container;
+    pub use crate::fields::Fields;
+    pub use crate::registry_auth::{for_all_registries, for_image};
+}
+
 /// Docker API server. Clones share the same state and can serve any number of listeners.
 #[derive(Clone)]
 pub struct ApiServer {

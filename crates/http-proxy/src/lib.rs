@@ -43,3 +43,5 @@ pub use client::{ClientInfo, Scheme};
 pub use config::{Config, ConfigError};
 pub use metrics::{ProcessMetrics, RouteMetrics};
 pub use proxy::Proxy;
+// Exported for fuzzing.
+pub use request::path;

@@ -1,16 +1,13 @@
 //! Fuzzes image loading. Any archive is either loaded (`docker save` or OCI layout format) or rejected. No files are
 //! written outside the store, and loaded images survive a save and load round trip.
-#![no_main]
 
 use std::io::Cursor;
 use std::slice;
 
-use libfuzzer_sys::fuzz_target;
+use crate::{generator, store};
 
-mod generator;
-mod store;
-
-fuzz_target!(|input: &[u8]| {
+/// Checks one input, and panics on a violation.
+pub fn check(input: &[u8]) {
     let archive = Cursor::new(generator::archive(input, generator::OUTER_SEPARATOR));
     store::with(async |store| {
         let loaded = store.load(archive).await?;
@@ -26,4 +23,4 @@ fuzz_target!(|input: &[u8]| {
         }
         Ok(())
     });
-});
+}

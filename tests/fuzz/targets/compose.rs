@@ -1,13 +1,12 @@
 //! Fuzzes the Compose loader. Any files yield a stack or errors, and a rendered stack loads as the same stack.
 //! NUL bytes separate the files in `NAMES`.
-#![no_main]
 
-use libfuzzer_sys::fuzz_target;
 use swarm_compose::{LoadOptions, MemoryFiles, Source, env_file, load, render};
 
 const NAMES: [&str; 6] = ["compose.yaml", ".env", "compose.override.yaml", "a", "d/b", "d/.env"];
 
-fuzz_target!(|text: &str| {
+/// Checks one input, and panics on a violation.
+pub fn check(text: &str) {
     let files: MemoryFiles = NAMES.into_iter().zip(text.split('\0')).collect();
     let _ = env_file::parse(text, |_| None);
     let options = LoadOptions {
@@ -26,4 +25,4 @@ fuzz_target!(|text: &str| {
         let reloaded = reloaded.expect("rendered stack should load");
         assert!(stack.services == reloaded.services, "{}", rendered.text);
     }
-});
+}

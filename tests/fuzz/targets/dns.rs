@@ -1,13 +1,11 @@
 //! Fuzzes the DNS server and its cache. Any query yields a well-formed reply or none, and upstream replies are arbitrary
 //! too. Input layout: transport flag, query length, query, upstream reply.
-#![no_main]
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Message, ResponseCode};
-use libfuzzer_sys::fuzz_target;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use swarm_dns::handler::{Decision, Transport, error_response, handle_query};
@@ -31,7 +29,8 @@ static ZONES: LazyLock<Vec<Arc<Zone>>> = LazyLock::new(|| {
 static SERVERS: LazyLock<Arc<[SocketAddr]>> =
     LazyLock::new(|| Arc::new([SocketAddr::from(([192, 0, 2, 53], 53))]));
 
-fuzz_target!(|input: &[u8]| {
+/// Checks one input, and panics on a violation.
+pub fn check(input: &[u8]) {
     let [flags, high, low, rest @ ..] = input else { return };
     let length = usize::from(u16::from_be_bytes([*high, *low])).min(rest.len());
     let (query, upstream) = rest.split_at(length);
@@ -52,4 +51,4 @@ fuzz_target!(|input: &[u8]| {
     if let Some(cached) = cache.get(&SERVERS, transport, query, now + Duration::from_millis(1)) {
         assert!(cached.len() == upstream.len() && cached[..2] == query[..2]);
     }
-});
+}

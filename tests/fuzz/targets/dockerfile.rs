@@ -1,14 +1,13 @@
 //! Fuzzes the Dockerfile and `.dockerignore` parsers. Any text can either be planned and expanded, or yields one error
 //! with a line number.
-#![no_main]
 
-use libfuzzer_sys::fuzz_target;
 use swarm_dockerfile::{Dockerfile, Ignore, excerpt, parse_trigger};
 
 /// Length in bytes of the longest variable value.
 const MAX_VALUE_LEN: usize = 4000;
 
-fuzz_target!(|text: &str| {
+/// Checks one input, and panics on a violation.
+pub fn check(text: &str) {
     let lookup = |name: &str| match name {
         "" => None,
         "long" => Some("a/b.".repeat(MAX_VALUE_LEN / 4)),
@@ -30,4 +29,4 @@ fuzz_target!(|text: &str| {
     if let Ok(ignore) = Ignore::parse(patterns) {
         let _ = ignore.is_ignored(path);
     }
-});
+}

@@ -3,7 +3,6 @@
 //! Bytes that are invalid in UTF-8 separate the entries and their fields: type (followed by a header offset and the
 //! bytes to write there), name, link target and content. Other such bytes are placeholders for the digests of earlier
 //! files.
-#![allow(dead_code, reason = "each target uses only part of this module")]
 
 use aws_lc_rs::digest::{SHA256, digest};
 use tar::{EntryType, Header};

@@ -1,12 +1,10 @@
 //! Fuzzes container logs. All output can be read back line by line, in full or as a tail, and a corrupt log is read up
 //! to the corruption. The first three input bytes select the mode, the tail length and the offset at which the input is
 //! split.
-#![no_main]
 
 use std::fs;
 use std::path::Path;
 
-use libfuzzer_sys::fuzz_target;
 use swarm_engine::log::reader::read;
 use swarm_engine::log::writer::Writer;
 use swarm_engine::log::{LineSplitter, Segment, WriterSettings};
@@ -18,7 +16,8 @@ use tokio_stream::StreamExt;
 /// Segment size in bytes.
 const SEGMENT_SIZE: u64 = 1000;
 
-fuzz_target!(|input: &[u8]| {
+/// Checks one input, and panics on a violation.
+pub fn check(input: &[u8]) {
     let [kind, tail_len, split_at, rest @ ..] = input else { return };
     let (first, second) = rest.split_at(usize::from(*split_at).min(rest.len()));
     let dir = std::path::absolute("log").expect("working directory should exist");
@@ -46,7 +45,7 @@ fuzz_target!(|input: &[u8]| {
         }
     }
     fs::remove_dir_all(&dir).expect("failed to remove directory");
-});
+}
 
 fn write(dir: &Path, chunks: [&[u8]; 2]) {
     let settings = WriterSettings::default();

@@ -1,17 +1,9 @@
 //! Fuzzes the path normalization of the HTTP proxy. The result is stable, and no interpretation of it has a dot segment.
-#![no_main]
 
-use libfuzzer_sys::fuzz_target;
+use swarm_http_proxy::path::{comparable, interpretations, normalize};
 
-/// Includes only this module, because the full crate has many dependencies.
-#[path = "../../../crates/http-proxy/src/request"]
-mod request {
-    pub mod path;
-}
-
-use request::path::{comparable, interpretations, normalize};
-
-fuzz_target!(|text: &str| {
+/// Checks one input, and panics on a violation.
+pub fn check(text: &str) {
     let Ok(path) = normalize(text) else { return };
     assert_eq!(normalize(&path).as_deref(), Ok(&*path));
     let decoded = path.replace("%2F", "/").replace("%5C", "/");
@@ -22,4 +14,4 @@ fuzz_target!(|text: &str| {
             assert!(!segment.contains(&b'\\'), "{path}");
         }
     }
-});
+}

@@ -1,19 +1,16 @@
 //! Fuzzes the registry client: a pull must terminate for any responses. The first input byte selects the authentication
 //! method. The rest is one response per connection, separated by a byte that is invalid in UTF-8.
-#![no_main]
 
 use std::collections::VecDeque;
 use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use libfuzzer_sys::fuzz_target;
 use swarm_image::{PullOptions, RegistryAuth};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-mod generator;
-mod store;
+use crate::{generator, store};
 
 /// Fixed port, so that responses can refer back to the server.
 const PORT: u16 = 5000;
@@ -25,7 +22,8 @@ const TICK_INTERVAL: Duration = Duration::from_millis(20);
 /// Separator between the head and the body of an HTTP message.
 const HEADER_END: &[u8] = b"\r\n\r\n";
 
-fuzz_target!(|input: &[u8]| {
+/// Checks one input, and panics on a violation.
+pub fn check(input: &[u8]) {
     let Some((auth_kind, rest)) = input.split_first() else { return };
     let auth = match auth_kind % 3 {
         0 => None,
@@ -49,7 +47,7 @@ fuzz_target!(|input: &[u8]| {
                 "failed to accept connection: {error}"),
         }
     });
-});
+}
 
 /// Responses with the digests of their bodies. A response may reference the digests of later responses, which are
 /// numbered from the end.

@@ -1,32 +1,16 @@
 //! Fuzzes Docker API request parsing: service specs, container specs, filters and credentials.
-#![no_main]
 
-use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
-use libfuzzer_sys::fuzz_target;
+use http::{HeaderMap, HeaderValue};
 use serde_json::json;
 use swarm_api::filter::FilterSet;
+use swarm_docker_api::parsers::{Fields, for_all_registries, for_image, parse_container};
 use swarm_docker_types::spec::ServiceSpec;
 use swarm_docker_types::wire::Mirror;
 
-/// Includes only these modules, because the full API crate has many dependencies.
-#[path = "../../../crates/docker-api/src"]
-#[allow(dead_code, unused_imports, reason = "the rest is used by the API crate")]
-mod api {
-    pub mod container_spec;
-    pub mod error;
-    pub mod fields;
-    pub mod query;
-    pub mod registry_auth;
-    pub mod version;
-}
-
-// The included modules refer to each other by these paths.
-use api::{container_spec, error, fields, registry_auth, version};
-use fields::Fields;
-
-fuzz_target!(|body: &[u8]| {
+/// Checks one input, and panics on a violation.
+pub fn check(body: &[u8]) {
     let parse_body = || Fields::parse(body);
     if let Ok(parsed) = parse_body().and_then(Fields::convert::<ServiceSpec>) {
         // Clients send inspected specs back in updates, so specs must round-trip.
@@ -35,7 +19,7 @@ fuzz_target!(|body: &[u8]| {
         let reparsed = reparsed.expect("serialized spec should parse");
         assert_eq!(json!(ServiceSpec::from_api(&reparsed)).to_string(), json);
     }
-    let _ = parse_body().and_then(|body| container_spec::parse("name", body));
+    let _ = parse_body().and_then(|body| parse_container("name", body));
     let text = std::str::from_utf8(body).unwrap_or_default();
     if let Ok(filters) = FilterSet::from_json(text, &["id", "label", "label!", "name", "until"]) {
         let _ = (
@@ -49,7 +33,6 @@ fuzz_target!(|body: &[u8]| {
         let mut headers = HeaderMap::new();
         headers.insert("x-registry-auth", header.clone());
         headers.insert("x-registry-config", header);
-        let _ =
-            (registry_auth::for_image(&headers, "a"), registry_auth::for_all_registries(&headers));
+        let _ = (for_image(&headers, "a"), for_all_registries(&headers));
     }
-});
+}

@@ -1,10 +1,8 @@
 //! Fuzzes the verification of signatures and the parsing of keys. The input is the annotations of a layer in JSON, a line
 //! break, and its content. The corpus contains the recorded keyless signatures, and no input may yield another signer.
-#![no_main]
 
 use std::sync::LazyLock;
 
-use libfuzzer_sys::fuzz_target;
 use swarm_api::TrustPolicy;
 use swarm_api::image_signer::Signer;
 use swarm_image::RegistryAccess;
@@ -30,7 +28,8 @@ thread_local! {
     };
 }
 
-fuzz_target!(|text: &str| {
+/// Checks one input, and panics on a violation.
+pub fn check(text: &str) {
     let _ = PublicKey::from_pem(text);
     let (annotations, content) = text.split_once('\n').unwrap_or(("", text));
     for media_type in MEDIA_TYPES {
@@ -44,4 +43,4 @@ fuzz_target!(|text: &str| {
             assert_eq!(identity.subject, "release@example.com");
         }
     }
-});
+}

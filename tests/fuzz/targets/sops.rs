@@ -1,9 +1,7 @@
 //! Fuzzes the decryption of SOPS files. Any text either decrypts, or yields an error. The corpus is encrypted to `KEY`.
-#![no_main]
 
 use std::sync::LazyLock;
 
-use libfuzzer_sys::fuzz_target;
 use swarm_sops::{Key, Options, decrypt};
 
 static KEY: LazyLock<Key> = LazyLock::new(|| {
@@ -11,8 +9,9 @@ static KEY: LazyLock<Key> = LazyLock::new(|| {
     text.parse().expect("the key should be valid")
 });
 
-fuzz_target!(|text: &str| {
+/// Checks one input, and panics on a violation.
+pub fn check(text: &str) {
     for extract in ["", "[\"a\"][0]"] {
         let _ = decrypt(text, std::slice::from_ref(&*KEY), Options { file_name: "", extract });
     }
-});
+}

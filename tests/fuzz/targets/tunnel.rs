@@ -1,11 +1,9 @@
 //! Fuzzes the encrypted network data path. Packets from a peer node, an unknown host or a container are either forwarded
 //! intact or dropped. The first input byte selects the sender, followed by length-prefixed packets.
-#![no_main]
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::LazyLock;
 
-use libfuzzer_sys::fuzz_target;
 use swarm_wireguard::frame::coalesce::Coalescer;
 use swarm_wireguard::frame::segment::Segmenter;
 use swarm_wireguard::frame::virtio_net::{self, Gso, Header};
@@ -48,7 +46,8 @@ static MESH: LazyLock<Mesh> = LazyLock::new(|| {
     Mesh::default().reconfigured(&config, || 1)
 });
 
-fuzz_target!(|input: &[u8]| {
+/// Checks one input, and panics on a violation.
+pub fn check(input: &[u8]) {
     let Some((sender, rest)) = input.split_first() else { return };
     let packets = packets(rest);
     match sender % 3 {
@@ -56,7 +55,7 @@ fuzz_target!(|input: &[u8]| {
         1 => packets.iter().for_each(|packet| from_container(packet)),
         _ => packets.iter().for_each(|packet| from_unknown_host(packet)),
     }
-});
+}
 
 fn packets(mut bytes: &[u8]) -> Vec<&[u8]> {
     let mut packets = Vec::new();

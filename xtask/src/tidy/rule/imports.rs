@@ -148,22 +148,20 @@ const AGENT_DEPS: &[&str] = &[
 
 /// Crates that parse untrusted input.
 const FUZZ_DEPS: &[&str] = &[
-    "swarm-signature",
-    "swarm-sops",
-    "swarm-plugin",
     "swarm-api",
-    "swarm-disk",
-    "swarm-image",
-    "swarm-reference",
-    "swarm-budget",
-    "swarm-client",
     "swarm-compose",
-    "swarm-sandbox",
-    "swarm-standalone",
+    "swarm-ctl",
+    "swarm-disk",
     "swarm-dns",
+    "swarm-docker-api",
     "swarm-docker-types",
     "swarm-dockerfile",
     "swarm-engine",
+    "swarm-http-proxy",
+    "swarm-image",
+    "swarm-reference",
+    "swarm-signature",
+    "swarm-sops",
     "swarm-wireguard",
 ];
 

@@ -34,8 +34,8 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("rcgen", &["swarm-ca", "swarm-http-proxy", "swarm-log-forwarder", "swarm-tests"]),
     ("ratatui", &["swarm-tui"]),
     ("clap", &["swarm-ctl", "swarm-node"]),
-    ("anyhow", &["swarm-ctl", "swarm-node", "swarm-tests", "swarm-fuzz", "xtask"]),
-    ("axum", &["swarm-docker-api", "swarm-fuzz", "swarm-gitops", "swarm-web-ui"]),
+    ("anyhow", &["swarm-ctl", "swarm-node", "swarm-tests", "xtask"]),
+    ("axum", &["swarm-docker-api", "swarm-gitops", "swarm-web-ui"]),
     ("bollard*", &["swarm-builder"]),
     // The scheduler and the Compose parser are pure and must not use async code.
     ("tokio*", ASYNC_PACKAGES),
