@@ -11,6 +11,7 @@ script_dir=$(cd "$(dirname "$0")" && pwd)
 [ $# -gt 4 ] || { echo "usage: pack.sh BIN_DIR TESTS KERNEL OUT BINARY..." >&2; exit 2; }
 bin_dir=$(cd "$1" && pwd)
 tests=$(realpath "$2")
+build_dir=$(cd "$(dirname "$2")/.." && pwd)
 kernel=$(realpath "$3")
 mkdir -p "$4"
 out=$(realpath "$4")
@@ -40,8 +41,8 @@ for name in "$@"; do
 done
 add_binary "$tests" vm/engine-tests
 # The test binary has the build path of the shim compiled in.
-mkdir -p "./$bin_dir"
-ln -s /usr/local/bin/swarmd-shim "./$bin_dir/swarmd-shim"
+mkdir -p "./$build_dir"
+ln -s /usr/local/bin/swarmd-shim "./$build_dir/swarmd-shim"
 
 add_modules
 sh "$script_dir/../../deploy/demo/busybox.sh" vm/busybox.tar

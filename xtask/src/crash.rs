@@ -3,14 +3,18 @@
 
 use anyhow::{Context, Result, bail};
 
+use crate::compiler::Compiler;
+use crate::libtest::TestBinary;
 use crate::process;
-use crate::workspace::cargo;
 
 const USAGE: &str = "usage: cargo xtask crash [--cycles N] [--seed S] [--backend redb|sled]";
 const TESTS: [&str; 3] =
     ["replica::tests::crash", "replica::tests::power", "replica::tests::bit_flips"];
 /// Tests for the sled backend: the consensus library's storage suite and the kill test.
-const SLED_TESTS: [&str; 1] = ["over_sled"];
+const SLED_TESTS: [&str; 2] = [
+    "replica::tests::disk::passes_openraft_storage_suite_over_sled",
+    "replica::tests::crash::acknowledged_writes_over_sled_survive_sigkill",
+];
 
 /// Runs `--cycles` kills and half as many power failures, and corrupts each byte of a small log and snapshot.
 pub fn run(args: &[String]) -> Result<()> {
@@ -27,14 +31,20 @@ pub fn run(args: &[String]) -> Result<()> {
             _ => bail!("unknown option {name}\n\n{USAGE}"),
         }
     }
-    let mut command = cargo();
+
+    // The feature only adds a backend, so one build serves both.
+    let selection = ["--package", "swarm-raft-store", "--lib", "--features", "sled"];
+    let binary = TestBinary::build(Compiler::Rustc, &selection)?;
+    let tests = if use_sled {
+        binary.select(&SLED_TESTS)?
+    } else {
+        let mut tests = binary.select(&TESTS)?;
+        tests.retain(|name| !SLED_TESTS.contains(&name.as_str()));
+        tests
+    };
+
+    let mut command = binary.command(&tests);
     command.env("SWARM_CRASH_CYCLES", cycles.to_string());
     command.env("SWARM_CRASH_SEED", seed.to_string());
-    command.args(["test", "--locked", "--package", "swarm-raft-store", "--lib"]);
-    if use_sled {
-        command.args(["--features", "sled", "--"]).args(SLED_TESTS);
-    } else {
-        command.arg("--").args(TESTS);
-    }
-    process::run(command.args(["--nocapture", "--test-threads=1"]))
+    process::run(&mut command)
 }

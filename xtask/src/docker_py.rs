@@ -9,7 +9,7 @@ mod images;
 mod list;
 mod suite;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Result, bail};
@@ -29,6 +29,12 @@ const SOCKET_NAME: &str = "docker.sock";
 
 /// Runs the tests in the given areas, or all tests.
 pub fn run(areas: &[String]) -> Result<()> {
+    let bin_dir = std::env::var_os(BIN_DIR_VAR).map(PathBuf::from);
+    run_on(bin_dir.as_deref(), areas)
+}
+
+/// Like [`run`], against the binaries in `bin_dir` or else a debug build.
+pub fn run_on(bin_dir: Option<&Path>, areas: &[String]) -> Result<()> {
     let areas = list::read(areas)?;
     if !setup::is_root()? {
         bail!("docker-py must be run as root to start a daemon in a new namespace");
@@ -36,7 +42,7 @@ pub fn run(areas: &[String]) -> Result<()> {
     setup::run(setup::Purpose::Test)?;
     let dir = workspace::metadata()?.target_dir.join("docker-py");
     let suite = Suite::prepare(&dir)?;
-    let bin_dir = match std::env::var_os(BIN_DIR_VAR) {
+    let bin_dir = match bin_dir {
         Some(bin_dir) => PathBuf::from(bin_dir),
         None => Compiler::Rustc.build("--bins")?,
     };

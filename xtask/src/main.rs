@@ -12,8 +12,10 @@ mod docker_py;
 mod fix;
 mod fuzz;
 mod lab;
+mod libtest;
 mod package;
 mod process;
+mod qualify;
 mod quickstart;
 mod release;
 mod setup;
@@ -36,6 +38,9 @@ usage: cargo xtask COMMAND
   quickstart         Start a local three-node cluster with an example stack
   test [FILTER…]     Run setup, then all tests or the tests that match a filter
   verify             Check formatting, lints, repository rules and tests (as in CI)
+  qualify [--force] [SUITE…]
+                     Run the slow suites on the release package, and record the results in
+                     docs/qualification.md; --force also runs those that have already passed
   fix                Apply formatting and lint fixes; does not run tests
   tidy               Check only the repository rules
   package            Build deb, rpm and tar packages for this machine in target/package
@@ -90,7 +95,10 @@ usage: cargo xtask COMMAND
                      Run a mixed workload with kills, partitions and reboots, and check for
                      lost writes, failed requests and leaks (default: 20 nodes, 1h)
   vm [SUITE…]        Test the daemon and engine in a cgroup v2 VM (slow); suites:
-                     smoke, limits, delegation, security, engine, arm64
+                     smoke, limits, delegation, security, lan, engine, arm64
+  vm e2e [--bin-dir DIR] [--pause] [PREFIX…]
+                     Run the core end-to-end tests, or those whose names have a prefix, in a
+                     VM with systemd (slow; requires root)
   vm hosts [--bin-dir DIR] [--pause]
                      Test installation, ufw, reboots and power failures on two VMs with
                      systemd (slow; requires root); --pause waits after a failed check";
@@ -112,6 +120,7 @@ fn run(args: &[String]) -> Result<()> {
         command.as_str(),
         "test"
             | "package"
+            | "qualify"
             | "release"
             | "bench"
             | "chaos"
@@ -134,6 +143,7 @@ fn run(args: &[String]) -> Result<()> {
         "fix" => fix::run(),
         "tidy" => tidy::run(),
         "package" => package::run(rest),
+        "qualify" => qualify::run(rest),
         "release" => release::run(rest),
         "bench" => bench::run(rest),
         "chaos" => chaos::run(rest),

@@ -73,6 +73,23 @@ pub fn build(binaries: &Binaries, output: &Path, options: &Options) -> Result<Ve
     artifacts
 }
 
+/// Builds the Debian package of this machine's binaries in `bin_dir`, and returns its path in
+/// `output`, an absolute path. It is only lightly compressed, because it is meant for tests.
+pub fn build_debian(bin_dir: &Path, output: &Path) -> Result<PathBuf> {
+    let binaries = Binaries {
+        architecture: Architecture::host()?,
+        dir: bin_dir.to_owned(),
+        host_swarmctl: bin_dir.join("swarmctl"),
+    };
+    let options = Options { compression: 1, formats: vec![Format::Deb], ..Options::default() };
+
+    workspace::create_empty_dir(output)?;
+    let artifacts = build(&binaries, output, &options)?;
+    let package = artifacts.first().cloned().context("no Debian package was built")?;
+    checksums::finish(output, artifacts)?;
+    Ok(package)
+}
+
 fn build_in(
     staging: &Path,
     binaries: &Binaries,

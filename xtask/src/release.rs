@@ -37,26 +37,30 @@ pub fn run(args: &[String]) -> Result<()> {
         options.formats = Format::ALL.to_vec();
     }
     let default_output = workspace::metadata()?.target_dir.join("dist").join(&options.version);
-    build(&architectures, profile, &options.create_output(&default_output)?, &options)
+    let output = options.create_output(&default_output)?;
+
+    setup::run(setup::Purpose::Build)?;
+    let host_swarmctl = toolchain::build_static_swarmctl(Architecture::host()?, profile)?;
+    build(&architectures, profile, &host_swarmctl, &output, &options)
 }
 
-/// Builds a release in `output`, an absolute path.
+/// Builds a release in `output`, an absolute path. `host_swarmctl` generates the man pages and
+/// shell completions, so it must run on this machine.
 pub fn build(
     architectures: &[Architecture],
     profile: Profile,
+    host_swarmctl: &Path,
     output: &Path,
     options: &Options,
 ) -> Result<()> {
-    setup::run(setup::Purpose::Build)?;
     for format in options.formats.iter().filter(|format| !process::is_installed(format.tool())) {
         setup::install(&[format.tool_package()])?;
     }
-    let host_swarmctl = toolchain::build_static_swarmctl(Architecture::host()?, profile)?;
     let mut artifacts = Vec::new();
     for &architecture in architectures {
         let dir = toolchain::build_binaries(architecture, profile)?;
         check_glibc(architecture, &dir)?;
-        let binaries = Binaries { architecture, dir, host_swarmctl: host_swarmctl.clone() };
+        let binaries = Binaries { architecture, dir, host_swarmctl: host_swarmctl.to_owned() };
         artifacts.extend(package::build(&binaries, output, options)?);
         artifacts.push(add_static_swarmctl(architecture, profile, output, options)?);
     }

@@ -1,28 +1,28 @@
 //! `cargo xtask vm`: tests the daemon and the engine on cgroup v2, which most hosts use but
 //! development machines and CI containers often lack.
 //!
-//! A Debian kernel runs under QEMU without KVM. `tests/vm/pack.sh` builds its initramfs, and the
-//! suites in `tests/vm/guest/suites` report on the serial console. Root is required only to install
-//! packages.
+//! A Debian kernel runs under QEMU, with KVM if it works. `tests/vm/pack.sh` builds its initramfs,
+//! and the suites in `tests/vm/guest/suites` report on the serial console. Root is required only to
+//! install packages.
 //!
 //! - [`arm64`]: a separate suite that tests the aarch64 release.
-//! - [`hosts`]: a separate suite on two complete Debian systems, which always requires root.
+//! - [`hosts`]: separate suites on complete Debian systems, which always require root.
 //! - [`kernel`]: downloads and unpacks the kernel.
 //! - [`machine`]: boots the VM and collects its results.
 
-mod arm64;
-mod hosts;
+pub mod arm64;
+pub mod hosts;
 mod kernel;
 mod machine;
 
+use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
-use serde_json::Value;
+use anyhow::{Result, bail};
 
 use crate::compiler::Compiler;
+use crate::libtest::TestBinary;
 use crate::process;
-use crate::workspace::cargo;
 use crate::{setup, workspace};
 
 /// The only architecture for which an emulator and a kernel package are configured.
@@ -38,19 +38,34 @@ pub fn run(names: &[String]) -> Result<()> {
         if names.len() > 1 {
             bail!("the {} suite uses a different VM and must be run alone", arm64::SUITE);
         }
-        return arm64::run();
+        setup::run(setup::Purpose::Build)?;
+        return arm64::run(&Compiler::Rustc.build("--bins")?);
     }
+
+    match names {
+        [name, args @ ..] if name == hosts::SUITE => hosts::run(args),
+        [name, args @ ..] if name == hosts::e2e::SUITE => hosts::e2e::run(args),
+        _ => {
+            let suites = select_suites(names)?;
+            prepare()?;
+            run_suites(Compiler::Rustc, &Compiler::Rustc.build("--bins")?, &suites)
+        }
+    }
+}
+
+/// Runs [`FULL_SUITES`] against the binaries in `bin_dir`.
+pub fn run_on(bin_dir: &Path) -> Result<()> {
+    prepare()?;
+    run_suites(Compiler::Rustc, bin_dir, &FULL_SUITES)
+}
+
+/// Installs the build tools and the VM. Fails on an architecture that does not support the VM.
+fn prepare() -> Result<()> {
     if std::env::consts::ARCH != ARCHITECTURE {
         bail!("the test VM is supported only on {ARCHITECTURE}");
     }
-    if let Some((_, options)) = names.split_first().filter(|(name, _)| *name == hosts::SUITE) {
-        install()?;
-        return hosts::run(options);
-    }
-    let suites = select_suites(names)?;
     setup::run(setup::Purpose::Build)?;
-    install()?;
-    run_suites(Compiler::Rustc, &suites)
+    install()
 }
 
 /// Installs the emulator and downloads the kernel, on an architecture that supports the VM.
@@ -70,7 +85,7 @@ pub fn smoke_test(compiler: Compiler) -> Result<()> {
         println!("skipped: the VM smoke test is supported only on {ARCHITECTURE}");
         return Ok(());
     }
-    run_suites(compiler, &[SMOKE_SUITE])
+    run_suites(compiler, &compiler.build("--bins")?, &[SMOKE_SUITE])
 }
 
 fn select_suites(names: &[String]) -> Result<Vec<&str>> {
@@ -80,15 +95,15 @@ fn select_suites(names: &[String]) -> Result<Vec<&str>> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let is_known = |name: &str| name == SMOKE_SUITE || FULL_SUITES.contains(&name);
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
-        let (full, hosts) = (FULL_SUITES.join(", "), hosts::SUITE);
-        bail!("unknown suite {name:?}: expected any of {SMOKE_SUITE}, {full}, or only {hosts}");
+        let full = FULL_SUITES.join(", ");
+        let alone = [arm64::SUITE, hosts::e2e::SUITE, hosts::SUITE].join(", ");
+        bail!("unknown suite {name:?}: expected any of {SMOKE_SUITE}, {full}, or one of {alone}");
     }
     Ok(names)
 }
 
-fn run_suites(compiler: Compiler, suites: &[&str]) -> Result<()> {
-    let bin_dir = compiler.build("--bins")?;
-    let engine_tests = build_engine_tests(compiler)?;
+fn run_suites(compiler: Compiler, bin_dir: &Path, suites: &[&str]) -> Result<()> {
+    let engine_tests = TestBinary::build_integration_test(compiler, "engine")?.path;
     let metadata = workspace::metadata()?;
     let directory = metadata.target_dir.join("vm");
     let kernel = kernel::fetch(&directory)?;
@@ -97,18 +112,6 @@ fn run_suites(compiler: Compiler, suites: &[&str]) -> Result<()> {
     pack.arg(bin_dir).arg(engine_tests).arg(kernel).arg(&directory).args(metadata.binaries);
     process::run(&mut pack)?;
     machine::run(&directory, suites)
-}
-
-/// Builds the engine's test binary and returns its path.
-fn build_engine_tests(compiler: Compiler) -> Result<String> {
-    // `--workspace` selects the same features as `cargo xtask test`, which avoids recompilation.
-    let args = ["test", "--locked", "--workspace", "--test", "engine", "--no-run"];
-    let mut command = compiler.configure(cargo());
-    let output = process::capture(command.args(args).args(["--message-format", "json"]))?;
-    let messages = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let artifacts = messages.filter(|message| message["target"]["name"] == "engine");
-    let mut paths = artifacts.filter_map(|m| m["executable"].as_str().map(str::to_owned));
-    paths.next().context("cargo did not build the engine's test binary")
 }
 
 #[cfg(test)]

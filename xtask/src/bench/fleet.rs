@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use super::example;
 use super::report::Report;
-use crate::workspace;
+use crate::{process, workspace};
 
 const DEFAULT_AGENTS: usize = 1_000;
 const DEFAULT_TASKS: usize = 50_000;
@@ -20,7 +20,8 @@ pub fn run(args: &[String]) -> Result<()> {
     let target = workspace::metadata()?.target_dir;
     let dir = target.join(format!("bench-fleet-{}", std::process::id()));
     let mut report = Report::default();
-    workspace::build_release()?;
+    let build = ["build", "--release", "--locked", "--package", "swarm-fleet"];
+    process::run(workspace::cargo().args(build))?;
     let mut command = Command::new(target.join("release/fleet-bench"));
     command.arg(dir).args([agents.to_string(), tasks.to_string()]);
     example::collect_metrics(command, &mut report)?;

@@ -26,15 +26,17 @@ const INSTALL_PACKAGES: [&str; 5] =
 /// The scripts that the guest runs. The first one installs the release.
 const GUEST_SUITES: &str = "arm64,smoke";
 
-/// Builds the release and the VM, and runs the checks.
-pub fn run() -> Result<()> {
+/// Builds the release and the VM, and runs the checks. `host_bin_dir` contains a `swarmctl` for
+/// this machine.
+pub fn run(host_bin_dir: &Path) -> Result<()> {
     if !process::is_installed(EMULATOR) {
         setup::install(&["qemu-system-arm"])?;
     }
     let directory = workspace::metadata()?.target_dir.join("vm/arm64");
     let options = Options { compression: 1, formats: vec![Format::Tar], ..Options::default() };
     let release = options.create_output(&directory.join("release"))?;
-    release::build(&[Architecture::Aarch64], Profile::Dev, &release, &options)?;
+    let swarmctl = host_bin_dir.join("swarmctl");
+    release::build(&[Architecture::Aarch64], Profile::Dev, &swarmctl, &release, &options)?;
     let system = directory.join("system");
     if !system.exists() {
         fetch_system(&system)?;
@@ -62,7 +64,7 @@ fn fetch_system(dir: &Path) -> Result<()> {
 fn emulator(directory: &Path) -> Command {
     let mut command = Command::new(EMULATOR);
     // This CPU also runs 32-bit programs, and has no pointer authentication, which is slow to emulate.
-    command.args(["-machine", "virt", "-cpu", "cortex-a72"]);
+    command.args(["-accel", "tcg,thread=multi", "-machine", "virt", "-cpu", "cortex-a72"]);
     let parameters = "console=ttyAMA0 panic=-1 quiet TIMEOUT_FACTOR=4";
     command.arg("-append").arg(format!("{parameters} SUITES={GUEST_SUITES}"));
     machine::add_boot_options(&mut command, directory);

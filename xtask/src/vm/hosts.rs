@@ -8,10 +8,12 @@
 //! - [`cluster`]: installs and uninstalls the nodes.
 //! - [`probes`] and [`database`]: the workloads.
 //! - [`systemd`] and [`outage`]: the checks.
+//! - [`e2e`]: a separate suite that runs the end-to-end tests on one such server.
 
 mod cluster;
 mod database;
 mod disk;
+pub mod e2e;
 mod network;
 mod outage;
 mod probes;
@@ -19,13 +21,13 @@ mod report;
 mod server;
 mod systemd;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 
 use self::cluster::Cluster;
+use self::disk::Image;
 use self::network::Network;
 use self::report::Report;
 use self::server::Server;
@@ -42,33 +44,46 @@ struct Options {
     bin_dir: Option<PathBuf>,
     /// Whether to wait for input after a failed check, so that the machines can be inspected.
     pause: bool,
+    /// Prefixes of test names, for the `e2e` suite.
+    prefixes: Vec<String>,
 }
 
-/// Runs the suite. The logs of the machines remain in `target/vm/hosts` until the next run.
+/// Packages the binaries and runs the suite.
 pub fn run(args: &[String]) -> Result<()> {
     let options = parse(args)?;
-    if !setup::is_root()? {
-        bail!("the {SUITE} suite requires root");
+    if let Some(arg) = options.prefixes.first() {
+        bail!("expected --bin-dir or --pause, but got {arg}");
     }
-    setup::run(setup::Purpose::Test)?;
-    let bin_dir = match options.bin_dir {
-        Some(dir) => dir.canonicalize().with_context(|| format!("{} not found", dir.display()))?,
-        None => Compiler::Rustc.build("--bins")?,
-    };
-    let cache = workspace::metadata()?.target_dir.join("vm");
-    let image = disk::fetch(&cache)?;
-    let directory = cache.join(SUITE);
-    workspace::create_empty_dir(&directory)?;
-    let package = build_package(&bin_dir, &directory.join("package"))?;
 
-    let network = Arc::new(Network::create(&directory, &image.key())?);
+    let (bin_dir, package) = build_package(&options)?;
+    run_on(&package, &bin_dir, options.pause)
+}
+
+/// Runs the suite on a Debian package, with the operator's `swarmctl` from `bin_dir`. The logs of
+/// the machines remain in `target/vm/hosts` until the next run.
+pub fn run_on(package: &Path, bin_dir: &Path, pause: bool) -> Result<()> {
+    let (network, image) = create_network_and_image(SUITE)?;
     let servers = [Server::create(&network, &image, 1)?, Server::create(&network, &image, 2)?];
-    let report = Report::new(options.pause.then(|| network.login_hint()));
-    let cluster = Cluster { network, servers, bin_dir, package };
+    let report = Report::new(pause.then(|| network.login_hint()));
+    let cluster = Cluster { network, servers, bin_dir: bin_dir.into(), package: package.into() };
+
     let outcome = run_checks(&cluster, &report);
     cluster.servers.iter().for_each(Server::save_journal);
-    println!("\nlogs: {}", directory.display());
+    println!("\nlogs: {}", cluster.network.directory.display());
     report.finish().and(outcome)
+}
+
+/// Prepares what a server needs, with an empty directory for the files of `suite`.
+fn create_network_and_image(suite: &str) -> Result<(Arc<Network>, Image)> {
+    super::prepare()?;
+    setup::run(setup::Purpose::Test)?;
+    let cache = workspace::metadata()?.target_dir.join("vm");
+    let image = disk::fetch(&cache)?;
+
+    let directory = cache.join(suite);
+    workspace::create_empty_dir(&directory)?;
+    let network = Network::create(&directory, &image.key())?;
+    Ok((Arc::new(network), image))
 }
 
 fn run_checks(cluster: &Cluster, report: &Report) -> Result<()> {
@@ -98,20 +113,27 @@ fn parse(args: &[String]) -> Result<Options> {
                 options.bin_dir = Some(args.next().context("--bin-dir requires a value")?.into());
             }
             "--pause" => options.pause = true,
+            _ if !flag.starts_with('-') => options.prefixes.push(flag.clone()),
             _ => bail!("expected --bin-dir or --pause, but got {flag}"),
         }
     }
     Ok(options)
 }
 
-/// Builds the Debian package in `output` and returns its path.
-fn build_package(bin_dir: &Path, output: &Path) -> Result<PathBuf> {
-    let (from, to) = (bin_dir.to_string_lossy(), output.to_string_lossy());
-    let args = ["--bin-dir", &from, "--output", &to, "--format", "deb", "--compression", "1"];
-    package::run(&args.map(str::to_owned))?;
-    let mut files = fs::read_dir(output)?.flatten().map(|entry| entry.path());
-    let package = files.find(|path| path.extension().is_some_and(|extension| extension == "deb"));
-    package.context("no Debian package was built")
+/// Returns the directory of the selected binaries, and a new Debian package of them.
+fn build_package(options: &Options) -> Result<(PathBuf, PathBuf)> {
+    if !setup::is_root()? {
+        bail!("this suite requires root");
+    }
+    super::prepare()?;
+
+    let bin_dir = match &options.bin_dir {
+        Some(dir) => dir.canonicalize().with_context(|| format!("{} not found", dir.display()))?,
+        None => Compiler::Rustc.build("--bins")?,
+    };
+    let output = workspace::metadata()?.target_dir.join("vm/package");
+    let package = package::build_debian(&bin_dir, &output)?;
+    Ok((bin_dir, package))
 }
 
 #[cfg(test)]
@@ -121,9 +143,10 @@ mod tests {
     #[test]
     fn parses_flags_and_rejects_unknown() {
         let parse = |text: &str| parse(&text.split(' ').map(str::to_owned).collect::<Vec<_>>());
-        let expected = Options { bin_dir: Some("here".into()), pause: true };
-        assert_eq!(parse("--bin-dir here --pause").unwrap(), expected);
+        let expected =
+            Options { bin_dir: Some("here".into()), pause: true, prefixes: vec!["dns::".into()] };
+        assert_eq!(parse("--bin-dir here --pause dns::").unwrap(), expected);
         assert!(parse("--bin-dir").is_err());
-        assert!(parse("engine").unwrap_err().to_string().ends_with("got engine"));
+        assert!(parse("--fast").unwrap_err().to_string().ends_with("got --fast"));
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
+use std::sync::{OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -16,12 +16,42 @@ pub const EMULATOR: &str = "qemu-system-x86_64";
 pub const EMULATOR_PACKAGE: &str = "qemu-system-x86";
 /// Maximum run time of the VM.
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Time for a kernel to boot with KVM. If it takes longer, emulation is faster.
+const KVM_BOOT_TIMEOUT: &str = "10s";
+/// If this environment variable is set, machines are always emulated.
+const NO_KVM_ENV: &str = "SWARM_VM_NO_KVM";
+
+/// Returns whether KVM can boot `kernel`. The first result is cached.
+///
+/// Inside another virtual machine, `/dev/kvm` may exist although its guests hang or crash.
+pub fn is_kvm_usable(kernel: &Path) -> bool {
+    static IS_USABLE: OnceLock<bool> = OnceLock::new();
+    *IS_USABLE.get_or_init(|| {
+        let is_usable = std::env::var_os(NO_KVM_ENV).is_none() && boots_with_kvm(kernel);
+        println!("vm: using {}", if is_usable { "KVM" } else { "emulation" });
+        is_usable
+    })
+}
+
+fn boots_with_kvm(kernel: &Path) -> bool {
+    let mut command = Command::new("timeout");
+    command.args(["--foreground", "--signal=KILL", KVM_BOOT_TIMEOUT, EMULATOR]);
+    command.args(["-accel", "kvm", "-cpu", "max", "-smp", "2", "-m", "512", "-nodefaults"]);
+    command.args(["-display", "none", "-serial", "stdio", "-no-reboot"]);
+    command.args(["-append", "console=ttyS0 panic=-1 quiet", "-kernel"]).arg(kernel);
+
+    // QEMU also exits successfully after an early crash. Without a disk, a kernel that has
+    // initialized completely stops at its last step.
+    process::capture(&mut command).is_ok_and(|console| console.contains("Unable to mount root fs"))
+}
 
 /// Boots `vmlinuz` and `initramfs` from `directory`, runs the suites and prints their output. Fails if a check fails, no
 /// check runs, or the VM exits or times out before it finishes.
 pub fn run(directory: &Path, suites: &[&str]) -> Result<()> {
     let mut command = Command::new(EMULATOR);
-    command.args(["-cpu", "max"]);
+    let accelerator =
+        if is_kvm_usable(&directory.join("vmlinuz")) { "kvm" } else { "tcg,thread=multi" };
+    command.args(["-accel", accelerator, "-cpu", "max"]);
     // The kernel passes unrecognized parameters to init as environment variables.
     command.arg("-append").arg(format!("console=ttyS0 panic=-1 quiet SUITES={}", suites.join(",")));
     add_boot_options(&mut command, directory);
@@ -39,7 +69,7 @@ pub fn run_emulator(mut command: Command) -> Result<()> {
 
 /// Adds the emulator options that are the same for all architectures.
 pub fn add_boot_options(command: &mut Command, directory: &Path) {
-    command.args(["-accel", "tcg,thread=multi", "-smp", "2", "-m", "3072"]);
+    command.args(["-smp", "2", "-m", "3072"]);
     command.args(["-nic", "none", "-display", "none", "-monitor", "none", "-serial", "stdio"]);
     command.arg("-no-reboot").arg("-kernel").arg(directory.join("vmlinuz"));
     command.arg("-initrd").arg(directory.join("initramfs"));

@@ -12,7 +12,7 @@ use super::disk::Image;
 use super::network::{Background, Network};
 use super::report::{TIMEOUT, eventually};
 use crate::process;
-use crate::vm::machine::EMULATOR;
+use crate::vm::machine::{EMULATOR, is_kvm_usable};
 
 /// Kernel parameters. The second line only allows for the slowness of emulation.
 const KERNEL_PARAMETERS: &str = "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=-1 net.ifnames=0 \
@@ -22,6 +22,7 @@ const KERNEL_PARAMETERS: &str = "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=
 pub struct Server {
     network: Arc<Network>,
     kernel: PathBuf,
+    cpus: u8,
     emulator: Mutex<Option<Background>>,
     /// 1 or 2, which determines the name and the addresses.
     pub number: u8,
@@ -34,17 +35,30 @@ impl Server {
     pub fn create(network: &Arc<Network>, image: &Image, number: u8) -> Result<Self> {
         let (name, address) = (format!("vm{number}"), format!("192.0.2.1{number}"));
         let (network, kernel) = (Arc::clone(network), image.kernel());
-        let server = Self { network, kernel, emulator: Mutex::default(), number, name, address };
+        let server =
+            Self { network, kernel, cpus: 1, emulator: Mutex::default(), number, name, address };
         let mut copy = Command::new("cp");
         process::capture(copy.arg("--sparse=always").arg(image.disk()).arg(server.file("disk")))?;
         Ok(server)
     }
 
-    /// Starts the emulator. It does not use KVM, which is missing or unreliable inside other virtual machines.
+    /// Sets the number of CPUs, which is one by default.
+    pub fn with_cpus(mut self, cpus: u8) -> Self {
+        self.cpus = cpus;
+        self
+    }
+
+    /// Starts the emulator.
     pub fn power_on(&self) -> Result<()> {
         let Self { name, number, .. } = self;
         let mut command = self.network.command(EMULATOR);
-        command.args(["-accel", "tcg", "-m", "2048", "-nodefaults", "-display", "none"]);
+        if is_kvm_usable(&self.kernel) {
+            command.args(["-accel", "kvm", "-cpu", "max"]);
+        } else {
+            command.args(["-accel", "tcg"]);
+        }
+        command.args(["-smp", &self.cpus.to_string()]);
+        command.args(["-m", "2048", "-nodefaults", "-display", "none"]);
         command.args(["-no-reboot", "-serial", "stdio", "-device", "virtio-rng-pci"]);
         command.arg("-kernel").arg(&self.kernel);
         command.arg("-append").arg(format!("{KERNEL_PARAMETERS} systemd.hostname={name}"));

@@ -1,0 +1,126 @@
+//! The suites, each of which calls another xtask command. A suite must fail if it cannot run, and
+//! must not modify the repository.
+
+use std::cell::OnceCell;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Result, anyhow};
+
+use crate::vm::hosts::e2e;
+use crate::{bench, chaos, crash, docker_py, fuzz, package, process, sim, soak, vm, workspace};
+
+const FUZZ_SECONDS_PER_TARGET: u32 = 60;
+
+/// A suite, which has a row in `docs/qualification.md`.
+pub struct Suite {
+    pub name: &'static str,
+    /// Whether the seed that `run` receives affects the run.
+    pub uses_seed: bool,
+    pub run: fn(&Release, u64) -> Result<()>,
+}
+
+/// All suites, in the order in which they run.
+pub const SUITES: &[Suite] = &[
+    Suite { name: "sled", uses_seed: true, run: run_sled },
+    Suite { name: "crash", uses_seed: true, run: run_crash },
+    Suite { name: "sim", uses_seed: true, run: run_sim },
+    Suite { name: "docker-py", uses_seed: false, run: run_docker_py },
+    Suite { name: "chaos", uses_seed: false, run: run_chaos },
+    Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
+    Suite { name: "hosts", uses_seed: false, run: run_hosts },
+    Suite { name: "e2e", uses_seed: false, run: run_e2e },
+    Suite { name: "benchmarks", uses_seed: false, run: run_benchmarks },
+    Suite { name: "arm64", uses_seed: false, run: run_arm64 },
+    Suite { name: "fuzz", uses_seed: false, run: run_fuzz },
+    Suite { name: "soak", uses_seed: true, run: run_soak },
+];
+
+/// The release under test. It is built at most once, when a suite first needs it.
+#[derive(Default)]
+pub struct Release(OnceCell<Result<Package>>);
+
+impl Release {
+    fn package(&self) -> Result<&Package> {
+        let built = self.0.get_or_init(Package::build);
+        built.as_ref().map_err(|error| anyhow!("failed to build the package: {error:#}"))
+    }
+}
+
+/// The Debian package, and the binaries extracted from it.
+struct Package {
+    file: PathBuf,
+    bin_dir: PathBuf,
+}
+
+impl Package {
+    fn build() -> Result<Self> {
+        workspace::build_release()?;
+        let target = workspace::metadata()?.target_dir;
+        let file = package::build_debian(&target.join("release"), &target.join("qualify/package"))?;
+
+        let extracted = target.join("qualify/extracted");
+        workspace::create_empty_dir(&extracted)?;
+        process::run(Command::new("dpkg-deb").arg("--extract").args([&file, &extracted]))?;
+        Ok(Self { file, bin_dir: extracted.join("usr/bin") })
+    }
+}
+
+fn run_sled(_: &Release, seed: u64) -> Result<()> {
+    // Thousands of kills would only reproduce sled's known corruption during recovery (ADR 1).
+    let args = ["--backend", "sled", "--cycles", "100", "--seed", &seed.to_string()];
+    crash::run(&args.map(str::to_owned))
+}
+
+fn run_crash(_: &Release, seed: u64) -> Result<()> {
+    crash::run(&["--seed".to_owned(), seed.to_string()])
+}
+
+fn run_sim(_: &Release, seed: u64) -> Result<()> {
+    sim::run_scenarios(seed)
+}
+
+fn run_docker_py(release: &Release, _: u64) -> Result<()> {
+    docker_py::run_on(Some(&release.package()?.bin_dir), &[])
+}
+
+fn run_chaos(release: &Release, _: u64) -> Result<()> {
+    chaos::run_on(&release.package()?.bin_dir, chaos::DEFAULT_SERVICES, chaos::DEFAULT_UPDATES)
+}
+
+fn run_cgroup_v2(release: &Release, _: u64) -> Result<()> {
+    vm::run_on(&release.package()?.bin_dir)
+}
+
+fn run_hosts(release: &Release, _: u64) -> Result<()> {
+    let package = release.package()?;
+    vm::hosts::run_on(&package.file, &package.bin_dir, false)
+}
+
+fn run_e2e(release: &Release, _: u64) -> Result<()> {
+    e2e::run_on(&release.package()?.file, e2e::CORE_TESTS, false)
+}
+
+fn run_benchmarks(release: &Release, _: u64) -> Result<()> {
+    let bin_dir = &release.package()?.bin_dir;
+    let baseline = workspace::root().join("docs/benchmarks.jsonl");
+    let results = workspace::metadata()?.target_dir.join("qualify/benchmarks.jsonl");
+
+    let mut args = Vec::new();
+    for (flag, path) in [("--bin-dir", bin_dir), ("--baseline", &baseline), ("--save", &results)] {
+        args.extend([flag.to_owned(), path.display().to_string()]);
+    }
+    bench::run(&args)
+}
+
+fn run_arm64(release: &Release, _: u64) -> Result<()> {
+    vm::arm64::run(&release.package()?.bin_dir)
+}
+
+fn run_fuzz(_: &Release, _: u64) -> Result<()> {
+    fuzz::run_targets(&fuzz::targets()?, FUZZ_SECONDS_PER_TARGET, fuzz::NewInputs::Discard)
+}
+
+fn run_soak(release: &Release, seed: u64) -> Result<()> {
+    soak::run_on(&release.package()?.bin_dir, &["--seed".to_owned(), seed.to_string()])
+}
