@@ -13,6 +13,12 @@ use crate::demo;
 
 /// Traefik's published port.
 const TRAEFIK_PORT: u16 = 8089;
+/// The dynamic loader. Traefik needs no libraries, but is a position-independent executable.
+const LOADER: &str = if cfg!(target_arch = "aarch64") {
+    "/lib/ld-linux-aarch64.so.1"
+} else {
+    "/lib64/ld-linux-x86-64.so.2"
+};
 /// Port that Prometheus listens on, in the network namespace of a task.
 const PROMETHEUS_PORT: u16 = 9090;
 
@@ -40,6 +46,7 @@ fn traefik_routes_by_labels_and_tracks_changes() {
         "swarmctl service create -d --name front --network net --publish {TRAEFIK_PORT}:80 \
          --mount type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock \
          --mount type=bind,source={},target=/traefik,readonly --docker-socket read-only \
+         --mount type=bind,source={LOADER},target={LOADER},readonly \
          busybox /traefik --entrypoints.web.address=:80 \
          --providers.swarm.endpoint=unix:///var/run/docker.sock --providers.swarm.network=net \
          --providers.swarm.exposedbydefault=false --providers.swarm.refreshseconds=1 \
@@ -105,7 +112,7 @@ fn describe_target(target: &Value) -> String {
 
 #[test]
 fn prometheus_discovers_and_scrapes_swarm_targets() {
-    let prometheus = find_tool("prometheus");
+    let prometheus = find_tool("prometheus/prometheus");
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net").ok();
     let serve = "mkdir /w; echo visits 1 > /w/metrics; exec httpd -f -p 80 -h /w";
@@ -135,20 +142,21 @@ fn prometheus_discovers_and_scrapes_swarm_targets() {
 }
 
 #[test]
-fn lazydocker_lists_task_container_and_shows_logs() {
-    let lazydocker = find_tool("lazydocker");
+fn sen_lists_task_container_and_shows_logs() {
+    let python = find_tool("sen/bin/python");
     let cluster = Cluster::with_busybox(1, 0);
-    let script = "echo hello world; sleep 1000";
+    // The list shows the command, which therefore must not contain the expected output.
+    let script = "echo hello 'world'; sleep 1000";
     cluster.create_service("m1", &["--name", "web", "busybox", "sh", "-c", script]);
     cluster.wait_running("m1", "web", 1);
     let home = TempDir::new().expect("failed to create temp directory");
-    let mut command = Command::new(lazydocker);
-    command.env("HOME", home.path()).env_remove("XDG_CONFIG_HOME").env("TERM", "xterm");
+    let mut command = Command::new(&python);
+    command.arg(python.with_file_name("sen")).env("LC_ALL", "C.UTF-8");
+    command.env("HOME", home.path()).env_remove("XDG_CACHE_HOME").env("TERM", "xterm");
     let mut terminal = Terminal::run(command.env("DOCKER_HOST", docker_host(&cluster)));
     terminal.wait_for("web.1.");
+    terminal.type_keys("l");
     terminal.wait_for("hello world");
-    terminal.type_keys("q");
-    assert_eq!(terminal.wait(), Some(0));
 }
 
 #[test]

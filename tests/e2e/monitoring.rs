@@ -112,7 +112,7 @@ fn dashboard_queries() -> Vec<String> {
 
 #[test]
 fn bundled_prometheus_config_scrapes_all_nodes() {
-    let prometheus = find_tool("prometheus");
+    let prometheus = find_tool("prometheus/prometheus");
     let flags = "--docker-api-tcp 0.0.0.0:2376 --metrics-addr 0.0.0.0:9323";
     let cluster = Cluster::with_flags(1, 1, flags);
     let dir = TempDir::new().expect("failed to create temp directory");
@@ -157,7 +157,7 @@ fn bundled_prometheus_config_scrapes_all_nodes() {
 
 #[test]
 fn bundled_alert_rules_pass_promtool() {
-    let promtool = find_tool("promtool");
+    let promtool = find_tool("prometheus/promtool");
     for line in [
         "check config --syntax-only prometheus.yml",
         "check rules rules.yml",

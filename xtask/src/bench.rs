@@ -89,7 +89,7 @@ pub fn run(args: &[String]) -> Result<()> {
         [command, tasks @ ..] if command == "scheduler" && tasks.len() < 2 => scheduler::run(tasks),
         [command, sizes @ ..] if command == "fleet" && sizes.len() < 3 => fleet::run(sizes),
         [command] if command == "volumes" => {
-            setup::clients::fetch()?;
+            setup::tools::install(&["restic"])?;
             example::run_lab_example(command, Report::default())
         }
         [command]
@@ -164,7 +164,7 @@ fn for_each_system(
     mut measure: impl FnMut(&dyn System) -> Result<()>,
 ) -> Result<()> {
     let mut systems: Vec<Box<dyn System>> = vec![Box::new(swarmd)];
-    setup::clients::fetch_docker()?;
+    setup::tools::install(&["docker", "docker-engine"])?;
     if let Some(script) = peer_script {
         systems.push(Box::new(Docker::prepare(script)?));
     }

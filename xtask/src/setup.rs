@@ -1,23 +1,29 @@
-//! `cargo xtask setup`: installs missing system packages with apt. Other commands also call it. If all packages are
-//! present, it makes no changes and does not require root.
+//! `cargo xtask setup`: installs missing system packages and test tools. Other commands also call
+//! it. If everything is present, it makes no changes and does not require root.
 //!
+//! - [`tools`]: the table of test tools and their pins.
+//! - [`download`]: installs tools in the target directory.
+//! - [`directory`]: locks and replaces the directories of tools.
+//! - [`manual`]: instructions for machines without apt.
 //! - [`apt`]: the package manager.
 //! - [`foreign`]: packages of other architectures.
 //! - [`rust_std`]: the standard library for other targets.
 //! - [`policy`]: prevents packages from starting services.
 //! - [`python`]: Python virtual environments.
 //! - [`conda`]: programs from conda-forge.
-//! - [`clients`]: third-party clients for tests.
 //! - [`cargo_tools`]: Cargo subcommands.
 
 pub mod apt;
 pub mod cargo_tools;
-pub mod clients;
 mod conda;
+mod directory;
+mod download;
 pub mod foreign;
+pub mod manual;
 mod policy;
 pub mod python;
 pub mod rust_std;
+pub mod tools;
 
 use anyhow::{Context, Result, bail};
 
@@ -40,17 +46,24 @@ enum Probe {
 pub enum Purpose {
     Build,
     Lab,
+    /// All system packages among the [`tools`].
     Test,
     Bench,
 }
 
-/// A required system package.
+/// A system package, by its name in Debian.
+#[derive(Debug, Clone, Copy)]
+struct Package {
+    name: &'static str,
+    probe: Probe,
+    reason: &'static str,
+}
+
+/// A package and the first purpose that needs it.
 #[derive(Debug, Clone, Copy)]
 struct Requirement {
     purpose: Purpose,
-    package: &'static str,
-    probe: Probe,
-    reason: &'static str,
+    package: Package,
 }
 
 const fn require(
@@ -59,11 +72,11 @@ const fn require(
     probe: Probe,
     reason: &'static str,
 ) -> Requirement {
-    Requirement { purpose, package, probe, reason }
+    Requirement { purpose, package: Package { name: package, probe, reason } }
 }
 
-/// All required packages. `protoc` and CMake are not needed: a Rust crate compiles the Protobuf files, and aws-lc builds
-/// without CMake.
+/// The packages other than test tools. `protoc` and CMake are not needed: a Rust crate compiles the
+/// Protobuf files, and aws-lc builds without CMake.
 const REQUIREMENTS: &[Requirement] = &[
     require(Build, "gcc", Binary("cc"), "linker, and C compiler for aws-lc and zstd"),
     require(Build, "make", Binary("make"), "builds jemalloc"),
@@ -73,31 +86,18 @@ const REQUIREMENTS: &[Requirement] = &[
     require(Lab, "iproute2", Binary("ip"), "links and namespaces"),
     require(Lab, "nftables", Binary("nft"), "network partitions"),
     require(Lab, "util-linux", Binary("nsenter"), "enters namespaces"),
-    require(Test, "git", Binary("git"), "Git build contexts and followed stacks"),
-    require(Test, "curl", Binary("curl"), "third-party HTTPS client"),
-    require(Test, "procps", Binary("ps"), "process inspection"),
-    require(Test, "iptables", Binary("iptables-legacy"), "third-party firewall rules"),
-    require(Test, "busybox-static", File("/bin/busybox"), "minimal image"),
-    require(Test, "postgresql", File("/usr/lib/postgresql"), "containerized database server"),
-    require(Test, "docker-registry", Binary("docker-registry"), "image registry"),
-    require(Test, "openssh-server", File("/usr/sbin/sshd"), "SSH transport"),
-    require(Test, "fuse3", Binary("fusermount3"), "mounts of the rclone volume plugin"),
-    require(Test, "tmux", Binary("tmux"), "terminal screen capture"),
-    require(Test, "zsh", Binary("zsh"), "shell completion"),
-    require(Test, "fish", Binary("fish"), "shell completion"),
-    require(Test, "chromium-headless-shell", Binary("chromium-headless-shell"), "web UI"),
-    require(Test, "skopeo", Binary("skopeo"), "third-party registry client"),
-    require(Test, "umoci", Binary("umoci"), "OCI layout modification"),
-    require(Test, "buildah", Binary("buildah"), "third-party image builder"),
-    require(Test, "rpm", Binary("rpmbuild"), "RPM package"),
-    require(Test, "xfsprogs", File("/sbin/mkfs.xfs"), "filesystem with reflinks"),
     require(Bench, "iperf3", Binary("iperf3"), "overlay throughput"),
     require(Bench, "rsync", Binary("rsync"), "volume move baseline"),
     require(Bench, "wireguard-go", Binary("wireguard-go"), "encryption baseline"),
 ];
 
-fn requirements(purpose: Purpose) -> impl Iterator<Item = &'static Requirement> {
-    REQUIREMENTS.iter().filter(move |requirement| requirement.purpose <= purpose)
+fn packages(purpose: Purpose) -> Vec<Package> {
+    let required = REQUIREMENTS.iter().filter(|requirement| requirement.purpose <= purpose);
+    let mut packages: Vec<Package> = required.map(|requirement| requirement.package).collect();
+    if purpose >= Test {
+        packages.extend(tools::system_packages());
+    }
+    packages
 }
 
 /// Installs everything that `cargo xtask verify` needs.
@@ -109,27 +109,42 @@ pub fn all() -> Result<()> {
 /// Installs the packages, the third-party clients and the runner that the tests need.
 pub fn for_tests() -> Result<()> {
     run(Test)?;
-    clients::fetch()?;
+
+    let mut names = tools::names();
+    names.retain(|name| !tools::QUALIFICATION_ONLY.contains(name));
+    tools::install(&names)?;
+
     cargo_tools::NEXTEST.install()
 }
 
 /// Installs the missing packages for a purpose and prints the reason for each.
 pub fn run(purpose: Purpose) -> Result<()> {
-    let missing: Vec<&Requirement> =
-        requirements(purpose).filter(|requirement| !is_present(requirement.probe)).collect();
+    install_missing(&packages(purpose))
+}
+
+/// Returns the Debian names of the missing packages for a purpose.
+pub fn missing_packages(purpose: Purpose) -> Vec<&'static str> {
+    missing_names(&packages(purpose))
+}
+
+fn missing_names(packages: &[Package]) -> Vec<&'static str> {
+    let missing = packages.iter().filter(|package| !is_present(package.probe));
+    missing.map(|package| package.name).collect()
+}
+
+fn install_missing(packages: &[Package]) -> Result<()> {
+    let missing = missing_names(packages);
     if missing.is_empty() {
         return Ok(());
     }
+
     println!("setup: installing missing packages");
-    for requirement in &missing {
-        println!("  {:16} {}", requirement.package, requirement.reason);
+    for package in packages.iter().filter(|package| missing.contains(&package.name)) {
+        println!("  {:16} {}", package.name, package.reason);
     }
-    install(&missing.iter().map(|requirement| requirement.package).collect::<Vec<_>>())?;
-    let still_missing: Vec<&str> = missing
-        .iter()
-        .filter(|requirement| !is_present(requirement.probe))
-        .map(|requirement| requirement.package)
-        .collect();
+    install(&missing)?;
+
+    let still_missing = missing_names(packages);
     if !still_missing.is_empty() {
         bail!("installed {}, but the expected files are still missing", still_missing.join(", "));
     }
@@ -138,8 +153,8 @@ pub fn run(purpose: Purpose) -> Result<()> {
 
 /// Installs packages without starting their services.
 pub fn install(packages: &[&str]) -> Result<()> {
-    if !process::is_installed("apt-get") {
-        bail!("apt-get not found: manually install the equivalent of {}", packages.join(", "));
+    if !apt::is_available() {
+        bail!("required packages are missing: {}", manual::instruction(packages));
     }
     if !is_root()? {
         bail!("installation requires root: run apt-get install {}", packages.join(" "));
@@ -173,7 +188,7 @@ mod tests {
 
     #[test]
     fn lab_needs_no_test_packages() {
-        let packages = |purpose| requirements(purpose).map(|r| r.package).collect::<Vec<_>>();
+        let packages = |purpose| packages(purpose).iter().map(|p| p.name).collect::<Vec<_>>();
         assert!(packages(Lab).contains(&"gcc") && packages(Lab).contains(&"iproute2"));
         assert!(!packages(Lab).contains(&"chromium-headless-shell"));
         assert!(packages(Test).contains(&"chromium-headless-shell"));

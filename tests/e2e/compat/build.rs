@@ -11,7 +11,7 @@ fn oldest_and_newest_compose_and_buildx_build() {
     let dockerfile = "FROM busybox\nARG WORD\nCOPY version /\nRUN echo $WORD >> /version\n";
     docker.write_files(&[("compose.yaml", project), ("app/Dockerfile", dockerfile)]);
     let (compose, buildx) = ("compose build", "build --build-arg WORD -t web app");
-    // conda-forge's buildx reports no version, so Compose needs Debian's.
+    // Compose rejects the new buildx, because that build reports no version.
     let new_compose = ["cli-plugins-new/compose/docker-compose", "cli-plugins/docker-buildx"];
     let clients: [(&[&str], &str); 4] = [
         (&["cli-plugins-old/docker-compose"], compose),

@@ -97,7 +97,7 @@ fn measure_systems(options: &Options, report: &mut Report) -> Result<()> {
     let script = options.peer_script.as_ref().unwrap_or(&default_script);
     let mut docker = (!options.no_peer).then(|| Docker::prepare(script)).transpose()?;
     // The Docker CLI drives both systems.
-    setup::clients::fetch_docker()?;
+    setup::tools::install(&["docker", "docker-engine"])?;
     let mut swarmd = match &options.bin_dir {
         Some(dir) => {
             setup::run(setup::Purpose::Bench)?;

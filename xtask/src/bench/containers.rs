@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use super::report::{Metric, Report};
 use super::system::{IMAGE, System};
 use crate::process;
-use crate::setup::clients::with_docker;
+use crate::setup::tools::with_docker;
 
 /// Number of runs per measurement. The median is reported.
 const RUNS: usize = 25;

@@ -10,7 +10,7 @@ use crate::setup;
 /// Runs the benchmark in a new lab. `selection` has the duration, cases and peers, which the example parses.
 pub fn run(selection: &[String]) -> Result<()> {
     let (bin_dir, archive) = example::prepare_with_nginx_image()?;
-    setup::clients::fetch_proxy_peers()?;
+    setup::tools::install(&["proxy-peers", "traefik"])?;
     let mut report = Report::default();
     example::measure("swarm-tests", "http-proxy", &mut report, |command| {
         command.arg(archive).args(selection).env("SWARM_BIN_DIR", bin_dir);

@@ -150,7 +150,7 @@ fn measure_builds(
 pub fn measure(system: &dyn System, dir: &WorkDir, report: &mut Report) -> Result<()> {
     let host = format!("unix://{}", system.docker_socket()?.display());
     let docker = |args: &[&str]| {
-        let mut command = crate::setup::clients::with_docker("docker");
+        let mut command = crate::setup::tools::with_docker("docker");
         command.args(["--host", &host]).args(args).env("DOCKER_BUILDKIT", "0");
         command
     };

@@ -9,7 +9,7 @@ use crate::{package, setup, workspace};
 /// Builds the packages and runs the benchmark in a new lab.
 pub fn run() -> Result<()> {
     setup::run(setup::Purpose::Bench)?;
-    setup::clients::fetch()?;
+    setup::tools::install(&["sudo"])?;
     let target = workspace::metadata()?.target_dir;
     let packages = target.join("bench-package");
     package::run(&["--output".to_owned(), packages.display().to_string()])?;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use super::memory::{self, MemoryUsage, Process};
 use super::system::System;
-use crate::setup::clients::with_docker;
+use crate::setup::tools::with_docker;
 use crate::{process, setup};
 
 /// The script in this repository that creates Docker hosts.
@@ -35,7 +35,7 @@ impl Docker {
     pub fn prepare(script: &Path) -> Result<Self> {
         let context = || format!("failed to resolve the peer script {}", script.display());
         let script = script.canonicalize().with_context(context)?;
-        setup::clients::fetch_docker()?;
+        setup::tools::install(&["docker", "docker-engine"])?;
         let output = process::capture(with_docker("dockerd").arg("--version"))?;
         let name = format!("Docker {}", supported_version(&output)?);
         let saved_bridge_filter = std::fs::read_to_string(BRIDGE_FILTER_SYSCTL).ok();

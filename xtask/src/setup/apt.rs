@@ -2,24 +2,23 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::sync::Once;
 
 use anyhow::{Context, Result, bail};
 
+use super::directory;
 use crate::process;
 
-/// Installs packages, first updating the package lists if any package is not listed.
+/// Returns whether this machine has apt.
+pub fn is_available() -> bool {
+    process::is_installed("apt-get")
+}
+
+/// Installs packages.
 pub fn install(packages: &[&str]) -> Result<()> {
-    if !packages.iter().all(|package| has_candidate(package)) {
-        update()?;
-    }
-    let args = ["install", "-q", "--yes", "--no-install-recommends"];
-    if process::run(apt().args(args).args(packages)).is_ok() {
-        return Ok(());
-    }
-    // Stale package lists may refer to files that no longer exist.
-    update()?;
-    process::run(apt().args(args).args(packages))
+    update_once();
+    process::run(apt().args(["install", "-q", "--yes", "--no-install-recommends"]).args(packages))
 }
 
 /// Updates the package lists.
@@ -27,63 +26,101 @@ pub fn update() -> Result<()> {
     process::run(apt().args(["update", "-q"])).context("failed to update package lists")
 }
 
-/// Downloads and extracts the first available package into `dir`, without installing or starting it.
+/// Updates the package lists on the first call, because they may be missing or name files that the
+/// archive no longer has. A failure is not fatal: it may concern an unrelated repository.
+fn update_once() {
+    static UPDATE: Once = Once::new();
+    UPDATE.call_once(|| {
+        if let Err(error) = update() {
+            println!("setup: {error:#}");
+        }
+    });
+}
+
+/// Downloads packages and extracts them into `dir`, without installing or starting them.
 pub fn download_and_extract(packages: &[&str], dir: &Path) -> Result<()> {
-    if download(packages, dir).is_err() {
-        update()?;
-        download(packages, dir)?;
+    let mut download = apt();
+    download.args(["-o", "APT::Sandbox::User=root", "download", "-q"]);
+    download.args(packages).current_dir(dir);
+    if process::capture(&mut download).is_err() {
+        update_once();
+        process::run(&mut download)?;
     }
     extract(dir)
 }
 
-/// Downloads and extracts packages from a newer Debian release into `dir`. The system's package lists are not modified.
+/// Downloads packages from a Debian release and extracts them into `dir`. The lists of the release
+/// are kept in the target directory, and are fetched again only if a download fails.
 pub fn download_and_extract_from_release(
     release: &str,
     packages: &[&str],
     dir: &Path,
 ) -> Result<()> {
-    let (_, repository) = debian_repository()?;
-    // apt-get runs in `dir`, so it needs absolute paths.
-    let apt_dir =
-        dir.canonicalize().with_context(|| format!("failed to resolve {}", dir.display()))?;
-    let apt_dir = apt_dir.join("apt");
-    let lists = apt_dir.join("lists/partial");
-    fs::create_dir_all(&lists).with_context(|| format!("failed to create {}", lists.display()))?;
-    let sources = apt_dir.join("sources.list");
-    fs::write(&sources, format!("deb {repository} {release} main\n"))
-        .context("failed to write sources.list")?;
-    let options = [
-        format!("Dir::Etc::SourceList={}", sources.display()),
-        "Dir::Etc::SourceParts=/dev/null".to_owned(),
-        format!("Dir::State::Lists={}", apt_dir.join("lists").display()),
-        format!("Dir::Cache={}", apt_dir.display()),
-        "APT::Sandbox::User=root".to_owned(),
-    ];
-    let release_apt = || {
-        let mut command = apt();
-        command.arg("-q").args(options.iter().flat_map(|option| ["-o", option]));
-        command.current_dir(dir);
-        command
-    };
-    process::run(release_apt().arg("update"))
-        .context("failed to fetch package lists of the newer release")?;
-    process::run(release_apt().arg("download").args(packages))?;
+    let state_dir = directory::tools().join(format!("apt-{release}"));
+    let mut download = release_apt(&state_dir);
+    download.arg("download").args(packages).current_dir(dir);
+
+    if process::capture(&mut download).is_err() {
+        fetch_release_lists(release, &state_dir)
+            .with_context(|| format!("failed to fetch the package lists of {release}"))?;
+        process::capture(&mut download)?;
+    }
     extract(dir)
+}
+
+fn fetch_release_lists(release: &str, state_dir: &Path) -> Result<()> {
+    let (_, repository) = debian_repository()?;
+    fs::create_dir_all(state_dir.join("lists/partial"))?;
+
+    // The target excludes translations and AppStream metadata.
+    let source = format!("deb [target=Packages] {repository} {release} main\n");
+    fs::write(state_dir.join("sources.list"), source)?;
+    process::capture(release_apt(state_dir).args(["update", "--error-on=any"])).map(drop)
+}
+
+/// Returns an `apt-get` command that uses the sources and lists in the absolute path `state_dir`,
+/// and ignores the packages of this machine.
+fn release_apt(state_dir: &Path) -> Command {
+    let state_dir = state_dir.display();
+    let mut command = apt();
+    for option in [
+        &format!("Dir::Etc::SourceList={state_dir}/sources.list"),
+        &format!("Dir::State::Lists={state_dir}/lists"),
+        &format!("Dir::Cache={state_dir}"),
+        // Container images disable this cache, and every command then parses the lists.
+        "Dir::Cache::pkgcache=pkgcache.bin",
+        "Dir::Etc::SourceParts=/dev/null",
+        "Dir::State::Status=/dev/null",
+        "APT::Sandbox::User=root",
+    ] {
+        command.args(["-o", option]);
+    }
+    command
 }
 
 /// Returns the name of this machine's Debian release and the URI of its repository.
 pub fn debian_repository() -> Result<(String, String)> {
-    let args = ["indextargets", "--format", "$(CODENAME) $(REPO_URI)", "Identifier: Packages"];
-    let repositories =
-        process::capture(apt().args(args)).context("failed to query apt repositories")?;
+    // A fresh machine has no package lists.
+    find_debian_repository().or_else(|_| {
+        update_once();
+        find_debian_repository()
+    })
+}
+
+fn find_debian_repository() -> Result<(String, String)> {
+    let mut query = apt();
+    query.args(["indextargets", "--format", "$(CODENAME) $(REPO_URI)"]);
+    query.args(["Identifier: Packages", "Origin: Debian"]);
+    let repositories = process::capture(&mut query).context("failed to query apt repositories")?;
+
     // Skip update suites such as `bookworm-updates`.
     let mut repositories = repositories.lines().filter_map(|line| line.split_once(' '));
     let repository = repositories.find(|(name, _)| !name.contains('-'));
-    let (release, uri) = repository.context("no apt repository is configured")?;
+    let (release, uri) = repository.context("no Debian repository is configured")?;
     Ok((release.to_owned(), uri.to_owned()))
 }
 
-/// Extracts all packages in a directory.
+/// Replaces the packages in a directory with their files.
 pub fn extract(dir: &Path) -> Result<()> {
     let files = dir.read_dir().with_context(|| format!("failed to read {}", dir.display()))?;
     let files = files.flatten().map(|file| file.path());
@@ -92,26 +129,16 @@ pub fn extract(dir: &Path) -> Result<()> {
     if packages.is_empty() {
         bail!("apt-get downloaded no packages");
     }
-    packages.iter().try_for_each(|package| {
-        process::run(Command::new("dpkg").arg("--extract").arg(package).arg(dir))
-    })
-}
 
-fn download(packages: &[&str], dir: &Path) -> Result<()> {
-    let package = packages.iter().find(|package| has_candidate(package));
-    let package =
-        package.with_context(|| format!("package not found: {}", packages.join(" or ")))?;
-    process::run(apt().args(["download", "-q", package]).current_dir(dir))
-}
-
-/// Returns whether the package lists contain an installation candidate.
-fn has_candidate(package: &str) -> bool {
-    let text = process::capture(Command::new("apt-cache").args(["policy", package]));
-    text.is_ok_and(|text| text.contains("Candidate:") && !text.contains("Candidate: (none)"))
+    for package in packages {
+        process::run(Command::new("dpkg").arg("--extract").arg(&package).arg(dir))?;
+        directory::remove(&package)?;
+    }
+    Ok(())
 }
 
 fn apt() -> Command {
     let mut command = Command::new("apt-get");
-    command.env("DEBIAN_FRONTEND", "noninteractive").stdin(std::process::Stdio::null());
+    command.env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null());
     command
 }

@@ -1,11 +1,12 @@
-//! Cargo subcommands that the checks need. Missing ones are installed in the target directory.
+//! Cargo subcommands that the checks need. Their pinned versions are installed in the target
+//! directory, and other copies on the machine are ignored.
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::conda;
+use super::{conda, directory};
 use crate::process;
 use crate::workspace::{self, cargo};
 
@@ -13,23 +14,27 @@ use crate::workspace::{self, cargo};
 #[derive(Debug, Clone, Copy)]
 pub struct CargoTool {
     subcommand: &'static str,
-    /// A crate version that builds with the project's toolchain.
+    /// A version that conda-forge has, and that builds with the project's toolchain.
     version: &'static str,
 }
 
 /// Checks dependency licenses, sources and advisories.
-pub const DENY: CargoTool = CargoTool { subcommand: "deny", version: "0.22.2" };
+pub const DENY: CargoTool = CargoTool { subcommand: "deny", version: "0.19.0" };
 /// Runs each test in a separate process, with a timeout.
-pub const NEXTEST: CargoTool = CargoTool { subcommand: "nextest", version: "0.9.143" };
+pub const NEXTEST: CargoTool = CargoTool { subcommand: "nextest", version: "0.9.132" };
 
 impl CargoTool {
-    /// Returns a command that runs the subcommand, preferring the copy in the target directory.
+    /// Returns a command that runs the subcommand in the environment of [`cargo`].
     pub fn command(self) -> Command {
-        let mut command = cargo();
-        let inherited = std::env::var_os("PATH").unwrap_or_default();
-        let dirs = [self.root().join("bin")].into_iter().chain(std::env::split_paths(&inherited));
-        command.env("PATH", std::env::join_paths(dirs).unwrap_or_else(|_| inherited.clone()));
-        command.arg(self.subcommand);
+        // Cargo would also search its home directory and `PATH` for the program.
+        let mut command = Command::new(self.root().join("bin").join(self.package()));
+        command.arg(self.subcommand).current_dir(workspace::root());
+        for (name, value) in cargo().get_envs() {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
         command
     }
 
@@ -38,14 +43,15 @@ impl CargoTool {
         if self.is_installed() {
             return Ok(());
         }
-        match conda::install(&self.package(), &self.root()) {
+        match conda::install(&format!("{}={}", self.package(), self.version), &self.root()) {
             Ok(()) if self.is_installed() => return Ok(()),
             Ok(()) => println!("setup: conda-forge's {} does not run here", self.package()),
             Err(error) => println!("setup: {error:#}"),
         }
         // A debug build compiles three times faster and is fast enough.
         let mut install = cargo();
-        install.args(["install", "--quiet", "--locked", "--debug", "--root"]).arg(self.root());
+        install.args(["install", "--quiet", "--locked", "--debug", "--force"]);
+        install.arg("--root").arg(self.root());
         process::run(install.arg(format!("{}@{}", self.package(), self.version)))
             .with_context(|| format!("failed to install {}", self.package()))
     }
@@ -59,6 +65,6 @@ impl CargoTool {
     }
 
     fn root(self) -> PathBuf {
-        workspace::root().join("target/tools").join(self.package())
+        directory::tools().join(format!("{}-{}", self.package(), self.version))
     }
 }

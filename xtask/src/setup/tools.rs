@@ -1,0 +1,309 @@
+//! The third-party tools that tests and benchmarks ask for by name.
+//!
+//! A tool is either a system package or a download. A download is stored as `target/clients/NAME`,
+//! and a program on `PATH` never takes its place.
+//!
+//! Packages from conda-forge, PyPI and npm have exact versions, and so do their dependencies.
+//! Debian packages are pinned by a stable release: its upstream versions are frozen, whereas an
+//! exact revision leaves the archive with the next point release.
+
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::Probe::{self, Binary, File};
+use super::download::Source::{self, Conda, Debian, HostDebian, Npm, Python, Script, WheelDir};
+use super::download::{self, Download};
+use super::{Package, install_missing};
+use crate::workspace;
+
+/// Tools that `cargo xtask verify` must not depend on, and that `cargo xtask setup` leaves out.
+/// Docker Engine 28 is only in Debian testing, which will drop it. The proxies serve a benchmark.
+pub const QUALIFICATION_ONLY: [&str; 2] = ["docker-engine", "proxy-peers"];
+
+const TOOLS: &[Tool] = &[
+    system("buildah", "buildah", Binary("buildah"), "third-party image builder"),
+    system("busybox", "busybox-static", File("/bin/busybox"), "minimal image"),
+    system("chromium", "chromium-headless-shell", Binary("chromium-headless-shell"), "web UI"),
+    system("curl", "curl", Binary("curl"), "third-party HTTPS client"),
+    system("docker-registry", "docker-registry", Binary("docker-registry"), "image registry"),
+    system("fish", "fish", Binary("fish"), "shell completion"),
+    system("fusermount3", "fuse3", Binary("fusermount3"), "mounts of the rclone volume plugin"),
+    system("git", "git", Binary("git"), "Git build contexts and followed stacks"),
+    system("iptables", "iptables", Binary("iptables-legacy"), "third-party firewall rules"),
+    system("mkfs.xfs", "xfsprogs", Binary("mkfs.xfs"), "filesystem with reflinks"),
+    system("postgresql", "postgresql", File("/usr/lib/postgresql"), "containerized database"),
+    system("ps", "procps", Binary("ps"), "process inspection"),
+    system("python3", "python3", Binary("python3"), "test scripts"),
+    system("rpmbuild", "rpm", Binary("rpmbuild"), "RPM package"),
+    system("skopeo", "skopeo", Binary("skopeo"), "third-party registry client"),
+    system("ssh", "openssh-client", Binary("ssh"), "SSH client, agent and keys"),
+    system("sshd", "openssh-server", File("/usr/sbin/sshd"), "SSH transport"),
+    system("tmux", "tmux", Binary("tmux"), "terminal screen capture"),
+    system("umoci", "umoci", Binary("umoci"), "OCI layout modification"),
+    system("zsh", "zsh", Binary("zsh"), "shell completion"),
+    tree(
+        "ansible",
+        &[
+            Python(include_str!("locks/ansible.txt")),
+            WheelDir { wheel: "ansible==12.3.0", dir: "ansible_collections/community/docker/" },
+        ],
+    ),
+    tree("browser", &[Python(include_str!("locks/browser.txt"))]),
+    // Later Debian releases do not have the package.
+    tree("cadvisor", &[Debian("bullseye", &["cadvisor"])]),
+    files(
+        "cli-plugins",
+        &[
+            Conda(&["docker-buildx=0.29.1=0", "docker-compose=2.40.1=0"]),
+            Script { path: "wrapper", text: BUILDX_WRAPPER },
+        ],
+        &[
+            ("wrapper", "cli-plugins/docker-buildx"),
+            ("bin/docker-buildx", "cli-plugins/buildx"),
+            ("bin/docker-compose", "cli-plugins/docker-compose"),
+        ],
+    ),
+    files(
+        "cli-plugins-new",
+        &[Conda(&["docker-buildx=0.34.1=0", "docker-compose=5.5.1=0"])],
+        &[
+            ("bin/docker-buildx", "cli-plugins-new/buildx/docker-buildx"),
+            ("bin/docker-compose", "cli-plugins-new/compose/docker-compose"),
+        ],
+    ),
+    files(
+        "cli-plugins-old",
+        &[Debian("trixie", &["docker-buildx", "docker-compose"])],
+        &[("usr/libexec/docker/cli-plugins", "cli-plugins-old")],
+    ),
+    tree("cosign2", &[Debian("trixie", &["cosign"])]),
+    files("cosign3", &[Conda(&["cosign=3.0.4=0"])], &[("bin/cosign", "cosign3/usr/bin/cosign")]),
+    files("docker", &[Conda(&["docker-cli=28.3.1=0"])], &[("bin/docker", "docker")]),
+    // setuptools builds the dependencies that have no wheel, and provides `distutils`.
+    tree(
+        "docker-compose",
+        &[
+            Python("setuptools==75.8.0 wheel==0.45.1"),
+            Python(include_str!("locks/docker-compose.txt")),
+        ],
+    ),
+    tree(
+        "docker-engine",
+        &[Debian("forky", &["docker.io=28.5.2+*"]), Debian("bookworm", &["containerd", "runc"])],
+    ),
+    files("grype", &[Conda(&["grype=0.110.0=0"])], &[("bin/grype", "grype")]),
+    tree("knot", &[Debian("bookworm", KNOT_PACKAGES)]),
+    // Earlier releases do not provide renewal information.
+    tree("pebble", &[Debian("trixie", &["pebble"])]),
+    files("prometheus", &[Debian("bookworm", &["prometheus"])], &[("usr/bin", "prometheus")]),
+    tree("proxy-peers", &[Debian("bookworm", PROXY_PEER_PACKAGES)]),
+    files("rclone", &[Conda(&["rclone=1.73.3=0"])], &[("bin/rclone", "rclone")]),
+    files("restic", &[Conda(&["restic=0.18.1=0"])], &[("bin/restic", "restic")]),
+    tree("rsyslog", &[Debian("bookworm", &["rsyslog", "libestr0", "libfastjson4"])]),
+    tree("sen", &[Python(include_str!("locks/sen.txt"))]),
+    files("sops", &[Conda(&["go-sops=3.13.1=1"])], &[("bin/sops", "sops")]),
+    // sudo loads the PAM modules of this machine.
+    tree("sudo", &[HostDebian("sudo")]),
+    files("syft", &[Conda(&["syft=1.44.0=0"])], &[("bin/syft", "syft")]),
+    tree("testcontainers", &[Python(include_str!("locks/testcontainers.txt"))]),
+    tree(
+        "testcontainers-node",
+        &[
+            Conda(NODE_PACKAGES),
+            Npm {
+                manifest: include_str!("locks/testcontainers-node/package.json"),
+                lock: include_str!("locks/testcontainers-node/package-lock.json"),
+            },
+        ],
+    ),
+    files("traefik", &[Conda(&["traefik=3.7.1=0"])], &[("bin/traefik", "traefik")]),
+    files("weed", &[Conda(&["seaweedfs=4.18=0"])], &[("bin/weed", "weed")]),
+];
+
+/// Adds the version that conda-forge leaves out of its buildx. Compose rejects a buildx that
+/// reports a version before 0.17.
+const BUILDX_WRAPPER: &str = r#"#!/bin/sh
+buildx=${0%/*}/buildx
+[ "$1" = docker-cli-plugin-metadata ] || exec "$buildx" "$@"
+"$buildx" "$@" | sed 's/v0.0.0+unknown/v0.29.1/'
+"#;
+
+/// Node.js and its libraries. Debian's release is too old for Testcontainers.
+const NODE_PACKAGES: &[&str] = &[
+    "nodejs=24.16.0=0",
+    "c-ares=1.34.8=2",
+    "icu=78.3=2",
+    "libbrotlicommon=1.2.1=0",
+    "libbrotlidec=1.2.1=0",
+    "libbrotlienc=1.2.1=0",
+    "libgcc=16.2.0=7",
+    "libnghttp2=1.68.1=1",
+    "libsqlite=3.54.1=0",
+    "libstdcxx=16.2.0=7",
+    "libuv=1.52.1=1",
+    "libzlib=1.3.2=3",
+    "openssl=3.6.5=0",
+    "zstd=1.5.7=7",
+];
+
+/// The name server Knot, with the libraries that a minimal system lacks.
+const KNOT_PACKAGES: &[&str] = &[
+    "knot",
+    "libbpf1",
+    "libcap-ng0",
+    "libdnssec9",
+    "libedit2",
+    "libknot13",
+    "liblmdb0",
+    "liburcu8",
+    "libxdp1",
+    "libzscanner4",
+];
+
+/// The proxies and load generators of `bench http-proxy`, with the libraries that a minimal system
+/// lacks.
+const PROXY_PEER_PACKAGES: &[&str] = &[
+    "haproxy",
+    "libopentracing1",
+    "libopentracing-c-wrapper0",
+    "liblua5.3-0",
+    "nginx",
+    "nghttp2-client",
+    "libev4",
+    "libjemalloc2",
+    "libnghttp2-14",
+    "wrk",
+    "libluajit-5.1-2",
+];
+
+#[derive(Debug, Clone, Copy)]
+enum Tool {
+    System { name: &'static str, package: Package },
+    Download(Download),
+}
+
+impl Tool {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::System { name, .. } => name,
+            Self::Download(download) => download.name,
+        }
+    }
+}
+
+/// Defines a tool that is installed with apt.
+const fn system(
+    name: &'static str,
+    package: &'static str,
+    probe: Probe,
+    reason: &'static str,
+) -> Tool {
+    Tool::System { name, package: Package { name: package, probe, reason } }
+}
+
+/// Defines a download that keeps all files of its sources.
+const fn tree(name: &'static str, sources: &'static [Source]) -> Tool {
+    Tool::Download(Download { name, sources, selection: None })
+}
+
+/// Defines a download that keeps only some files; see [`Download::selection`].
+const fn files(
+    name: &'static str,
+    sources: &'static [Source],
+    selection: &'static [(&'static str, &'static str)],
+) -> Tool {
+    Tool::Download(Download { name, sources, selection: Some(selection) })
+}
+
+/// Returns the names of all tools.
+pub fn names() -> Vec<&'static str> {
+    TOOLS.iter().map(Tool::name).collect()
+}
+
+/// Installs the named tools that are missing, or whose pins have changed. Installing a system
+/// package requires root. Fails without making changes if a name is unknown.
+pub fn install(names: &[&str]) -> Result<()> {
+    let mut packages = Vec::new();
+    let mut downloads = Vec::new();
+    for name in BTreeSet::from_iter(names) {
+        match find(name)? {
+            Tool::System { package, .. } => packages.push(package),
+            Tool::Download(download) => downloads.push(download),
+        }
+    }
+
+    install_missing(&packages)?;
+    download::install(&downloads, &clients_dir())
+}
+
+/// Returns the packages of all tools that are installed with apt.
+pub(super) fn system_packages() -> impl Iterator<Item = Package> {
+    TOOLS.iter().filter_map(|tool| match tool {
+        Tool::System { package, .. } => Some(*package),
+        Tool::Download(_) => None,
+    })
+}
+
+/// Returns a command that finds the programs of `docker` and `docker-engine` first on its `PATH`.
+pub fn with_docker(program: impl AsRef<OsStr>) -> Command {
+    let mut path = OsString::new();
+    for subdir in ["docker-engine/usr/sbin", "docker-engine/usr/bin", ""] {
+        path.push(clients_dir().join(subdir));
+        path.push(":");
+    }
+    path.push(std::env::var_os("PATH").unwrap_or_default());
+
+    let mut command = Command::new(program);
+    command.env("PATH", path);
+    command
+}
+
+fn find(name: &str) -> Result<Tool> {
+    let tool = TOOLS.iter().copied().find(|tool| tool.name() == name);
+    tool.with_context(|| format!("unknown tool {name:?}: expected one of {}", names().join(", ")))
+}
+
+fn clients_dir() -> PathBuf {
+    let dir = workspace::root().join("target/clients");
+    std::path::absolute(&dir).unwrap_or(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_pinned(source: &Source) -> bool {
+        match source {
+            Conda(packages) => packages.iter().all(|package| package.split('=').count() == 3),
+            Debian(release, _) => ["bullseye", "bookworm", "trixie"].contains(release),
+            Python(lock) => download::requirements(lock).all(|package| package.contains("==")),
+            WheelDir { wheel, .. } => wheel.contains("=="),
+            // A recorded URL would override the registry that the machine is configured to use.
+            Npm { lock, .. } => !lock.contains("\"resolved\""),
+            HostDebian(_) | Script { .. } => true,
+        }
+    }
+
+    #[test]
+    fn names_are_unique() {
+        assert_eq!(BTreeSet::from_iter(names()).len(), TOOLS.len());
+    }
+
+    #[test]
+    fn rejects_unknown_name() {
+        assert!(install(&["no-such-tool"]).is_err());
+    }
+
+    #[test]
+    fn downloads_for_ci_are_pinned() {
+        for tool in TOOLS.iter().filter(|tool| !QUALIFICATION_ONLY.contains(&tool.name())) {
+            if let Tool::Download(download) = tool {
+                assert!(download.sources.iter().all(is_pinned), "{}", download.name);
+            }
+        }
+    }
+}
