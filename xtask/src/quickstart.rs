@@ -2,9 +2,12 @@
 //! Idempotent: existing resources are reused.
 
 mod http;
+mod machine;
+mod preflight;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 
 use anyhow::{Context, Result, bail};
 
@@ -23,16 +26,15 @@ const DEFAULT_LAB: &str = "lab";
 
 /// Runs all steps and prints each command.
 pub fn run() -> Result<()> {
-    if !setup::is_root()? {
-        bail!("quickstart must be run as root to create network namespaces and mounts");
-    }
-    setup::run(setup::Purpose::Lab)?;
     let target = workspace::metadata()?.target_dir;
-    let bin_dir = workspace::build_debug()?;
+    prepare_machine(&target)?;
+    let image_dir = target.join("demo");
+    let bin_dir = build(&image_dir)?;
+
     let name = std::env::var("SWARM_LAB").unwrap_or_else(|_| DEFAULT_LAB.into());
     let lab = Lab::new(&bin_dir, &name);
     process::run(&mut lab.command(&["up", "--managers", MANAGER_COUNT]))?;
-    load_images(&lab, &target.join("demo"), &bin_dir)?;
+    load_images(&lab, &image_dir)?;
     process::run(&mut lab.node_command("m1", &["stack", "deploy", "-c", COMPOSE_FILE, STACK])?)?;
     let (host, page) = fetch_demo_page(&lab)?;
     println!();
@@ -51,11 +53,58 @@ pub fn run() -> Result<()> {
 
 const RUNNING_FILTER: &str = "desired-state=running";
 
-/// Loads the images on the first node. The other nodes fetch them from that node.
-fn load_images(lab: &Lab, dir: &Path, bin_dir: &Path) -> Result<()> {
+/// Checks this machine and installs the missing packages. Fails with a list of all problems.
+fn prepare_machine(target: &Path) -> Result<()> {
+    let mut facts = machine::inspect(target);
+    if preflight::check(&facts).errors.is_empty() {
+        setup::run(setup::Purpose::Lab)?;
+        // Some kernel features can only be tried with the programs that were just installed.
+        facts = machine::inspect(target);
+    }
+
+    let report = preflight::check(&facts);
+    for warning in &report.warnings {
+        eprintln!("warning: {warning}");
+    }
+    if !report.errors.is_empty() {
+        bail!("this machine cannot run the quickstart:\n  - {}", report.errors.join("\n  - "));
+    }
+
+    if !facts.is_built {
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        let minutes = preflight::build_minutes(cpus);
+        println!("The first build takes about {minutes} minutes on this {cpus}-CPU machine.");
+    }
+    Ok(())
+}
+
+/// Builds the binaries and the demo images, and returns the directory of the binaries.
+fn build(image_dir: &Path) -> Result<PathBuf> {
+    let bin_dir = if setup::apt::is_available() {
+        thread::scope(|scope| {
+            // This mostly waits for downloads. If it fails, the call below tries again.
+            scope.spawn(|| process::run(&mut image_script(image_dir)));
+            workspace::build_debug()
+        })?
+    } else {
+        // The images are made from this machine's programs, which may turn out to be unsuitable.
+        process::run(&mut image_script(image_dir))?;
+        workspace::build_debug()?
+    };
+
+    process::run(image_script(image_dir).arg(bin_dir.join("demo-web")))?;
+    Ok(bin_dir)
+}
+
+/// Returns a command that builds the images. The web image requires its binary as an argument.
+fn image_script(image_dir: &Path) -> Command {
     let mut script = Command::new("deploy/demo/images.sh");
-    script.current_dir(workspace::root()).arg(dir).arg(bin_dir.join("demo-web"));
-    process::run(&mut script)?;
+    script.current_dir(workspace::root()).arg(image_dir);
+    script
+}
+
+/// Loads the images on the first node. The other nodes fetch them from that node.
+fn load_images(lab: &Lab, dir: &Path) -> Result<()> {
     for image in IMAGES {
         let archive = dir.join(format!("{image}.tar"));
         let archive = archive.to_str().context("target directory path is not valid UTF-8")?;
