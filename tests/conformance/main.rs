@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn sample_stacks_match_expectations() {
         let mut report = Report::default();
-        let stacks = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/stacks");
+        let stacks = Path::new(env!("CARGO_MANIFEST_DIR")).join("stacks");
         assert!(report.run_stacks(&stacks).unwrap() > 0);
         assert_eq!(report.failures, Vec::<String>::new());
         assert_eq!(report.skipped, 0, "every sample stack should declare an expectation");

@@ -24,6 +24,7 @@ fn ctl(cluster: &Cluster, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dual_stack_network_works_across_nodes() {
     let cluster = Cluster::with_busybox(1, 1);
     ctl(&cluster, "network create --ipv6 --opt encrypted=false net");
@@ -63,6 +64,7 @@ fn dual_stack_network_works_across_nodes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn exhausted_network_reports_error_and_expands_live() {
     let cluster = Cluster::with_busybox(1, 1);
     ctl(&cluster, "network create --subnet 10.77.0.0/29 --opt encrypted=false tiny");
@@ -102,6 +104,7 @@ fn exhausted_network_reports_error_and_expands_live() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn exhausted_network_expands_automatically_and_keeps_connections() {
     let cluster = Cluster::unjoined(2);
     // A /29 has six addresses: the gateway, the VIP, two nodes and two tasks.
@@ -159,6 +162,7 @@ fn exhausted_network_expands_automatically_and_keeps_connections() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn subnet_allocation_avoids_host_routes_and_reports_overlaps() {
     let cluster = Cluster::unjoined(1);
     let add_route = |subnet: &str| {
@@ -195,6 +199,7 @@ fn subnet_allocation_avoids_host_routes_and_reports_overlaps() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn networks_with_same_subnet_are_isolated() {
     let cluster = Cluster::with_busybox(1, 1);
     for network in ["red", "blue"] {
@@ -229,6 +234,7 @@ fn networks_with_same_subnet_are_isolated() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn networks_are_listed_and_pruned() {
     let cluster = Cluster::with_busybox(1, 0);
     for line in ["--label a=b one", "--attachable two", "--label a=b three"] {
@@ -254,6 +260,7 @@ fn networks_are_listed_and_pruned() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn custom_address_pool_is_used_and_exhaustion_reported() {
     let cluster = Cluster::unjoined(1);
     let init = "swarmctl init --default-addr-pool 10.20.0.0/23 --default-addr-pool-mask-length";

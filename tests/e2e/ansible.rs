@@ -11,6 +11,7 @@ fn changed_tasks(output: &str) -> usize {
 }
 
 #[test]
+#[ignore = "needs root, ansible"]
 fn second_playbook_run_changes_nothing() {
     isolate_network();
     let python = find_tool("ansible/bin/python");

@@ -69,6 +69,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn attached_containers_and_services_connect_across_nodes() {
     let fixture = Fixture::new(1, 2);
     fixture.cluster.create_web("web", "--network app --constraint node.hostname==m1");
@@ -134,6 +135,7 @@ const STARTUP_DIRS: [&str; 3] =
     ["STATE/containers", "/run/swarmd/net/net/sandbox", "/run/swarmd/containers"];
 
 #[test]
+#[ignore = "needs root, docker"]
 fn daemon_kills_neither_leak_nor_duplicate_addresses() {
     let fixture = Fixture::new(3, 1);
     let lab = fixture.cluster.lab();

@@ -14,6 +14,7 @@ services:
 ";
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn follows_range_and_rolls_back_broken_version() {
     let cluster = Cluster::with_busybox(1, 0);
     let shell = |line: &str| cluster.shell("m1", line).ok();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use support::{Cluster, HttpConnection, eventually, eventually_within, under_route_load};
 
 #[test]
+#[ignore = "needs root"]
 fn busy_service_scales_up_and_records_reason() {
     let cluster = Cluster::with_busybox(1, 0);
     // Each task is limited to 0.1 CPU and saturates that limit.
@@ -46,6 +47,7 @@ services:
 "#;
 
 #[test]
+#[ignore = "needs root"]
 fn routed_service_sleeps_wakes_and_scales_by_requests() {
     let cluster = Cluster::with_busybox(3, 0);
     ["m2", "m3"].iter().for_each(|node| cluster.load_busybox(node));

@@ -13,6 +13,7 @@ fn assert_rejected(cluster: &Cluster, node: &str, args: &[&str], expected: &[&st
 }
 
 #[test]
+#[ignore = "needs root"]
 fn failed_join_reports_reason_and_leaves_host_unchanged() {
     let cluster = Cluster::unjoined(2);
     cluster.ctl("m1", &["init"]).ok();
@@ -62,6 +63,7 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_service_is_rejected_with_reason() {
     let cluster = Cluster::with_busybox(1, 0);
     let first = ["--name", "first", "--replicas", "0", "-p", "8080:80", "busybox", "true"];
@@ -133,6 +135,7 @@ fn invalid_service_is_rejected_with_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_fail_clearly_without_daemon_or_quorum() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
@@ -162,6 +165,7 @@ fn commands_fail_clearly_without_daemon_or_quorum() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn failed_container_start_reports_reason_and_releases_name() {
     let cluster = Cluster::with_busybox(1, 0);
     let cases: [(&[&str], &[&str]); 5] = [

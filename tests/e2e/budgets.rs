@@ -15,6 +15,7 @@ use tonic::Code;
 const MAX_READ_ONLY_REQUESTS: usize = 256;
 
 #[test]
+#[ignore = "needs root"]
 fn incomplete_anonymous_requests_use_bounded_memory() {
     let cluster = Cluster::unjoined(2);
     cluster.ctl("m1", &["init"]).ok();
@@ -31,6 +32,7 @@ fn incomplete_anonymous_requests_use_bounded_memory() {
 }
 
 #[test]
+#[ignore = "needs root, curl"]
 fn viewer_budget_applies_to_streams_through_follower() {
     let flags = "--docker-api-tcp 0.0.0.0:2376 --metrics-addr 127.0.0.1:9323";
     let cluster = Cluster::with_flags(2, 0, flags);
@@ -55,6 +57,7 @@ fn viewer_budget_applies_to_streams_through_follower() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn read_only_socket_limits_filters_and_streams() {
     let cluster = Cluster::new(1, 0);
     let socket = cluster.read_only_socket("m1");
@@ -85,6 +88,7 @@ fn read_only_socket_limits_filters_and_streams() {
 
 /// Guards against quadratic complexity, which would take minutes and exceed the client's timeout.
 #[test]
+#[ignore = "needs root"]
 fn inspects_and_lists_container_exposing_every_port() {
     let cluster = Cluster::with_busybox(1, 0);
     let docker = Docker::new(&cluster.docker_socket("m1"));

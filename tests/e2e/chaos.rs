@@ -30,6 +30,7 @@ fn env_size(name: &str, default: usize) -> usize {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn faults_during_updates_preserve_requests_and_kernel_state() {
     let service_count = env_size("SWARM_CHAOS_SERVICES", 4);
     let update_count = env_size("SWARM_CHAOS_UPDATES", 8);

@@ -28,6 +28,7 @@ fn wait_nodes(cluster: &Cluster, node: &str, expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn join_token_sets_role_and_rotation_revokes_it() {
     let cluster = Cluster::unjoined(4);
     let output = cluster.ctl("m1", &["init"]).ok();
@@ -69,6 +70,7 @@ fn join_token_sets_role_and_rotation_revokes_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn promotes_worker_and_demotes_leader() {
     let cluster = Cluster::new(3, 1);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
@@ -98,6 +100,7 @@ fn promotes_worker_and_demotes_leader() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn last_manager_cannot_be_demoted() {
     let cluster = Cluster::new(1, 0);
     let error = cluster.ctl("m1", &["node", "demote", "m1"]).failure();
@@ -106,6 +109,7 @@ fn last_manager_cannot_be_demoted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn drain_evicts_tasks_and_pause_blocks_new_tasks() {
     let cluster = Cluster::with_busybox(1, 2);
     cluster.create_service("m1", &["--name", "s", "--replicas", "6", "busybox", "sleep", "1000"]);
@@ -136,6 +140,7 @@ fn drain_evicts_tasks_and_pause_blocks_new_tasks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn removing_down_node_revokes_its_certificate() {
     let cluster = Cluster::new(2, 1);
     let error = cluster.ctl("m1", &["node", "rm", "w1"]).failure();
@@ -169,6 +174,7 @@ fn removing_down_node_revokes_its_certificate() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn force_removed_node_is_rejected_and_stops_tasks() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create_service("m1", &["--name", "s", "--replicas", "2", "busybox", "sleep", "1000"]);
@@ -184,6 +190,7 @@ fn force_removed_node_is_rejected_and_stops_tasks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_managers_need_force_to_leave() {
     let cluster = Cluster::with_busybox(3, 1);
     cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);

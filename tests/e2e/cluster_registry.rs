@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use support::{Cluster, Outcome, eventually, find_tool};
+use support::{Cluster, Outcome, eventually, find_on_path};
 use tempfile::TempDir;
 
 /// Joins a host to m1's cluster as a manager.
@@ -61,9 +61,10 @@ fn external_clients_need_credentials(
 }
 
 #[test]
+#[ignore = "needs root, docker-registry, skopeo"]
 fn registry_access_requires_manager_role_or_credentials() {
-    find_tool("docker-registry");
-    find_tool("skopeo");
+    find_on_path("docker-registry");
+    find_on_path("skopeo");
     let cluster = Cluster::unjoined(3);
     cluster.ctl("m1", &["init"]).ok();
     join(&cluster, "m2");
@@ -118,6 +119,7 @@ fn registry_access_requires_manager_role_or_credentials() {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn stack_builds_run_with_and_without_registry() {
     let cluster = Cluster::with_busybox(1, 1);
     let dir = TempDir::new().expect("failed to create temp directory");
@@ -149,7 +151,7 @@ fn stack_builds_run_with_and_without_registry() {
     let output = deploy();
     assert!(output.contains("Service shop_web is unchanged"), "{output}");
 
-    find_tool("docker-registry");
+    find_on_path("docker-registry");
     cluster.ctl("m1", &["registry", "create", "--port", "5001"]).ok();
     write("compose.yaml", &compose_file("second"));
     deploy();

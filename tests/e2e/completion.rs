@@ -3,6 +3,7 @@
 use support::{Cluster, Terminal, cases};
 
 #[test]
+#[ignore = "needs root, fish, zsh"]
 fn shells_complete_service_names() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("warehouse", "");

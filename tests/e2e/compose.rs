@@ -54,6 +54,7 @@ fn run_in_dir(cluster: &Cluster, cwd: &Path, line: &str) -> Outcome {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn values_volumes_and_templates_survive_deploy_and_config() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = project_dir(EDGE_CASE_STACK);
@@ -82,6 +83,7 @@ fn values_volumes_and_templates_survive_deploy_and_config() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn volume_mount_failure_is_reported_on_task() {
     let cluster = Cluster::with_busybox(1, 0);
     for (name, options, reason) in [
@@ -101,6 +103,7 @@ fn volume_mount_failure_is_reported_on_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn manager_errors_include_compose_file_position() {
     let cluster = Cluster::with_busybox(1, 0);
     let text = "services:\n  one: {image: busybox}\n  two:\n    image: busybox\n    \

@@ -27,11 +27,13 @@ struct Case {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins-new"]
 fn merge_rules_agree_with_docker_compose() {
     assert_agree(&generated::cases());
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins-new"]
 fn loading_agrees_with_docker_compose() {
     assert_agree(&written::cases());
 }

@@ -21,6 +21,7 @@ log-level = "debug"
 "#;
 
 #[test]
+#[ignore = "needs root"]
 fn file_configures_daemon_and_reloads_atomically() {
     let file = NamedTempFile::new().unwrap();
     let path = file.path().display().to_string();

@@ -8,6 +8,7 @@ fn swarmctl(cluster: &Cluster, line: &str) -> Outcome {
 }
 
 #[test]
+#[ignore = "needs root, ps"]
 fn runs_and_manages_container_on_remote_node() {
     let cluster = Cluster::with_busybox(1, 2);
     let run = |line: &str| swarmctl(&cluster, line);
@@ -70,6 +71,7 @@ fn runs_and_manages_container_on_remote_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn detaches_and_reattaches_terminal_on_remote_node() {
     let cluster = Cluster::with_busybox(1, 1);
     let line = ["run", "-it", "--node", "w1", "--name", "shell", "-e", "PS1=> ", "busybox", "sh"];
@@ -92,6 +94,7 @@ fn detaches_and_reattaches_terminal_on_remote_node() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn docker_cli_reaches_task_containers_on_remote_nodes() {
     let docker = find_tool("docker");
     let cluster = Cluster::with_busybox(1, 1);

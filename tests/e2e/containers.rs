@@ -55,6 +55,7 @@ impl Host {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn run_forwards_streams_and_exit_code_without_leaks() {
     let host = Host::new();
     let run = |line: &str| host.docker(&format!("run --rm {line}"));
@@ -86,6 +87,7 @@ fn run_forwards_streams_and_exit_code_without_leaks() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn short_lived_container_output_is_never_lost() {
     let host = Host::new();
     std::thread::scope(|scope| {
@@ -107,6 +109,7 @@ fn short_lived_container_output_is_never_lost() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn detaches_and_reattaches_terminal() {
     let host = Host::new();
     let on_terminal = |line: &str| Terminal::run(&host.docker.shell_command(line));
@@ -149,6 +152,7 @@ fn detaches_and_reattaches_terminal() {
 }
 
 #[test]
+#[ignore = "needs root, docker, ps"]
 fn inspects_updates_and_restarts_running_container() {
     let host = Host::new();
     let docker = |line: &str| host.docker(line).ok();
@@ -203,6 +207,7 @@ fn inspects_updates_and_restarts_running_container() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn log_options_and_restart_policies_work() {
     let host = Host::new();
     let docker = |line: &str| host.docker(line).ok();
@@ -252,6 +257,7 @@ fn log_options_and_restart_policies_work() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn local_networks_provide_dns_and_published_ports() {
     let host = Host::new();
     let docker = |line: &str| host.docker(line).ok();
@@ -309,6 +315,7 @@ fn local_networks_provide_dns_and_published_ports() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn killed_daemon_neither_loses_nor_leaks_containers() {
     let host = Host::new();
     host.docker("run -d --name stays -p 8080:80 busybox httpd -f -p 80 -h /etc").ok();

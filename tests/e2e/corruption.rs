@@ -29,6 +29,7 @@ fn run_on_worker(cluster: &Cluster, name: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn daemon_starts_with_corrupted_state_files() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.load_busybox("w1");
@@ -52,6 +53,7 @@ fn daemon_starts_with_corrupted_state_files() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn manager_without_identity_reports_fix_and_keeps_store() {
     let cluster = Cluster::new(1, 0);
     cluster.lab().kill("m1").expect("failed to kill daemon");

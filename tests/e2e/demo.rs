@@ -39,6 +39,7 @@ pub fn deploy_demo() -> Cluster {
 }
 
 #[test]
+#[ignore = "needs root, curl"]
 fn demo_stack_serves_page_and_persists_counter() {
     let cluster = deploy_demo();
     let services = "swarmctl stack services --format '{{.Name}} {{.Replicas}}' demo";

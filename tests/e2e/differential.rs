@@ -160,6 +160,7 @@ fn check_all(kind: Kind, check: impl Fn(&Value) -> (bool, Vec<String>)) -> Vec<S
 }
 
 #[test]
+#[ignore = "needs root, docker, docker-engine"]
 fn generated_configurations_match_docker() {
     let reference = ReferenceEngine::start();
     reference.cli(&["load", "-i", &busybox().display().to_string()]).ok();
@@ -183,6 +184,7 @@ fn generated_configurations_match_docker() {
 
 /// Watchtower and Portainer recreate containers this way.
 #[test]
+#[ignore = "needs root"]
 fn inspect_output_creates_an_equal_container() {
     let (_cluster, docker) = start_swarmd();
     let failures = check_all(Kind::Container, |config| {

@@ -56,6 +56,7 @@ fn daemon_pids(cluster: &Cluster) -> Vec<i32> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn full_manager_disks_reject_only_new_objects() {
     let cluster = Cluster::with_busybox(3, 0);
     cluster.create_service("m1", &["--name", "s", "--replicas", "3", "busybox", "sleep", "1000"]);
@@ -113,6 +114,7 @@ fn full_manager_disks_reject_only_new_objects() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn full_worker_disk_rejects_images_and_drops_logs() {
     let cluster = Cluster::with_busybox(1, 1);
     let disk = SmallDisk::mount(&cluster, "w1", "", 200);

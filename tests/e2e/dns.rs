@@ -93,6 +93,7 @@ fn start_daemon(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dns_survives_daemon_kill_restart_and_upgrade() {
     let dir = tempfile::Builder::new().prefix("swarm-e2e-").tempdir_in("/var/tmp").unwrap();
     let dns_path = dir.path().join(DNS_BINARY);
@@ -156,6 +157,7 @@ fn dns_survives_daemon_kill_restart_and_upgrade() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dns_server_restarts_and_exits_on_leave() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net").ok();

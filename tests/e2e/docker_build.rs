@@ -65,6 +65,7 @@ impl Docker {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn independent_builds_on_one_host() {
     // The first case requires that no image has been built yet.
     cases!(
@@ -88,6 +89,7 @@ fn onbuild_trigger_copies_from_otherwise_unused_stage(docker: &Docker) {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn multi_stage_build_caches_unchanged_steps() {
     let docker = Docker::start();
     let dockerfile = "ARG BASE=busybox\n\
@@ -134,6 +136,7 @@ fn multi_stage_build_caches_unchanged_steps() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn supports_modern_dockerfile_instructions() {
     let docker = Docker::start();
     let dockerfile = "# syntax=docker/dockerfile:1\n\
@@ -249,6 +252,7 @@ fn builds_are_reproducible_with_source_date_epoch(docker: &Docker) {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn swarmctl_build_keeps_secrets_out_of_image() {
     let docker = Docker::start();
     let dockerfile = "FROM busybox\n\

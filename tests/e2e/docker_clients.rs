@@ -37,6 +37,7 @@ fn traefik_flags(name: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root, traefik"]
 fn traefik_routes_by_labels_and_tracks_changes() {
     let traefik = find_tool("traefik");
     let cluster = Cluster::with_busybox(1, 0);
@@ -111,6 +112,7 @@ fn describe_target(target: &Value) -> String {
 }
 
 #[test]
+#[ignore = "needs root, prometheus"]
 fn prometheus_discovers_and_scrapes_swarm_targets() {
     let prometheus = find_tool("prometheus/prometheus");
     let cluster = Cluster::with_busybox(1, 0);
@@ -142,6 +144,7 @@ fn prometheus_discovers_and_scrapes_swarm_targets() {
 }
 
 #[test]
+#[ignore = "needs root, sen"]
 fn sen_lists_task_container_and_shows_logs() {
     let python = find_tool("sen/bin/python");
     let cluster = Cluster::with_busybox(1, 0);
@@ -160,6 +163,7 @@ fn sen_lists_task_container_and_shows_logs() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn docker_cli_deploys_and_removes_demo_stack() {
     let docker = find_tool("docker");
     let cluster = Cluster::new(1, 0);

@@ -5,6 +5,7 @@ use support::eventually;
 use crate::compat::start_host;
 
 #[test]
+#[ignore = "needs root, docker"]
 fn invalid_operations_fail_with_docker_error_messages() {
     let (_cluster, docker) = start_host();
     docker("run -d --name runs --log-driver none busybox sleep 1000").ok();
@@ -42,6 +43,7 @@ fn invalid_operations_fail_with_docker_error_messages() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn containers_have_generated_names_defaults_and_health_logs() {
     let (_cluster, docker) = start_host();
     let failing_check =
@@ -66,6 +68,7 @@ fn containers_have_generated_names_defaults_and_health_logs() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn emits_container_network_volume_and_image_events() {
     let (_cluster, docker) = start_host();
     docker("run --rm -v data:/data --name one busybox true").ok();

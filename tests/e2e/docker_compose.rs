@@ -48,6 +48,7 @@ impl Host {
 }
 
 #[test]
+#[ignore = "needs root, docker, docker-compose"]
 fn deploys_recreates_and_removes_web_and_database() {
     let host = Host::new();
     let compose = |line: &str| host.compose("shop", line);
@@ -78,6 +79,7 @@ fn deploys_recreates_and_removes_web_and_database() {
 }
 
 #[test]
+#[ignore = "needs root, docker, docker-compose"]
 fn reads_settings_from_files_and_publishes_ports() {
     let host = Host::new();
     let compose = |line: &str| host.compose("settings", line);
@@ -96,6 +98,7 @@ fn reads_settings_from_files_and_publishes_ports() {
 }
 
 #[test]
+#[ignore = "needs root, docker, docker-compose"]
 fn supports_network_modes_restarts_and_scaling() {
     let host = Host::new();
     let compose = |line: &str| host.compose("modes", line);
@@ -117,6 +120,7 @@ fn supports_network_modes_restarts_and_scaling() {
 }
 
 #[test]
+#[ignore = "needs root, docker, docker-compose"]
 fn builds_services_from_their_directories() {
     let host = Host::new();
     let compose = |line: &str| host.compose("built", line);

@@ -47,6 +47,7 @@ impl<'a> Docker<'a> {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn image_lifecycle_from_import_to_removal() {
     let cluster = Cluster::unjoined(1);
     let docker = Docker::for_cluster(&cluster);
@@ -85,6 +86,7 @@ fn image_lifecycle_from_import_to_removal() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn invalid_image_operations_fail_without_leftovers() {
     let cluster = Cluster::unjoined(1);
     let docker = Docker::for_cluster(&cluster);
@@ -124,6 +126,7 @@ fn write_credentials(home: &Path, registry: &str) {
 }
 
 #[test]
+#[ignore = "needs root, docker, docker-registry"]
 fn push_and_pull_preserve_digest() {
     let certificates = TempDir::new().expect("failed to create temp directory");
     let flags = format!("--registry-certs {}", certificates.path().display());

@@ -29,6 +29,7 @@ fn intended_differences() -> Vec<(&'static str, &'static str)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn response_shapes_match_docker_engine() {
     let cluster = Cluster::with_busybox(1, 0);
     let responses = scenario::run(&Docker::new(&cluster.docker_socket("m1")), SCENARIO);

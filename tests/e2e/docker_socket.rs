@@ -29,6 +29,7 @@ fn send_from(container: &Container, line: &str) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn mounted_socket_survives_daemon_kill_and_restart() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("proxy", MOUNT_FLAGS);
@@ -59,6 +60,7 @@ fn mounted_socket_survives_daemon_kill_and_restart() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn socket_access_follows_service_and_cluster_settings() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("look", &format!("{MOUNT_FLAGS} --docker-socket read-only"));
@@ -100,6 +102,7 @@ exec perl -MIO::Socket::UNIX -e '
   print while <$socket>;' "$2" "$3""#;
 
 #[test]
+#[ignore = "needs root, ps"]
 fn container_access_level_applies_to_any_socket_path() {
     let cluster = Cluster::with_busybox(1, 0);
     let socket = cluster.docker_socket("m1");
@@ -132,6 +135,7 @@ fn container_access_level_applies_to_any_socket_path() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn shutdown_closes_event_streams_and_removes_socket() {
     let cluster = Cluster::unjoined(1);
     let socket = cluster.docker_socket("m1");
@@ -151,6 +155,7 @@ fn shutdown_closes_event_streams_and_removes_socket() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn follower_reads_its_writes_and_emits_events() {
     let cluster = Cluster::with_busybox(3, 0);
     let leader = cluster.leader("m1").unwrap();
@@ -173,6 +178,7 @@ fn follower_reads_its_writes_and_emits_events() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_invalid_requests_and_serves_half_closed_connections() {
     let cluster = Cluster::unjoined(1);
     let socket = cluster.docker_socket("m1");
@@ -210,6 +216,7 @@ fn rejects_invalid_requests_and_serves_half_closed_connections() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_root_bypasses_connection_limits() {
     let cluster = Cluster::unjoined(1);
     let socket = cluster.docker_socket("m1");

@@ -44,6 +44,7 @@ impl Hosts {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn docker_cli_manages_swarm_lifecycle() {
     let docker = find_tool("docker");
     let home = TempDir::new().expect("failed to create temp directory");

@@ -86,6 +86,7 @@ impl Drop for KillOnDrop {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn tcp_api_serves_client_until_it_is_removed() {
     let clients = Clients::new(1, 1);
     clients.create_client("admin", "--role admin");
@@ -120,6 +121,7 @@ fn tcp_api_serves_client_until_it_is_removed() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn rejects_unauthorized_certificates_with_reason() {
     let clients = Clients::new(1, 0);
     clients.create_client("viewer", "--role viewer");
@@ -149,6 +151,7 @@ fn rejects_unauthorized_certificates_with_reason() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn client_keeps_working_after_root_ca_rotation() {
     let clients = Clients::new(1, 0);
     clients.create_client("admin", "--role admin");

@@ -191,6 +191,7 @@ fn describe_entry(entry: &mut Entry<'_, &[u8]>) -> String {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn built_images_match_docker() {
     let binary = find_tool("docker");
     let dir = workspace().join("tests/e2e/dockerfiles");

@@ -84,6 +84,7 @@ impl Drop for LabGuard {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn first_cluster_guide_creates_and_removes_lab() {
     let text = read_page(FIRST_PAGE);
     let commands = commands(&text);
@@ -112,11 +113,13 @@ fn first_cluster_guide_creates_and_removes_lab() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn readme_commands_succeed() {
     run_page("README.md", &demo::deploy_demo());
 }
 
 #[test]
+#[ignore = "needs root, curl"]
 fn services_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     run_page("docs/guide/services.md", &cluster);
@@ -126,16 +129,19 @@ fn services_guide_commands_succeed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn placement_guide_commands_succeed() {
     run_page("docs/guide/placement.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn networks_guide_commands_succeed() {
     run_page("docs/guide/networks.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn stacks_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     run_page("docs/guide/stacks.md", &cluster);
@@ -147,6 +153,7 @@ fn stacks_guide_commands_succeed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn volumes_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.load_busybox("w1");
@@ -155,6 +162,7 @@ fn volumes_guide_commands_succeed() {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn images_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     run_page("docs/guide/images.md", &cluster);
@@ -162,11 +170,13 @@ fn images_guide_commands_succeed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn docker_api_guide_commands_succeed() {
     run_page("docs/guide/docker-api.md", &Cluster::with_busybox(1, 0));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn remote_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 0);
     run_page("docs/guide/remote.md", &cluster);
@@ -178,6 +188,7 @@ fn remote_guide_commands_succeed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn monitoring_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     run_page("docs/guide/monitoring.md", &cluster);
@@ -185,11 +196,13 @@ fn monitoring_guide_commands_succeed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn security_guide_commands_succeed() {
     run_page("docs/guide/security.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn troubleshooting_guide_commands_succeed() {
     let output = run_page("docs/guide/troubleshooting.md", &Cluster::with_busybox(3, 1));
     assert!(output.contains("Recover cluster"), "{output}");
@@ -209,6 +222,7 @@ fn every_page_with_commands_has_test() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn command_line_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("web", "-p 8080:80");
@@ -217,6 +231,7 @@ fn command_line_guide_commands_succeed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     run_page("docs/guide/containers.md", &cluster);

@@ -53,6 +53,7 @@ fn round_trip(from: &Container, to: &str) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
     let cluster = Cluster::unjoined(3);
     cluster.ctl("m1", &["init"]).ok();
@@ -114,6 +115,7 @@ fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn verify_distinguishes_encrypted_from_plaintext_networks() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create sealed").ok();
@@ -197,6 +199,7 @@ fn transfer_size() -> usize {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn transfer_is_intact_over_lossy_reordering_link() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -221,6 +224,7 @@ fn transfer_is_intact_over_lossy_reordering_link() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn node_behind_nat_is_reachable() {
     let cluster = Cluster::with_busybox(1, 1);
     // Simulate NAT: rewrite the source of w1's packets, and drop unsolicited packets to w1's real address. The rules use

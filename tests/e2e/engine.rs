@@ -22,6 +22,7 @@ fn raw_log(cluster: &Cluster, service: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_outlive_daemon_and_are_reconciled_on_restart() {
     let cluster = Cluster::with_busybox(1, 0);
     let (dir, mount) = flag_dir();
@@ -64,6 +65,7 @@ fn containers_outlive_daemon_and_are_reconciled_on_restart() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn task_reports_exit_and_start_failures() {
     let cluster = Cluster::with_busybox(1, 0);
     let cases: [(&str, &[&str], &[&str], &str); 8] = [
@@ -137,6 +139,7 @@ pub fn cgroup_value(pid: u32, controller: &str, v1_file: &str, v2_file: &str) ->
 }
 
 #[test]
+#[ignore = "needs root"]
 fn limits_are_applied_to_cgroups() {
     let cluster = Cluster::with_busybox(1, 0);
     let limits = ["--limit-cpu", "0.5", "--limit-memory", "32M", "--limit-pids", "20"];
@@ -153,6 +156,7 @@ fn limits_are_applied_to_cgroups() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn stop_sends_signal_then_kills_after_grace_period() {
     let cluster = Cluster::with_busybox(1, 0);
     let (dir, mount) = flag_dir();
@@ -179,6 +183,7 @@ fn stop_sends_signal_then_kills_after_grace_period() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn exited_tasks_follow_restart_policy() {
     let cluster = Cluster::with_busybox(1, 0);
     let cases = [
@@ -208,6 +213,7 @@ fn exited_tasks_follow_restart_policy() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn container_matches_spec() {
     let cluster = Cluster::with_busybox(1, 0);
     let (dir, bind) = flag_dir();
@@ -254,6 +260,7 @@ fn container_matches_spec() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn health_check_gates_running_and_fails_unhealthy_task() {
     let cluster = Cluster::with_busybox(1, 0);
     let (dir, mount) = flag_dir();
@@ -290,6 +297,7 @@ fn health_check_gates_running_and_fails_unhealthy_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn security_options_are_applied_or_rejected() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = tempfile::tempdir().expect("failed to create temp directory");

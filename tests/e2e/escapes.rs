@@ -62,6 +62,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn container_cannot_overwrite_shim_binary() {
     // CVE-2019-5736
     let fixture = Fixture::new();
@@ -79,6 +80,7 @@ fn container_cannot_overwrite_shim_binary() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_directory_fds_do_not_leak_into_commands() {
     // CVE-2024-21626
     let fixture = Fixture::new();
@@ -96,6 +98,7 @@ fn host_directory_fds_do_not_leak_into_commands() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn symlink_swap_during_copy_or_mount_cannot_escape() {
     // CVE-2018-15664, CVE-2021-30465
     let fixture = Fixture::new();
@@ -133,6 +136,7 @@ fn symlink_swap_during_copy_or_mount_cannot_escape() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn symlinked_devices_cannot_write_to_host() {
     // CVE-2025-31133, CVE-2025-52565
     let fixture = Fixture::new();
@@ -157,6 +161,7 @@ fn symlinked_devices_cannot_write_to_host() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn build_mounts_and_symlinks_cannot_reach_host() {
     let fixture = Fixture::new();
     let (host_dir, context) =
@@ -202,6 +207,7 @@ fn build_mounts_and_symlinks_cannot_reach_host() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn docker_cp_respects_read_only_root_filesystem() {
     let fixture = Fixture::new();
     let docker = DockerCli::for_node(&fixture.cluster, "m1");

@@ -39,6 +39,7 @@ fn run_with_input(command: &mut Command, input: &str) -> Outcome {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn interactive_exec_reaches_task_on_remote_node() {
     let cluster = cluster();
     let shell = cluster.ctl_command("m1", &["exec", "-it", "-e", "PS1=> ", "s.2", "sh"]);
@@ -77,6 +78,7 @@ fn interactive_exec_reaches_task_on_remote_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn exec_forwards_streams_exit_code_and_user() {
     let cluster = cluster();
     let exec = |args: &[&str]| cluster.ctl("m1", &[&["exec"], args].concat());
@@ -147,6 +149,7 @@ fn exec_forwards_streams_exit_code_and_user() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn docker_cli_execs_and_attaches_to_task_container() {
     let docker = find_tool("docker");
     let cluster = Cluster::with_busybox(1, 0);
@@ -199,6 +202,7 @@ fn docker_cli_execs_and_attaches_to_task_container() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn copy_of_followed_symlink_keeps_link_name() {
     let cluster = cluster();
     let line = "mkdir /e; touch /.profile /e/key; ln -s /.profile /file; ln -s /e/. /directory";

@@ -16,6 +16,7 @@ fn followers(cluster: &Cluster, leader: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leader_failover_preserves_acknowledged_writes() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
@@ -58,6 +59,7 @@ fn leader_failover_preserves_acknowledged_writes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn full_restart_restores_state_without_restarting_containers() {
     let cluster = Cluster::with_busybox(3, 1);
     cluster.ctl("m1", &["secret", "create", "s3", "/etc/hostname"]).ok();
@@ -93,6 +95,7 @@ fn full_restart_restores_state_without_restarting_containers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn partitioned_node_tasks_are_rescheduled_then_stopped() {
     let cluster = Cluster::with_busybox(1, 2);
     let placement = ["--constraint", "node.role==worker", "--replicas", "2", "--name", "s"];
@@ -128,6 +131,7 @@ fn partitioned_node_tasks_are_rescheduled_then_stopped() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn majority_partition_accepts_writes_and_minority_rejects() {
     let cluster = Cluster::with_busybox(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");

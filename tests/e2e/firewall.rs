@@ -3,6 +3,7 @@
 use support::{Cluster, eventually, get};
 
 #[test]
+#[ignore = "needs root, iptables"]
 fn reports_blocked_traffic_with_working_commands() {
     let cluster = Cluster::with_flags(1, 0, "--iptables=false");
     cluster.load_busybox("m1");

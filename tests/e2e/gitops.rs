@@ -76,6 +76,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root, curl, git, ssh, sshd"]
 fn stacks_follow_repositories_over_http_and_ssh() {
     cases!(
         Fixture::new(1),
@@ -184,6 +185,7 @@ fn hostile_repository_changes_nothing(f: &Fixture) {
 }
 
 #[test]
+#[ignore = "needs root, curl, git"]
 fn webhook_commit_is_applied_once_across_leader_change() {
     let f = Fixture::new(3);
     f.store_secret("create hook", WEBHOOK_KEY);

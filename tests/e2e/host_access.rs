@@ -4,6 +4,7 @@ use support::docker::DockerCli;
 use support::{Cluster, get};
 
 #[test]
+#[ignore = "needs root"]
 fn privileged_services_work_unless_cluster_forbids_them() {
     let cluster = Cluster::with_busybox(1, 0);
     let privileged_flags = "--privileged --device /dev/null:/dev/mine --pid host --tty";
@@ -47,6 +48,7 @@ devices:
 "#;
 
 #[test]
+#[ignore = "needs root, docker"]
 fn cdi_device_applies_all_container_edits() {
     let cluster = Cluster::with_busybox(1, 0);
     let docker = DockerCli::for_node(&cluster, "m1");
@@ -83,6 +85,7 @@ fn cdi_device_applies_all_container_edits() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn shared_mounts_propagate_between_host_and_container() {
     let cluster = Cluster::unjoined(1);
     cluster.load_busybox("m1");
@@ -122,6 +125,7 @@ fn shared_mounts_propagate_between_host_and_container() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn remote_hosts_reach_only_published_ports() {
     let cluster = Cluster::unjoined(2);
     cluster.load_busybox("m1");

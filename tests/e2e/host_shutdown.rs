@@ -60,6 +60,7 @@ fn wait_for_output(cluster: &Cluster, node: &str, line: &str, expected: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_stop_gracefully_and_return_without_using_restart_attempts() {
     let cluster = Cluster::with_busybox(2, 0);
     let node = &cluster.leader("m1").unwrap();
@@ -99,6 +100,7 @@ fn tasks_stop_gracefully_and_return_without_using_restart_attempts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn standalone_containers_stop_and_start_in_order() {
     let cluster = Cluster::with_busybox(1, 0);
     let ctl = |line: &str| cluster.shell("m1", &format!("swarmctl {line}")).ok();

@@ -92,6 +92,7 @@ impl Drop for RunningCommand {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn root_rotation_keeps_tasks_and_changes_tokens() {
     let cluster = Cluster::unjoined(5);
     cluster.ctl("m1", &["init"]).ok();
@@ -138,6 +139,7 @@ fn root_rotation_keeps_tasks_and_changes_tokens() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rotation_waits_until_down_node_returns_or_is_removed() {
     let cluster = Cluster::new(1, 2);
     let old_root = cluster_root(&cluster, "m1");
@@ -185,6 +187,7 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nodes_renew_expired_certificates_with_their_keys() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
@@ -239,6 +242,7 @@ fn nodes_renew_expired_certificates_with_their_keys() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_invalid_ca_with_one_line_error() {
     let cluster = Cluster::new(1, 0);
     let (custom, other) = [(); 2]

@@ -46,6 +46,7 @@ fn assert_rejected(outcome: Outcome, image: &str) {
 }
 
 #[test]
+#[ignore = "needs root, curl, docker, docker-registry"]
 fn only_signed_images_run_on_a_node() {
     let dir = tempfile::tempdir().unwrap();
     let flags = format!("--metrics-addr {METRICS_ADDR} --registry-certs {}", dir.path().display());

@@ -3,6 +3,7 @@
 use support::Cluster;
 
 #[test]
+#[ignore = "needs root, grype, python3, syft"]
 fn scans_an_image_that_only_a_worker_has() {
     let cluster = Cluster::new(1, 1);
     cluster.load_busybox("w1");

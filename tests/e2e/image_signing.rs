@@ -1,6 +1,6 @@
 //! Keys of the cluster, `image sign` and `image verify`, and automatic signing of builds.
 
-use support::{Cluster, GitServer, Outcome, cases, eventually, find_tool};
+use support::{Cluster, GitServer, Outcome, cases, eventually, find_on_path};
 
 const IMAGE: &str = "localhost:5000/tools/app:1";
 const BUILT_SERVICE: &str = "services:\n  web:\n    build: .\n    deploy: {replicas: 0}\n";
@@ -13,7 +13,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        find_tool("docker-registry");
+        find_on_path("docker-registry");
         let cluster = Cluster::with_flags(1, 1, "--docker-api-tcp 0.0.0.0:2376");
         let git = GitServer::start(&cluster, "m1");
         git.write("app/Dockerfile", "FROM scratch\nCOPY Dockerfile /\n");
@@ -60,6 +60,7 @@ fn assert_fails(outcome: Outcome, message: &str) {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry, git"]
 fn images_are_signed_with_cluster_keys() {
     cases!(
         Fixture::new(),

@@ -1,6 +1,6 @@
 //! Images round-trip unchanged through third-party tools.
 
-use support::{Cluster, REGISTRY_ADDR, Registry, find_tool};
+use support::{Cluster, REGISTRY_ADDR, Registry, find_on_path};
 use tempfile::TempDir;
 
 /// A host and a working directory for the tools.
@@ -12,7 +12,7 @@ struct Fixture {
 impl Fixture {
     fn with_tools(tools: &[&str]) -> Self {
         for tool in tools {
-            find_tool(tool);
+            find_on_path(tool);
         }
         let dir = TempDir::new().expect("failed to create temp directory");
         Self { cluster: Cluster::with_busybox(1, 0), dir }
@@ -40,6 +40,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root, skopeo, umoci"]
 fn loads_umoci_image_with_tag_and_digest() {
     let fixture = Fixture::with_tools(&["umoci", "skopeo"]);
     fixture.save("busybox", "ours.tar");
@@ -58,6 +59,7 @@ fn loads_umoci_image_with_tag_and_digest() {
 }
 
 #[test]
+#[ignore = "needs root, buildah, docker-registry, skopeo"]
 fn buildah_multi_platform_image_survives_load_and_push() {
     let fixture = Fixture::with_tools(&["buildah", "skopeo"]);
     let _registry = Registry::start(&fixture.cluster, "m1");

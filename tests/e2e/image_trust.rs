@@ -142,6 +142,7 @@ impl Operator {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn digest_reference_creates_no_tag() {
     let cluster = Cluster::new(1, 1);
     let registry = Registry::start(&cluster, "m1");
@@ -165,6 +166,7 @@ fn digest_reference_creates_no_tag() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn peers_serve_only_images_of_assigned_tasks() {
     let cluster = Cluster::with_busybox(1, 2);
     let (private_id, own_id) = (build(&cluster, "bank/private:1"), build(&cluster, "shop/web:1"));
@@ -201,6 +203,7 @@ fn peers_serve_only_images_of_assigned_tasks() {
 }
 
 #[test]
+#[ignore = "needs root, curl, docker-registry"]
 fn worker_pulls_only_assigned_images_from_cluster_registry() {
     let cluster = Cluster::with_busybox(1, 1);
     ctl(&cluster, "m1", "registry create").ok();
@@ -237,6 +240,7 @@ fn worker_pulls_only_assigned_images_from_cluster_registry() {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn operator_runs_only_images_of_allowed_repositories() {
     let cluster = Cluster::with_flags(1, 1, "--docker-api-tcp 0.0.0.0:2376");
     let private_id = build(&cluster, "bank/private:1");

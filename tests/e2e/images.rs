@@ -56,6 +56,7 @@ fn create_oci_archive(dir: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn images_are_loaded_imported_tagged_run_and_removed() {
     let cluster = Cluster::new(1, 0);
     let dir = tempfile::tempdir().expect("failed to create temp directory");
@@ -98,6 +99,7 @@ fn images_are_loaded_imported_tagged_run_and_removed() {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn pulls_fall_back_to_peers_without_registry() {
     let cluster = Cluster::new(1, 2);
     let signing = SignedImages::start(&cluster, "m1");
@@ -139,6 +141,7 @@ fn pulls_fall_back_to_peers_without_registry() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn image_on_one_node_is_distributed_by_digest() {
     let cluster = Cluster::new(2, 1);
     cluster.load_busybox("m2");
@@ -158,6 +161,7 @@ fn image_on_one_node_is_distributed_by_digest() {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn image_gc_removes_only_unused_pullable_images() {
     // Any disk exceeds a 1% threshold.
     let cluster = Cluster::with_flags(1, 0, "--image-gc 1:0");

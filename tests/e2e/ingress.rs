@@ -34,6 +34,7 @@ fn hostnames(cluster: &Cluster, service: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ingress_port_is_reachable_on_every_node() {
     let cluster = Cluster::with_busybox(1, 2);
     cluster.create_web("web", "--publish 8080:80 --replicas 2 --constraint node.hostname!=w2");
@@ -60,6 +61,7 @@ fn ingress_port_is_reachable_on_every_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_port_binds_only_task_node_and_address() {
     let cluster = Cluster::with_busybox(1, 1);
     let publish = "--publish mode=host,published=8082,target=80";
@@ -82,6 +84,7 @@ fn host_port_binds_only_task_node_and_address() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ports_are_assigned_dynamically_and_released() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_web("any", "--publish 80");
@@ -107,6 +110,7 @@ fn ports_are_assigned_dynamically_and_released() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dynamic_ports_avoid_host_sockets_among_many_mappings() {
     let cluster = Cluster::with_busybox(1, 0);
     let publish = |port| format!("-p mode=host,published={port},target=9,protocol=udp ");
@@ -124,6 +128,7 @@ fn dynamic_ports_avoid_host_sockets_among_many_mappings() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn update_publishes_and_unpublishes_ports() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_web("web", "--update-monitor 1ms");
@@ -136,6 +141,7 @@ fn update_publishes_and_unpublishes_ports() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_requests_fail_during_rolling_update() {
     let cluster = Cluster::with_busybox(1, 2);
     let create = "swarmctl service create -d --name web --publish 8086:80 --replicas 2 \

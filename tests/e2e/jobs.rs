@@ -6,6 +6,7 @@ use tempfile::TempDir;
 const CREATE_JOB: &str = "swarmctl service create --mode replicated-job --restart-delay 100ms";
 
 #[test]
+#[ignore = "needs root"]
 fn create_waits_for_job_and_propagates_failure() {
     let cluster = Cluster::with_busybox(1, 1);
     let sum = format!("{CREATE_JOB} --name sum --replicas 4 --max-concurrent 2 busybox true");
@@ -28,6 +29,7 @@ fn create_waits_for_job_and_propagates_failure() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn scheduled_job_runs_when_due() {
     let cluster = Cluster::with_busybox(1, 0);
     let tick = format!("{CREATE_JOB} --name tick --schedule '* * * * *' busybox true");
@@ -71,6 +73,7 @@ volumes:
 "#;
 
 #[test]
+#[ignore = "needs root"]
 fn stack_respects_dependencies_on_deploy_and_update() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = TempDir::new().expect("failed to create temp directory");

@@ -17,6 +17,7 @@ fn lab_artifacts(root: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root, ps"]
 fn up_creates_cluster_and_down_cleans_up() {
     let cluster = Cluster::with_busybox(3, 1);
     let nodes = cluster.ctl("m1", &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]).ok();

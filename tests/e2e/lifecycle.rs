@@ -6,6 +6,7 @@ use support::{Cluster, Outcome, cases, eventually};
 use tempfile::TempDir;
 
 #[test]
+#[ignore = "needs root"]
 fn lifecycle_settings_take_effect() {
     cases!(
         Cluster::with_busybox(1, 1),

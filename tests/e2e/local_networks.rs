@@ -12,6 +12,7 @@ fn fetch_page(from: &Container, host: &str) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn bridge_network_scopes_dns_and_ports_to_node() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create -d bridge --scope swarm lan").ok();
@@ -41,6 +42,7 @@ fn bridge_network_scopes_dns_and_ports_to_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn macvlan_tasks_are_reachable_on_host_network() {
     let cluster = Cluster::with_busybox(1, 1);
     let machine_address = cluster.lab().machine_address().to_string();
@@ -85,6 +87,7 @@ fn macvlan_tasks_are_reachable_on_host_network() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_node_resolves_its_own_config_only_network() {
     let cluster = Cluster::with_busybox(1, 1);
     let configure = |node: &str, range: &str| {
@@ -119,6 +122,7 @@ fn each_node_resolves_its_own_config_only_network() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn standalone_containers_use_local_macvlan_network() {
     let cluster = Cluster::with_busybox(1, 0);
     let ctl = |args: &str| cluster.shell("m1", &format!("swarmctl {args}"));
@@ -167,6 +171,7 @@ fn standalone_containers_use_local_macvlan_network() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn predefined_networks_are_listed_and_usable() {
     let cluster = Cluster::with_busybox(1, 0);
     let list = "swarmctl network ls -f scope=local --format '{{.Name}} {{.Driver}} {{.Scope}}'";
@@ -184,6 +189,7 @@ fn predefined_networks_are_listed_and_usable() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hosts_file_contains_container_hostname() {
     let cluster = Cluster::with_busybox(1, 0);
     for (service, flags) in [("plain", "--hostname foo"), ("hosted", "--network host")] {
@@ -199,6 +205,7 @@ fn hosts_file_contains_container_hostname() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_and_standalone_containers_share_default_bridge() {
     let cluster = Cluster::with_busybox(1, 0);
     let shell = |line: &str| cluster.shell("m1", line);

@@ -17,6 +17,7 @@ impl Drop for KillOnDrop {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logs_support_tail_timestamps_and_follow_across_nodes() {
     let cluster = Cluster::with_busybox(2, 1);
     let dir = tempfile::tempdir().expect("failed to create temp directory");
@@ -65,6 +66,7 @@ fn logs_support_tail_timestamps_and_follow_across_nodes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logs_are_complete_sorted_and_omit_replaced_tasks() {
     const LINE_LENGTH: usize = 40_000;
     let cluster = Cluster::with_busybox(1, 1);

@@ -19,6 +19,7 @@ const LONG_NAME_SCRIPT: &str = r#"
 "#;
 
 #[test]
+#[ignore = "needs root"]
 fn unpack_failure_has_short_error_and_blocks_no_tasks() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = tempfile::tempdir().unwrap();
@@ -41,6 +42,7 @@ fn unpack_failure_has_short_error_and_blocks_no_tasks() {
 }
 
 #[test]
+#[ignore = "needs root, curl"]
 fn idle_connections_do_not_block_metrics_scrapes() {
     let cluster = Cluster::with_flags(1, 0, "--metrics-addr 0.0.0.0:9323");
     let address = cluster.address("m1");
@@ -59,7 +61,9 @@ fn idle_connections_do_not_block_metrics_scrapes() {
 }
 
 #[test]
+#[ignore = "needs root, openssl"]
 fn manager_closes_idle_connections() {
+    support::find_on_path("openssl");
     let cluster = Cluster::new(1, 0);
     let addr = cluster.address("m1");
     // Stdin remains open, so the command only exits when the manager closes the connection.
@@ -76,6 +80,7 @@ fn manager_closes_idle_connections() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_templates_that_amplify_labels() {
     let cluster = Cluster::with_busybox(1, 0);
     let label = format!("--label=a={}", "x".repeat(100_000));

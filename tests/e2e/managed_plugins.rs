@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use support::docker::{Docker, DockerCli};
-use support::{Cluster, Outcome, Registry, eventually, find_tool};
+use support::{Cluster, Outcome, Registry, eventually, find_on_path, find_tool};
 use tempfile::TempDir;
 
 /// A plugin directory, and the host directory in which the plugin stores its volumes.
@@ -20,9 +20,8 @@ impl Rclone {
         for dir in [rootfs.join("bin"), rootfs.join("cache"), plugin.data()] {
             fs::create_dir_all(dir).unwrap();
         }
-        for name in ["rclone", "fusermount3"] {
-            copy_executable(&find_tool(name), &rootfs, name);
-        }
+        copy_executable(&find_tool("rclone"), &rootfs, "rclone");
+        copy_executable(&find_on_path("fusermount3"), &rootfs, "fusermount3");
         let config = json!({
             "description": "rclone",
             "interface": {"types": ["docker.volumedriver/1.0"], "socket": "rclone.sock"},
@@ -97,6 +96,7 @@ fn multiline_error(outcome: Outcome) -> String {
 }
 
 #[test]
+#[ignore = "needs root, docker, fusermount3, rclone"]
 fn created_plugin_serves_volumes_across_restarts() {
     let (cluster, plugin) = (Cluster::with_busybox(1, 0), Rclone::build());
     let docker = DockerCli::for_node(&cluster, "m1");
@@ -152,6 +152,7 @@ fn created_plugin_serves_volumes_across_restarts() {
 }
 
 #[test]
+#[ignore = "needs root, docker, docker-registry, fusermount3, rclone"]
 fn installs_plugin_on_all_nodes() {
     let (cluster, plugin) = (Cluster::new(1, 1), Rclone::build());
     // Each node pulls from a registry on its own loopback interface.

@@ -42,6 +42,7 @@ const QUORUM_LOSS_MESSAGE: &str =
     "3 managers, 2 reachable, quorum 2; after removal: 2 managers, quorum 2, reachable 1";
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_membership_changes_that_lose_quorum() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
@@ -79,6 +80,7 @@ fn rejects_membership_changes_that_lose_quorum() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn demoted_manager_can_leave_immediately() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
@@ -92,6 +94,7 @@ fn demoted_manager_can_leave_immediately() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn forced_leave_reports_quorum_loss_and_missing_managers() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
@@ -116,6 +119,7 @@ fn forced_leave_reports_quorum_loss_and_missing_managers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn concurrent_promotions_and_demotions_succeed() {
     let cluster = Cluster::new(1, 2);
     let run_on_both = |verb: &str| {
@@ -138,6 +142,7 @@ fn concurrent_promotions_and_demotions_succeed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn manager_is_rediscovered_after_address_change() {
     let mut cluster = Cluster::new(3, 1);
     for round in 0..2 {
@@ -162,6 +167,7 @@ fn manager_is_rediscovered_after_address_change() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn moved_managers_rediscover_each_other_through_worker() {
     let mut cluster = Cluster::with_busybox(3, 1);
     let placement = ["--constraint", "node.role==worker", "--name", "s"];
@@ -189,6 +195,7 @@ fn moved_managers_rediscover_each_other_through_worker() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn moved_managers_recover_with_manual_addresses() {
     let mut cluster = Cluster::new(3, 0);
     cluster.ctl("m1", &["config", "create", "kept", "/etc/hostname"]).ok();
@@ -233,6 +240,7 @@ fn wait_min_managers(cluster: &Cluster, node: &str, expected: usize) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn manager_recovers_from_lost_raft_log() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
@@ -252,6 +260,7 @@ fn manager_recovers_from_lost_raft_log() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn spare_node_replaces_unreachable_manager() {
     let cluster = Cluster::new(3, 2);
     cluster.ctl("m1", &["node", "update", "--label-add", "swarm.spare-manager=true", "w2"]).ok();
@@ -282,6 +291,7 @@ fn spare_node_replaces_unreachable_manager() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_apply_exactly_once_across_leader_kills() {
     let cluster = Cluster::new(3, 0);
     let done = AtomicBool::new(false);

@@ -58,6 +58,7 @@ fn probe_udp(address: &str, port: u16) -> ProbeResult {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn client_address_is_preserved_through_any_node() {
     let cluster = Cluster::with_busybox(1, 2);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -90,6 +91,7 @@ fn client_address_is_preserved_through_any_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ports_respect_bind_address_and_local_mode() {
     let cluster = Cluster::with_busybox(1, 1);
     let on_w1 = "--constraint node.hostname==w1";
@@ -137,6 +139,7 @@ fn ports_respect_bind_address_and_local_mode() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn idle_timeout_resets_connections_and_options_are_validated() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -190,6 +193,7 @@ fn idle_timeout_resets_connections_and_options_are_validated() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn udp_flow_fails_over_to_running_task() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -225,6 +229,7 @@ fn udp_flow_fails_over_to_running_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_are_drained_before_being_killed() {
     let cluster = Cluster::with_busybox(1, 2);
     let health = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 200ms";

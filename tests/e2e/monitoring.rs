@@ -43,6 +43,7 @@ fn exposed_metrics(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn usage_is_reported_and_metrics_match_guide() {
     let cluster = Cluster::with_flags(1, 1, "--metrics-addr 127.0.0.1:9323");
     // The task is limited to 0.1 CPU and saturates that limit.
@@ -111,6 +112,7 @@ fn dashboard_queries() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root, prometheus"]
 fn bundled_prometheus_config_scrapes_all_nodes() {
     let prometheus = find_tool("prometheus/prometheus");
     let flags = "--docker-api-tcp 0.0.0.0:2376 --metrics-addr 0.0.0.0:9323";
@@ -156,6 +158,7 @@ fn bundled_prometheus_config_scrapes_all_nodes() {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn bundled_alert_rules_pass_promtool() {
     let promtool = find_tool("prometheus/promtool");
     for line in [
@@ -194,6 +197,7 @@ fn trace_ids(payload: &[u8]) -> BTreeSet<&[u8]> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn trace_spans_service_creation_and_remote_task_start() {
     let cluster = Cluster::with_flags(1, 1, "--otlp http://127.0.0.1:4318");
     let listen = |node| {

@@ -24,6 +24,7 @@ fn client_server_cluster() -> Cluster {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn large_payloads_round_trip_across_nodes() {
     let cluster = client_server_cluster();
     let (client, web) =
@@ -56,6 +57,7 @@ fn large_payloads_round_trip_across_nodes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn vip_balances_across_tasks_on_all_nodes() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -85,6 +87,7 @@ fn vip_balances_across_tasks_on_all_nodes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn udp_round_trips_through_vip() {
     let cluster = client_server_cluster();
     let (client, web) =
@@ -109,6 +112,7 @@ fn udp_round_trips_through_vip() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn networks_are_isolated_and_services_can_join_several() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create front && swarmctl network create back").ok();
@@ -148,6 +152,7 @@ fn networks_are_isolated_and_services_can_join_several() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_invalid_subnets_and_uses_configured_subnet() {
     let cluster = Cluster::with_busybox(1, 0);
     let create = |args: &str| cluster.shell("m1", &format!("swarmctl network create {args}"));
@@ -165,6 +170,7 @@ fn rejects_invalid_subnets_and_uses_configured_subnet() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn internal_network_blocks_external_traffic() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -189,6 +195,7 @@ fn internal_network_blocks_external_traffic() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_network_task_shares_node_addresses() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create_web("host", "--network host --mode global");
@@ -202,6 +209,7 @@ fn host_network_task_shares_node_addresses() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn network_is_created_lazily_and_protected_while_used() {
     let cluster = Cluster::with_busybox(1, 1);
     let network_state = |node: &str| {

@@ -13,6 +13,7 @@ fn fetch_page(from: &Container, name: &str) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connect_and_disconnect_survive_daemon_restart() {
     let cluster = Cluster::with_busybox(1, 1);
     let ctl = |line: &str| cluster.shell("m1", &format!("swarmctl {line}"));

@@ -3,6 +3,7 @@
 use support::{Cluster, Receiver, Recorder, eventually};
 
 #[test]
+#[ignore = "needs root"]
 fn new_leader_delivers_queued_notifications() {
     let cluster = Cluster::with_busybox(3, 0);
     let create = "echo key | swarmctl notification create --secret-file - ops \

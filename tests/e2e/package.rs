@@ -78,6 +78,7 @@ fn run_script(staging: &TempDir, script: &str) -> Outcome {
 }
 
 #[test]
+#[ignore = "needs root, rpmbuild"]
 fn packages_can_be_installed() {
     use install_script::{installs_archive_from_url, rejects_invalid_releases};
     use rpm::rpm_installs_upgrades_and_uninstalls;

@@ -126,12 +126,14 @@ fn collapse_spaces(text: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root, docker, ps"]
 fn container_commands_match_docker() {
     let fixture = Fixture::new();
     NODES.iter().for_each(|node| fixture.run(node, node_objects::CONTAINERS));
 }
 
 #[test]
+#[ignore = "needs root, docker, docker-registry"]
 fn image_network_and_volume_commands_match_docker() {
     let fixture = Fixture::new();
     for node in NODES {
@@ -144,6 +146,7 @@ fn image_network_and_volume_commands_match_docker() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn cluster_commands_match_docker() {
     let fixture = Fixture::new();
     for table in cluster_objects::MANAGER_ONLY {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use support::{Cluster, eventually};
 
 #[test]
+#[ignore = "needs root"]
 fn dry_run_predicts_placement_without_side_effects() {
     let cluster = Cluster::with_busybox(1, 2);
     let create = |extra: &str| {
@@ -42,6 +43,7 @@ fn dry_run_predicts_placement_without_side_effects() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rebalance_moves_tasks_without_losing_capacity() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl node update --availability drain w1").ok();

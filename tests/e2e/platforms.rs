@@ -1,7 +1,7 @@
 //! Building, tagging, pushing and pulling multi-platform images.
 
 use serde_json::Value;
-use support::{Cluster, find_tool};
+use support::{Cluster, find_on_path};
 use tempfile::TempDir;
 
 /// Returns the architectures listed in an image index.
@@ -19,8 +19,9 @@ fn architectures(index: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn multi_platform_build_pushes_image_index() {
-    find_tool("docker-registry");
+    find_on_path("docker-registry");
     let cluster = Cluster::with_busybox(2, 0);
     cluster.ctl("m1", &["registry", "create"]).ok();
     let dir = TempDir::new().expect("failed to create temp directory");
@@ -58,6 +59,7 @@ fn multi_platform_build_pushes_image_index() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn foreign_platform_run_step_requires_emulator() {
     let cluster = Cluster::with_busybox(1, 0);
     let dir = TempDir::new().expect("failed to create temp directory");

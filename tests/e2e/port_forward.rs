@@ -45,6 +45,7 @@ impl Drop for PortForward {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn forwards_to_task_and_fails_over() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create_web("web", "--replicas 2 --constraint node.hostname==w1");
@@ -86,6 +87,7 @@ fn forwards_to_task_and_fails_over() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn forwards_concurrent_connections_with_half_close() {
     let cluster = Cluster::with_busybox(1, 1);
     let flags = ["--name", "echo", "--constraint", "node.hostname==w1", "busybox"];

@@ -41,6 +41,7 @@ fn trust_registry(certificates: &Path, auth_registry: &AuthRegistry) {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn private_images_run_everywhere_without_exposing_credentials() {
     let certificates = tempfile::tempdir().expect("failed to create temp directory");
     let flags = format!("--registry-certs {}", certificates.path().display());

@@ -76,6 +76,7 @@ fn list_nodes(hosts: &SshHosts) -> String {
 }
 
 #[test]
+#[ignore = "needs root, fish, ps, ssh, sshd, sudo"]
 fn hosts_are_added_and_removed_over_ssh() {
     let hosts = SshHosts::new(3);
     build_packages(&hosts);

@@ -55,6 +55,7 @@ fn probe(address: &str) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_connections_fail_during_rolling_update() {
     let cluster = Cluster::with_busybox(1, 1);
     let publish = format!("--publish published={PORT},target=80,proxy=v2");
@@ -83,6 +84,7 @@ fn no_connections_fail_during_rolling_update() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn proxy_header_on_published_port_survives_daemon_outage() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();

@@ -20,6 +20,7 @@ fn existing<'a>(cluster: &Cluster, node: &str, path: &str, names: &[&'a str]) ->
 }
 
 #[test]
+#[ignore = "needs root"]
 fn keeps_images_and_volumes_of_services_without_tasks() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.load_busybox("w1");
@@ -65,6 +66,7 @@ fn keeps_images_and_volumes_of_services_without_tasks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn managed_volume_is_pruned_only_after_its_service_is_removed() {
     let cluster = Cluster::with_busybox(1, 0);
     let run = |line: &str| cluster.shell("m1", line).ok();

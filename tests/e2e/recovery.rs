@@ -84,6 +84,7 @@ fn destroy_manager(cluster: &Cluster, node: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn force_new_cluster_keeps_state_and_containers() {
     let cluster = Cluster::with_busybox(3, 1);
     populate(&cluster, 4);
@@ -114,6 +115,7 @@ fn force_new_cluster_keeps_state_and_containers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn daemon_force_new_cluster_flag_applies_once() {
     let cluster = Cluster::with_busybox(3, 1);
     populate(&cluster, 4);
@@ -169,6 +171,7 @@ fn save_snapshot(cluster: &Cluster, node: &str) -> (PathBuf, PathBuf) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     let cluster = Cluster::with_busybox(1, 1);
     populate(&cluster, 2);
@@ -218,6 +221,7 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn snapshot_inspect_shows_contents_and_rejects_corruption() {
     let cluster = Cluster::new(1, 0);
     cluster.ctl("m1", &["secret", "create", "s3", "/etc/hostname"]).ok();
@@ -255,6 +259,7 @@ fn snapshot_inspect_shows_contents_and_rejects_corruption() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn recovers_from_state_directory_and_keeps_backup() {
     let cluster = Cluster::with_busybox(3, 0);
     populate(&cluster, 3);
@@ -295,6 +300,7 @@ fn recovers_from_state_directory_and_keeps_backup() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn automatic_snapshots_respect_retention_limit() {
     let cluster = Cluster::new(1, 0);
     let flags = ["update", "--auto-snapshot-interval", "1s", "--auto-snapshot-keep", "2"];
@@ -331,6 +337,7 @@ fn data_keys(cluster: &Cluster, node: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn data_key_rotation_preserves_state_and_containers() {
     let cluster = Cluster::with_busybox(3, 0);
     populate(&cluster, 3);

@@ -60,6 +60,7 @@ fn past_events_path() -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn build_secret_leaks_into_no_response_or_file() {
     let fixture = Fixture::new();
     let dockerfile = "FROM busybox\nRUN --mount=type=secret,id=k,env=TOKEN \
@@ -94,6 +95,7 @@ fn build_secret_leaks_into_no_response_or_file() {
 }
 
 #[test]
+#[ignore = "needs root, ps"]
 fn standalone_container_details_are_hidden_from_restricted_clients() {
     let fixture = Fixture::new();
     fixture.create_client("ops", "--role operator --stack shop");
@@ -131,6 +133,7 @@ fn standalone_container_details_are_hidden_from_restricted_clients() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn volume_credentials_are_redacted_and_survive_operator_update() {
     let fixture = Fixture::new();
     fixture.create_client("viewer", "--role viewer");
@@ -171,6 +174,7 @@ fn volume_credentials_are_redacted_and_survive_operator_update() {
 }
 
 #[test]
+#[ignore = "needs root, ps"]
 fn read_only_restriction_applies_to_forwarded_requests() {
     let cluster = Cluster::with_busybox(1, 1);
     let mount = "--mount type=bind,source=/var/run/docker.sock,target=/docker.sock";

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 const UPSTREAM: &str = "upstream.invalid";
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn images_are_promoted_with_signatures_and_pulled_through_cache() {
     let cluster = Cluster::new(1, 1);
     let images = SignedImages::start(&cluster, "m1");

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use support::{Cluster, eventually, find_tool};
+use support::{Cluster, eventually, find_on_path};
 use tempfile::TempDir;
 
 /// Size of the layer that distinguishes the images, in bytes. It does not compress.
@@ -68,8 +68,9 @@ fn assert_complete(cluster: &Cluster, image: &str) {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry"]
 fn garbage_collection_frees_space_and_keeps_images_in_use() {
-    find_tool("docker-registry");
+    find_on_path("docker-registry");
     let cluster = &Cluster::with_busybox(1, 0);
     assert!(ctl(cluster, "registry ls").failure().contains("no cluster registry exists"));
     let storage = TempDir::new_in("/var/tmp").unwrap();

@@ -68,6 +68,7 @@ impl RemoteUser {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn enforces_role_permissions() {
     let remote = RemoteUser::new(1, 1);
     remote.add_client("admin", "--role admin");
@@ -136,6 +137,7 @@ fn enforces_role_permissions() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn revoked_or_expired_client_loses_access_and_streams() {
     let remote = RemoteUser::new(1, 0);
     remote.add_client("ops", "--role operator");
@@ -188,6 +190,7 @@ impl Drop for KillOnDrop {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn client_fails_over_to_another_manager() {
     let remote = RemoteUser::new(3, 0);
     remote.add_client("admin", "--role admin");
@@ -216,6 +219,7 @@ fn client_fails_over_to_another_manager() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn context_supports_socket_tls_ssh_and_docker_import() {
     let remote = RemoteUser::new(1, 0);
     remote.add_client("tls", "--role admin");

@@ -20,6 +20,7 @@ fn fetch_page(cluster: &Cluster, node: &str) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn repairs_and_logs_external_network_changes() {
     let cluster = web_cluster();
     eventually("the web service responds", || fetch_page(&cluster, "m1"));
@@ -51,6 +52,7 @@ fn repairs_and_logs_external_network_changes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn restart_without_manager_preserves_dns_routes_and_ports() {
     let cluster = web_cluster();
     eventually("the web service responds", || fetch_page(&cluster, "w1"));

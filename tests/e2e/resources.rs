@@ -14,6 +14,7 @@ fn assigned_resources(cluster: &Cluster, service: &str, variable: &str) -> BTree
 }
 
 #[test]
+#[ignore = "needs root"]
 fn generic_resources_are_assigned_exclusively() {
     let flags = "--node-generic-resource gpu=A --node-generic-resource gpu=B";
     let cluster = Cluster::with_flags(1, 0, flags);
@@ -34,6 +35,7 @@ fn generic_resources_are_assigned_exclusively() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn preemption_evicts_minimum_number_of_tasks() {
     let cluster = Cluster::with_flags(1, 0, "--node-generic-resource ssd=3");
     cluster.create_idle("low", "--replicas 3 --generic-resource ssd=1");

@@ -35,6 +35,7 @@ fn load_targets<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>>
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rolling_updates_drop_no_requests() {
     let cluster = Cluster::with_busybox(1, 2);
     let client = create_web_and_client(&cluster, "--update-monitor 1ms");
@@ -51,6 +52,7 @@ fn rolling_updates_drop_no_requests() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn draining_nodes_drops_no_requests() {
     let cluster = Cluster::with_busybox(1, 2);
     let client = create_web_and_client(&cluster, "");

@@ -59,6 +59,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root, docker, sops"]
 fn encrypted_secrets_become_variables_and_are_updated() {
     let dir = TempDir::new().expect("failed to create temp directory");
     std::fs::write(dir.path().join("shop.yaml"), STACK).expect("failed to write file");

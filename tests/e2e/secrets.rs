@@ -15,6 +15,7 @@ fn temp_file(text: &str) -> (tempfile::TempDir, String) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn secrets_exist_only_on_container_tmpfs() {
     let cluster = Cluster::with_busybox(2, 1);
     let (_secret, secret_path) = temp_file(SECRET);
@@ -96,6 +97,7 @@ fn assert_not_leaked(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn secret_from_stdin_is_immutable_and_protected_in_use() {
     let cluster = Cluster::with_busybox(1, 0);
     let output = cluster.run_on_host("m1", "true").ok();

@@ -7,6 +7,7 @@ const LIMITS_SCRIPT: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes
                       2>/dev/null || cat memory.max pids.max";
 
 #[test]
+#[ignore = "needs root"]
 fn create_reports_progress_until_converged() {
     let cluster = Cluster::with_busybox(1, 1);
     let line = "swarmctl service create --update-monitor 500ms --name web --replicas 3 \
@@ -25,6 +26,7 @@ fn create_reports_progress_until_converged() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn container_matches_service_spec() {
     let cluster = Cluster::with_busybox(1, 0);
     let flags = "--env COLOUR=blue --env 'TASK={{.Task.Name}}' --workdir /tmp --user 65534:65534 \
@@ -54,6 +56,7 @@ fn container_matches_service_spec() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn global_service_runs_on_all_matching_nodes() {
     let cluster = Cluster::with_busybox(1, 2);
     cluster.create_idle("all", "--mode global");
@@ -76,6 +79,7 @@ fn global_service_runs_on_all_matching_nodes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn scale_and_remove_clean_up_containers() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create_idle("web", "--replicas 2 --update-monitor 1ms");
@@ -107,6 +111,7 @@ fn scale_and_remove_clean_up_containers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn update_replaces_tasks_and_rollback_restores_spec() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster
@@ -141,6 +146,7 @@ fn update_replaces_tasks_and_rollback_restores_spec() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn concurrent_updates_all_succeed() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("s", "--replicas 0");
@@ -158,6 +164,7 @@ fn concurrent_updates_all_succeed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn any_manager_serves_logs_from_all_nodes() {
     let cluster = Cluster::with_busybox(2, 1);
     let create = "swarmctl service create -d --mode global --stop-signal KILL --name talk busybox \
@@ -182,6 +189,7 @@ fn any_manager_serves_logs_from_all_nodes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn follows_logs_until_reader_disconnects() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster
@@ -197,6 +205,7 @@ fn follows_logs_until_reader_disconnects() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unschedulable_task_reports_reason() {
     let cluster = Cluster::with_busybox(1, 1);
     let cases = [
@@ -219,6 +228,7 @@ fn unschedulable_task_reports_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn missing_image_rejects_task_and_delays_retries() {
     let cluster = Cluster::with_busybox(1, 0);
     let line = "swarmctl service create -d -q --name ghost --restart-delay 10m no.such/image:1";
@@ -235,6 +245,7 @@ fn missing_image_rejects_task_and_delays_retries() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn create_reports_permanent_task_failure() {
     let cluster = Cluster::with_busybox(1, 0);
     let line = "swarmctl service create --name once --restart-condition none busybox \
@@ -252,6 +263,7 @@ fn create_reports_permanent_task_failure() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn exited_task_follows_restart_policy() {
     let cluster = Cluster::with_busybox(1, 0);
     let create = |name: &str, flags: &str, command: &str| {

@@ -41,6 +41,7 @@ fn assert_rejected(outcome: Outcome, image: &str) {
 }
 
 #[test]
+#[ignore = "needs root, docker-registry, git"]
 fn only_signed_images_are_deployed() {
     let cluster = Cluster::new(1, 0);
     let images = SignedImages::start(&cluster, "m1");

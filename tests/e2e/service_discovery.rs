@@ -22,6 +22,7 @@ fn wait_resolved(container: &Container, name: &str, expected: &BTreeSet<String>)
 }
 
 #[test]
+#[ignore = "needs root"]
 fn resolves_services_tasks_and_aliases_on_shared_networks() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -55,6 +56,7 @@ fn resolves_services_tasks_and_aliases_on_shared_networks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dns_records_track_task_changes() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -81,6 +83,7 @@ fn dns_records_track_task_changes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dnsrr_service_resolves_to_task_addresses() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -99,6 +102,7 @@ fn dnsrr_service_resolves_to_task_addresses() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unknown_and_foreign_names_fail_fast() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net && swarmctl network create other").ok();
@@ -119,6 +123,7 @@ fn unknown_and_foreign_names_fail_fast() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unhealthy_task_resolves_but_receives_no_traffic() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -145,6 +150,7 @@ fn unhealthy_task_resolves_but_receives_no_traffic() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn services_with_mutual_health_checks_start() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -160,6 +166,7 @@ fn services_with_mutual_health_checks_start() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn stacks_on_shared_network_prefer_their_services() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create shared").ok();
@@ -184,6 +191,7 @@ fn stacks_on_shared_network_prefer_their_services() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn running_containers_follow_host_nameserver_changes() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("old", "");
@@ -229,6 +237,7 @@ fn running_containers_follow_host_nameserver_changes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn resolves_ports_hostnames_and_container_ids() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -255,6 +264,7 @@ fn resolves_ports_hostnames_and_container_ids() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn container_uses_dns_settings_from_service_spec() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -268,6 +278,7 @@ fn container_uses_dns_settings_from_service_spec() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn restarted_node_resolves_names_without_managers() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();

@@ -45,6 +45,7 @@ services:
 "#;
 
 #[test]
+#[ignore = "needs root"]
 fn limits_gpus_and_joined_namespaces_take_effect() {
     let cluster = Cluster::with_busybox(1, 1);
     let write = format!("mkdir -p /run/cdi && cat > /run/cdi/gpu.json <<'END'\n{GPU_SPEC}\nEND");

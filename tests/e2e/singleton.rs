@@ -5,6 +5,7 @@ use std::time::Duration;
 use support::{Cluster, eventually_within};
 
 #[test]
+#[ignore = "needs root"]
 fn partitioned_node_stops_singleton_before_replacement_starts() {
     let cluster = Cluster::with_busybox(1, 2);
     cluster.create_idle("db", "--singleton --constraint node.role==worker");

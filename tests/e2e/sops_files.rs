@@ -77,6 +77,7 @@ impl Sops {
 }
 
 #[test]
+#[ignore = "needs sops"]
 fn sops_plaintext_equals_output_of_sops() {
     let sops = Sops::new();
     let cases: [(&str, &[u8], &[&str]); 12] = [
@@ -105,6 +106,7 @@ fn sops_plaintext_equals_output_of_sops() {
 }
 
 #[test]
+#[ignore = "needs sops"]
 fn sops_extracts_values_and_reports_modified_lines() {
     let sops = Sops::new();
     let text =

@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::{Cluster, Outcome, binary, find_tool};
+use support::{Cluster, Outcome, binary, find_on_path, find_tool};
 use tempfile::TempDir;
 
 /// A cluster with sshd on m1, and a remote user authorized to log in.
@@ -17,7 +17,7 @@ struct SshFixture {
 
 impl SshFixture {
     fn new() -> Self {
-        let (server, client) = (find_tool("sshd"), find_tool("ssh"));
+        let (server, client) = (find_on_path("sshd"), find_on_path("ssh"));
         let fixture = Self {
             cluster: Cluster::with_busybox(1, 1),
             home: TempDir::new().expect("failed to create temp directory"),
@@ -62,7 +62,7 @@ impl SshFixture {
     fn install_node_programs(&self) {
         let dir = self.path("node-bin");
         fs::create_dir(&dir).expect("failed to create directory");
-        let tools = ["dirname", "grep", "head"].map(|name| (name, find_tool(name)));
+        let tools = ["dirname", "grep", "head"].map(|name| (name, find_on_path(name)));
         for (name, target) in tools.into_iter().chain([("swarmctl", binary("swarmctl"))]) {
             symlink(target, dir.join(name)).expect("failed to create link");
         }
@@ -122,6 +122,7 @@ fn last_error_line(outcome: &Outcome) -> &str {
 }
 
 #[test]
+#[ignore = "needs root, docker, ssh, sshd"]
 fn context_connects_through_real_sshd() {
     let fixture = SshFixture::new();
     let ctl = |args: &[&str]| fixture.ctl("user", args);
@@ -159,6 +160,7 @@ fn path_str(path: &Path) -> &str {
 }
 
 #[test]
+#[ignore = "needs root, ssh, sshd"]
 fn ssh_failures_report_their_cause() {
     let fixture = SshFixture::new();
     let host = fixture.ssh_url();

@@ -118,6 +118,7 @@ fn deployed_generation(cluster: &Cluster, node: &str, attempted: usize) -> usize
 }
 
 #[test]
+#[ignore = "needs root"]
 fn killed_client_or_leader_leaves_old_or_new_stack() {
     let cluster = Cluster::new(3, 0);
     assert_eq!(deploy_with_fault(&cluster, "m1", (0, MAX_STEPS), |_| {}), (false, true));

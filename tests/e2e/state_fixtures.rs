@@ -12,6 +12,7 @@ const RESTORE_SCRIPT: &str = r#"
     find "$1" -name '*.json' -type f -exec sed -i "s|@STATE_DIR@|$1|g; s|@CGROUP@|$3|g" {} +"#;
 
 #[test]
+#[ignore = "needs root"]
 fn every_fixture_loads() {
     let files = std::fs::read_dir(workspace().join("tests/fixtures/state"));
     let files = files.expect("failed to list fixtures").flatten().map(|file| file.path());

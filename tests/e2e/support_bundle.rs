@@ -54,6 +54,7 @@ fn generated_secrets(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn support_bundle_contains_no_secrets_and_lists_unreachable_nodes() {
     let (cluster, home) = (Cluster::with_flags(2, 1, DAEMON_FLAGS), TempDir::new().unwrap());
     let run = |command: &mut Command| {

@@ -45,6 +45,7 @@ fn assert_delivers(from: &mut TcpStream, to: &mut TcpStream) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn stopping_task_of_removed_service_keeps_connectivity() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -91,6 +92,7 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn network_can_be_recreated_while_tasks_are_stopping() {
     let cluster = Cluster::with_busybox(1, 1);
     let setup = || {

@@ -19,6 +19,7 @@ fn run(cluster: &Cluster, test: &mut Command) -> String {
 }
 
 #[test]
+#[ignore = "needs root, postgresql, testcontainers"]
 fn starts_database_container_and_cleans_up() {
     let python = find_tool("testcontainers/bin/python");
     let image = postgres();
@@ -30,6 +31,7 @@ fn starts_database_container_and_cleans_up() {
 }
 
 #[test]
+#[ignore = "needs root, testcontainers-node"]
 fn node_library_builds_an_image_and_waits_for_ports_and_logs() {
     isolate_network();
     let node = find_tool("testcontainers-node/bin/node");

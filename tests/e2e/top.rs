@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use support::{Cluster, Outcome, eventually, find_tool};
+use support::{Cluster, Outcome, eventually, find_on_path};
 use tempfile::TempDir;
 
 /// Keeps the pane after its command exits, and hides the status bar so that all lines are usable.
@@ -63,8 +63,9 @@ impl Drop for TmuxSession {
 }
 
 #[test]
+#[ignore = "needs root, tmux"]
 fn displays_cluster_and_handles_key_bindings() {
-    let tmux = find_tool("tmux");
+    let tmux = find_on_path("tmux");
     let cluster = Cluster::with_busybox(1, 1);
     let line = "echo written by $(hostname); exec sleep 1000";
     cluster.create_service("m1", &["--name", "web", "busybox", "sh", "-c", line]);

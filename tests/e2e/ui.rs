@@ -9,7 +9,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 
 use support::{
-    Cluster, DEFAULT_TIMEOUT, Outcome, binary, eventually, find_tool, isolate_network, workspace,
+    Cluster, DEFAULT_TIMEOUT, Outcome, binary, eventually, find_on_path, find_tool,
+    isolate_network, workspace,
 };
 use tempfile::TempDir;
 
@@ -115,6 +116,7 @@ impl WebUi {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn login_link_is_single_use_and_csrf_is_rejected() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create_idle("web", "--replicas 2");
@@ -159,6 +161,7 @@ fn draft(file: &str, preview: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn deploy_requires_page_key_and_blocks_local_data() {
     let cluster = Cluster::with_busybox(1, 0);
     let ui = WebUi::spawn_and_login(
@@ -194,6 +197,7 @@ fn deploy_requires_page_key_and_blocks_local_data() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn compose_expansion_bomb_hits_memory_limit() {
     let cluster = Cluster::new(1, 0);
     let ui = WebUi::spawn_and_login(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
@@ -215,6 +219,7 @@ fn compose_expansion_bomb_hits_memory_limit() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn login_link_is_passed_in_private_file() {
     let cluster = Cluster::new(1, 0);
     let home = TempDir::new().expect("failed to create temp directory");
@@ -236,6 +241,7 @@ fn login_link_is_passed_in_private_file() {
 }
 
 #[test]
+#[ignore = "needs root, browser, chromium"]
 fn live_view_survives_manager_failover_and_reports_staleness() {
     isolate_network();
     let flags = "--docker-api-tcp 0.0.0.0:2376";
@@ -305,7 +311,7 @@ fn run_script(
     on_action: impl Fn(&str),
 ) {
     let python = find_tool("browser/bin/python");
-    let browser = find_tool("chromium-headless-shell");
+    let browser = find_on_path("chromium-headless-shell");
     let mut test = Command::new(python);
     // `-B` keeps bytecode out of the source tree.
     test.arg("-B").arg(workspace().join("tests/e2e/ui").join(script)).arg(browser);
@@ -320,6 +326,7 @@ fn run_script(
 }
 
 #[test]
+#[ignore = "needs root, browser, chromium"]
 fn browser_shows_rescheduling_logs_and_terminal() {
     isolate_network();
     let cluster = Cluster::with_busybox(1, 2);
@@ -339,6 +346,7 @@ fn browser_shows_rescheduling_logs_and_terminal() {
 }
 
 #[test]
+#[ignore = "needs root, browser, chromium"]
 fn browser_deploys_and_drains_with_keyboard_only() {
     isolate_network();
     let cluster = Cluster::with_busybox(1, 1);
@@ -347,6 +355,7 @@ fn browser_deploys_and_drains_with_keyboard_only() {
 }
 
 #[test]
+#[ignore = "needs root, browser, chromium"]
 fn browser_logs_in_with_client_context_file() {
     isolate_network();
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");

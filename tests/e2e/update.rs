@@ -30,6 +30,7 @@ fn create_journal_service(cluster: &Cluster, flags: &str) {
 const FAILING_UPDATE: &str = "swarmctl service update --args 'sh -c \"exit 1\"' web";
 
 #[test]
+#[ignore = "needs root"]
 fn stop_first_stops_old_task_before_starting_new() {
     let cluster = Cluster::with_busybox(1, 0);
     create_journal_service(&cluster, "--update-order stop-first");
@@ -39,6 +40,7 @@ fn stop_first_stops_old_task_before_starting_new() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn start_first_starts_new_task_before_stopping_old() {
     let cluster = Cluster::with_busybox(1, 0);
     create_journal_service(&cluster, "--update-order start-first");
@@ -52,6 +54,7 @@ fn start_first_starts_new_task_before_stopping_old() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn update_respects_parallelism() {
     let cluster = Cluster::with_busybox(1, 0);
     create_journal_service(
@@ -71,6 +74,7 @@ fn update_respects_parallelism() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn failed_update_pauses_and_keeps_remaining_tasks() {
     let cluster = Cluster::with_busybox(1, 0);
     create_journal_service(&cluster, "--replicas 4 --update-failure-action pause");
@@ -92,6 +96,7 @@ fn failed_update_pauses_and_keeps_remaining_tasks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn failed_update_rolls_back_when_configured() {
     let cluster = Cluster::with_busybox(1, 0);
     create_journal_service(&cluster, "--replicas 3 --update-failure-action rollback");
@@ -110,6 +115,7 @@ fn failed_update_rolls_back_when_configured() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn failed_update_continues_when_configured() {
     let cluster = Cluster::with_busybox(1, 0);
     create_journal_service(
@@ -129,6 +135,7 @@ fn failed_update_continues_when_configured() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_image_or_command_keeps_old_task_running() {
     let cluster = Cluster::with_busybox(1, 0);
     let port = "--publish mode=host,published=8066,target=80";
@@ -157,6 +164,7 @@ fn invalid_image_or_command_keeps_old_task_running() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn create_fails_when_service_cannot_converge() {
     let cluster = Cluster::with_busybox(1, 0);
     let failing = "swarmctl service create --name bad --restart-delay 10ms busybox false";

@@ -13,6 +13,7 @@ fn host_uid(container: &Container) -> u32 {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn private_userns_supports_ports_health_checks_and_net_admin() {
     let cluster = Cluster::with_busybox(1, 0);
     // A single service covers a privileged port, a non-root user, a health check, DNS and `CAP_NET_ADMIN`.
@@ -48,6 +49,7 @@ fn private_userns_supports_ports_health_checks_and_net_admin() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cluster_default_applies_when_userns_is_unset() {
     let cluster = Cluster::with_busybox(1, 0);
     let assert_default = |default: &str| {

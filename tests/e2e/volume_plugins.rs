@@ -39,6 +39,7 @@ fn restart_daemon(cluster: &Cluster, node: &str) {
 }
 
 #[test]
+#[ignore = "needs root, fusermount3, rclone"]
 fn service_uses_rclone_on_the_node_that_has_it() {
     let cluster = Cluster::with_busybox(1, 1);
     let remote = tempfile::tempdir().unwrap();
@@ -69,6 +70,7 @@ fn service_uses_rclone_on_the_node_that_has_it() {
 }
 
 #[test]
+#[ignore = "needs root, fusermount3, rclone"]
 fn container_uses_rclone_across_a_daemon_crash() {
     let cluster = Cluster::with_busybox(1, 0);
     let _rclone = start_rclone(&cluster, "m1");
@@ -102,6 +104,7 @@ fn container_uses_rclone_across_a_daemon_crash() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hanging_plugin_blocks_only_its_own_tasks() {
     let cluster = Cluster::with_busybox(1, 0);
     // Connections succeed, but are never accepted.

@@ -17,6 +17,7 @@ fn wait_for(cluster: &Cluster, node: &str, command: &str, text: &str) -> String 
 }
 
 #[test]
+#[ignore = "needs root, grype, python3, syft"]
 fn names_the_affected_service_across_a_leader_change() {
     let cluster = Cluster::with_flags(2, 0, "--metrics-addr 127.0.0.1:9323");
     let error = cluster.shell("m2", "swarmctl scan").failure();

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use support::{Cluster, Outcome, eventually_within, find_tool, workspace};
+use support::{Cluster, Outcome, eventually_within, find_on_path, find_tool, workspace};
 use tempfile::TempDir;
 
 const SERVICE_COUNT: usize = 200;
@@ -23,7 +23,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 fn main() {
     let python = find_tool("browser/bin/python");
-    let browser = find_tool("chromium-headless-shell");
+    let browser = find_on_path("chromium-headless-shell");
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
     let dir = TempDir::new().expect("failed to create temp directory");
     deploy(&cluster, &dir);

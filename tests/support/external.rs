@@ -5,13 +5,22 @@ use std::process::{Child, Command, Stdio};
 
 use crate::command::workspace;
 
-/// Returns the path of a tool installed by `cargo xtask setup`. Panics if it is missing.
+const INSTALL_HINT: &str = "add the tool to the test's #[ignore] reason and run `cargo xtask test`";
+
+/// Returns the path of a downloaded tool's file, given relative to `target/clients`. Panics if it
+/// is missing. `PATH` is not searched, because tests depend on the pinned version.
 pub fn find_tool(name: &str) -> PathBuf {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut dirs = vec![workspace().join("target/clients")];
-    dirs.extend(std::env::split_paths(&path));
-    let tool = dirs.iter().map(|dir| dir.join(name)).find(|path| path.is_file());
-    tool.unwrap_or_else(|| panic!("{name} is not installed: run cargo xtask setup"))
+    let path = workspace().join("target/clients").join(name);
+    assert!(path.is_file(), "{} is missing: {INSTALL_HINT}", path.display());
+    path
+}
+
+/// Returns the path of a program from a system package. Panics if it is not on `PATH`.
+pub fn find_on_path(name: &str) -> PathBuf {
+    let dirs = std::env::var_os("PATH").unwrap_or_default();
+    let program =
+        std::env::split_paths(&dirs).map(|dir| dir.join(name)).find(|path| path.is_file());
+    program.unwrap_or_else(|| panic!("{name} is not on PATH: {INSTALL_HINT}"))
 }
 
 /// A background process with its output discarded. It is killed on drop.

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use crate::cluster::Cluster;
 use crate::command::Outcome;
-use crate::external::find_tool;
+use crate::external::find_on_path;
 
 const CGI_SCRIPT: &str = include_str!("git_server.sh");
 const HTTP_PORT: u16 = 8418;
@@ -39,7 +39,7 @@ impl GitServer {
 
     /// Starts sshd on `node`, which must be the node of the HTTP server. Creates the files `user_key` and `known_hosts`.
     pub fn start_ssh(&self, cluster: &Cluster, node: &str) {
-        let (dir, sshd) = (self.dir.display(), find_tool("sshd"));
+        let (dir, sshd) = (self.dir.display(), find_on_path("sshd"));
         let script = format!(
             "cd {dir} && ssh-keygen -q -t ed25519 -N '' -f host_key && ssh-keygen -q -t ed25519 \
              -N '' -f user_key && echo \"[{}]:{SSH_PORT} $(cat host_key.pub)\" >known_hosts && \

@@ -34,7 +34,7 @@ pub use cases::run_cases;
 pub use cluster::Cluster;
 pub use command::{Outcome, binary, workspace};
 pub use container::Container;
-pub use external::{BackgroundProcess, find_tool};
+pub use external::{BackgroundProcess, find_on_path, find_tool};
 pub use flood::{Flood, ResponseCounts};
 pub use git_server::GitServer;
 pub use http::{HttpConnection, HttpResponse, fetch, get};

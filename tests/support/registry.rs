@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::command::Outcome;
-use crate::external::{BackgroundProcess, find_tool};
+use crate::external::{BackgroundProcess, find_on_path};
 use crate::wait::eventually;
 
 /// Registry address. It is on the host's loopback interface so that pulls do not require TLS.
@@ -41,7 +41,7 @@ pub struct AuthRegistry {
 impl<'a> Registry<'a> {
     /// Starts a registry on `node`.
     pub fn start(cluster: &'a Cluster, node: &str) -> Self {
-        find_tool("docker-registry");
+        find_on_path("docker-registry");
         let storage = tempfile::tempdir().expect("failed to create temp directory");
         let server =
             serve(cluster, node, storage.path(), "", &format!("addr: \"{REGISTRY_ADDR}\""));

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use crate::cluster::Cluster;
 use crate::command::{Outcome, binary};
-use crate::external::find_tool;
+use crate::external::{find_on_path, find_tool};
 
 const SETUP_SCRIPT: &str = include_str!("ssh_host.sh");
 
@@ -42,7 +42,7 @@ impl SshHosts {
              StrictHostKeyChecking accept-new\nUserKnownHostsFile {dir}known_hosts\n"
         );
         fs::write(hosts.path("config"), config).expect("failed to write file");
-        let ssh = format!("exec {} -F {dir}config \"$@\"", find_tool("ssh").display());
+        let ssh = format!("exec {} -F {dir}config \"$@\"", find_on_path("ssh").display());
         hosts.write_script("bin/ssh", &ssh);
         hosts
     }

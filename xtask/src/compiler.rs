@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::process;
-use crate::workspace::{self, cargo};
+use crate::workspace;
 
 /// Compiler of the workspace crates. Dependencies are always compiled by `rustc`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,8 @@ impl Compiler {
     /// Builds the given targets, such as `--bins`, and returns the directory of the binaries. The whole workspace is
     /// selected, because a smaller selection enables different features and would rebuild the libraries.
     pub fn build(self, targets: &str) -> Result<PathBuf> {
-        process::run(self.configure(cargo()).args(["build", "--locked", "--workspace", targets]))?;
+        let mut cargo = self.configure(workspace::cargo_for_first_build());
+        process::run(cargo.args(["build", "--locked", "--workspace", targets]))?;
         Ok(workspace::metadata()?.target_dir.join("debug"))
     }
 }

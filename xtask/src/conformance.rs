@@ -14,7 +14,7 @@ pub fn run(files: &[String]) -> Result<()> {
         bail!("usage: cargo xtask conformance FILE|DIR…");
     }
     let mut command = cargo();
-    command.args(["run", "--quiet", "--locked", "--package", "swarm-tests", "--bin"]);
+    command.args(["run", "--quiet", "--locked", "--bin"]);
     command.args(["conformance", "--"]);
     for file in files {
         // The runner starts in the repository root, which may differ from the current directory.

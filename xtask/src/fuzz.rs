@@ -12,8 +12,6 @@ use crate::{process, setup};
 
 /// Directory of the fuzz package.
 const DIR: &str = "tests/fuzz";
-/// Manifest of the fuzz package.
-pub const MANIFEST: &str = "tests/fuzz/Cargo.toml";
 /// The coverage instrumentation that guides libFuzzer. Only sanitizers require a nightly compiler,
 /// and safe code does not need them.
 const RUSTFLAGS: [&str; 6] = [
@@ -51,7 +49,7 @@ const SANDBOX_SCRIPT: &str = "ip link set lo up && mount -t tmpfs -o size=8m non
  \"$PWD\" && \
      exec \"$0\" \"$@\"";
 
-/// What happens to the inputs that reach new code.
+/// The treatment of inputs that reach new code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NewInputs {
     /// They are added to the corpus in the repository.
@@ -117,7 +115,7 @@ fn build(targets: &[String]) -> Result<PathBuf> {
     }
 
     let mut command = cargo();
-    command.args(["build", "--locked", "--manifest-path", MANIFEST, "--features", "libfuzzer"]);
+    command.args(["build", "--locked", "--package", "swarm-fuzz", "--features", "libfuzzer"]);
     for target in targets {
         command.arg(format!("--bin=fuzz-{target}"));
     }

@@ -36,7 +36,8 @@ usage: cargo xtask COMMAND
 
   setup              Install build, runtime and test dependencies (apt; requires root)
   quickstart         Start a local three-node cluster with an example stack
-  test [FILTER…]     Run setup, then all tests or the tests that match a filter
+  test [FILTER…]     Run all tests, or those whose name or package matches a filter;
+                     builds and installs only what they need
   verify             Check formatting, lints, repository rules and tests (as in CI)
   qualify [--force] [SUITE…]
                      Run the slow suites on the release package, and record the results in

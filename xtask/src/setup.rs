@@ -102,19 +102,14 @@ fn packages(purpose: Purpose) -> Vec<Package> {
 
 /// Installs everything that `cargo xtask verify` needs.
 pub fn all() -> Result<()> {
-    for_tests()?;
-    cargo_tools::DENY.install()
-}
-
-/// Installs the packages, the third-party clients and the runner that the tests need.
-pub fn for_tests() -> Result<()> {
     run(Test)?;
 
     let mut names = tools::names();
     names.retain(|name| !tools::QUALIFICATION_ONLY.contains(name));
     tools::install(&names)?;
 
-    cargo_tools::NEXTEST.install()
+    cargo_tools::NEXTEST.install()?;
+    cargo_tools::DENY.install()
 }
 
 /// Installs the missing packages for a purpose and prints the reason for each.

@@ -1,56 +1,148 @@
-//! `cargo xtask test`: installs missing test dependencies and runs all tests.
+//! `cargo xtask test [FILTER…]`: runs tests, including those that `cargo test` ignores. It builds
+//! and installs only what the selected tests need.
 //!
-//! A test fails if a tool that it needs is missing. Tests that need an optional kernel feature are excluded on a kernel
-//! without it, and are counted as skipped in the summary.
+//! A test fails if a tool that it needs is missing. Tests that need an optional kernel feature are
+//! excluded on a kernel without it, and are counted as skipped in the summary.
 
+mod catalog;
 mod kernel;
+mod selection;
 
-use std::path::{Path, PathBuf};
 use std::thread;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, ensure};
 
+use self::selection::Selection;
 use crate::compiler::Compiler;
 use crate::process;
-use crate::setup::{self, Purpose, cargo_tools};
+use crate::setup::{self, Purpose, cargo_tools, tools};
+use crate::workspace::{self, Metadata, cargo};
 
 /// Environment variable that specifies the binary directory for end-to-end tests.
 const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 
-/// Runs all tests, or only tests with a name that contains one of the filters.
+/// Runs the tests that match any of the filters, or all tests.
 pub fn run(filters: &[String]) -> Result<()> {
-    let bin_dir = build(Compiler::Rustc, setup::for_tests)?;
-    run_built(Compiler::Rustc, &bin_dir, filters)
+    let run = TestRun::new(Compiler::Rustc, filters)?;
+    concurrently(|| run.build(), || run.install())?;
+    run.execute()
 }
 
-/// Builds all targets and returns the directory of the binaries. `install`, which mostly waits for downloads, runs
-/// concurrently.
-pub fn build(compiler: Compiler, install: fn() -> Result<()>) -> Result<PathBuf> {
-    if !setup::is_root()? {
-        bail!("the tests must be run as root to create namespaces, mounts and cgroups");
-    }
+/// Runs a build next to an installation, which mostly waits for downloads.
+pub fn concurrently(
+    build: impl FnOnce() -> Result<()>,
+    install: impl FnOnce() -> Result<()> + Send,
+) -> Result<()> {
     setup::run(Purpose::Build)?;
-    let installation = thread::spawn(install);
-    let built = compiler.build("--all-targets");
-    // Wait even if the build failed: an interrupted dpkg leaves packages half configured.
-    let installed = installation.join().map_err(|_| anyhow!("setup panicked"));
-    let bin_dir = built?;
-    installed??;
-    Ok(bin_dir)
+
+    thread::scope(|scope| {
+        let installation = scope.spawn(install);
+        let built = build();
+
+        // Wait even if the build failed: an interrupted dpkg leaves packages half configured.
+        let installed = installation.join().map_err(|_| anyhow!("setup panicked"))?;
+        built.and(installed)
+    })
 }
 
-/// Runs the tests that [`build`] compiled with the same compiler.
-pub fn run_built(compiler: Compiler, bin_dir: &Path, filters: &[String]) -> Result<()> {
-    let mut command = compiler.configure(cargo_tools::NEXTEST.command());
-    command.env(BIN_DIR_VAR, bin_dir).args(["run", "--locked", "--workspace"]);
-    let unsupported = kernel::unsupported();
-    if !unsupported.is_empty() {
-        let excluded: Vec<&str> = unsupported.iter().map(|feature| feature.filter).collect();
-        command.arg("--filterset").arg(format!("not ({})", excluded.join(" | ")));
+/// The steps of a test run.
+pub struct TestRun<'a> {
+    compiler: Compiler,
+    filters: &'a [String],
+    metadata: Metadata,
+    selection: Selection,
+}
+
+impl<'a> TestRun<'a> {
+    /// Selects the tests. Fails if a filter matches nothing, or if privileges are missing.
+    pub fn new(compiler: Compiler, filters: &'a [String]) -> Result<Self> {
+        let metadata = workspace::metadata()?;
+        let mut selection = selection::select(&catalog::read(&metadata.targets)?, filters)?;
+        selection.cargo_flags.extend(selection::feature_flags(&metadata.targets));
+
+        ensure!(
+            !selection.needs_root || setup::is_root()?,
+            "some of these tests create namespaces, mounts and cgroups: run this command as root, \
+             or use cargo test to skip them"
+        );
+        Ok(Self { compiler, filters, metadata, selection })
     }
-    let result = process::run(command.args(filters)).context("some tests failed");
-    for feature in unsupported {
-        println!("skipped: {}, because the kernel lacks {}", feature.filter, feature.name);
+
+    /// Installs the test runner and the tools of the selected tests.
+    pub fn install(&self) -> Result<()> {
+        if self.selection.needs_root {
+            setup::run(Purpose::Lab)?;
+        }
+        tools::install(&Vec::from_iter(self.selection.tools.iter().copied()))?;
+        cargo_tools::NEXTEST.install()
     }
-    result
+
+    /// Builds the selected tests, and the binaries that they run.
+    pub fn build(&self) -> Result<()> {
+        if self.filters.is_empty() {
+            let mut build = self.compiler.configure(workspace::cargo_for_first_build());
+            return process::run(build.args(["build", "--locked", "--bins", "--tests"]));
+        }
+
+        if self.selection.needs_binaries {
+            let mut build = self.compiler.configure(cargo());
+            process::run(build.args(["build", "--locked"]).args(self.metadata.binary_flags()))?;
+        }
+
+        let mut build = self.compiler.configure(cargo());
+        process::run(build.args(["test", "--locked", "--no-run"]).args(&self.selection.cargo_flags))
+    }
+
+    /// Runs the tests, after [`Self::build`] and [`Self::install`].
+    pub fn execute(&self) -> Result<()> {
+        let mut nextest = self.compiler.configure(cargo_tools::NEXTEST.command());
+        nextest.env(BIN_DIR_VAR, self.metadata.target_dir.join("debug"));
+        nextest.args(["run", "--locked", "--run-ignored=all"]);
+        if !self.filters.is_empty() {
+            nextest.args(&self.selection.cargo_flags);
+        }
+        if self.selection.needs_root {
+            nextest.arg("--config=target.'cfg(unix)'.runner='xtask/wrappers/drop-privileges'");
+        }
+
+        let exclusions = self.exclusions();
+        let mut filterset = self.filterset();
+        for (tests, _) in &exclusions {
+            filterset.push_str(&format!(" - ({tests})"));
+        }
+
+        let result = process::run(nextest.arg("--filterset").arg(filterset));
+        for (tests, reason) in exclusions {
+            println!("skipped: {tests}, because {reason}");
+        }
+        result.context("some tests failed")
+    }
+
+    /// Translates the filters to nextest's syntax.
+    fn filterset(&self) -> String {
+        if self.filters.is_empty() {
+            return "all()".into();
+        }
+
+        let mut alternatives = Vec::new();
+        for filter in self.filters {
+            alternatives.push(format!("test(~{filter})"));
+            if self.metadata.packages.iter().any(|package| package.name == *filter) {
+                alternatives.push(format!("package(={filter})"));
+            }
+        }
+        format!("({})", alternatives.join(" | "))
+    }
+
+    /// Returns the filtersets of the tests that do not run here, each with the reason.
+    fn exclusions(&self) -> Vec<(String, String)> {
+        let mut exclusions = Vec::new();
+        for feature in kernel::unsupported() {
+            exclusions.push((feature.filter.into(), format!("the kernel lacks {}", feature.name)));
+        }
+        for name in &self.selection.deferred {
+            exclusions.push((format!("test(={name})"), "cargo xtask qualify runs it".into()));
+        }
+        exclusions
+    }
 }

@@ -7,20 +7,29 @@ use anyhow::{Context, Result};
 use crate::compiler::Compiler;
 use crate::process;
 use crate::setup::cargo_tools::DENY;
+use crate::test::{self, TestRun};
 use crate::workspace::cargo;
-use crate::{fuzz, setup, test, tidy, vm};
+use crate::{tidy, vm};
 
 /// Runs the checks, fastest first, so that simple mistakes are reported early.
 pub fn run() -> Result<()> {
-    for scope in [&["--all"][..], &["--manifest-path", fuzz::MANIFEST]] {
-        process::run(cargo().args(["fmt", "--check"]).args(scope))
-            .context("run cargo xtask fix to format the code")?;
-    }
+    process::run(cargo().args(["fmt", "--check", "--all"]))
+        .context("run cargo xtask fix to format the code")?;
     tidy::run()?;
-    let bin_dir = test::build(Compiler::Clippy, || setup::all().and_then(|()| vm::install()))?;
+
+    // The build includes the benchmarks, so that Clippy checks them too.
+    let tests = TestRun::new(Compiler::Clippy, &[])?;
+    test::concurrently(|| Compiler::Clippy.build("--all-targets").map(drop), || install(&tests))?;
+
     check_dependencies()?;
-    test::run_built(Compiler::Clippy, &bin_dir, &[])?;
+    tests.execute()?;
     vm::smoke_test(Compiler::Clippy)
+}
+
+fn install(tests: &TestRun<'_>) -> Result<()> {
+    tests.install()?;
+    DENY.install()?;
+    vm::install()
 }
 
 /// Checks dependency licenses, sources and security advisories.

@@ -15,6 +15,9 @@ pub fn root() -> PathBuf {
     manifest_dir.as_deref().and_then(Path::parent).unwrap_or(Path::new(".")).to_owned()
 }
 
+/// The package and the binary of the demo application.
+const DEMO: &str = "demo-web";
+
 /// Prefixes of the environment variables that `cargo run` sets for this package.
 const PACKAGE_ENV_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
@@ -35,18 +38,28 @@ pub fn cargo() -> Command {
     command
 }
 
-/// Builds the default workspace members in debug mode, without test-only features, and returns the directory of the
-/// binaries. This is about four times faster than a release build.
-pub fn build_debug() -> Result<PathBuf> {
-    // Recording incremental state slows down a first build.
-    process::run(cargo().args(["build", "--locked"]).env("CARGO_INCREMENTAL", "0"))?;
-    Ok(metadata()?.target_dir.join("debug"))
+/// Like [`cargo`], for a build in which most crates are compiled for the first time.
+pub fn cargo_for_first_build() -> Command {
+    let mut command = cargo();
+    if std::env::var_os("RUSTC_WRAPPER").is_none() {
+        command.env("RUSTC_WRAPPER", root().join("xtask/wrappers/first-build"));
+    }
+    command
 }
 
-/// Builds the default workspace members, which cover a cluster and the demo, in release mode. A different selection
-/// would enable different features and rebuild all libraries.
+/// Builds the binaries of a cluster and the demo in the development profile, and returns their
+/// directory. They have the features of the test build, which therefore reuses all libraries.
+pub fn build_debug() -> Result<PathBuf> {
+    let metadata = metadata()?;
+    let mut command = cargo_for_first_build();
+    process::run(command.args(["build", "--locked"]).args(metadata.binary_flags()))?;
+    Ok(metadata.target_dir.join("debug"))
+}
+
+/// Builds the binaries of a cluster and the demo as they are shipped.
 pub fn build_release() -> Result<()> {
-    process::run(cargo().args(["build", "--release", "--locked"]))
+    let mut command = cargo_for_first_build();
+    process::run(command.args(["build", "--release", "--locked"]).args(metadata()?.release_flags()))
 }
 
 /// Creates a directory for build output, and removes any previous content.
@@ -80,9 +93,43 @@ pub struct Dependency {
 pub struct Metadata {
     pub packages: Vec<Package>,
     pub target_dir: PathBuf,
-    /// Sorted names of the binaries installed on a host: the binaries of the default members under `crates/`. Used for
-    /// packaging and for the test VM.
+    pub targets: Vec<Target>,
+    /// Sorted names of the binaries that are installed on a host, which are those under `crates/`.
     pub binaries: Vec<String>,
+}
+
+impl Metadata {
+    /// Returns the Cargo flags that select the binaries of a cluster and the demo.
+    pub fn binary_flags(&self) -> Vec<String> {
+        let names = self.binaries.iter().map(String::as_str).chain([DEMO]);
+        names.map(|name| format!("--bin={name}")).collect()
+    }
+
+    /// Like [`Self::binary_flags`], but with the features of a release instead of those for tests.
+    pub fn release_flags(&self) -> Vec<String> {
+        let mut flags = vec!["--features=swarm-node/jemalloc".into(), format!("--package={DEMO}")];
+        for target in self.targets.iter().filter(|target| self.binaries.contains(&target.name)) {
+            flags.push(format!("--package={}", target.package));
+        }
+        flags
+    }
+}
+
+/// A crate of a package that can contain tests.
+#[derive(Debug)]
+pub struct Target {
+    pub package: String,
+    pub name: String,
+    pub kind: TargetKind,
+    /// Absolute path of the crate root, such as its `lib.rs`.
+    pub root_file: PathBuf,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TargetKind {
+    Library,
+    Binary,
+    Test,
 }
 
 /// Reads the workspace metadata. Does not require network access.
@@ -98,23 +145,38 @@ fn parse(value: &Value) -> Result<Metadata> {
     let mut packages: Vec<Package> =
         list.iter().map(|package| parse_package(package, &root)).collect();
     packages.sort_by(|a, b| a.name.cmp(&b.name));
-    let defaults = json_array(&value["workspace_default_members"]);
-    let shipped = list.iter().filter(|package| {
-        defaults.contains(&package["id"])
-            && parse_package(package, &root).dir.starts_with("crates/")
-    });
-    let mut binaries: Vec<String> = shipped.flat_map(binary_names).collect();
+
+    let targets: Vec<Target> = list.iter().flat_map(parse_targets).collect();
+    let product_dir = Path::new(&root).join("crates");
+    let mut binaries = Vec::new();
+    for target in &targets {
+        if target.kind == TargetKind::Binary && target.root_file.starts_with(&product_dir) {
+            binaries.push(target.name.clone());
+        }
+    }
     binaries.sort();
-    Ok(Metadata {
-        packages,
-        target_dir: PathBuf::from(json_string(&value["target_directory"])),
-        binaries,
-    })
+
+    let target_dir = PathBuf::from(json_string(&value["target_directory"]));
+    Ok(Metadata { packages, target_dir, targets, binaries })
 }
 
-fn binary_names(package: &Value) -> impl Iterator<Item = String> {
-    let targets = json_array(&package["targets"]).iter();
-    targets.filter(|target| target["kind"][0] == "bin").map(|target| json_string(&target["name"]))
+fn parse_targets(package: &Value) -> Vec<Target> {
+    let mut targets = Vec::new();
+    for target in json_array(&package["targets"]) {
+        let kind = match target["kind"][0].as_str() {
+            Some("lib") => TargetKind::Library,
+            Some("bin") => TargetKind::Binary,
+            Some("test") => TargetKind::Test,
+            _ => continue,
+        };
+        targets.push(Target {
+            package: json_string(&package["name"]),
+            name: json_string(&target["name"]),
+            kind,
+            root_file: PathBuf::from(json_string(&target["src_path"])),
+        });
+    }
+    targets
 }
 
 fn json_array(value: &Value) -> &[Value] {
@@ -165,17 +227,12 @@ mod tests {
     }
 
     #[test]
-    fn binaries_come_from_default_members_under_crates() {
-        let package = |id: &str, directory: &str| {
-            serde_json::json!({
-                "id": id, "name": id, "manifest_path": format!("/w/{directory}/Cargo.toml"),
-                "targets": [{"kind": ["lib"], "name": id},
-                    {"kind": ["bin"], "name": format!("{id}d")}]})
-        };
-        let raw = serde_json::json!({
-            "workspace_root": "/w", "workspace_default_members": ["a", "demo"],
-            "packages": [package("a", "crates/a"), package("b", "crates/b"),
-                package("demo", "deploy/demo")]});
-        assert_eq!(parse(&raw).unwrap().binaries, ["ad"]);
+    fn releases_contain_only_the_product() {
+        let metadata = metadata().unwrap();
+
+        assert!(metadata.binaries.iter().any(|name| name == "swarmd-shim"));
+        for name in &metadata.binaries {
+            assert!(name == "swarmctl" || name.starts_with("swarmd"), "{name}");
+        }
     }
 }

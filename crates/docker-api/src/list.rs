@@ -31,7 +31,7 @@ where
 pub fn write_json(buffer: &mut Vec<u8>, value: &impl Serialize) {
     // Fails only for maps with non-string keys, which Docker objects never contain.
     let result = serde_json::to_writer(buffer, value);
-    debug_assert!(result.is_ok(), "{result:?}");
+    assert!(result.is_ok(), "{result:?}");
 }
 
 /// Serializes `value` as one line of a stream. `terminator` ends the line.

@@ -73,6 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn finds_and_caches_high_owners_without_following_symlinks() {
         let dir = tempfile::tempdir().unwrap();
         let (layer, outside) = (dir.path().join("diff"), dir.path().join("outside"));

@@ -107,6 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn remove_kills_remaining_processes() {
         let path = format!("{PARENT_CGROUP}/test-{}", std::process::id());
         let procs_file = create(&path).expect("this test requires root and writable cgroups");

@@ -66,6 +66,7 @@ use crate::config::running::RunningConfig;
 use crate::config::{CommandLine, Config};
 
 /// See `docs/adr/0106-allocator.md`.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

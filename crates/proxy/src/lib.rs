@@ -223,6 +223,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn sends_proxy_header_and_supports_half_close() {
         assert!(nix::unistd::geteuid().is_root(), "this test requires root");
         let (server, port, stop, thread) = start_proxy();
@@ -254,6 +255,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn idle_connections_do_not_block_new_clients() {
         assert!(nix::unistd::geteuid().is_root(), "this test requires root");
         let (server, port, stop, thread) = start_proxy();

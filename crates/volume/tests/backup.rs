@@ -128,6 +128,7 @@ fn populate(root: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restores_contents_metadata_and_holes() {
     let fixture = Fixture::new();
     populate(&fixture.source);
@@ -144,6 +145,7 @@ async fn restores_contents_metadata_and_holes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stores_changes_that_keep_the_modification_time_and_frees_old_data() {
     let fixture = Fixture::new();
     let path = fixture.source.join("changed");
@@ -167,6 +169,7 @@ async fn stores_changes_that_keep_the_modification_time_and_frees_old_data() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reports_wrong_password_insufficient_space_and_corruption() {
     let mut fixture = Fixture::new();
     fs::write(fixture.source.join("file"), random(0, 100_000)).unwrap();
@@ -190,6 +193,7 @@ async fn reports_wrong_password_insufficient_space_and_corruption() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn resumes_interrupted_creation_with_the_same_key() {
     let fixture = Fixture::new();
     fixture.prepare().await.unwrap();
@@ -202,6 +206,7 @@ async fn resumes_interrupted_creation_with_the_same_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stores_no_snapshot_if_a_file_cannot_be_saved() {
     let fixture = Fixture::new();
     let path = fixture.source.join("file");
@@ -214,6 +219,7 @@ async fn stores_no_snapshot_if_a_file_cannot_be_saved() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stores_no_snapshot_if_the_target_is_full() {
     let fixture = Fixture::new();
     // The worker inherits the mount namespace of this thread.
@@ -231,6 +237,7 @@ async fn stores_no_snapshot_if_the_target_is_full() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn symlink_in_the_target_does_not_lead_to_a_host_directory() {
     let fixture = Fixture::new();
     let outside = fixture.dir.path().join("outside");

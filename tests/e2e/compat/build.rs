@@ -5,6 +5,7 @@ use support::{cases, find_tool, workspace};
 use crate::docker_build::Docker;
 
 #[test]
+#[ignore = "needs root, cli-plugins, cli-plugins-new, cli-plugins-old, docker"]
 fn oldest_and_newest_compose_and_buildx_build() {
     let mut docker = Docker::start();
     let project = "services: {web: {image: web, build: {context: app, args: [WORD]}}}";
@@ -45,6 +46,7 @@ fn assert_container_driver_starts(docker: &Docker) {
 }
 
 #[test]
+#[ignore = "needs root, curl, docker, testcontainers-node"]
 fn builds_through_the_http_api() {
     cases!(
         Docker::start(),

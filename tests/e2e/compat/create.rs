@@ -19,6 +19,7 @@ fn create(api: &Docker, name: &str, body: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn container_merges_image_config_and_is_recreated_from_inspect() {
     let (cluster, docker) = start_host();
     let api = Docker::new(&cluster.docker_socket("m1"));
@@ -62,6 +63,7 @@ fn container_merges_image_config_and_is_recreated_from_inspect() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn list_and_prune_filters_match_docker() {
     let (_cluster, docker) = start_host();
     docker("create --name base -v /tmp:/host busybox true").ok();
@@ -93,6 +95,7 @@ fn list_and_prune_filters_match_docker() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn task_container_shows_image_labels_and_mounts() {
     let cluster = Cluster::with_busybox(1, 0);
     let cli = support::docker::DockerCli::for_node(&cluster, "m1");

@@ -13,6 +13,7 @@ use super::start_host;
 type Cli<'a> = &'a dyn Fn(&str) -> Outcome;
 
 #[test]
+#[ignore = "needs root, docker, ps"]
 fn images_events_and_attach_behave_as_in_docker() {
     let (cluster, docker) = start_host();
     docker("run -di --name cat busybox cat").ok();

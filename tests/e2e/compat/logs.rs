@@ -75,6 +75,7 @@ impl Host {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn json_file_and_logs_match_docker() {
     let host = Host::new();
     let options = "--log-opt max-size=1k --log-opt max-file=2 --log-opt env-regex=^ST \
@@ -162,6 +163,7 @@ fn start_tls_receiver(host: &Host) -> Receiver {
 }
 
 #[test]
+#[ignore = "needs root, docker, rsyslog"]
 fn logs_reach_receivers_after_outage_and_daemon_restart() {
     let host = Host::new();
     let ctl = |line: &str| host.cluster.shell("m1", &format!("swarmctl {line}"));

@@ -6,6 +6,7 @@ use support::docker::DockerCli;
 use super::start_host;
 
 #[test]
+#[ignore = "needs root, docker"]
 fn mounts_and_copies_behave_as_in_docker() {
     let (cluster, _) = start_host();
     cases!(

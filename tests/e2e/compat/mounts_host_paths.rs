@@ -16,6 +16,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root, cadvisor, docker"]
 fn docker_host_paths_provide_engine_state() {
     let cluster = Cluster::with_busybox(1, 0);
     let cli = DockerCli::for_node(&cluster, "m1");

@@ -16,6 +16,7 @@ fn error_of(outcome: Outcome) -> String {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn network_and_endpoint_options_take_effect() {
     let (cluster, docker) = start_host();
     let gateway = docker("network inspect -f '{{(index .IPAM.Config 0).Gateway}}' bridge").ok();
@@ -83,6 +84,7 @@ fn network_and_endpoint_options_take_effect() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn links_and_network_modes_match_docker() {
     let (cluster, docker) = start_host();
     docker("run -d --name db -h db.example.com busybox top").ok();

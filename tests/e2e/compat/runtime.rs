@@ -18,6 +18,7 @@ fn wait_for(docker: &impl Fn(&str) -> Outcome, container: &str, format: &str, ex
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn containers_get_cgroups_devices_and_shared_memory() {
     let (_cluster, docker) = start_host();
     let run = |line: &str| docker(&format!("run --rm --network none {line}"));
@@ -52,6 +53,7 @@ fn containers_get_cgroups_devices_and_shared_memory() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn exec_reports_failures_and_state_as_docker_does() {
     let (cluster, docker) = start_host();
     let api = Docker::new(&cluster.docker_socket("m1"));
@@ -105,6 +107,7 @@ fn exec_reports_failures_and_state_as_docker_does() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn health_oom_and_signals_are_reported() {
     let (_cluster, docker) = start_host();
     let health = "--health-cmd 'sleep 9' --health-interval 50ms --health-timeout 50ms";
@@ -130,6 +133,7 @@ fn health_oom_and_signals_are_reported() {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn container_is_running_or_restarting_throughout_a_restart() {
     let (cluster, docker) = start_host();
     let api = Docker::new(&cluster.docker_socket("m1"));

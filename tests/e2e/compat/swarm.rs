@@ -5,6 +5,7 @@ use support::docker::DockerCli;
 use super::start_host;
 
 #[test]
+#[ignore = "needs root, docker"]
 fn services_and_swarm_settings_behave_as_in_docker() {
     let (cluster, docker) = start_host();
     let error = docker("swarm init --advertise-addr 0.0.0.0").failure();

@@ -1,6 +1,6 @@
 //! Builds over the BuildKit protocol, using the upstream Docker CLI plugins.
 
-use support::{REGISTRY_ADDR, Registry, eventually, find_tool};
+use support::{REGISTRY_ADDR, Registry, eventually, find_on_path};
 
 use super::Docker;
 
@@ -10,6 +10,7 @@ pub(super) fn start() -> Docker {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker"]
 fn supports_stages_secrets_logs_and_incremental_context() {
     let docker = start();
     let dockerfile = "# syntax=docker/dockerfile:1\n\
@@ -58,6 +59,7 @@ fn supports_stages_secrets_logs_and_incremental_context() {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker"]
 fn build_and_prune_are_audited_once() {
     let docker = start();
     docker.cluster.ctl("m1", &["init"]).ok();
@@ -77,6 +79,7 @@ fn build_and_prune_are_audited_once() {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker, docker-registry"]
 fn exports_to_directories_archives_and_registries() {
     let docker = start();
     let dockerfile = "FROM busybox AS build\n\
@@ -97,6 +100,7 @@ fn exports_to_directories_archives_and_registries() {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker, docker-registry"]
 fn builds_and_exports_multi_platform_images() {
     let docker = start();
     let dockerfile = "FROM scratch AS files\nCOPY Dockerfile /\n\
@@ -125,6 +129,7 @@ fn builds_and_exports_multi_platform_images() {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker"]
 fn reports_error_lines_and_rejects_unsupported_options() {
     let docker = start();
     for (dockerfile, flags, reason) in [
@@ -153,6 +158,7 @@ fn reports_error_lines_and_rejects_unsupported_options() {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker"]
 fn named_contexts_can_reference_other_builds() {
     let docker = start();
     let dockerfile = "FROM base\nCOPY --from=files more /more\nCMD cat /own /more\n";
@@ -174,6 +180,7 @@ fn named_contexts_can_reference_other_builds() {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker"]
 fn compose_builds_services_sharing_one_context() {
     let docker = start();
     let project = "services:\n  \
@@ -188,8 +195,9 @@ fn compose_builds_services_sharing_one_context() {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker, ssh"]
 fn run_steps_use_client_ssh_agent() {
-    let (docker, ssh_add) = (start(), find_tool("ssh-add"));
+    let (docker, ssh_add) = (start(), find_on_path("ssh-add"));
     let dockerfile = "FROM busybox\nCOPY root /\nRUN --mount=type=ssh ssh-add -l && env\n";
     docker.write_files(&[("app/Dockerfile", dockerfile), ("app/root/note", "")]);
     let line = format!(
@@ -206,6 +214,7 @@ fn run_steps_use_client_ssh_agent() {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker, git"]
 fn git_repositories_are_added_and_built() {
     let docker = start();
     docker.write_files(&[

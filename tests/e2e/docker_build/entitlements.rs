@@ -11,6 +11,7 @@ fn dockerfile(docker: &Docker, prefix: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker"]
 fn host_network_requires_entitlement_in_classic_builds() {
     let docker = Docker::start();
     let stack = "services: {web: {image: web, build: {context: app, no_cache: true, KEY}}}";
@@ -42,6 +43,7 @@ fn host_network_requires_entitlement_in_classic_builds() {
 }
 
 #[test]
+#[ignore = "needs root, cli-plugins, docker"]
 fn host_network_requires_entitlement_in_buildkit() {
     let docker = buildkit::start();
     docker.write_files(&[("app/Dockerfile", &dockerfile(&docker, ""))]);

@@ -93,6 +93,7 @@ fn wait_output(cluster: &Cluster, node: &str, line: &str, expected: &str) -> Str
 }
 
 #[test]
+#[ignore = "needs root"]
 fn task_and_route_changes_lose_no_requests() {
     let cluster = Cluster::with_busybox(1, 1);
     create_web(&cluster, "--replicas 2");
@@ -132,6 +133,7 @@ fn start_daemon(cluster: &Cluster, node: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn proxy_lifecycle() {
     let bin_dir = tempfile::Builder::new().prefix("swarm-e2e-").tempdir_in("/var/tmp").unwrap();
     install_proxy(bin_dir.path());

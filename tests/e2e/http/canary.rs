@@ -12,6 +12,7 @@ const MEASURED: &str = "{steps: [40, 60], interval: 1s, latency_floor: 1m}";
 const IMPATIENT: &str = "{steps: [30], interval: 1s, timeout: 1s, latency_floor: 1m}";
 
 #[test]
+#[ignore = "needs root"]
 fn releases() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.deploy_release("", "v1", 0, MEASURED).ok();

@@ -74,6 +74,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root, curl, knot, pebble, rclone, weed"]
 fn certificates_are_issued_and_renewed() {
     cases!(
         Fixture::start(),

@@ -63,6 +63,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn routes_are_managed_by_every_client() {
     let fixture = Fixture::new();
     fixture.ctl("--context operator stack deploy -q -c shop.yaml shop").ok();

@@ -53,6 +53,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root, curl"]
 fn traefik_stack_works_unchanged() {
     let cluster = Cluster::with_flags(1, 0, "--docker-api-tcp 0.0.0.0:2376");
     cluster.load_busybox("m1");

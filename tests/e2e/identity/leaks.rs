@@ -58,6 +58,7 @@ fn complete_log(cluster: &Cluster, node: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn trace_logs_contain_no_secrets() {
     let cluster = Cluster::with_log_level(2, 1, "trace");
     cluster.load_busybox("m1");

@@ -85,6 +85,7 @@ fn is_compared(command: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs root, docker"]
 fn every_shared_command_is_compared_or_exempt() {
     let commands = shared_commands();
     for expected in ["run", "network ls", "service create", "swarm join"] {

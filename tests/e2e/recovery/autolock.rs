@@ -52,6 +52,7 @@ fn assert_not_locked(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn locked_manager_rejects_requests_until_unlocked() {
     let cluster = Cluster::with_busybox(3, 0);
     populate(&cluster, 3);
@@ -124,6 +125,7 @@ fn locked_manager_rejects_requests_until_unlocked() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn init_with_autolock_and_demotion_removes_keys() {
     let cluster = Cluster::unjoined(3);
     let output = cluster.ctl("m1", &["init", "--autolock"]).ok();

@@ -19,6 +19,7 @@ fn events(remote: &RemoteUser) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn audits_every_mutating_call_once() {
     let remote = RemoteUser::new(1, 1);
     let cluster = &remote.cluster;

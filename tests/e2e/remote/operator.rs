@@ -18,6 +18,7 @@ fn cluster_with_operator(workers: u8) -> RemoteUser {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn stack_on_shared_network_cannot_hijack_dns_names() {
     let remote = cluster_with_operator(0);
     let cluster = &remote.cluster;
@@ -51,6 +52,7 @@ fn stack_on_shared_network_cannot_hijack_dns_names() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn operator_prunes_and_connects_only_within_its_stack() {
     let remote = cluster_with_operator(0);
     let cluster = &remote.cluster;
@@ -82,6 +84,7 @@ fn operator_prunes_and_connects_only_within_its_stack() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_access_blocks_exec_and_label_updates() {
     let remote = cluster_with_operator(1);
     let cluster = &remote.cluster;
@@ -103,6 +106,7 @@ fn host_access_blocks_exec_and_label_updates() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn operator_service_gets_user_namespace_and_quota() {
     let remote = cluster_with_operator(0);
     let cluster = &remote.cluster;
@@ -126,6 +130,7 @@ fn operator_service_gets_user_namespace_and_quota() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_directory_volume_stays_protected_after_service_removal() {
     let remote = cluster_with_operator(0);
     let cluster = &remote.cluster;
@@ -146,6 +151,7 @@ fn host_directory_volume_stays_protected_after_service_removal() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn operator_manages_only_the_volumes_of_its_stack() {
     let remote = cluster_with_operator(1);
     let cluster = &remote.cluster;

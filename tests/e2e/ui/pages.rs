@@ -27,11 +27,13 @@ fn run_scenario(scenario: &str) -> (Cluster, TempDir) {
 }
 
 #[test]
+#[ignore = "needs root, browser, chromium"]
 fn every_page_works_for_viewers_and_operators() {
     run_scenario("restricted-roles");
 }
 
 #[test]
+#[ignore = "needs root, browser, chromium"]
 fn every_page_works_for_admins() {
     let (_cluster, home) = run_scenario("admin");
 

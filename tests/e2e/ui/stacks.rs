@@ -22,6 +22,7 @@ swarmctl client create --role operator --stack shop operator
 "#;
 
 #[test]
+#[ignore = "needs root, browser, chromium, git"]
 fn operator_edits_rolls_back_and_follows_stack() {
     isolate_network();
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");

@@ -11,6 +11,7 @@ use super::host_uid;
 const RESERVED_ID: u32 = 0x7800_0001;
 
 #[test]
+#[ignore = "needs root, docker, postgresql"]
 fn services_work_with_default_userns() {
     cases!(
         Cluster::with_busybox(1, 0),

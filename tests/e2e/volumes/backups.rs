@@ -43,6 +43,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn backs_up_to_a_directory() {
     cases!(
         Fixture::new(0),
@@ -115,6 +116,7 @@ fn failures_leave_the_volume_intact(fixture: &Fixture) {
 }
 
 #[test]
+#[ignore = "needs root, mkfs.xfs, rclone, weed"]
 fn reflink_backup_keeps_the_task_running() {
     let fixture = Fixture::new(0);
     let (cluster, image) = (&fixture.cluster, fixture.path("xfs"));
@@ -130,6 +132,7 @@ fn reflink_backup_keeps_the_task_running() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn scheduled_backup_runs_when_due() {
     let fixture = Fixture::new(0);
     let file = "{services: {db: {image: busybox, command: sleep 1000, stop_signal: KILL, \
@@ -144,6 +147,7 @@ fn scheduled_backup_runs_when_due() {
 }
 
 #[test]
+#[ignore = "needs root, python3, rclone, restic, weed"]
 fn cluster_and_volumes_are_recovered_from_s3() {
     let s3 = S3Server::start();
     let fixture = Fixture::new(1);

@@ -20,6 +20,7 @@ const WRITER: &str = "i=0; while :; do i=$((i+1)); \
     busybox usleep 50000; done";
 
 #[test]
+#[ignore = "needs root, postgresql"]
 fn acknowledged_transactions_survive_drains_and_kills() {
     let drains = std::env::var(DRAINS_VAR).map_or(DEFAULT_DRAINS, |n| n.parse().unwrap());
     let cluster = Cluster::new(3, 2);

@@ -8,6 +8,7 @@ use super::{
 };
 
 #[test]
+#[ignore = "needs root, python3"]
 fn moves_volume_with_its_task() {
     cases!(
         Cluster::with_busybox(1, 2),
@@ -70,6 +71,7 @@ fn drain_moves_all_volumes_of_a_task(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn full_destination_is_detected_before_the_task_stops() {
     let cluster = Cluster::with_busybox(1, 1);
     mount_volume_dir(&cluster, "w1", "-t tmpfs -o size=8m tmpfs");

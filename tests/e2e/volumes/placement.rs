@@ -5,6 +5,7 @@ use support::{Cluster, cases};
 use super::{assert_fails, create_stateful, exec, wait_on, wait_output};
 
 #[test]
+#[ignore = "needs root"]
 fn task_waits_for_its_volume_until_it_is_abandoned() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.ctl("m1", &["update", "--dispatcher-heartbeat", "1s"]).ok();
@@ -38,6 +39,7 @@ fn task_waits_for_its_volume_until_it_is_abandoned() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn volumes_outlive_their_tasks() {
     cases!(
         Cluster::with_busybox(1, 2),

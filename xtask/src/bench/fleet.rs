@@ -20,8 +20,12 @@ pub fn run(args: &[String]) -> Result<()> {
     let target = workspace::metadata()?.target_dir;
     let dir = target.join(format!("bench-fleet-{}", std::process::id()));
     let mut report = Report::default();
-    let build = ["build", "--release", "--locked", "--package", "swarm-fleet"];
-    process::run(workspace::cargo().args(build))?;
+
+    // The flags of the release select the same features, so that its libraries are reused.
+    let mut build = workspace::cargo();
+    build.args(["build", "--release", "--locked"]).args(workspace::metadata()?.release_flags());
+    process::run(build.args(["--package=swarm-fleet", "--features=swarm-fleet/jemalloc"]))?;
+
     let mut command = Command::new(target.join("release/fleet-bench"));
     command.arg(dir).args([agents.to_string(), tasks.to_string()]);
     example::collect_metrics(command, &mut report)?;

@@ -24,5 +24,5 @@ pub fn run(args: &[String]) -> Result<()> {
     command.env("SWARM_BIN_DIR", workspace::metadata()?.target_dir.join("release"));
     command.env("SWARM_TRANSFER_MIB", mib.to_string());
     command.args(["test", "--locked", "--package", "swarm-tests", "--test", "e2e", "--"]);
-    process::run(command.args([TEST_NAME, "--exact", "--nocapture"]))
+    process::run(command.args([TEST_NAME, "--include-ignored", "--exact", "--nocapture"]))
 }

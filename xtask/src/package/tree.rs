@@ -92,7 +92,7 @@ impl InstallTree {
     fn add_binary(&self, bin_dir: &Path, name: &str, save_symbols: bool) -> Result<()> {
         let built = bin_dir.join(name);
         if !built.is_file() {
-            bail!("{} not found: run cargo build --release", built.display());
+            bail!("{} not found: omit --bin-dir to build it", built.display());
         }
         let installed = self.prepare_path(&format!("bin/{name}"))?;
         let mut strip = self.architecture.tool("objcopy");

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 /// Path of the page in the repository.
 pub const PATH: &str = "docs/qualification.md";
 
-/// How the last run of a suite ended.
+/// The result of the last run of a suite.
 #[derive(Debug, Clone, Copy)]
 pub enum Outcome {
     /// The suite is running, was interrupted, or its sources changed while it ran.

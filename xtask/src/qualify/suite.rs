@@ -7,8 +7,12 @@ use std::process::Command;
 
 use anyhow::{Result, anyhow};
 
+use crate::compiler::Compiler;
+use crate::libtest::TestBinary;
 use crate::vm::hosts::e2e;
-use crate::{bench, chaos, crash, docker_py, fuzz, package, process, sim, soak, vm, workspace};
+use crate::{
+    bench, chaos, crash, docker_py, fuzz, package, process, setup, sim, soak, vm, workspace,
+};
 
 const FUZZ_SECONDS_PER_TARGET: u32 = 60;
 
@@ -26,6 +30,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "crash", uses_seed: true, run: run_crash },
     Suite { name: "sim", uses_seed: true, run: run_sim },
     Suite { name: "docker-py", uses_seed: false, run: run_docker_py },
+    Suite { name: "differential", uses_seed: false, run: run_differential },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
     Suite { name: "hosts", uses_seed: false, run: run_hosts },
@@ -82,6 +87,15 @@ fn run_sim(_: &Release, seed: u64) -> Result<()> {
 
 fn run_docker_py(release: &Release, _: u64) -> Result<()> {
     docker_py::run_on(Some(&release.package()?.bin_dir), &[])
+}
+
+fn run_differential(release: &Release, _: u64) -> Result<()> {
+    setup::run(setup::Purpose::Test)?;
+    setup::tools::install(&["docker", "docker-engine"])?;
+    let binary = TestBinary::build_integration_test(Compiler::Rustc, "e2e")?;
+
+    let mut command = binary.command(&binary.select(&["differential::"])?);
+    process::run(command.env("SWARM_BIN_DIR", &release.package()?.bin_dir))
 }
 
 fn run_chaos(release: &Release, _: u64) -> Result<()> {

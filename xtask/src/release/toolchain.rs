@@ -53,6 +53,7 @@ impl FromStr for Profile {
 /// Builds the binaries of the packages, which link glibc and libseccomp dynamically, and returns their directory.
 pub fn build_binaries(architecture: Architecture, profile: Profile) -> Result<PathBuf> {
     let mut command = cargo_build("build", profile);
+    command.args(workspace::metadata()?.release_flags());
     if architecture.is_host() {
         process::run(&mut command)?;
         return profile.bin_dir(None);

@@ -35,6 +35,7 @@ const TOOLS: &[Tool] = &[
     system("git", "git", Binary("git"), "Git build contexts and followed stacks"),
     system("iptables", "iptables", Binary("iptables-legacy"), "third-party firewall rules"),
     system("mkfs.xfs", "xfsprogs", Binary("mkfs.xfs"), "filesystem with reflinks"),
+    system("openssl", "openssl", Binary("openssl"), "third-party TLS client"),
     system("postgresql", "postgresql", File("/usr/lib/postgresql"), "containerized database"),
     system("ps", "procps", Binary("ps"), "process inspection"),
     system("python3", "python3", Binary("python3"), "test scripts"),
@@ -222,6 +223,11 @@ const fn files(
 /// Returns the names of all tools.
 pub fn names() -> Vec<&'static str> {
     TOOLS.iter().map(Tool::name).collect()
+}
+
+/// Returns the name of a tool. Fails with the list of tools if it is unknown.
+pub fn resolve(name: &str) -> Result<&'static str> {
+    Ok(find(name)?.name())
 }
 
 /// Installs the named tools that are missing, or whose pins have changed. Installing a system

@@ -20,18 +20,6 @@ impl LineRange {
     fn contains(self, line: usize) -> bool {
         (self.first..=self.last).contains(&line)
     }
-
-    /// Returns the number of lines.
-    pub fn count(self) -> usize {
-        self.last + 1 - self.first
-    }
-}
-
-/// A function with a body.
-#[derive(Debug)]
-pub struct Function {
-    pub name: String,
-    pub lines: LineRange,
 }
 
 /// `mod name;` or `mod name { … }`.
@@ -75,14 +63,11 @@ pub struct Sleep {
 pub struct Outline {
     pub has_module_doc: bool,
     pub forbids_unsafe: bool,
-    pub functions: Vec<Function>,
     pub modules: Vec<Module>,
     pub lints: Vec<LintAttribute>,
     pub errors: Vec<ErrorText>,
     /// Lines of `unsafe { … }`.
     pub unsafe_blocks: Vec<usize>,
-    /// Lines of `#[ignore]`.
-    pub ignore_lines: Vec<usize>,
     pub sleeps: Vec<Sleep>,
     /// Lines of `return` expressions that leave a test function.
     pub test_returns: Vec<usize>,

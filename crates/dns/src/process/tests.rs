@@ -143,7 +143,8 @@ fn zone_update_requires_matching_base_version() {
 #[test]
 fn raises_open_file_limit() {
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-    setrlimit(Resource::RLIMIT_NOFILE, hard_limit.min(200), hard_limit).unwrap();
+    // The other tests of this process share the limit, so it must stay high.
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit - 1, hard_limit).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let server = TestServer::start(dir.path(), "1.sock");
     assert_eq!(getrlimit(Resource::RLIMIT_NOFILE).unwrap(), (hard_limit, hard_limit));

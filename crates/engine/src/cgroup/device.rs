@@ -263,6 +263,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn kernel_accepts_filter() {
         load_program(&assemble(DEFAULT_RULES)).expect("this test requires root and cgroup BPF");
     }

@@ -80,6 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn copy_is_executable_and_immutable() {
         assert!(nix::unistd::geteuid().is_root(), "this test requires root");
         let original = Path::new("/bin/true");
@@ -99,6 +100,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn copy_succeeds_during_concurrent_forks() {
         assert!(nix::unistd::geteuid().is_root(), "this test requires root");
         let original = Path::new("/bin/true");

@@ -41,6 +41,7 @@ const EXPECTED_OUTPUT: &str = "/data:\nlink\nown\nsame\nsub\n\n/etc:\nhostname\n
      resolv.conf\nnew\n33:34 755 1\n33:34 4750 2\n0\n";
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn commit_preserves_files_with_and_without_userns() {
     let node = node().await;
     node.import_rootfs("base").await;
@@ -64,6 +65,7 @@ async fn commit_preserves_files_with_and_without_userns() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn commit_skips_empty_layer_and_keeps_symlinks() {
     let node = node().await;
     node.import_rootfs("base").await;

@@ -7,6 +7,7 @@ use swarm_engine::{ContainerSpec, ExecSpec, NetworkMode, Resources, Ulimit};
 use crate::node::{node, sh};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn applies_default_capabilities_and_seccomp() {
     let node = node().await;
     let script = "grep -E '^(CapEff|CapBnd|Seccomp):' /proc/self/status; \
@@ -32,6 +33,7 @@ async fn applies_default_capabilities_and_seccomp() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn applies_user_groups_and_ulimits() {
     let node = node().await;
     let nofile = Ulimit { name: "nofile".to_owned(), soft: 100, hard: 200 };
@@ -50,6 +52,7 @@ async fn applies_user_groups_and_ulimits() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn starts_with_minimum_memory_limit() {
     let node = node().await;
     let resources =
@@ -60,6 +63,7 @@ async fn starts_with_minimum_memory_limit() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exceeding_memory_limit_triggers_oom_kill() {
     let node = node().await;
     let resources =
@@ -72,6 +76,7 @@ async fn exceeding_memory_limit_triggers_oom_kill() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn enforces_pid_and_cpu_limits() {
     let node = node().await;
     let resources =
@@ -86,6 +91,7 @@ async fn enforces_pid_and_cpu_limits() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn read_only_root_allows_tmpfs_writes() {
     let node = node().await;
     let mount = swarm_engine::Mount::new(
@@ -102,6 +108,7 @@ async fn read_only_root_allows_tmpfs_writes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn denies_access_to_host_block_devices() {
     let node = node().await;
     // 254:0 is the first virtio disk, 8:0 the first SCSI disk; either may be absent.
@@ -112,6 +119,7 @@ async fn denies_access_to_host_block_devices() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn uses_requested_network_namespace() {
     let node = node().await;
     let script = "readlink /proc/self/ns/net; cat /etc/resolv.conf; tail -n 1 /etc/hosts";

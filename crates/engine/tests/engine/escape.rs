@@ -39,6 +39,7 @@ fn proc_status_field(pid: i32, field: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn shim_runs_from_read_only_copy() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -54,6 +55,7 @@ async fn shim_runs_from_read_only_copy() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn init_has_same_privileges_as_command() {
     let node = node().await;
     for (user, capabilities) in [("0", "00000000a80425fb"), ("1000", "0000000000000000")] {
@@ -73,6 +75,7 @@ async fn init_has_same_privileges_as_command() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_inherits_no_extra_descriptors() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -84,6 +87,7 @@ async fn exec_inherits_no_extra_descriptors() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_with_background_writers_does_not_block_shim() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -98,6 +102,7 @@ async fn exec_with_background_writers_does_not_block_shim() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn oom_score_adj_is_not_inherited() {
     let node = node().await;
     let path = "/proc/self/oom_score_adj";
@@ -117,6 +122,7 @@ async fn oom_score_adj_is_not_inherited() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn rejects_image_with_symlinked_system_dir() {
     let node = node().await;
     let host = host_dir(&node);
@@ -131,6 +137,7 @@ async fn rejects_image_with_symlinked_system_dir() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn rejects_volume_on_system_dir() {
     let node = node().await;
     let mut rootfs = image_with(&node, |layer| symlink("/dev", layer.join("devices")).unwrap());
@@ -144,6 +151,7 @@ async fn rejects_volume_on_system_dir() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn allows_only_default_devices() {
     let node = node().await;
     // 10:200 is the TUN device, which creates network interfaces.
@@ -154,6 +162,7 @@ async fn allows_only_default_devices() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mount_errors_describe_conflict() {
     let node = node().await;
     let host = host_dir(&node);
@@ -249,12 +258,13 @@ fn probe_spec(script: &str, name: &str) -> ContainerSpec {
         mounts: libraries.into_iter().chain([bind(&exe, "/probe")]).collect(),
         env: vec![format!("{PROBE_ENV}=1")],
         cap_drop: vec!["NET_RAW".to_owned()],
-        ..sh(&format!("{script} /probe escape::{name} --exact --nocapture"))
+        ..sh(&format!("{script} /probe escape::{name} --include-ignored --exact --nocapture"))
     }
 }
 
 #[cfg(target_arch = "x86_64")]
 #[tokio::test]
+#[ignore = "needs root"]
 async fn socketcall_allows_only_default_families() {
     if std::env::var_os(PROBE_ENV).is_some() {
         let families =
@@ -277,6 +287,7 @@ async fn socketcall_allows_only_default_families() {
 
 #[cfg(target_arch = "x86_64")]
 #[tokio::test]
+#[ignore = "needs root"]
 async fn concurrent_socketcalls_use_one_helper_process() {
     if std::env::var_os(PROBE_ENV).is_some() {
         let open_sockets = || {

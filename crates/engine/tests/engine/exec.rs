@@ -102,6 +102,7 @@ async fn read_until(session: &mut Session, text: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn pipes_are_separate_and_stdin_closes() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -131,6 +132,7 @@ async fn pipes_are_separate_and_stdin_closes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn only_privileged_exec_gains_capabilities() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -144,6 +146,7 @@ async fn only_privileged_exec_gains_capabilities() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_tty_has_name_size_and_signals() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -165,6 +168,7 @@ async fn exec_tty_has_name_size_and_signals() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn invalid_command_fails_with_shell_exit_code() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -185,6 +189,7 @@ async fn invalid_command_fails_with_shell_exit_code() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn short_lived_exec_loses_no_output() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -201,6 +206,7 @@ async fn short_lived_exec_loses_no_output() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stalled_reader_does_not_block_other_commands() {
     let node = node().await;
     let container = node.run(sh("while :; do echo beat; sleep 0.05; done")).await;
@@ -226,6 +232,7 @@ async fn stalled_reader_does_not_block_other_commands() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn detached_exec_does_not_block_on_output() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -250,6 +257,7 @@ async fn detached_exec_does_not_block_on_output() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stopping_container_terminates_exec_sessions() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;

@@ -41,6 +41,7 @@ impl TestNode {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn copies_directory_without_tools_in_image() {
     let node = node().await;
     let script = "mkdir -p /a/b; echo deep > /a/b/file; chmod 640 /a/b/file; echo up; sleep 1000";
@@ -68,6 +69,7 @@ async fn copies_directory_without_tools_in_image() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn copy_does_not_follow_symlinks_to_host() {
     let node = node().await;
     let host = node.dir().join("host");
@@ -151,6 +153,7 @@ fn unpack_action(directory: &str) -> FileAction {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn copy_never_reads_device_swapped_with_file() {
     let node = node().await;
     let canary = Canary::new(&node);
@@ -181,6 +184,7 @@ async fn copy_never_reads_device_swapped_with_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn offline_copy_helper_is_confined_and_removes_cgroup() {
     let node = node().await;
     let spec = ContainerSpec { mounts: vec![volume("", "/v")], ..standalone_sh("true") };
@@ -222,6 +226,7 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn volume_symlink_cannot_write_to_read_only_root() {
     let node = node().await;
     let shared = node.dir().join("shared");
@@ -252,6 +257,7 @@ async fn volume_symlink_cannot_write_to_read_only_root() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn copies_hard_links_repeatedly_before_start() {
     let node = node().await;
     let source = node.dir().join("source");

@@ -234,6 +234,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn images_mounts_and_copies_cannot_reach_canary() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let node = runtime.block_on(node());

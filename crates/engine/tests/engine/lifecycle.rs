@@ -11,6 +11,7 @@ use swarm_engine::{
 use crate::node::{STEP_TIMEOUT, node, sh};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn failed_exec_reports_reason_and_shell_exit_code() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -36,6 +37,7 @@ async fn failed_exec_reports_reason_and_shell_exit_code() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reports_output_and_exit_code() {
     let node = node().await;
     let container = node.create(sh("echo hello; echo wrong >&2; hostname; exit 7")).await;
@@ -58,6 +60,7 @@ async fn reports_output_and_exit_code() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn kills_container_when_lease_expires() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -72,6 +75,7 @@ async fn kills_container_when_lease_expires() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn rejects_duplicate_name() {
     let node = node().await;
     let spec = ContainerSpec { name: "web".to_owned(), ..sh("true") };
@@ -84,6 +88,7 @@ async fn rejects_duplicate_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn failed_create_reports_error_and_cleans_up() {
     let node = node().await;
     let run = |command: &str| ContainerSpec {
@@ -106,6 +111,7 @@ async fn failed_create_reports_error_and_cleans_up() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stop_kills_container_after_grace_period() {
     let node = node().await;
     let graceful = node.run(sh("trap 'exit 3' TERM; echo up; while :; do sleep 0.05; done")).await;
@@ -121,6 +127,7 @@ async fn stop_kills_container_after_grace_period() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn log_follower_receives_all_lines_across_rotations() {
     let node = node().await;
     let log = LogLimits { max_size: 20_000, max_files: 1000 };
@@ -143,6 +150,7 @@ async fn log_follower_receives_all_lines_across_rotations() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn preserves_environment_order() {
     let node = node().await;
     let env: Vec<String> = (0..20).map(|n| format!("V{}={n}", (n * 7) % 20)).collect();
@@ -154,6 +162,7 @@ async fn preserves_environment_order() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_runs_in_container_and_enforces_timeout() {
     let node = node().await;
     let container = node.run(sh("touch /here; echo up; sleep 1000")).await;
@@ -188,6 +197,7 @@ async fn exec_runs_in_container_and_enforces_timeout() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn health_state_tracks_check_results() {
     let node = node().await;
     let check = Healthcheck {
@@ -223,6 +233,7 @@ async fn health_state_tracks_check_results() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn init_reaps_orphans_and_forwards_signals() {
     let node = node().await;
     let with_init = |script: &str| ContainerSpec { init: true, ..sh(script) };
@@ -236,6 +247,7 @@ async fn init_reaps_orphans_and_forwards_signals() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restart_preserves_files() {
     let node = node().await;
     let container = node.run(sh("test -e /mark && exit 8; touch /mark")).await;
@@ -246,6 +258,7 @@ async fn restart_preserves_files() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_in_frozen_container_does_not_block_shim() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;

@@ -32,6 +32,7 @@ impl TestNode {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn volume_under_dev_cannot_redirect_mount_to_root() {
     let node = node().await;
     let (canary, network) = (Canary::new(&node), UsernsNetwork::new());
@@ -51,6 +52,7 @@ async fn volume_under_dev_cannot_redirect_mount_to_root() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn image_volumes_cannot_reach_host_through_sysfs() {
     let node = node().await;
     let canary = Canary::new(&node);
@@ -71,6 +73,7 @@ async fn image_volumes_cannot_reach_host_through_sysfs() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn leaked_descriptor_cannot_execute_host_binary() {
     let node = node().await;
     let binary = node.dir().join("busybox");
@@ -94,6 +97,7 @@ async fn leaked_descriptor_cannot_execute_host_binary() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn run_dir_bind_mount_excludes_proc() {
     let node = node().await;
     let mounts = vec![bind(&node.config.run_dir, "/host")];
@@ -122,6 +126,7 @@ impl Drop for SharedDirectory {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn image_cannot_mount_on_host_through_shared_bind() {
     let node = node().await;
     let shared = SharedDirectory::new(&node);
@@ -144,6 +149,7 @@ async fn image_cannot_mount_on_host_through_shared_bind() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn volumes_are_nodev_by_default() {
     let node = node().await;
     let with_options = |name: &str, options: [&str; 3]| {
@@ -202,6 +208,7 @@ fn expected_system_mounts(sysfs_access: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn system_mounts_are_restricted_unless_privileged() {
     let node = node().await;
     let network = UsernsNetwork::new();
@@ -223,6 +230,7 @@ async fn system_mounts_are_restricted_unless_privileged() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn host_namespaces_use_host_mounts() {
     let node = node().await;
     let kinds = ["pid", "ipc", "uts", "cgroup", "net"];
@@ -247,6 +255,7 @@ async fn host_namespaces_use_host_mounts() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn sets_up_devices_console_and_sysctls() {
     let node = node().await;
     let network = UsernsNetwork::new();
@@ -277,6 +286,7 @@ async fn sets_up_devices_console_and_sysctls() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn image_cannot_displace_masks_or_read_only_mounts() {
     let node = node().await;
     let host = node.dir().join("host");
@@ -304,6 +314,7 @@ async fn image_cannot_displace_masks_or_read_only_mounts() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn host_devices_can_replace_default_devices() {
     let node = node().await;
     let mounts = vec![bind(Path::new("/dev/urandom"), "/dev/random")];

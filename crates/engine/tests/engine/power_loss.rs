@@ -10,6 +10,7 @@ use swarm_engine::Phase;
 use crate::node::{TestNode, node, sh};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn power_loss_preserves_existing_containers() {
     let mut node = node().await;
     let old = node.run(sh("exit 3")).await;

@@ -9,6 +9,7 @@ use swarm_image::RegistryAccess;
 use crate::node::{STEP_TIMEOUT, node, sh};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restores_running_container_and_continues_log() {
     let mut node = node().await;
     let script = "echo before; while [ ! -e /go ]; do sleep 0.05; done; echo after; exit 6";
@@ -29,6 +30,7 @@ async fn restores_running_container_and_continues_log() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reports_exit_that_occurred_before_restore() {
     let mut node = node().await;
     let container = node.run(sh("read x < /fifo; exit 11")).await;
@@ -56,6 +58,7 @@ async fn reports_exit_that_occurred_before_restore() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn killed_shim_terminates_container_with_error() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -68,6 +71,7 @@ async fn killed_shim_terminates_container_with_error() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn recreates_container_that_was_never_set_up() {
     let mut node = node().await;
     let spec = || swarm_engine::ContainerSpec { name: "web".into(), ..sh("exit 7") };
@@ -84,6 +88,7 @@ async fn recreates_container_that_was_never_set_up() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stops_container_with_unresponsive_shim() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -126,6 +131,7 @@ async fn run_daemon(dir: &std::path::Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn container_outlives_killed_daemon() {
     if let Some(dir) = std::env::var_os(DAEMON_DIR_ENV) {
         run_daemon(dir.as_ref()).await;
@@ -136,7 +142,7 @@ async fn container_outlives_killed_daemon() {
     std::fs::rename(node.dir().join("layer"), dir.join("layer")).unwrap();
     std::fs::write(dir.join("cgroup"), &node.config.cgroup_parent).unwrap();
     let mut daemon = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "restore::container_outlives_killed_daemon"])
+        .args(["--include-ignored", "--exact", "restore::container_outlives_killed_daemon"])
         .env(DAEMON_DIR_ENV, &dir)
         // The killed helper cannot clean up its temporary files.
         .env("TMPDIR", &dir)
@@ -166,6 +172,7 @@ async fn container_outlives_killed_daemon() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn engine_opens_despite_invalid_container_dirs() {
     let mut node = node().await;
     let (intact, corrupt) = (node.run(sh("sleep 1000")).await, node.run(sh("sleep 1000")).await);
@@ -184,6 +191,7 @@ async fn engine_opens_despite_invalid_container_dirs() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn unreadable_record_does_not_affect_container() {
     let mut node = node().await;
     let container = node.run(sh("sleep 1000")).await;
@@ -202,6 +210,7 @@ async fn unreadable_record_does_not_affect_container() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn lost_record_affects_only_its_container() {
     let mut node = node().await;
     let containers = node.config.root.join("containers");

@@ -45,6 +45,7 @@ async fn wait_for_start(attachment: Attachment) -> (Output, SessionInput) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn attach_before_start_receives_all_output() {
     let node = node().await;
     let runs = std::env::var(RUNS_ENV).map_or(10, |runs| runs.parse().unwrap());
@@ -67,6 +68,7 @@ async fn attach_before_start_receives_all_output() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn attached_stdin_delivers_data_and_eof() {
     let node = node().await;
     let spec = ContainerSpec { stdin: true, ..standalone_sh("cat; echo end") };
@@ -83,6 +85,7 @@ async fn attached_stdin_delivers_data_and_eof() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn slow_reader_loses_no_output_and_does_not_block() {
     let node = node().await;
     let container = node.create(standalone_sh("seq 1000000")).await;
@@ -97,6 +100,7 @@ async fn slow_reader_loses_no_output_and_does_not_block() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn main_process_tty_has_name_size_and_signals() {
     let node = node().await;
     let console = TerminalSize { rows: 24, columns: 80 };
@@ -122,6 +126,7 @@ async fn main_process_tty_has_name_size_and_signals() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restart_keeps_files_and_applies_start_options() {
     let mut node = node().await;
     let script = "echo run >> /runs; cat /runs; grep other /etc/hosts; exit 4";
@@ -151,6 +156,7 @@ async fn restart_keeps_files_and_applies_start_options() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn copies_files_before_start_and_after_exit() {
     let node = node().await;
     let container =
@@ -187,6 +193,7 @@ async fn copies_files_before_start_and_after_exit() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn pauses_updates_and_renames_running_container() {
     let node = node().await;
     let script = "while :; do echo beat; sleep 0.02; done";

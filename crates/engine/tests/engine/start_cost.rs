@@ -17,6 +17,7 @@ fn status_field(pid: i32, name: &str) -> Option<u64> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn setup_reads_few_files_and_loads_the_filter_before_the_start() {
     let node = node().await;
     // The first container compiles the seccomp filter.

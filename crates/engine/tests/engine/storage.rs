@@ -28,6 +28,7 @@ fn volume_with_options(name: &str, options: &[(&str, &str)]) -> Mount {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn volume_can_bind_host_directory() {
     let node = node().await;
     let dir = tempfile::tempdir().unwrap();
@@ -47,6 +48,7 @@ async fn volume_can_bind_host_directory() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn volume_filesystem_is_mounted_while_in_use() {
     let node = node().await;
     let spec = |script: &str, kind: &str| {
@@ -75,6 +77,7 @@ async fn volume_filesystem_is_mounted_while_in_use() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn rejects_options_for_volume_with_local_data() {
     let node = node().await;
     let spec = |mount| ContainerSpec { mounts: vec![mount], ..sh("true") };
@@ -87,6 +90,7 @@ async fn rejects_options_for_volume_with_local_data() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn populates_empty_volume_from_image_once() {
     let node = node().await;
     let spec = |script: &str| ContainerSpec { mounts: vec![volume("v", "/data")], ..sh(script) };
@@ -100,6 +104,7 @@ async fn populates_empty_volume_from_image_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn bind_mount_honors_read_only_and_requires_source() {
     let node = node().await;
     let dir = tempfile::tempdir().unwrap();
@@ -127,6 +132,7 @@ async fn bind_mount_honors_read_only_and_requires_source() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn bind_mount_masks_hidden_paths() {
     let node = node().await;
     let dir = tempfile::tempdir().unwrap();
@@ -154,6 +160,7 @@ async fn bind_mount_masks_hidden_paths() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn secrets_are_read_only_and_never_on_disk() {
     let node = node().await;
     let marker = format!("secret-{}", std::process::id());
@@ -194,6 +201,7 @@ fn dir_contains_bytes(dir: &std::path::Path, needle: &[u8]) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn remove_cleans_up_all_resources() {
     let node = node().await;
     let mounts = vec![volume("", "/data")];
@@ -212,6 +220,7 @@ async fn remove_cleans_up_all_resources() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn interrupted_removal_does_not_leak_anonymous_volumes() {
     let node = node().await;
     let spec = ContainerSpec { mounts: vec![volume("", "/data")], ..sh("true") };
@@ -229,6 +238,7 @@ async fn interrupted_removal_does_not_leak_anonymous_volumes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn removes_volumes_of_incomplete_container_on_startup() {
     let node = node().await;
     let anonymous = || ContainerSpec { mounts: vec![volume("", "/data")], ..sh("true") };

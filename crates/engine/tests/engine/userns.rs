@@ -76,6 +76,7 @@ pub fn bind(source: &Path, target: &str) -> Mount {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn container_root_owns_image_but_is_unprivileged_on_host() {
     let node = node().await;
     let network = UsernsNetwork::new();
@@ -99,6 +100,7 @@ async fn container_root_owns_image_but_is_unprivileged_on_host() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_tty_is_owned_by_exec_user() {
     let node = node().await;
     let network = UsernsNetwork::new();
@@ -115,6 +117,7 @@ async fn exec_tty_is_owned_by_exec_user() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn exec_and_init_share_user_namespace() {
     let mut node = node().await;
     let network = UsernsNetwork::new();
@@ -138,6 +141,7 @@ async fn exec_and_init_share_user_namespace() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn volume_is_shared_with_and_without_userns() {
     let node = node().await;
     let network = UsernsNetwork::new();
@@ -159,6 +163,7 @@ async fn volume_is_shared_with_and_without_userns() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn bind_mounts_and_secrets_keep_owners() {
     let node = node().await;
     let network = UsernsNetwork::new();
@@ -178,6 +183,7 @@ async fn bind_mounts_and_secrets_keep_owners() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn sys_admin_applies_only_to_own_mounts() {
     let node = node().await;
     let network = UsernsNetwork::new();
@@ -219,6 +225,7 @@ async fn assert_rejected(node: &TestNode, spec: ContainerSpec, reason: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reports_reason_for_unavailable_userns() {
     let node = node().await;
     let network = UsernsNetwork::new();

@@ -34,6 +34,7 @@ async fn node_with_copy() -> TestNode {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn fence_blocks_start_and_cp_after_restart() {
     let mut node = node_with_copy().await;
     let container = node.run(spec(Owner::User)).await;
@@ -53,6 +54,7 @@ async fn fence_blocks_start_and_cp_after_restart() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn retired_copy_is_not_replaced_by_empty_volume() {
     let node = node_with_copy().await;
     let container = node.run(spec(Owner::Task)).await;
@@ -67,6 +69,7 @@ async fn retired_copy_is_not_replaced_by_empty_volume() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn pause_ends_on_drop_and_after_crash() {
     let mut node = node_with_copy().await;
     let container = node.run(spec(Owner::Task)).await;

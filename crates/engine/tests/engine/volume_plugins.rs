@@ -28,6 +28,7 @@ fn with_volume(script: &str, name: &str, driver: &str, owner: Owner) -> Containe
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mounts_for_each_run_and_copies_image_files() {
     let node = node().await;
     let plugin = start_plugin(&node, "fake");
@@ -50,6 +51,7 @@ async fn mounts_for_each_run_and_copies_image_files() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restart_unmounts_only_for_containers_that_are_gone() {
     let mut node = node().await;
     let plugin = start_plugin(&node, "fake");
@@ -64,6 +66,7 @@ async fn restart_unmounts_only_for_containers_that_are_gone() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn uses_and_lists_volumes_that_the_plugin_already_has() {
     let node = node().await;
     let plugin = start_plugin(&node, "fake");
@@ -86,6 +89,7 @@ async fn uses_and_lists_volumes_that_the_plugin_already_has() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn removes_anonymous_volume_with_its_container() {
     let node = node().await;
     let plugin = start_plugin(&node, "fake");
@@ -97,6 +101,7 @@ async fn removes_anonymous_volume_with_its_container() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn hanging_mount_blocks_only_its_container_and_times_out() {
     let node = node().await;
     let plugin = start_plugin(&node, "fake");
@@ -117,6 +122,7 @@ async fn hanging_mount_blocks_only_its_container_and_times_out() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn rejects_hostile_responses() {
     let node = node().await;
     let plugin = FakePlugin::start(node.dir(), "fake");

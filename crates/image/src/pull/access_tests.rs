@@ -8,6 +8,7 @@ use super::*;
 use crate::tests::fixture::{RawTar, load_image, temp_store};
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn registry_takes_precedence_over_local_tag() {
     let registry = RegistryProcess::start(false).await;
     let name = registry.image_name("app:1");

@@ -181,6 +181,7 @@ fn random_bytes(length: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn pulls_and_unpacks_by_tag_and_digest() {
     let registry = RegistryProcess::start(false).await;
     let name = registry.image_name("team/app:1");
@@ -205,6 +206,7 @@ async fn pulls_and_unpacks_by_tag_and_digest() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn failed_unpack_leaves_no_tag_or_blobs() {
     let registry = RegistryProcess::start(false).await;
     let name = registry.image_name("app:1");
@@ -222,6 +224,7 @@ async fn failed_unpack_leaves_no_tag_or_blobs() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn selects_platform_from_index() {
     let registry = RegistryProcess::start(false).await;
     let mut manifests = Vec::new();
@@ -255,6 +258,7 @@ async fn selects_platform_from_index() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn missing_image_returns_not_found() {
     let registry = RegistryProcess::start(false).await;
     let existing = registry.image_name("app:1");
@@ -276,6 +280,7 @@ async fn missing_image_returns_not_found() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn validates_basic_auth_credentials() {
     let registry = RegistryProcess::start(true).await;
     let (_dir, images) = temp_store().await;

@@ -44,6 +44,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_malicious_entries_without_escaping() {
     let tar = RawTar::default;
     let outside = "../outside";
@@ -79,6 +80,7 @@ fn rejects_malicious_entries_without_escaping() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn replaces_leaf_symlink_without_following() {
     let fixture = Fixture::new();
     let tar = RawTar::default()
@@ -94,6 +96,7 @@ fn replaces_leaf_symlink_without_following() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn absolute_paths_resolve_within_layer() {
     let fixture = Fixture::new();
     let tar = RawTar::default().file("/etc/x", b"1").hard_link("/y", "/etc/x");
@@ -103,6 +106,7 @@ fn absolute_paths_resolve_within_layer() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_conflicting_header_sizes() {
     let fixture = Fixture::new();
     let smuggle = RawTar::default().pax(&[("size", b"0")]).file("a", &[b'x'; 512]);
@@ -112,6 +116,7 @@ fn rejects_conflicting_header_sizes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_malformed_archives() {
     let archive = RawTar::default().file("a", &[0; 2048]).finish();
     let fixture = Fixture::new();
@@ -126,6 +131,7 @@ fn rejects_malformed_archives() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn preserves_owner_mode_mtime_and_xattrs() {
     let fixture = Fixture::new();
     let mut setuid = header(EntryType::Regular, "bin/su", "", 2);
@@ -157,12 +163,14 @@ fn preserves_owner_mode_mtime_and_xattrs() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_out_of_range_mtime() {
     let tar = RawTar::default().pax(&[("mtime", b"-9223372036854775808.5")]).file("a", b"x");
     assert!(matches!(Fixture::new().unpack(tar), Err(ImageError::UnsafeEntry { .. })));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn creates_device_nodes() {
     let fixture = Fixture::new();
     let mut null = header(EntryType::Char, "null", "", 0);
@@ -175,6 +183,7 @@ fn creates_device_nodes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn converts_whiteouts_without_hiding_layer_entries() {
     let fixture = Fixture::new();
     let tar = RawTar::default()
@@ -205,6 +214,7 @@ fn xattr(path: &std::path::Path, name: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_long_path_with_short_error() {
     let fixture = Fixture::new();
     let name = "n".repeat(900 << 10);
@@ -214,6 +224,7 @@ fn rejects_long_path_with_short_error() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sparse_holes_are_charged_to_quota() {
     let fixture = Fixture::new();
     // A 1 GiB hole followed by one data block, which occupies only 512 bytes in the archive.
@@ -236,6 +247,7 @@ fn sparse_holes_are_charged_to_quota() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn deep_shared_parents_unpack_quickly() {
     let (fixture, deep) = (Fixture::new(), "a/".repeat(2000));
     let tar = (0..2000).fold(RawTar::default(), |tar, number| {

@@ -129,6 +129,7 @@ impl Lab {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn starts_all_daemons_and_cleans_up() {
     let fixture = fixture();
     let lab = fixture.up("whole", 2, 1);
@@ -161,6 +162,7 @@ fn starts_all_daemons_and_cleans_up() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_has_private_hostname_run_dir_and_resolver() {
     let fixture = fixture();
     let lab = fixture.up("inside", 1, 1);
@@ -196,6 +198,7 @@ fn host_has_private_hostname_run_dir_and_resolver() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn restart_preserves_mounts_and_child_processes() {
     let fixture = fixture();
     let lab = fixture.up("again", 1, 0);
@@ -223,6 +226,7 @@ fn restart_preserves_mounts_and_child_processes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn disconnected_host_is_unreachable_until_reconnected() {
     let fixture = fixture();
     let lab = fixture.up("cut", 2, 1);
@@ -239,6 +243,7 @@ fn disconnected_host_is_unreachable_until_reconnected() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn partition_isolates_groups_but_not_machine() {
     let fixture = fixture();
     let lab = fixture.up("parts", 3, 1);
@@ -264,6 +269,7 @@ fn partition_isolates_groups_but_not_machine() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn concurrent_labs_are_isolated() {
     let fixture = fixture();
     let (one, two) = std::thread::scope(|scope| {
@@ -287,6 +293,7 @@ fn concurrent_labs_are_isolated() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn concurrent_create_is_idempotent_and_can_add_hosts() {
     let fixture = fixture();
     let pids = std::thread::scope(|scope| {
@@ -309,6 +316,7 @@ fn concurrent_create_is_idempotent_and_can_add_hosts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn power_off_resets_only_one_host() {
     let fixture = fixture();
     let lab = fixture.up("power", 1, 1);
@@ -327,6 +335,7 @@ fn power_off_resets_only_one_host() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn up_recovers_after_reboot() {
     let fixture = fixture();
     let lab = fixture.up("phoenix", 1, 1);
@@ -348,6 +357,7 @@ fn up_recovers_after_reboot() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn removes_corrupt_lab_and_reports_missing_lab() {
     let fixture = fixture();
     let lab = fixture.up("wreck", 1, 1);
@@ -369,6 +379,7 @@ fn removes_corrupt_lab_and_reports_missing_lab() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn startup_failure_includes_log_tail() {
     let fixture = fixture();
     fs::write(fixture.dir.path().join("swarmd"), "#!/bin/sh\necho no such flag >&2\nexit 1\n")
@@ -380,6 +391,7 @@ fn startup_failure_includes_log_tail() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_invalid_options_without_side_effects() {
     let fixture = fixture();
     let mut options = fixture.options("never", 1, 0);

@@ -122,6 +122,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn thread_is_reset_and_reused() {
         static POOL: ThreadPool = ThreadPool::new();
         let first = observe_and_change(&POOL);

@@ -168,6 +168,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn creates_reopens_and_deletes_pinned_namespace() {
         let dir = tempfile::tempdir().unwrap();
         let pin = dir.path().join("deep/a");

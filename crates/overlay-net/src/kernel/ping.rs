@@ -76,6 +76,7 @@ mod tests {
     use crate::netlink::link::Links;
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn finds_one_unreachable_address_among_more_than_fit_the_receive_buffer() {
         let dir = tempfile::tempdir().unwrap();
         let pin = dir.path().join("ns");

@@ -124,6 +124,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn killed_daemon_leaks_no_file_descriptors() {
         for round in 1..=20 {
             let (mut parent_socket, child_socket) = UnixStream::pair().unwrap();

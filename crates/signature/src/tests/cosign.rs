@@ -46,6 +46,7 @@ impl Lab {
 }
 
 #[tokio::test]
+#[ignore = "needs root, cosign2, cosign3, docker-registry"]
 async fn cosign_verifies_our_signatures() {
     let lab = Lab::start().await;
     referrers_proxy::start(lab.storage());
@@ -71,6 +72,7 @@ async fn cosign_verifies_our_signatures() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, cosign2, cosign3, docker-registry"]
 async fn signatures_of_cosign_are_verified() {
     let lab = Lab::start().await;
     referrers_proxy::start(lab.storage());
@@ -103,6 +105,7 @@ async fn signatures_of_cosign_are_verified() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, cosign2, cosign3, docker-registry"]
 async fn cosign_keys_and_signatures_coexist_with_ours() {
     let lab = Lab::start().await;
     let cosign_key = lab.generate_cosign_key();

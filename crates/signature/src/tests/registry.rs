@@ -34,6 +34,7 @@ async fn attach_bundle(repository: &Repository, image: &Descriptor, content: Byt
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn signature_is_bound_to_digest_and_repository() {
     let (lab, key) = (Lab::start().await, SigningKey::generate().unwrap());
     let (source, keys) = (image("source"), [key.public_key()]);
@@ -68,6 +69,7 @@ async fn signature_is_bound_to_digest_and_repository() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn invalid_artifacts_neither_count_nor_hide_signatures() {
     let (lab, key) = (Lab::start().await, SigningKey::generate().unwrap());
     let (image, keys) = (image("app"), [key.public_key()]);
@@ -89,6 +91,7 @@ async fn invalid_artifacts_neither_count_nor_hide_signatures() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn concurrent_and_repeated_signing_keeps_one_signature_per_key() {
     let (lab, image) = (Lab::start().await, image("app"));
     let digest = lab.push(&image, "amd64").await.descriptor.digest;
@@ -104,6 +107,7 @@ async fn concurrent_and_repeated_signing_keeps_one_signature_per_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn mirror_serves_signatures_if_registry_is_unreachable() {
     let (lab, key) = (Lab::start().await, SigningKey::generate().unwrap());
     let upstream = ImageRef::parse("127.0.0.1:1/app:1").unwrap();

@@ -16,6 +16,7 @@ fn with_secret(repository: Repository, secret: &str) -> Repository {
 }
 
 #[tokio::test]
+#[ignore = "needs root, git"]
 async fn resolves_and_fetches_branches_tags_and_commits() {
     let origin = Origin::new();
     assert_eq!(origin.load().await.unwrap_err().kind, ErrorKind::RefNotFound);
@@ -46,6 +47,7 @@ async fn resolves_and_fetches_branches_tags_and_commits() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, git"]
 async fn credentials_reach_only_their_server() {
     let (origin, other) = (Origin::new(), Origin::new());
     origin.commit(&[("compose.yaml", COMPOSE)]);
@@ -74,6 +76,7 @@ async fn credentials_reach_only_their_server() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, git, ssh, sshd"]
 async fn ssh_requires_known_host_key() {
     let (origin, keys) = (Origin::new(), tempfile::tempdir().unwrap());
     origin.commit(&[("compose.yaml", COMPOSE)]);
@@ -103,6 +106,7 @@ async fn ssh_requires_known_host_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, git"]
 async fn cancellation_kills_git() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/a.git", listener.local_addr().unwrap());

@@ -26,6 +26,7 @@ async fn rejection(origin: &Origin) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root, git"]
 async fn paths_and_links_cannot_leave_checkout() {
     let origin = Origin::new();
     for (target, name) in [("/etc/passwd", "absolute"), ("../home", "parent"), ("data", "inside")] {
@@ -44,6 +45,7 @@ async fn paths_and_links_cannot_leave_checkout() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, git"]
 async fn context_honors_ignore_file_and_has_stable_digest() {
     let origin = Origin::new();
     origin.commit(&[
@@ -70,6 +72,7 @@ async fn context_honors_ignore_file_and_has_stable_digest() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, git"]
 async fn submodules_and_lfs_files_are_reported_when_used() {
     let origin = Origin::new();
     let commit = origin.commit(&[
@@ -94,6 +97,7 @@ async fn submodules_and_lfs_files_are_reported_when_used() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, git"]
 async fn oversized_and_malformed_trees_fail_the_commit() {
     let origin = Origin::new();
     let publish = |entries: &str| {
@@ -124,6 +128,7 @@ fn single_file(text: &str) -> ConvertRequest {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn converts_files_in_memory_without_host_access() {
     let helper = helper();
     let mut request = single_file("include: [web.yaml]");

@@ -61,6 +61,7 @@ async fn reflink(trees: &Trees) -> Result<(), JobError> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn preserves_file_types_and_attributes() {
     let trees = Trees::create();
     populate(&trees.source);
@@ -69,6 +70,7 @@ async fn preserves_file_types_and_attributes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn final_pass_removes_stale_and_inherited_attributes() {
     let trees = Trees::create();
     populate(&trees.source);
@@ -87,6 +89,7 @@ async fn final_pass_removes_stale_and_inherited_attributes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn preserves_and_updates_holes_in_terabyte_file() {
     let trees = Trees::create();
     let [original, copy] = [&trees.source, &trees.destination].map(|dir| dir.join("sparse"));
@@ -108,6 +111,7 @@ async fn preserves_and_updates_holes_in_terabyte_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reports_path_limit_to_receiver() {
     let trees = Trees::create();
     shell(&trees.source, "n=$(printf %0250d 0); for i in {1..17}; do mkdir $n; cd $n; done");
@@ -120,6 +124,7 @@ async fn reports_path_limit_to_receiver() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.xfs"]
 async fn reflink_preserves_attributes_and_shares_blocks() {
     let filesystem = Filesystem::xfs();
     let trees = Trees::create_in(filesystem.path());
@@ -131,6 +136,7 @@ async fn reflink_preserves_attributes_and_shares_blocks() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reflink_of_empty_source_is_unsupported_on_tmpfs() {
     let filesystem = Filesystem::tmpfs("size=1m");
     let trees = Trees::create_in(filesystem.path());

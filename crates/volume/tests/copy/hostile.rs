@@ -61,6 +61,7 @@ async fn receive(requests: Vec<Request>, trailer: &[u8]) -> JobError {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn receiver_rejects_invalid_names() {
     for name in ["", ".", "..", "../escape", "/escape", "a/b", "a\0b"] {
         for request in [file(name), entry(name, Kind::Directory(()))] {
@@ -74,6 +75,7 @@ async fn receiver_rejects_invalid_names() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn receiver_rejects_invalid_requests() {
     let extent = |start, end| Extent { start, end };
     let data = |start, end| Request::Data(Data { extent: extent(start, end), hash: vec![0; 16] });
@@ -103,6 +105,7 @@ async fn receiver_rejects_invalid_requests() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn receiver_bounds_frames_and_depth() {
     assert!(receive(Vec::new(), &[0xff; 4]).await.message.ends_with("message is too long"));
     assert!(receive(Vec::new(), &[1, 0, 0, 0, 0xff]).await.message.ends_with("malformed message"));
@@ -112,6 +115,7 @@ async fn receiver_bounds_frames_and_depth() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn receiver_does_not_follow_symlinks() {
     let symlink = |target| special("link", 0o120777, target);
     let steal = entry("stolen", Kind::HardLink(b"link/secret".into()));
@@ -126,6 +130,7 @@ async fn receiver_does_not_follow_symlinks() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn sender_rejects_invalid_responses() {
     let trees = Trees::create();
     let response = |response| frame(&ResponseFrame { response: Some(response) });
@@ -140,6 +145,7 @@ async fn sender_rejects_invalid_responses() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn processes_see_only_their_directory() {
     let trees = Trees::create();
     shell(&trees.source, "touch file");

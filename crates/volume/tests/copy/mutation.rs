@@ -117,6 +117,7 @@ fn block_on(future: impl Future<Output = ()>) {
 }
 
 #[test]
+#[ignore = "needs root, mkfs.xfs"]
 fn copy_is_exact_after_random_changes() {
     // A separate filesystem keeps the syncs short.
     let filesystem = Filesystem::xfs();
@@ -138,6 +139,7 @@ fn copy_is_exact_after_random_changes() {
 }
 
 #[test]
+#[ignore = "needs root, mkfs.xfs"]
 fn concurrent_changes_do_not_fail_live_passes() {
     let filesystem = Filesystem::xfs();
     let trees = Trees::create_in(filesystem.path());

@@ -31,6 +31,7 @@ async fn wait_until_old(path: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn sends_only_changed_blocks() {
     let trees = Trees::create();
     let path = trees.source.join("table");
@@ -48,6 +49,7 @@ async fn sends_only_changed_blocks() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.xfs"]
 async fn final_pass_skips_old_files_but_not_restored_mtime() {
     let filesystem = Filesystem::xfs();
     let trees = Trees::create_in(filesystem.path());
@@ -82,23 +84,27 @@ async fn copies_write_through_mapping(trees: Trees) {
 }
 
 #[tokio::test]
+#[ignore = "needs root, python3"]
 async fn copies_write_to_dirty_mapping_on_disk() {
     copies_write_through_mapping(Trees::create()).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.xfs, python3"]
 async fn copies_write_to_dirty_mapping_on_xfs() {
     let filesystem = Filesystem::xfs();
     copies_write_through_mapping(Trees::create_in(filesystem.path())).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root, python3"]
 async fn copies_write_to_dirty_mapping_on_tmpfs() {
     let filesystem = Filesystem::tmpfs("size=1m");
     copies_write_through_mapping(Trees::create_in(filesystem.path())).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn keeps_copy_fresh_after_convergence() {
     let trees = Trees::create();
     let mut transfer = Transfer::start(&trees.source, &trees.destination).await;
@@ -110,6 +116,7 @@ async fn keeps_copy_fresh_after_convergence() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn limits_bandwidth_until_finalize() {
     let trees = Trees::create();
     // At the limit, this takes longer than the deadline of `finalize`.
@@ -123,6 +130,7 @@ async fn limits_bandwidth_until_finalize() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reports_increasing_progress() {
     let trees = Trees::create();
     fs::write(trees.source.join("file"), random_bytes(0, 4 * MIB)).unwrap();
@@ -137,6 +145,7 @@ async fn reports_increasing_progress() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn resumes_after_either_side_is_killed() {
     let trees = Trees::create();
     fs::write(trees.source.join("file"), random_bytes(0, 32 * MIB)).unwrap();
@@ -158,6 +167,7 @@ async fn resumes_after_either_side_is_killed() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn repairs_data_lost_behind_intact_metadata() {
     let trees = Trees::create();
     fs::write(trees.source.join("file"), random_bytes(0, MIB)).unwrap();
@@ -169,6 +179,7 @@ async fn repairs_data_lost_behind_intact_metadata() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn copies_more_files_than_the_window() {
     let trees = Trees::create();
     shell(&trees.source, "for i in {1..3000}; do echo $i > $i; done");

@@ -15,6 +15,7 @@ async fn space_error(transfer: &mut Transfer) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn rejects_source_that_does_not_fit_before_copying() {
     let (trees, disk) = (Trees::create(), Filesystem::tmpfs("size=8m"));
     fs::write(trees.source.join("file"), random_bytes(0, 6 * MIB)).unwrap();
@@ -28,6 +29,7 @@ async fn rejects_source_that_does_not_fit_before_copying() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn rejects_source_with_too_many_inodes() {
     let (trees, disk) = (Trees::create(), Filesystem::tmpfs("nr_inodes=10"));
     shell(&trees.source, "touch {1..20}");
@@ -36,6 +38,7 @@ async fn rejects_source_with_too_many_inodes() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn does_not_count_present_data_holes_or_hard_links() {
     let (trees, disk) = (Trees::create(), Filesystem::tmpfs("size=8m"));
     fs::write(trees.source.join("file"), random_bytes(0, 6 * MIB)).unwrap();
@@ -46,6 +49,7 @@ async fn does_not_count_present_data_holes_or_hard_links() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn keeps_minimum_free_when_source_grows() {
     let (trees, disk) = (Trees::create(), Filesystem::tmpfs("size=8m"));
     let mut transfer = Transfer::with_limits(&trees.source, disk.path(), 0, 4 * MIB).await;
@@ -57,6 +61,7 @@ async fn keeps_minimum_free_when_source_grows() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn reports_sizes_when_another_process_fills_the_disk() {
     let (trees, disk) = (Trees::create(), Filesystem::tmpfs("size=8m"));
     shell(disk.path(), "mkdir copy");

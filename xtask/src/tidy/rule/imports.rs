@@ -62,6 +62,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("swarm-ctl", CTL_DEPS),
     ("swarm-node", NODE_DEPS),
     ("swarm-tests", E2E_DEPS),
+    ("swarm-conformance", E2E_DEPS),
+    ("swarm-test-features", &["swarm-disk", "swarm-fuzz", "swarm-tests"]),
     ("swarm-sim", &["swarm-api", "swarm-ca", "swarm-raft-store", "swarm-manager"]),
     (
         "swarm-fleet",

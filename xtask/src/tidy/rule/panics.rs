@@ -35,13 +35,6 @@ pub fn check(source: &Source) -> Vec<Violation> {
             report(line, format!("{name}! is not allowed"));
         }
     }
-    for &line in &source.outline.ignore_lines {
-        report(
-            line,
-            "#[ignore] is not allowed: list a required kernel feature in xtask/src/test/kernel.rs"
-                .into(),
-        );
-    }
     violations
 }
 
@@ -65,8 +58,8 @@ mod tests {
     }
 
     #[test]
-    fn reports_placeholders_and_ignore_in_tests() {
-        let text = "#[cfg(test)]\nmod tests {\n #[ignore]\n fn t() { todo!() }\n}";
-        assert_eq!(lines(&check(&source(text))), [4, 3]);
+    fn reports_placeholders_in_tests() {
+        let text = "#[cfg(test)]\nmod tests {\n fn t() { todo!() }\n}";
+        assert_eq!(lines(&check(&source(text))), [3]);
     }
 }

@@ -59,7 +59,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-engine",
     "swarm-fleet",
     "swarm-fuzz",
-    "swarm-gitops",
+    "swarm-conformance",
     "swarm-gitops",
     "swarm-http-proxy",
     "swarm-image",

@@ -26,7 +26,7 @@ enum E {
 #[cfg(test)]
 mod tests {
     mod bed;
-    #[ignore]
+    #[inline]
     #[test]
     fn t() { x.unwrap() }
 }
@@ -45,10 +45,8 @@ fn detects_inner_attributes() {
 }
 
 #[test]
-fn function_spans_signature_to_closing_brace() {
+fn finds_unsafe_blocks() {
     let outline = source().outline;
-    assert_eq!(outline.functions[0].name, "long");
-    assert_eq!(outline.functions[0].lines, LineRange { first: 7, last: 14 });
     assert_eq!(outline.unsafe_blocks, [13]);
 }
 
@@ -70,7 +68,6 @@ fn detects_tests_by_attribute() {
     let source = source();
     assert!(!source.in_test(10) && source.in_test(27));
     assert_eq!(source.test_modules(), ["crates/a/src/b/tests/bed"]);
-    assert_eq!(source.outline.ignore_lines, [25]);
 }
 
 #[test]

@@ -2,9 +2,9 @@
 
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
-use syn::{Attribute, Block, Expr, Lit, Meta, MetaList, Signature};
+use syn::{Attribute, Expr, Lit, Meta, MetaList};
 
-use super::{ErrorText, Function, LineRange, LintAttribute, Module, Outline, Sleep, tokens};
+use super::{ErrorText, LineRange, LintAttribute, Module, Outline, Sleep, tokens};
 
 /// Collects the outline of a file.
 pub fn outline(file: &syn::File) -> Outline {
@@ -47,13 +47,6 @@ impl Visitor {
         visit_children(self);
         self.loop_depth -= 1;
     }
-
-    fn record_function(&mut self, signature: &Signature, block: &Block) {
-        let first = signature.span().start().line;
-        let last = block.brace_token.span.close().end().line;
-        let name = signature.ident.to_string();
-        self.outline.functions.push(Function { name, lines: LineRange { first, last } });
-    }
 }
 
 impl<'ast> Visit<'ast> for Visitor {
@@ -94,23 +87,10 @@ impl<'ast> Visit<'ast> for Visitor {
     }
 
     fn visit_item_fn(&mut self, function: &'ast syn::ItemFn) {
-        self.record_function(&function.sig, &function.block);
         if function.attrs.iter().any(is_test) {
             ReturnVisitor(&mut self.outline.test_returns).visit_block(&function.block);
         }
         visit::visit_item_fn(self, function);
-    }
-
-    fn visit_impl_item_fn(&mut self, function: &'ast syn::ImplItemFn) {
-        self.record_function(&function.sig, &function.block);
-        visit::visit_impl_item_fn(self, function);
-    }
-
-    fn visit_trait_item_fn(&mut self, function: &'ast syn::TraitItemFn) {
-        if let Some(block) = &function.default {
-            self.record_function(&function.sig, block);
-        }
-        visit::visit_trait_item_fn(self, function);
     }
 
     fn visit_expr_unsafe(&mut self, block: &'ast syn::ExprUnsafe) {
@@ -142,7 +122,6 @@ impl<'ast> Visit<'ast> for Visitor {
     }
 
     fn visit_attribute(&mut self, attribute: &'ast Attribute) {
-        let line = attribute.pound_token.span.start().line;
         let Some(&lines) = self.enclosing.last() else { return };
         let name = attribute.path().segments.last().map(|s| s.ident.to_string());
         match name.as_deref() {
@@ -153,7 +132,6 @@ impl<'ast> Visit<'ast> for Visitor {
                 }
             }
             Some("cfg") if is_cfg_test(attribute) => self.outline.test_ranges.push(lines),
-            Some("ignore") => self.outline.ignore_lines.push(line),
             Some("allow" | "expect") => {
                 self.outline.lints.push(parse_lint_attribute(attribute, lines))
             }

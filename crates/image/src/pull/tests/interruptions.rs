@@ -3,6 +3,7 @@
 use super::*;
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn resumes_interrupted_layer_download() {
     let registry = RegistryProcess::start(false).await;
     let name = registry.image_name("big:1");
@@ -31,6 +32,7 @@ async fn resumes_interrupted_layer_download() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn resumes_after_dropped_connections() {
     let registry = RegistryProcess::start(false).await;
     push(&registry.image_name("big:1"), "amd64", &random_bytes(4 << 20), false).await;
@@ -51,6 +53,7 @@ async fn resumes_after_dropped_connections() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker-registry"]
 async fn stalled_registry_does_not_block_other_pulls() {
     let registry = RegistryProcess::start(false).await;
     let healthy = registry.image_name("big:1");

@@ -6,6 +6,7 @@ use super::*;
 use crate::testbed::TempNamespaces;
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn bridge_connects_namespaces_and_setup_is_idempotent() {
     let scratch = TempNamespaces::new();
     let (bridge_ns, a, b) = (
@@ -49,6 +50,7 @@ async fn bridge_connects_namespaces_and_setup_is_idempotent() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn routes_and_neighbors_round_trip() {
     let scratch = TempNamespaces::new();
     let (host, network_ns) = (scratch.create_ns("host").await, scratch.create_ns("inner").await);

@@ -19,6 +19,7 @@ async fn eth_link_names(ns: &NetNs) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn connections_survive_attach_and_detach() {
     let cluster = TestCluster::new(2).await;
     for net in [1, 2, 3] {
@@ -52,6 +53,7 @@ async fn connections_survive_attach_and_detach() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn egress_uses_non_internal_network() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |table| table.internal = true).await;
@@ -70,6 +72,7 @@ async fn egress_uses_non_internal_network() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn restarted_daemon_applies_attachment_changes() {
     let mut cluster = TestCluster::new(1).await;
     for net in [1, 2, 3] {
@@ -89,6 +92,7 @@ async fn restarted_daemon_applies_attachment_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn macvlan_keeps_default_route() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(2, &[], |_| {}).await;

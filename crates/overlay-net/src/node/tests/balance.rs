@@ -27,6 +27,7 @@ async fn collect_responses(from: &NetNs, count: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn source_hash_pins_client_to_backend() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12), (0, 13), (0, 14), (0, 15), (1, 16)];
@@ -56,6 +57,7 @@ async fn source_hash_pins_client_to_backend() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn flow_deletion_spares_a_new_flow_from_the_same_client_port() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(0, 10), (1, 11), (1, 12)], |_| {}).await;
@@ -128,6 +130,7 @@ async fn connect_and_wait_for_expiry(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn expired_connection_resets_on_client_write() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 12)];
@@ -155,6 +158,7 @@ async fn expired_connection_resets_on_client_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn expired_connection_resets_on_server_write() {
     let cluster = TestCluster::new(2).await;
     let short_timeout = Balance { idle_timeout_secs: Some(1), ..Balance::default() };

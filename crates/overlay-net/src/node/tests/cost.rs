@@ -8,6 +8,7 @@ use crate::table::{Attachment, Balance, RemoteEndpoint, Vip};
 const SERVICE_COUNT: u16 = 1000;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn adding_endpoint_to_large_network_is_incremental() {
     let cluster = TestCluster::new(2).await;
     let net = &cluster.hosts[0].net;

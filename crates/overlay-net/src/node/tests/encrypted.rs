@@ -15,6 +15,7 @@ use crate::tunnel::Mesh;
 const MARKER: &str = "plaintext marker string";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn encrypted_network_hides_payload_on_wire() {
     let cluster = TestCluster::new(2).await;
     cluster.start_tunnels().await;
@@ -52,6 +53,7 @@ async fn encrypted_network_hides_payload_on_wire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn probe_reports_mtu_plaintext_and_spoofing() {
     let cluster = TestCluster::new(3).await;
     cluster.start_tunnels().await;
@@ -79,6 +81,7 @@ async fn probe_reports_mtu_plaintext_and_spoofing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn rejoining_node_gets_new_keys() {
     let cluster = TestCluster::new(1).await;
     let host = &cluster.hosts[0];

@@ -8,6 +8,7 @@ use crate::error::NetError;
 use crate::table::{HostPort, Protocol};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn egress_is_masqueraded_unless_network_is_internal() {
     let cluster = TestCluster::new(1).await;
     serve_tcp(&cluster.client, 80, "world").await;
@@ -34,6 +35,7 @@ async fn egress_is_masqueraded_unless_network_is_internal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn published_port_is_reachable_on_every_node() {
     let cluster = TestCluster::new(3).await;
     let endpoints = [(0, 11), (1, 12)];
@@ -82,6 +84,7 @@ async fn published_port_is_reachable_on_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn bulk_transfer_is_intact_on_every_path() {
     let cluster = TestCluster::new(2).await;
     let configure = |table: &mut crate::NetworkTable| {
@@ -104,6 +107,7 @@ async fn bulk_transfer_is_intact_on_every_path() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn node_local_network_needs_no_vxlan() {
     let cluster = TestCluster::new(1).await;
     serve_tcp(&cluster.client, 80, "world").await;
@@ -124,6 +128,7 @@ async fn node_local_network_needs_no_vxlan() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn port_without_backends_rejects_then_recovers() {
     let cluster = TestCluster::new(1).await;
     let early_socket = connect_udp(&cluster.client, (underlay_address(0), 5353)).await;
@@ -147,6 +152,7 @@ async fn port_without_backends_rejects_then_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn host_ports_preserve_source_and_honor_host_ip() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -189,6 +195,7 @@ async fn host_ports_preserve_source_and_honor_host_ip() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn reports_port_conflicts_and_ephemeral_ports() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -214,6 +221,7 @@ async fn reports_port_conflicts_and_ephemeral_ports() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn daemon_sockets_serve_dns_inside_sandbox() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;

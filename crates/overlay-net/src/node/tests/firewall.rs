@@ -42,6 +42,7 @@ async fn assert_connectivity(cluster: &TestCluster, container: &NetNs) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
 async fn iptables_rules_are_added_after_docker_repaired_and_removed() {
     for tool in IPTABLES {
         let cluster = TestCluster::new(1).await;
@@ -77,6 +78,7 @@ async fn iptables_rules_are_added_after_docker_repaired_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
 async fn docker_bridges_stay_isolated_unless_one_is_the_external_interface() {
     let chain = "DOCKER-ISOLATION-STAGE-2";
     for tool in IPTABLES {
@@ -97,6 +99,7 @@ async fn docker_bridges_stay_isolated_unless_one_is_the_external_interface() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
 async fn user_chain_applies_on_host_without_firewall() {
     for tool in IPTABLES {
         let cluster = TestCluster::new(1).await;
@@ -110,6 +113,7 @@ async fn user_chain_applies_on_host_without_firewall() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn native_chain_is_modified_only_if_it_drops_by_default() {
     let cluster = TestCluster::new(1).await;
     let Host { ns, net, .. } = &cluster.hosts[0];
@@ -125,6 +129,7 @@ async fn native_chain_is_modified_only_if_it_drops_by_default() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
 async fn unmanaged_firewall_is_reported_but_not_modified() {
     let cluster = TestCluster::new(1).await;
     let Host { ns, config, .. } = &cluster.hosts[0];
@@ -140,6 +145,7 @@ async fn unmanaged_firewall_is_reported_but_not_modified() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
 async fn reports_cluster_ports_that_no_rule_allows() {
     let cluster = TestCluster::new(2).await;
     let Host { ns, net, .. } = &cluster.hosts[0];

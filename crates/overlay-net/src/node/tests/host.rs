@@ -3,6 +3,7 @@
 use super::harness::*;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn host_routes_cover_all_tables_except_uplinks() {
     let cluster = TestCluster::new(1).await;
     let host = &cluster.hosts[0];

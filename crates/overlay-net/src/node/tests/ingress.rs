@@ -46,6 +46,7 @@ fn connect_from(from: (Ipv4Addr, u16), to: (Ipv4Addr, u16)) -> std::io::Result<T
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn same_client_port_via_two_nodes_stays_distinct() {
     let cluster = TestCluster::new(3).await;
     cluster.apply(9, &[(2, 12)], with_ingress_backends(&[12])).await;
@@ -79,6 +80,7 @@ async fn same_client_port_via_two_nodes_stays_distinct() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn replies_reach_client_with_overlapping_address() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(1, 12)], |_| {}).await;
@@ -119,6 +121,7 @@ async fn replies_reach_client_with_overlapping_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn local_port_serves_only_on_nodes_with_backends() {
     let cluster = TestCluster::new(3).await;
     cluster.apply(9, &[(1, 11), (2, 12)], with_ingress_backends(&[11, 12])).await;
@@ -140,6 +143,7 @@ async fn local_port_serves_only_on_nodes_with_backends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn services_share_port_on_different_host_addresses() {
     let cluster = TestCluster::new(2).await;
     cluster
@@ -171,6 +175,7 @@ async fn services_share_port_on_different_host_addresses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn ingress_egress_follows_other_networks() {
     let cluster = TestCluster::new(2).await;
     serve_tcp(&cluster.client, 80, "world").await;
@@ -202,6 +207,7 @@ async fn ingress_egress_follows_other_networks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn clients_fail_over_from_removed_backend() {
     let cluster = TestCluster::new(3).await;
     let endpoints = [(1, 11), (2, 12)];
@@ -228,6 +234,7 @@ async fn clients_fail_over_from_removed_backend() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn policy_routes_are_repaired_and_pruned() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(1, 12)];

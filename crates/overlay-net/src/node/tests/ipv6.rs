@@ -24,6 +24,7 @@ fn ipv6_address(net: u8, last: u8) -> Ipv6Addr {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn dual_stack_works_within_and_across_hosts() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
@@ -50,6 +51,7 @@ async fn dual_stack_works_within_and_across_hosts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn vips_share_backends_across_address_families() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12)];
@@ -91,6 +93,7 @@ async fn vips_share_backends_across_address_families() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn container_cannot_spoof_ipv6_source() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], with_ipv6).await;
@@ -128,6 +131,7 @@ async fn received_sources(ns: &NetNs, from: &NetNs) -> Vec<Ipv6Addr> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn repairs_deleted_ipv6_state() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11)];
@@ -160,6 +164,7 @@ async fn repairs_deleted_ipv6_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn running_containers_reach_added_subnet() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(0, 10), (1, 11)], |table| table.internal = true).await;
@@ -193,6 +198,7 @@ async fn running_containers_reach_added_subnet() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn container_supports_custom_mac_and_extra_addresses() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], with_ipv6).await;

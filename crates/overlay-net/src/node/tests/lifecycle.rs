@@ -13,6 +13,7 @@ use crate::node::NodeNet;
 use crate::table::{Attachment, Protocol};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn restarted_daemon_restores_state_without_interruption() {
     let mut cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[10])]).await;
@@ -56,6 +57,7 @@ async fn restarted_daemon_restores_state_without_interruption() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn restart_completes_partial_link_and_keeps_custom_route() {
     let mut cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -73,6 +75,7 @@ async fn restart_completes_partial_link_and_keeps_custom_route() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn apply_recovers_from_deleted_dependency() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(0, 10)], |_| {}).await;
@@ -87,6 +90,7 @@ async fn apply_recovers_from_deleted_dependency() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn deletion_cleans_up_and_allows_id_reuse() {
     let cluster = TestCluster::new(1).await;
     let net = &cluster.hosts[0].net;
@@ -132,6 +136,7 @@ async fn deletion_cleans_up_and_allows_id_reuse() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn replaces_leftovers_from_crash() {
     let cluster = TestCluster::new(1).await;
     let host_links = Links::open(&cluster.hosts[0].ns).await.unwrap();
@@ -172,6 +177,7 @@ async fn replaces_leftovers_from_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn dns_queries_are_dropped_while_server_is_down() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -196,6 +202,7 @@ async fn dns_queries_are_dropped_while_server_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn creates_and_deletes_sandboxes_concurrently() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -215,6 +222,7 @@ async fn creates_and_deletes_sandboxes_concurrently() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn rejects_invalid_attachments_and_duplicate_vni() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -240,6 +248,7 @@ async fn rejects_invalid_attachments_and_duplicate_vni() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn rps_mask_matches_irq_affinity() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -252,6 +261,7 @@ async fn rps_mask_matches_irq_affinity() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn unencrypted_network_enables_flow_steering() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -265,6 +275,7 @@ async fn unencrypted_network_enables_flow_steering() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn container_has_large_tcp_send_buffer() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;

@@ -43,6 +43,7 @@ async fn send_datagram(from: &NetNs, to: &NetNs, address: Ipv6Addr, size: usize)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn container_mtu_matches_jumbo_and_small_underlays() {
     let plain = [
         (&[9000, 9000], 8950),
@@ -79,6 +80,7 @@ async fn container_mtu_matches_jumbo_and_small_underlays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn route_mtu_limits_container_mtu() {
     let cluster = TestCluster::with_mtus(&[1500, 1500]).await;
     cluster.hosts[0]
@@ -96,6 +98,7 @@ async fn route_mtu_limits_container_mtu() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn requested_mtu_is_used_if_it_fits() {
     let cluster = TestCluster::with_mtus(&[1500, 1450]).await;
     let table_with_mtu = |host_index: usize, mtu: u32| {
@@ -119,6 +122,7 @@ async fn requested_mtu_is_used_if_it_fits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn running_containers_follow_underlay_mtu_changes() {
     let cluster = TestCluster::with_mtus(&[1500, 1500]).await;
     cluster.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
@@ -142,6 +146,7 @@ async fn running_containers_follow_underlay_mtu_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn mss_is_clamped_to_route_mtu() {
     let cluster = TestCluster::with_mtus(&[1500, 1500]).await;
     cluster.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
@@ -162,6 +167,7 @@ async fn mss_is_clamped_to_route_mtu() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn running_containers_follow_egress_route() {
     let cluster = TestCluster::new(1).await;
     let host = &cluster.hosts[0];

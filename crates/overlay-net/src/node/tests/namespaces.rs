@@ -18,6 +18,7 @@ fn private_config(last_octet: u8, group: Option<&str>) -> SandboxConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn spare_namespaces_are_bounded_used_once_and_expire() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -44,6 +45,7 @@ async fn spare_namespaces_are_bounded_used_once_and_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn concurrent_sandboxes_get_distinct_ids_unless_grouped() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;
@@ -70,6 +72,7 @@ async fn concurrent_sandboxes_get_distinct_ids_unless_grouped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn new_sandbox_has_resolver_sockets_and_one_queue() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;

@@ -225,6 +225,7 @@ async fn sh(ns: &NetNs, command: &'static str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn repairs_only_modified_object() {
     let mut fixture = Fixture::new().await;
     assert_eq!(fixture.repair().await, [], "initial state should need no repair");
@@ -246,6 +247,7 @@ async fn repairs_only_modified_object() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn repairs_lost_link_and_dependent_state() {
     let mut fixture = Fixture::new().await;
     fixture.repair().await;
@@ -275,6 +277,7 @@ async fn repairs_lost_link_and_dependent_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn preserves_custom_container_routes() {
     let fixture = Fixture::new().await;
     fixture.repair().await;

@@ -35,6 +35,7 @@ async fn send_spoofed(from: &NetNs, destination: Ipv4Addr) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn unencrypted_network_accepts_frames_only_from_nodes() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(1, 20)], |_| {}).await;
@@ -97,6 +98,7 @@ async fn unencrypted_network_accepts_frames_only_from_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn containers_cannot_reach_wireguard_port() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(0, 10)], |_| {}).await;
@@ -119,6 +121,7 @@ async fn containers_cannot_reach_wireguard_port() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn node_filter_updates_despite_write_failures() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(1, 20)], |_| {}).await;

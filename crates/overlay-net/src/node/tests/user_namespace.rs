@@ -33,6 +33,7 @@ async fn create_sandbox(net: &NodeNet, last: u8) -> Sandbox {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn private_sandbox_is_owned_and_reachable() {
     let mut cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |_| {}).await;

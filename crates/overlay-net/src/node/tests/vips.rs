@@ -13,6 +13,7 @@ use super::harness::*;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn cross_host_traffic_preserves_source_address() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
@@ -33,6 +34,7 @@ async fn cross_host_traffic_preserves_source_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn vip_balances_connections_and_preserves_source() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12)];
@@ -56,6 +58,7 @@ async fn vip_balances_connections_and_preserves_source() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn container_reaches_itself_through_vip() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[10])]).await;
@@ -67,6 +70,7 @@ async fn container_reaches_itself_through_vip() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn vip_without_backends_rejects_immediately() {
     let cluster = TestCluster::new(1).await;
     cluster.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[])]).await;
@@ -80,6 +84,7 @@ async fn vip_without_backends_rejects_immediately() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn draining_keeps_flows_and_removal_moves_them() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
@@ -116,7 +121,7 @@ async fn draining_keeps_flows_and_removal_moves_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root, nft"]
+#[ignore = "needs root"]
 async fn flows_are_in_flight_until_the_backend_acknowledges_them() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(0, 10), (1, 11)], |table| table.vips = vec![vip(1, 5, &[11])]).await;
@@ -156,6 +161,7 @@ async fn flows_are_in_flight_until_the_backend_acknowledges_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn backend_replacement_never_rejects_connections() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(0, 10), (1, 11), (1, 12)], |_| {}).await;
@@ -193,6 +199,7 @@ async fn backend_replacement_never_rejects_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn networks_with_same_subnet_are_isolated() {
     let cluster = TestCluster::new(2).await;
     for (id, vni) in [("red", 5001), ("blue", 5002)] {

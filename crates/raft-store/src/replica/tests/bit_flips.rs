@@ -1,5 +1,6 @@
 //! Bit flip tests for a small log and snapshot. Every flip must be detected or harmless, and must never return wrong data.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -158,11 +159,30 @@ struct Outcomes {
     undetected: Vec<usize>,
 }
 
+thread_local! {
+    static EXPECTS_PANIC: Cell<bool> = const { Cell::new(false) };
+}
+
+/// redb panics on some kinds of corruption, which counts as detection. The hook is shared with the
+/// other tests of this process, whose panics must still be printed.
+fn silence_expected_panics() {
+    let default_hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !EXPECTS_PANIC.get() {
+            default_hook(panic);
+        }
+    }));
+}
+
 fn check_flips(positions: &[usize], original: &Arc<Vec<u8>>, expected: &Content) -> Outcomes {
     let (sealer, mut outcomes) = (sealer(), Outcomes::default());
     for &position in positions {
         let disk = FlippedFile::new(original, Some((position, (position % 8) as u8)));
-        match catch_unwind(AssertUnwindSafe(|| read_log(disk, &sealer))) {
+        EXPECTS_PANIC.set(true);
+        let result = catch_unwind(AssertUnwindSafe(|| read_log(disk, &sealer)));
+        EXPECTS_PANIC.set(false);
+
+        match result {
             Err(_) | Ok(Err(_)) => outcomes.detected += 1,
             Ok(Ok(actual)) if actual == *expected => outcomes.harmless += 1,
             Ok(Ok(_)) => outcomes.undetected.push(position),
@@ -178,15 +198,12 @@ async fn log_bit_flips_are_detected_or_harmless() {
     let expected = read_log(FlippedFile::new(&original, None), &sealer).unwrap();
     assert_eq!(expected.0.len(), 6);
     let positions = flip_positions(&original);
-    // redb panics on some kinds of corruption, which is treated as detection. Suppress the panic output.
-    let panic_hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
+    silence_expected_panics();
     let halves = positions.split_at(positions.len() / 2);
     let (first, second) = std::thread::scope(|scope| {
         let first = scope.spawn(|| check_flips(halves.0, &original, &expected));
         (check_flips(halves.1, &original, &expected), first.join())
     });
-    std::panic::set_hook(panic_hook);
     let second = second.unwrap();
     assert_eq!(
         [&first.undetected[..], &second.undetected[..]].concat(),

@@ -97,6 +97,7 @@ async fn failed_snapshot_write_retries_with_backoff() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn preallocation_on_full_disk_leaves_free_space() {
     let cluster = TestCluster::new();
     let dir = cluster.dir.path().join("m1");
@@ -119,6 +120,7 @@ async fn preallocation_on_full_disk_leaves_free_space() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn full_disk_rejects_entries_without_data_loss() {
     let cluster = TestCluster::new();
     let disk = SmallDisk::mount(&cluster.dir.path().join("m1"), 48);
@@ -152,6 +154,7 @@ async fn full_disk_rejects_entries_without_data_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn write_on_full_disk_blocks_without_fatal_error() {
     let cluster = TestCluster::new();
     let disk = SmallDisk::mount(&cluster.dir.path().join("m1"), 24);
@@ -179,6 +182,7 @@ async fn write_on_full_disk_blocks_without_fatal_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn follower_with_full_disk_catches_up_later() {
     let mut cluster = TestCluster::with_snapshots_every(20);
     // Avoid a leader change on a busy machine.

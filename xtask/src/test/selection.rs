@@ -1,0 +1,141 @@
+//! Decides what to build and install for the tests that match a filter.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+
+use super::catalog::Test;
+use crate::setup::tools::QUALIFICATION_ONLY;
+use crate::workspace::{Target, TargetKind};
+
+/// The target whose tests run the binaries of other packages, which Cargo cannot express.
+const END_TO_END_TARGET: &str = "e2e";
+
+/// The requirements of a set of tests.
+#[derive(Debug, Default)]
+pub struct Selection {
+    pub needs_root: bool,
+    pub needs_binaries: bool,
+    pub tools: BTreeSet<&'static str>,
+    /// The flags that make Cargo build the targets of the tests.
+    pub cargo_flags: BTreeSet<String>,
+    /// The names of tests that are left to `cargo xtask qualify`.
+    pub deferred: Vec<String>,
+}
+
+/// Selects the tests whose name contains a filter or whose package equals one. Without filters,
+/// selects all tests. Fails if a filter matches nothing, since it is probably misspelled.
+pub fn select(tests: &[Test<'_>], filters: &[String]) -> Result<Selection> {
+    for filter in filters {
+        ensure!(
+            tests.iter().any(|test| matches(test, filter)),
+            "no test matches {filter:?}: expected a part of a test's name, such as \
+             reconcile::volume, or a package, such as swarm-scheduler"
+        );
+    }
+
+    let mut selection = Selection::default();
+    for test in tests {
+        if filters.is_empty() && test.needs.tools.iter().any(|t| QUALIFICATION_ONLY.contains(t)) {
+            selection.deferred.push(test.name.clone());
+        } else if filters.is_empty() || filters.iter().any(|filter| matches(test, filter)) {
+            selection.add(test);
+        }
+    }
+    Ok(selection)
+}
+
+fn matches(test: &Test<'_>, filter: &str) -> bool {
+    test.name.contains(filter) || test.target.package == filter
+}
+
+impl Selection {
+    fn add(&mut self, test: &Test<'_>) {
+        let Target { package, name, kind, .. } = test.target;
+        self.cargo_flags.insert(format!("--package={package}"));
+        self.cargo_flags.insert(match kind {
+            TargetKind::Library => "--lib".to_owned(),
+            TargetKind::Binary => format!("--bin={name}"),
+            TargetKind::Test => format!("--test={name}"),
+        });
+
+        self.needs_binaries |= name == END_TO_END_TARGET;
+        self.tools.extend(&test.needs.tools);
+        if test.needs.root {
+            self.needs_root = true;
+            self.tools.insert("busybox");
+        }
+    }
+}
+
+/// Returns the flags that give a partial build the features of the whole workspace; see
+/// `tests/features`. They select packages without a library, to which `--lib` does not apply.
+pub fn feature_flags(targets: &[Target]) -> BTreeSet<String> {
+    let mut packages: BTreeSet<&str> = targets.iter().map(|t| t.package.as_str()).collect();
+    for library in targets.iter().filter(|target| target.kind == TargetKind::Library) {
+        packages.remove(library.package.as_str());
+    }
+    packages.iter().map(|package| format!("--package={package}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test::catalog;
+    use crate::{process, workspace};
+
+    fn select_in_workspace(filters: &[&str]) -> Result<Selection> {
+        let targets = workspace::metadata()?.targets;
+        let filters: Vec<String> = filters.iter().map(ToString::to_string).collect();
+        select(&catalog::read(&targets)?, &filters)
+    }
+
+    #[test]
+    fn unit_tests_need_only_their_library() {
+        let selection = select_in_workspace(&["reconcile::volume"]).unwrap();
+
+        assert!(!selection.needs_root && !selection.needs_binaries && selection.tools.is_empty());
+        assert_eq!(Vec::from_iter(selection.cargo_flags), ["--lib", "--package=swarm-manager"]);
+    }
+
+    #[test]
+    fn end_to_end_tests_need_only_their_tools() {
+        let selection = select_in_workspace(&["ansible::"]).unwrap();
+
+        assert!(selection.needs_root && selection.needs_binaries);
+        assert!(selection.tools.contains("ansible") && !selection.tools.contains("chromium"));
+    }
+
+    #[test]
+    fn whole_suite_defers_tests_with_unstable_tools() {
+        let selection = select_in_workspace(&[]).unwrap();
+
+        assert!(!selection.tools.contains("docker-engine"));
+        assert_eq!(selection.deferred, ["differential::generated_configurations_match_docker"]);
+    }
+
+    #[test]
+    fn rejects_filter_without_tests() {
+        assert!(select_in_workspace(&["swarm-scheduler", "no such test"]).is_err());
+    }
+
+    /// Returns each package of a build with its features.
+    fn features(flags: impl IntoIterator<Item = String>) -> BTreeSet<String> {
+        let mut tree = workspace::cargo();
+        tree.args(["tree", "--frozen", "--prefix=none", "--format={p} {f}"]).args(flags);
+        let output = process::capture(&mut tree).unwrap();
+        output.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    }
+
+    #[test]
+    fn partial_builds_have_the_features_of_the_workspace() {
+        let mut flags = feature_flags(&workspace::metadata().unwrap().targets);
+        flags.insert("--edges=no-dev".into());
+
+        let partial = features(flags);
+        let complete = features(["--workspace".to_owned()]);
+
+        let missing: Vec<_> = complete.difference(&partial).collect();
+        assert!(missing.is_empty(), "add to tests/features/Cargo.toml: {missing:#?}");
+    }
+}
