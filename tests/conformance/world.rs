@@ -213,7 +213,7 @@ impl World {
         }
     }
 
-    fn update_service(&mut self, change: impl Fn(&mut Service)) -> Result<(), SimError> {
+    fn update_service(&mut self, change: impl Fn(&mut Service) + Sync) -> Result<(), SimError> {
         let result = self.store.transact(self.now, |tx| {
             let service = tx.view().get::<Service>("s").cloned();
             let Some(mut service) = service else { return Ok(()) };

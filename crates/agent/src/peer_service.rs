@@ -67,7 +67,6 @@ impl PeerService {
     }
 }
 
-#[tonic::async_trait]
 impl Peer for PeerService {
     async fn find_image(
         &self,

@@ -32,6 +32,7 @@ pub mod firewall;
 pub mod gitops;
 pub mod gpu;
 pub mod grant;
+mod grpc;
 pub mod hook;
 pub mod host_access;
 pub mod hosts;

@@ -81,59 +81,17 @@ impl Client {
         F: Fn(Control) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut start = Instant::now();
-        let verify_until = start + MAX_ADMISSION_TIME + RETRY_TIMEOUT;
         let interceptor = RequestIdInterceptor::new(self.allows_replica_reads);
-        let (mut is_indeterminate, mut on_retry) = (false, self.on_retry);
+        let mut retries = Retries::new(self, method);
+
         loop {
-            let response =
-                match timeout(self.attempt_timeout, attempt(self.control(interceptor.clone())))
-                    .await
-                {
-                    Ok(response) => response,
-                    Err(_) => Err(Status::deadline_exceeded("request timed out")),
-                };
-            let status = match response {
-                Ok(response) => return Ok(response.into_inner()),
-                Err(status) => status,
+            let response = attempt(self.control(interceptor.clone()));
+            let status = match timeout(self.attempt_timeout, response).await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Err(status)) => status,
+                Err(_) => Status::deadline_exceeded("request timed out"),
             };
-            if !is_transient(&status) {
-                return Err(self.classify_error(status).await);
-            }
-            // The leader is making progress, so the time does not count as an outage.
-            if ErrorReason::from_status(&status) == ErrorReason::VerifyingImages {
-                start = Instant::now();
-                let error = CallError::Rejected(status);
-                if start >= verify_until {
-                    return Err(error);
-                }
-                if let Some(on_retry) = on_retry.take() {
-                    on_retry(&error);
-                }
-                sleep(RETRY_DELAY).await;
-                continue;
-            }
-            is_indeterminate |= is_write(method) && request_id::is_indeterminate(&status);
-            let error = CallError::new(status, self.info().await);
-            let is_final = matches!(error, CallError::NotManager(_));
-            let retry_timeout = if is_indeterminate {
-                self.retry_timeout.max(INDETERMINATE_TIMEOUT)
-            } else {
-                self.retry_timeout
-            };
-            if is_final || start.elapsed() >= retry_timeout {
-                return Err(if is_indeterminate {
-                    CallError::Indeterminate(Box::new(error))
-                } else {
-                    error
-                });
-            }
-            if start.elapsed() >= RETRY_CALLBACK_DELAY
-                && let Some(on_retry) = on_retry.take()
-            {
-                on_retry(&error);
-            }
-            sleep((start.elapsed() / 4).clamp(MIN_RETRY_DELAY, RETRY_DELAY)).await;
+            retries.wait_after(status).await?;
         }
     }
 
@@ -152,6 +110,85 @@ impl Client {
     /// Returns the daemon's node information, or `None` if the request fails.
     async fn info(&self) -> Option<InfoResponse> {
         self.node().info(InfoRequest {}).await.ok().map(Response::into_inner)
+    }
+}
+
+/// The retry state of one call.
+struct Retries<'a> {
+    client: &'a Client,
+    is_write: bool,
+    /// Whether an earlier attempt may have been applied.
+    is_indeterminate: bool,
+    outage_start: Instant,
+    verification_deadline: Instant,
+    /// The client's callback, until it has been invoked.
+    on_retry: Option<fn(&CallError)>,
+}
+
+impl<'a> Retries<'a> {
+    fn new(client: &'a Client, method: &str) -> Self {
+        let now = Instant::now();
+        Self {
+            client,
+            is_write: is_write(method),
+            is_indeterminate: false,
+            outage_start: now,
+            verification_deadline: now + MAX_ADMISSION_TIME + RETRY_TIMEOUT,
+            on_retry: client.on_retry,
+        }
+    }
+
+    /// Waits until the next attempt is due, or returns the final error of the call.
+    async fn wait_after(&mut self, status: Status) -> Result<(), CallError> {
+        if !is_transient(&status) {
+            return Err(self.client.classify_error(status).await);
+        }
+        if ErrorReason::from_status(&status) == ErrorReason::VerifyingImages {
+            return self.wait_for_verification(CallError::Rejected(status)).await;
+        }
+
+        self.is_indeterminate |= self.is_write && request_id::is_indeterminate(&status);
+        let error = CallError::new(status, self.client.info().await);
+        let outage = self.outage_start.elapsed();
+
+        if matches!(error, CallError::NotManager(_)) || outage >= self.timeout() {
+            if self.is_indeterminate {
+                return Err(CallError::Indeterminate(Box::new(error)));
+            }
+            return Err(error);
+        }
+
+        if outage >= RETRY_CALLBACK_DELAY {
+            self.notify(&error);
+        }
+        sleep((outage / 4).clamp(MIN_RETRY_DELAY, RETRY_DELAY)).await;
+        Ok(())
+    }
+
+    async fn wait_for_verification(&mut self, error: CallError) -> Result<(), CallError> {
+        // The leader is making progress, so the time does not count as an outage.
+        self.outage_start = Instant::now();
+        if self.outage_start >= self.verification_deadline {
+            return Err(error);
+        }
+
+        self.notify(&error);
+        sleep(RETRY_DELAY).await;
+        Ok(())
+    }
+
+    fn timeout(&self) -> Duration {
+        if self.is_indeterminate {
+            self.client.retry_timeout.max(INDETERMINATE_TIMEOUT)
+        } else {
+            self.client.retry_timeout
+        }
+    }
+
+    fn notify(&mut self, error: &CallError) {
+        if let Some(on_retry) = self.on_retry.take() {
+            on_retry(error);
+        }
     }
 }
 

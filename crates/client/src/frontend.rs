@@ -2,15 +2,15 @@
 
 use std::io;
 
+use futures::future::BoxFuture;
 use swarm_api::RegistryAuth;
 use swarm_docker_types::progress::ProgressMessage;
 
 /// Interface to the user. By default, there are no credentials and progress is discarded.
-#[tonic::async_trait]
 pub trait Frontend: Send + Sync {
     /// Returns the user's credentials for the registry of `image`.
-    async fn registry_auth(&self, _image: &str) -> Option<RegistryAuth> {
-        None
+    fn registry_auth<'a>(&'a self, _image: &'a str) -> BoxFuture<'a, Option<RegistryAuth>> {
+        Box::pin(async move { None })
     }
 
     /// Reports the progress of a build or transfer. An error cancels the operation.

@@ -59,6 +59,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Endpoint, Error, Uri};
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt};
@@ -175,7 +176,7 @@ impl Client {
 
     /// Returns a control API client that attaches the interceptor's request ID to every request.
     fn control(&self, interceptor: RequestIdInterceptor) -> Control {
-        ControlClient::with_interceptor(self.transport.clone(), interceptor)
+        ControlClient::new(InterceptedService::new(self.transport.clone(), interceptor))
             .max_decoding_message_size(MAX_MESSAGE_SIZE)
     }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use futures::future::BoxFuture;
 use swarm_api::RegistryAuth;
 use swarm_client::frontend::Frontend;
 use swarm_docker_types::progress::ProgressMessage;
@@ -19,10 +20,9 @@ impl Terminal {
     }
 }
 
-#[tonic::async_trait]
 impl Frontend for Terminal {
-    async fn registry_auth(&self, image: &str) -> Option<RegistryAuth> {
-        registry_auth::try_auth_for(image).await
+    fn registry_auth<'a>(&'a self, image: &'a str) -> BoxFuture<'a, Option<RegistryAuth>> {
+        Box::pin(async move { registry_auth::try_auth_for(image).await })
     }
 
     fn progress(&self, message: &ProgressMessage) -> io::Result<()> {

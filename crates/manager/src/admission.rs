@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_api::trust::{Evaluator, Violation};
 use swarm_api::{ImageEvidence, ScanVerdict, Service, TrustMode, TrustPolicy, TrustRule, sanitize};
@@ -28,17 +29,19 @@ const MAX_PROBLEMS: usize = 3;
 const MAX_PROBLEM_LEN: usize = 300;
 
 /// Verification of image signatures in registries.
-#[tonic::async_trait]
 pub trait ImageVerifier: Send + Sync {
     /// Resolves the image in its registry and returns its valid signers. Failures are reported in the evidence.
-    async fn verify(&self, image: &ImageQuery, policy: &TrustPolicy) -> ImageEvidence;
+    fn verify<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+        policy: &'a TrustPolicy,
+    ) -> BoxFuture<'a, ImageEvidence>;
 }
 
 /// Source of vulnerability scan results.
-#[tonic::async_trait]
 pub(crate) trait ScanVerdicts: Send + Sync {
     /// Returns the current result for an image with a digest, and scans it if necessary. Errors are messages for the user.
-    async fn verdict(&self, image: &ImageQuery) -> Result<ScanVerdict, String>;
+    fn verdict<'a>(&'a self, image: &'a ImageQuery) -> BoxFuture<'a, Result<ScanVerdict, String>>;
 
     /// Returns the latest result for an image digest without scanning.
     fn cached_verdict(&self, _digest: &str) -> Option<ScanVerdict> {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use swarm_api::audit::OUTCOME_DONE;
 use swarm_api::auto_update::{self, TagVersion};
 use swarm_api::object::Stored;
@@ -31,14 +32,17 @@ const MAX_ERROR_LEN: usize = 1000;
 const MAX_FINDINGS: usize = 50;
 
 /// Read access to image registries. Errors are messages for the user.
-#[tonic::async_trait]
 pub trait ImageRegistry: Send + Sync {
     /// Lists the tags of the image's repository.
-    async fn list_tags(&self, image: &ImageQuery) -> Result<Vec<String>, String>;
+    fn list_tags<'a>(&'a self, image: &'a ImageQuery)
+    -> BoxFuture<'a, Result<Vec<String>, String>>;
     /// Returns the digest to which the image's tag points, without pulling the manifest if possible.
-    async fn digest(&self, image: &ImageQuery) -> Result<String, String>;
+    fn digest<'a>(&'a self, image: &'a ImageQuery) -> BoxFuture<'a, Result<String, String>>;
     /// Returns the platforms of an image.
-    async fn platforms(&self, image: &ImageQuery) -> Result<Vec<Platform>, String>;
+    fn platforms<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<Platform>, String>>;
 }
 
 /// The job that checks one service.
@@ -157,7 +161,7 @@ impl ImageUpdater {
             other => return self.store_error(id, check, other.err().unwrap_or_default(), "").await,
         };
         let review = Review::new(&self.admission, String::new());
-        let write = |tx: &mut Transaction| -> Result<Option<String>, ApiError> {
+        let mut write = |tx: &mut Transaction| -> Result<Option<String>, ApiError> {
             let Some(service) = check.unchanged_service(tx.view(), id) else { return Ok(None) };
             let (name, now) = (service.name().to_owned(), self.clock.now_nanos());
             let updated =
@@ -165,7 +169,7 @@ impl ImageUpdater {
             tx.update(updated)?;
             Ok(Some(format!("service {name} to {image}")))
         };
-        let updated = match review.transact(&self.store, &self.clock, "", write).await {
+        let updated = match review.transact(&self.store, &self.clock, "", &mut write).await {
             Err(ApiError::Untrusted(_, violation)) => {
                 return self.store_error(id, check, violation.to_string(), &image).await;
             }

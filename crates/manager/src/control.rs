@@ -110,7 +110,6 @@ impl Control {
 /// Implements the gRPC service by mapping each RPC to a handler function.
 macro_rules! control {
     ($($call:ident($request:ident) -> $response:ident = $($verb:ident)::+;)*) => {
-        #[tonic::async_trait]
         impl control_server::Control for Control {
             $(async fn $call(
                 &self,

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use swarm_api::{
     ScanDatabase, ScanImageResponse, ScanOutput, ScanReport, ScannerConfig, ScannerFile,
@@ -25,56 +26,64 @@ use crate::raft::peers::PeerChannels;
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// Runs Syft and Grype on this manager. Calls wait in a queue, have a timeout, and stop their container when dropped.
-#[tonic::async_trait]
 pub trait Scanner: Send + Sync {
     /// Returns the SBOM of an image, in a format that only [`Self::match_sbom`] reads. If this node does not have the image, it
     /// is fetched from its registry or another node. For an index, the image for this node's platform is used.
-    async fn create_sbom(
-        &self,
-        config: &ScannerConfig,
-        image: &ImageQuery,
-    ) -> Result<Vec<u8>, String>;
+    fn create_sbom<'a>(
+        &'a self,
+        config: &'a ScannerConfig,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<u8>, String>>;
 
     /// Lists the vulnerabilities of the packages in an SBOM. Fails without a database, but not with an outdated one.
-    async fn match_sbom(&self, config: &ScannerConfig, sbom: Vec<u8>)
-    -> Result<ScanReport, String>;
+    fn match_sbom<'a>(
+        &'a self,
+        config: &'a ScannerConfig,
+        sbom: Vec<u8>,
+    ) -> BoxFuture<'a, Result<ScanReport, String>>;
 }
 
 /// Stores the files of the scanners on this manager, and runs the scanners for their setup.
-#[tonic::async_trait]
 pub trait ScannerHost: Scanner {
     /// Stores a file under its digest.
-    async fn store_file(&self, data: ByteStream) -> Result<ScannerFile, String>;
+    fn store_file(&self, data: ByteStream) -> BoxFuture<'_, Result<ScannerFile, String>>;
     /// Returns the content of a stored file.
-    async fn open_file(&self, file: &ScannerFile) -> Result<ByteStream, String>;
+    fn open_file<'a>(&'a self, file: &'a ScannerFile) -> BoxFuture<'a, Result<ByteStream, String>>;
     /// Returns the digests of the stored files.
-    async fn list_files(&self) -> Result<Vec<String>, String>;
+    fn list_files(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;
     /// Deletes the files that `config` does not refer to, except for recent ones.
-    async fn remove_unused(&self, config: &ScannerConfig) -> Result<(), String>;
+    fn remove_unused<'a>(&'a self, config: &'a ScannerConfig) -> BoxFuture<'a, Result<(), String>>;
     /// Stores an archive of an image. The version of the result is empty.
-    async fn store_image(&self, image: &ImageQuery) -> Result<ScannerTool, String>;
+    fn store_image<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<ScannerTool, String>>;
     /// Returns the version of a scanner. Fails unless it is the program `name`.
-    async fn tool_version(&self, name: &'static str, tool: &ScannerTool) -> Result<String, String>;
+    fn tool_version<'a>(
+        &'a self,
+        name: &'static str,
+        tool: &'a ScannerTool,
+    ) -> BoxFuture<'a, Result<String, String>>;
     /// Unpacks a database archive. Fails if `grype` does not accept it.
-    async fn install_database(
-        &self,
-        grype: &ScannerTool,
-        file: &ScannerFile,
-    ) -> Result<ScanDatabase, String>;
+    fn install_database<'a>(
+        &'a self,
+        grype: &'a ScannerTool,
+        file: &'a ScannerFile,
+    ) -> BoxFuture<'a, Result<ScanDatabase, String>>;
     /// Stores the latest database archive at `url`. Returns `None` if it is not newer than `current`.
-    async fn download_database(
-        &self,
-        url: &str,
-        current: Option<&ScanDatabase>,
-    ) -> Result<Option<ScannerFile>, String>;
+    fn download_database<'a>(
+        &'a self,
+        url: &'a str,
+        current: Option<&'a ScanDatabase>,
+    ) -> BoxFuture<'a, Result<Option<ScannerFile>, String>>;
     /// Scans an archive of the image named `image`.
-    async fn scan_archive(
-        &self,
-        config: &ScannerConfig,
+    fn scan_archive<'a>(
+        &'a self,
+        config: &'a ScannerConfig,
         image: String,
         output: ScanOutput,
         archive: ByteStream,
-    ) -> Result<ScanImageResponse, String>;
+    ) -> BoxFuture<'a, Result<ScanImageResponse, String>>;
 }
 
 /// This manager's scanners, and its connections to the other managers.

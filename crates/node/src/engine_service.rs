@@ -99,7 +99,6 @@ impl EngineService {
     }
 }
 
-#[tonic::async_trait]
 impl NodeEngine for EngineService {
     type ConnectEngineStream = Pin<Box<dyn Stream<Item = Result<EngineChunk, Status>> + Send>>;
 

@@ -1,5 +1,6 @@
 //! Registry access for the manager's automatic image updates and trust policy, through this node's registry configuration.
 
+use futures::future::BoxFuture;
 use swarm_agent::images::registry_client::RegistryClient;
 use swarm_agent::images::{credentials, restriction};
 use swarm_api::sanitize::error_message;
@@ -17,28 +18,44 @@ impl EngineRegistry {
     }
 }
 
-#[tonic::async_trait]
 impl ImageRegistry for EngineRegistry {
-    async fn list_tags(&self, image: &ImageQuery) -> Result<Vec<String>, String> {
-        self.client(image).list_tags().await.map_err(|error| error_message(&error))
+    fn list_tags<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<String>, String>> {
+        Box::pin(async move {
+            self.client(image).list_tags().await.map_err(|error| error_message(&error))
+        })
     }
 
-    async fn digest(&self, image: &ImageQuery) -> Result<String, String> {
-        self.client(image).digest().await.map_err(|error| error_message(&error))
+    fn digest<'a>(&'a self, image: &'a ImageQuery) -> BoxFuture<'a, Result<String, String>> {
+        Box::pin(
+            async move { self.client(image).digest().await.map_err(|error| error_message(&error)) },
+        )
     }
 
-    async fn platforms(&self, image: &ImageQuery) -> Result<Vec<Platform>, String> {
-        self.client(image).platforms().await.map_err(|error| error_message(&error))
+    fn platforms<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<Platform>, String>> {
+        Box::pin(async move {
+            self.client(image).platforms().await.map_err(|error| error_message(&error))
+        })
     }
 }
 
-#[tonic::async_trait]
 impl ImageVerifier for EngineRegistry {
-    async fn verify(&self, image: &ImageQuery, policy: &TrustPolicy) -> ImageEvidence {
-        let ImageQuery { reference, auth, access, stack } = image;
-        let auth = credentials::for_image(&reference.familiar(), auth.as_ref());
-        let restriction = restriction::from_access(*access, stack);
-        swarm_signature::verify(self.0.images(), reference, auth, restriction.as_ref(), policy)
-            .await
+    fn verify<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+        policy: &'a TrustPolicy,
+    ) -> BoxFuture<'a, ImageEvidence> {
+        Box::pin(async move {
+            let ImageQuery { reference, auth, access, stack } = image;
+            let auth = credentials::for_image(&reference.familiar(), auth.as_ref());
+            let restriction = restriction::from_access(*access, stack);
+            swarm_signature::verify(self.0.images(), reference, auth, restriction.as_ref(), policy)
+                .await
+        })
     }
 }

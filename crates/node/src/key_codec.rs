@@ -1,5 +1,6 @@
 //! Generates and decodes the keys for image signatures.
 
+use futures::future::BoxFuture;
 use swarm_api::KeyFile;
 use swarm_api::sanitize::error_message;
 use swarm_manager::control::{KeyCodec, KeyMaterial};
@@ -13,21 +14,24 @@ static DECRYPTIONS: Semaphore = Semaphore::const_new(1);
 /// Implementation of [`KeyCodec`] for the formats of cosign.
 pub struct CosignKeys;
 
-#[tonic::async_trait]
 impl KeyCodec for CosignKeys {
     fn validate_trusted_root(&self, json: &[u8]) -> Result<(), String> {
         swarm_signature::validate_trusted_root(json).map_err(|error| error_message(&error))
     }
 
-    async fn generate(&self) -> Result<KeyMaterial, String> {
-        Ok(private_material(&SigningKey::generate().map_err(|error| error_message(&error))?))
+    fn generate(&self) -> BoxFuture<'_, Result<KeyMaterial, String>> {
+        Box::pin(async move {
+            Ok(private_material(&SigningKey::generate().map_err(|error| error_message(&error))?))
+        })
     }
 
-    async fn decode(&self, file: KeyFile) -> Result<KeyMaterial, String> {
-        match decode(file).await? {
-            Key::Private(key) => Ok(private_material(&key)),
-            Key::Public(key) => Ok(public_material(&key)),
-        }
+    fn decode(&self, file: KeyFile) -> BoxFuture<'_, Result<KeyMaterial, String>> {
+        Box::pin(async move {
+            match decode(file).await? {
+                Key::Private(key) => Ok(private_material(&key)),
+                Key::Public(key) => Ok(public_material(&key)),
+            }
+        })
     }
 }
 

@@ -53,7 +53,6 @@ impl NodeService {
     }
 }
 
-#[tonic::async_trait]
 impl NodeControl for NodeService {
     type PrepareShutdownStream = BoxStream<'static, Result<ShutdownProgress, Status>>;
 

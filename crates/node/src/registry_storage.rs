@@ -88,7 +88,6 @@ impl RegistryStorageService {
     }
 }
 
-#[tonic::async_trait]
 impl RegistryStorage for RegistryStorageService {
     async fn list_images(
         &self,

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use futures::future::BoxFuture;
 use swarm_agent::volumes::repository::{to_backup, to_job_repository};
 use swarm_api::{Backup, BackupConsistency, BackupRepository};
 use swarm_manager::backup::upload::RepositoryClient;
@@ -56,15 +57,27 @@ impl ProcessClient {
     }
 }
 
-#[tonic::async_trait]
 impl RepositoryClient for ProcessClient {
-    async fn back_up(&self, repository: &BackupRepository, dir: &Path) -> Result<Backup, String> {
-        self.create(repository, dir).await.map_err(|error| format!("{error:#}"))
+    fn back_up<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+        dir: &'a Path,
+    ) -> BoxFuture<'a, Result<Backup, String>> {
+        Box::pin(
+            async move { self.create(repository, dir).await.map_err(|error| format!("{error:#}")) },
+        )
     }
 
-    async fn forget(&self, repository: &BackupRepository, keep: u32) -> Result<(), String> {
-        let retention = Retention { last: keep, ..Retention::default() };
-        let result = self.run(repository, |repository| Job::Forget { repository, retention }).await;
-        result.map(drop).map_err(|error| format!("{error:#}"))
+    fn forget<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+        keep: u32,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let retention = Retention { last: keep, ..Retention::default() };
+            let result =
+                self.run(repository, |repository| Job::Forget { repository, retention }).await;
+            result.map(drop).map_err(|error| format!("{error:#}"))
+        })
     }
 }

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
+use futures::future::BoxFuture;
 use swarm_agent::images::fetch::Fetcher;
 use swarm_agent::images::fetch::export::ExportedImage;
 use swarm_api::sanitize::error_message;
@@ -41,77 +42,90 @@ fn message(error: impl Display) -> String {
     error_message(&error)
 }
 
-#[tonic::async_trait]
 impl Scanner for EngineScanner {
-    async fn create_sbom(
-        &self,
-        config: &ScannerConfig,
-        image: &ImageQuery,
-    ) -> Result<Vec<u8>, String> {
-        let ExportedImage { name, archive } = self.export(image).await?;
-        self.scanners.create_sbom(config, &name, archive).await.map_err(message)
+    fn create_sbom<'a>(
+        &'a self,
+        config: &'a ScannerConfig,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
+        Box::pin(async move {
+            let ExportedImage { name, archive } = self.export(image).await?;
+            self.scanners.create_sbom(config, &name, archive).await.map_err(message)
+        })
     }
 
-    async fn match_sbom(
-        &self,
-        config: &ScannerConfig,
+    fn match_sbom<'a>(
+        &'a self,
+        config: &'a ScannerConfig,
         sbom: Vec<u8>,
-    ) -> Result<ScanReport, String> {
-        self.scanners.match_sbom(config, sbom).await.map_err(message)
+    ) -> BoxFuture<'a, Result<ScanReport, String>> {
+        Box::pin(async move { self.scanners.match_sbom(config, sbom).await.map_err(message) })
     }
 }
 
-#[tonic::async_trait]
 impl ScannerHost for EngineScanner {
-    async fn store_file(&self, data: ByteStream) -> Result<ScannerFile, String> {
-        self.scanners.files().store(data).await.map_err(message)
+    fn store_file(&self, data: ByteStream) -> BoxFuture<'_, Result<ScannerFile, String>> {
+        Box::pin(async move { self.scanners.files().store(data).await.map_err(message) })
     }
 
-    async fn open_file(&self, file: &ScannerFile) -> Result<ByteStream, String> {
-        self.scanners.files().open(file).await.map_err(message)
+    fn open_file<'a>(&'a self, file: &'a ScannerFile) -> BoxFuture<'a, Result<ByteStream, String>> {
+        Box::pin(async move { self.scanners.files().open(file).await.map_err(message) })
     }
 
-    async fn list_files(&self) -> Result<Vec<String>, String> {
-        self.scanners.files().list().await.map_err(message)
+    fn list_files(&self) -> BoxFuture<'_, Result<Vec<String>, String>> {
+        Box::pin(async move { self.scanners.files().list().await.map_err(message) })
     }
 
-    async fn remove_unused(&self, config: &ScannerConfig) -> Result<(), String> {
-        self.scanners.remove_unused(config).await.map_err(message)
+    fn remove_unused<'a>(&'a self, config: &'a ScannerConfig) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move { self.scanners.remove_unused(config).await.map_err(message) })
     }
 
-    async fn store_image(&self, image: &ImageQuery) -> Result<ScannerTool, String> {
-        let ExportedImage { name, archive } = self.export(image).await?;
-        let file = Some(self.store_file(archive).await?);
-        Ok(ScannerTool { file, image: name, version: String::new() })
+    fn store_image<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<ScannerTool, String>> {
+        Box::pin(async move {
+            let ExportedImage { name, archive } = self.export(image).await?;
+            let file = Some(self.store_file(archive).await?);
+            Ok(ScannerTool { file, image: name, version: String::new() })
+        })
     }
 
-    async fn tool_version(&self, name: &'static str, tool: &ScannerTool) -> Result<String, String> {
-        self.scanners.tool_version(name, tool).await.map_err(message)
+    fn tool_version<'a>(
+        &'a self,
+        name: &'static str,
+        tool: &'a ScannerTool,
+    ) -> BoxFuture<'a, Result<String, String>> {
+        Box::pin(async move { self.scanners.tool_version(name, tool).await.map_err(message) })
     }
 
-    async fn install_database(
-        &self,
-        grype: &ScannerTool,
-        file: &ScannerFile,
-    ) -> Result<ScanDatabase, String> {
-        self.scanners.install_database(grype, file).await.map_err(message)
+    fn install_database<'a>(
+        &'a self,
+        grype: &'a ScannerTool,
+        file: &'a ScannerFile,
+    ) -> BoxFuture<'a, Result<ScanDatabase, String>> {
+        Box::pin(async move { self.scanners.install_database(grype, file).await.map_err(message) })
     }
 
-    async fn download_database(
-        &self,
-        url: &str,
-        current: Option<&ScanDatabase>,
-    ) -> Result<Option<ScannerFile>, String> {
-        self.scanners.files().download_database(url, current).await.map_err(message)
+    fn download_database<'a>(
+        &'a self,
+        url: &'a str,
+        current: Option<&'a ScanDatabase>,
+    ) -> BoxFuture<'a, Result<Option<ScannerFile>, String>> {
+        Box::pin(async move {
+            self.scanners.files().download_database(url, current).await.map_err(message)
+        })
     }
 
-    async fn scan_archive(
-        &self,
-        config: &ScannerConfig,
+    fn scan_archive<'a>(
+        &'a self,
+        config: &'a ScannerConfig,
         image: String,
         output: ScanOutput,
         archive: ByteStream,
-    ) -> Result<ScanImageResponse, String> {
-        self.scanners.scan_archive(config, image, output, archive).await.map_err(message)
+    ) -> BoxFuture<'a, Result<ScanImageResponse, String>> {
+        Box::pin(async move {
+            self.scanners.scan_archive(config, image, output, archive).await.map_err(message)
+        })
     }
 }

@@ -49,7 +49,6 @@ impl Signing {
     }
 }
 
-#[tonic::async_trait]
 impl Signatures for SignatureService {
     async fn sign_image(
         &self,

@@ -1,5 +1,6 @@
 //! Generates age keys and decrypts SOPS files for the manager, in the confined `swarmd-stack` process.
 
+use futures::future::BoxFuture;
 use swarm_api::sanitize::{escape_single_line, truncate_middle};
 use swarm_manager::control::{AgeKeyPair, EncryptedFile, Sops, SopsError};
 use swarm_stack_source::sops::{self, DecryptRequest, DecryptResponse, FileError, KeyPair};
@@ -11,30 +12,33 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 /// Implements [`Sops`] with one process for each request.
 pub struct SopsProcess(pub StackHelper);
 
-#[tonic::async_trait]
 impl Sops for SopsProcess {
-    async fn generate_key(&self) -> Result<AgeKeyPair, SopsError> {
-        let response = self.0.call(sops::KEY_SUBCOMMAND, &()).await;
-        let KeyPair { recipient, private_key } = response.map_err(process_error)?;
-        Ok(AgeKeyPair { recipient, private_key })
+    fn generate_key(&self) -> BoxFuture<'_, Result<AgeKeyPair, SopsError>> {
+        Box::pin(async move {
+            let response = self.0.call(sops::KEY_SUBCOMMAND, &()).await;
+            let KeyPair { recipient, private_key } = response.map_err(process_error)?;
+            Ok(AgeKeyPair { recipient, private_key })
+        })
     }
 
-    async fn decrypt(
+    fn decrypt(
         &self,
         private_keys: Vec<String>,
         files: Vec<EncryptedFile>,
-    ) -> Result<Vec<Vec<u8>>, SopsError> {
-        let convert = |EncryptedFile { text, source }| sops::EncryptedFile {
-            name: source.file_name,
-            text,
-            extract: source.extract,
-        };
-        let request =
-            DecryptRequest { private_keys, files: files.into_iter().map(convert).collect() };
-        let response = self.0.call::<DecryptResponse>(sops::DECRYPT_SUBCOMMAND, &request).await;
-        response.map_err(process_error)?.map_err(|FileError { index, line, mut message }| {
-            truncate_middle(&mut message, MAX_MESSAGE_BYTES);
-            SopsError::File { index, line, message: escape_single_line(&message).to_string() }
+    ) -> BoxFuture<'_, Result<Vec<Vec<u8>>, SopsError>> {
+        Box::pin(async move {
+            let convert = |EncryptedFile { text, source }| sops::EncryptedFile {
+                name: source.file_name,
+                text,
+                extract: source.extract,
+            };
+            let request =
+                DecryptRequest { private_keys, files: files.into_iter().map(convert).collect() };
+            let response = self.0.call::<DecryptResponse>(sops::DECRYPT_SUBCOMMAND, &request).await;
+            response.map_err(process_error)?.map_err(|FileError { index, line, mut message }| {
+                truncate_middle(&mut message, MAX_MESSAGE_BYTES);
+                SopsError::File { index, line, message: escape_single_line(&message).to_string() }
+            })
         })
     }
 }

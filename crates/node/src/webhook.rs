@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
+use futures::future::BoxFuture;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, StatusCode};
@@ -86,34 +87,35 @@ impl HttpSender {
     }
 }
 
-#[tonic::async_trait]
 impl WebhookSender for HttpSender {
-    async fn send(
-        &self,
-        target: &NotificationTarget,
-        notification: &Notification,
-    ) -> Result<(), SendError> {
-        let endpoint = target.endpoint.clone().unwrap_or_default();
-        let rendered = self.render(target.format(), notification);
-        let (content_type, body) =
-            rendered.map_err(|error| SendError::Rejected(error.to_string()))?;
-        let client = tokio::task::spawn_blocking(move || new_client(&endpoint.ca_pem)).await;
-        let client = client.map_err(|error| SendError::Unavailable(error.to_string()))?;
-        let mut request = (client.map_err(unavailable)?.post(&endpoint.url))
-            .header(CONTENT_TYPE, content_type)
-            .header("x-swarm-event", notification.event().name())
-            .header("x-swarm-delivery", &notification.id);
-        if !endpoint.signing_secret.is_empty() {
-            request =
-                request.header("x-swarm-signature-256", sign(&endpoint.signing_secret, &body));
-        }
-        let status = request.body(body).send().await.map_err(unavailable)?.status();
-        let message = format!("the receiver responded with {status}");
-        match status {
-            _ if status.is_success() => Ok(()),
-            _ if PERMANENT_STATUSES.contains(&status) => Err(SendError::Rejected(message)),
-            _ => Err(SendError::Unavailable(message)),
-        }
+    fn send<'a>(
+        &'a self,
+        target: &'a NotificationTarget,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<(), SendError>> {
+        Box::pin(async move {
+            let endpoint = target.endpoint.clone().unwrap_or_default();
+            let rendered = self.render(target.format(), notification);
+            let (content_type, body) =
+                rendered.map_err(|error| SendError::Rejected(error.to_string()))?;
+            let client = tokio::task::spawn_blocking(move || new_client(&endpoint.ca_pem)).await;
+            let client = client.map_err(|error| SendError::Unavailable(error.to_string()))?;
+            let mut request = (client.map_err(unavailable)?.post(&endpoint.url))
+                .header(CONTENT_TYPE, content_type)
+                .header("x-swarm-event", notification.event().name())
+                .header("x-swarm-delivery", &notification.id);
+            if !endpoint.signing_secret.is_empty() {
+                request =
+                    request.header("x-swarm-signature-256", sign(&endpoint.signing_secret, &body));
+            }
+            let status = request.body(body).send().await.map_err(unavailable)?.status();
+            let message = format!("the receiver responded with {status}");
+            match status {
+                _ if status.is_success() => Ok(()),
+                _ if PERMANENT_STATUSES.contains(&status) => Err(SendError::Rejected(message)),
+                _ => Err(SendError::Unavailable(message)),
+            }
+        })
     }
 }
 

@@ -91,10 +91,10 @@ impl Store {
     /// Transactions that arrive while a command is in flight share one command and one sync, but each observes all
     /// previous transactions. `body` may run multiple times. A transaction without writes is not proposed. `now_ns` is
     /// the caller's wall-clock time. Returns [`StoreError::NotLeader`] on followers.
-    pub async fn transact<R, E: From<StoreError>>(
+    pub async fn transact<R: Send, E: From<StoreError>>(
         &self,
         now_ns: i64,
-        body: impl FnMut(&mut Transaction) -> Result<R, E>,
+        body: impl FnMut(&mut Transaction) -> Result<R, E> + Send,
     ) -> Result<R, E> {
         self.transact_idempotent(now_ns, "", body).await
     }
@@ -102,12 +102,30 @@ impl Store {
     /// Like [`Self::transact`], but applies each `request_id` at most once, even across leader changes. A repeated
     /// request fails with [`StoreError::DuplicateRequest`], which contains the original version. The last 10,000 request
     /// IDs are retained.
-    pub async fn transact_idempotent<R, E: From<StoreError>>(
+    pub async fn transact_idempotent<R: Send, E: From<StoreError>>(
         &self,
         now_ns: i64,
         request_id: &str,
-        body: impl FnMut(&mut Transaction) -> Result<R, E>,
+        mut body: impl FnMut(&mut Transaction) -> Result<R, E> + Send,
     ) -> Result<R, E> {
+        // The output is kept here, so that the commit path is not compiled again for each caller.
+        let mut output = None;
+        let mut run = |transaction: &mut Transaction| -> Result<(), E> {
+            output = Some(body(transaction)?);
+            Ok(())
+        };
+        self.commit(now_ns, request_id, &mut run).await?;
+
+        #[expect(clippy::expect_used, reason = "a commit succeeds only if the last run did")]
+        Ok(output.expect("transaction should have an output"))
+    }
+
+    async fn commit<E: From<StoreError>>(
+        &self,
+        now_ns: i64,
+        request_id: &str,
+        body: &mut (dyn FnMut(&mut Transaction) -> Result<(), E> + Send),
+    ) -> Result<(), E> {
         match &self.0.mode {
             StoreMode::Standalone { write_lock } => {
                 transact_standalone(&self.0.publisher, write_lock, now_ns, request_id, body).await

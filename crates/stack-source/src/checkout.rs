@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use swarm_client::build::{BuildOptions, ContextArchive, ContextSource};
 use swarm_client::image::ImageError;
@@ -28,20 +29,25 @@ impl Checkout {
     }
 }
 
-#[tonic::async_trait]
 impl ContextSource for Checkout {
-    async fn open(&self, options: &BuildOptions) -> Result<ContextArchive, ImageError> {
-        let mut slot = self.process.clone().lock_owned().await;
-        let closed = || ImageError::Interrupted("an earlier upload closed the checkout".to_owned());
-        let mut process = slot.take().ok_or_else(closed)?;
-        let header = process.call(options, RESPONSE_TIMEOUT).await;
-        let ArchiveHeader { dockerfile, dockerfile_name } =
-            header.map_err(|error: SourceError| match error.is_transient() {
-                true => ImageError::Interrupted(error.message),
-                false => ImageError::Failed(error.message),
-            })?;
-        let chunks = stream::try_unfold(Transfer { process, slot }, Transfer::next).boxed();
-        Ok(ContextArchive { dockerfile, dockerfile_name, chunks })
+    fn open<'a>(
+        &'a self,
+        options: &'a BuildOptions,
+    ) -> BoxFuture<'a, Result<ContextArchive, ImageError>> {
+        Box::pin(async move {
+            let mut slot = self.process.clone().lock_owned().await;
+            let closed =
+                || ImageError::Interrupted("an earlier upload closed the checkout".to_owned());
+            let mut process = slot.take().ok_or_else(closed)?;
+            let header = process.call(options, RESPONSE_TIMEOUT).await;
+            let ArchiveHeader { dockerfile, dockerfile_name } =
+                header.map_err(|error: SourceError| match error.is_transient() {
+                    true => ImageError::Interrupted(error.message),
+                    false => ImageError::Failed(error.message),
+                })?;
+            let chunks = stream::try_unfold(Transfer { process, slot }, Transfer::next).boxed();
+            Ok(ContextArchive { dockerfile, dockerfile_name, chunks })
+        })
     }
 }
 

@@ -13,7 +13,7 @@ use tonic::service::Routes;
 
 use super::*;
 
-async fn write(store: &Store, body: impl FnMut(&mut Transaction) -> Result<(), StoreError>) {
+async fn write(store: &Store, body: impl FnMut(&mut Transaction) -> Result<(), StoreError> + Send) {
     store.transact(0, body).await.unwrap();
 }
 

@@ -189,7 +189,7 @@ impl Client {
         host: usize,
         instance: &Instance,
         request_id: &str,
-        change: impl FnMut(&mut Transaction) -> Result<(), WriteError>,
+        change: impl FnMut(&mut Transaction) -> Result<(), WriteError> + Send,
     ) -> Outcome {
         let store = instance.replica.store();
         let transaction = store.transact_idempotent(self.world.now_ns(host), request_id, change);

@@ -47,7 +47,6 @@ impl ImageService {
     }
 }
 
-#[tonic::async_trait]
 impl Images for ImageService {
     async fn resolve_image(
         &self,

@@ -23,6 +23,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_api::defaults::STOP_GRACE_PERIOD;
 use swarm_api::{
@@ -82,28 +83,29 @@ impl NodeExecutor {
     }
 }
 
-#[tonic::async_trait]
 impl Executor for NodeExecutor {
-    async fn describe(&self) -> NodeDescription {
-        // Prefer the cached host network state. A refresh can block on network updates, which would delay heartbeats.
-        let cached = self.0.networks.host_network().borrow().clone();
-        let host = if cached == HostNetwork::default() {
-            self.0.networks.refresh_host_network().await
-        } else {
-            cached
-        };
-        let tunnel_keys = self.0.networks.tunnel_keys().borrow().clone();
-        self.0.node_info.plugins.refresh().await;
-        NodeDescription {
-            data_path_mtu: host.mtu,
-            tunnel_keys,
-            host_routes: host.routes.iter().map(ToString::to_string).collect(),
-            host_ports: host.tcp_ports,
-            host_udp_ports: host.udp_ports,
-            firewall_blocks: host.firewall_blocks,
-            cdi_devices: access::cdi_devices(&self.0.engine).await,
-            ..self.0.node_info.describe()
-        }
+    fn describe(&self) -> BoxFuture<'_, NodeDescription> {
+        Box::pin(async move {
+            // Prefer the cached host network state. A refresh can block on network updates, which would delay heartbeats.
+            let cached = self.0.networks.host_network().borrow().clone();
+            let host = if cached == HostNetwork::default() {
+                self.0.networks.refresh_host_network().await
+            } else {
+                cached
+            };
+            let tunnel_keys = self.0.networks.tunnel_keys().borrow().clone();
+            self.0.node_info.plugins.refresh().await;
+            NodeDescription {
+                data_path_mtu: host.mtu,
+                tunnel_keys,
+                host_routes: host.routes.iter().map(ToString::to_string).collect(),
+                host_ports: host.tcp_ports,
+                host_udp_ports: host.udp_ports,
+                firewall_blocks: host.firewall_blocks,
+                cdi_devices: access::cdi_devices(&self.0.engine).await,
+                ..self.0.node_info.describe()
+            }
+        })
     }
 
     fn controller(&self, task: &Task) -> Arc<dyn Controller> {
@@ -139,126 +141,154 @@ struct ContainerController {
     created_volumes: Mutex<BTreeSet<String>>,
 }
 
-#[tonic::async_trait]
 impl Controller for ContainerController {
-    async fn prepare(&self) -> Result<(), StepError> {
-        let ports = self.task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
-        let spec = self.task.spec.as_ref();
-        spec.map_or(Ok(()), |spec| swarm_api::runnable::check(spec, ports)).map_err(fatal)?;
-        let images = self.fetch_images().await?;
-        self.wait_for_volumes().await;
-        if self.waits_for_address() { Ok(()) } else { self.create_container(&images).await }
+    fn prepare(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move {
+            let ports = self.task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
+            let spec = self.task.spec.as_ref();
+            spec.map_or(Ok(()), |spec| swarm_api::runnable::check(spec, ports)).map_err(fatal)?;
+            let images = self.fetch_images().await?;
+            self.wait_for_volumes().await;
+            if self.waits_for_address() { Ok(()) } else { self.create_container(&images).await }
+        })
     }
 
-    async fn resume(&self) -> Result<(), StepError> {
-        if self.has_sandbox() && !self.is_creation_deferred() {
-            self.ensure_sandbox(true, None).await?;
-        }
-        Ok(())
-    }
-
-    async fn set_networks(&self, networks: &[NetworkAttachment]) -> Result<(), StepError> {
-        *self.networks.lock() = networks.to_vec();
-        Ok(self.ensure_sandbox(false, None).await.map(drop)?)
-    }
-
-    async fn release_networks(&self) -> Result<(), StepError> {
-        let remove = || self.node.networks.remove_sandbox(&self.task.id);
-        self.node.remove_limit.run(remove).await.map_err(fatal)
-    }
-
-    async fn start(&self) -> Result<(), StepError> {
-        if self.is_creation_deferred() {
-            self.create_deferred().await?;
-        }
-        let engine = &self.node.engine;
-        let container =
-            self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))?;
-        if container.phase == Phase::Created {
-            self.wait_for_volume_handover().await;
-            self.acquire_lease(&container).await?;
-            self.publish_ports().await?;
-            engine.start(&container.id).await?;
-        }
-        self.run_post_start(&container).await?;
-        self.wait_until_ready(&container).await
-    }
-
-    async fn wait(&self) -> Result<Exit, StepError> {
-        let engine = &self.node.engine;
-        let container =
-            self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))?;
-        let mut health = engine.subscribe_health(&container.id)?;
-        let unhealthy = async {
-            // The sender was dropped, so the container can no longer become unhealthy.
-            if health.wait_for(|h| *h == HealthState::Unhealthy).await.is_err() {
-                std::future::pending::<()>().await;
+    fn resume(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move {
+            if self.has_sandbox() && !self.is_creation_deferred() {
+                self.ensure_sandbox(true, None).await?;
             }
-        };
-        // Capture the reason first, because health checks fail once the container is stopping.
-        let reason = tokio::select! {
-            exit = engine.wait(&container.id) => return Ok(to_exit(&exit?)),
-            () = unhealthy => self.unhealthy_message(),
-            reason = self.joined_container_exit(&container) => reason,
-        };
-        self.stop(&container).await?;
-        let mut exit = engine.wait(&container.id).await?;
-        exit.error = Some(reason);
-        Ok(to_exit(&exit))
+            Ok(())
+        })
     }
 
-    async fn shutdown(&self) -> Result<(), StepError> {
-        drop(self.create_lock.lock().await);
-        let Some(container) = self.find_container() else { return Ok(()) };
-        match container.phase {
-            Phase::Exited(_) => return Ok(()),
-            // A created container has an init process waiting for the start, which must also be stopped.
-            Phase::Created => return self.stop(&container).await,
-            Phase::Running => {}
-        }
-        let networks = self.networks();
-        if !networks.is_empty() {
-            let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
-            self.node.drain.wait(&Task { networks, ..self.task.clone() }, grace).await;
-            self.connections().wait_until_quiet().await;
-            let node = &self.node;
-            wait_until_served(&node.networks, &node.engine, &self.task.id, &container.id, grace)
+    fn set_networks<'a>(
+        &'a self,
+        networks: &'a [NetworkAttachment],
+    ) -> BoxFuture<'a, Result<(), StepError>> {
+        Box::pin(async move {
+            *self.networks.lock() = networks.to_vec();
+            Ok(self.ensure_sandbox(false, None).await.map(drop)?)
+        })
+    }
+
+    fn release_networks(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move {
+            let remove = || self.node.networks.remove_sandbox(&self.task.id);
+            self.node.remove_limit.run(remove).await.map_err(fatal)
+        })
+    }
+
+    fn start(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move {
+            if self.is_creation_deferred() {
+                self.create_deferred().await?;
+            }
+            let engine = &self.node.engine;
+            let container = self
+                .find_container()
+                .ok_or_else(|| fatal("the task's container no longer exists"))?;
+            if container.phase == Phase::Created {
+                self.wait_for_volume_handover().await;
+                self.acquire_lease(&container).await?;
+                self.publish_ports().await?;
+                engine.start(&container.id).await?;
+            }
+            self.run_post_start(&container).await?;
+            self.wait_until_ready(&container).await
+        })
+    }
+
+    fn wait(&self) -> BoxFuture<'_, Result<Exit, StepError>> {
+        Box::pin(async move {
+            let engine = &self.node.engine;
+            let container = self
+                .find_container()
+                .ok_or_else(|| fatal("the task's container no longer exists"))?;
+            let mut health = engine.subscribe_health(&container.id)?;
+            let unhealthy = async {
+                // The sender was dropped, so the container can no longer become unhealthy.
+                if health.wait_for(|h| *h == HealthState::Unhealthy).await.is_err() {
+                    std::future::pending::<()>().await;
+                }
+            };
+            // Capture the reason first, because health checks fail once the container is stopping.
+            let reason = tokio::select! {
+                exit = engine.wait(&container.id) => return Ok(to_exit(&exit?)),
+                () = unhealthy => self.unhealthy_message(),
+                reason = self.joined_container_exit(&container) => reason,
+            };
+            self.stop(&container).await?;
+            let mut exit = engine.wait(&container.id).await?;
+            exit.error = Some(reason);
+            Ok(to_exit(&exit))
+        })
+    }
+
+    fn shutdown(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move {
+            drop(self.create_lock.lock().await);
+            let Some(container) = self.find_container() else { return Ok(()) };
+            match container.phase {
+                Phase::Exited(_) => return Ok(()),
+                // A created container has an init process waiting for the start, which must also be stopped.
+                Phase::Created => return self.stop(&container).await,
+                Phase::Running => {}
+            }
+            let networks = self.networks();
+            if !networks.is_empty() {
+                let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
+                self.node.drain.wait(&Task { networks, ..self.task.clone() }, grace).await;
+                self.connections().wait_until_quiet().await;
+                let node = &self.node;
+                wait_until_served(
+                    &node.networks,
+                    &node.engine,
+                    &self.task.id,
+                    &container.id,
+                    grace,
+                )
                 .await;
-        }
-        self.stop(&container).await?;
-        self.connections().wait_until_acked().await;
-        Ok(())
-    }
-
-    async fn remove(&self) -> Result<(), StepError> {
-        drop(self.create_lock.lock().await);
-        if let Some(container) = self.find_container() {
-            let remove = || self.node.engine.remove(&container.id, RemoveVolumes::Anonymous);
-            match self.node.remove_limit.run(remove).await {
-                Ok(()) | Err(EngineError::NotFound(_)) => {}
-                Err(error) => return Err(error.into()),
             }
-        }
-        self.release_networks().await
+            self.stop(&container).await?;
+            self.connections().wait_until_acked().await;
+            Ok(())
+        })
     }
 
-    async fn status(&self) -> Option<ContainerStatus> {
-        let container = self.find_container()?;
-        Some(ContainerStatus {
-            pid: container.pid.unwrap_or_default().into(),
-            exit_code: match &container.phase {
-                Phase::Exited(exit) => exit.code,
-                _ => 0,
-            },
-            hostname: container.spec().effective_hostname(&container.id).to_owned(),
-            userns: container
-                .spec()
-                .users
-                .as_ref()
-                .map_or(Userns::Host, |_| Userns::Private)
-                .into(),
-            userns_fallback: container.spec().userns_fallback.clone(),
-            container_id: container.id,
+    fn remove(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move {
+            drop(self.create_lock.lock().await);
+            if let Some(container) = self.find_container() {
+                let remove = || self.node.engine.remove(&container.id, RemoveVolumes::Anonymous);
+                match self.node.remove_limit.run(remove).await {
+                    Ok(()) | Err(EngineError::NotFound(_)) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            self.release_networks().await
+        })
+    }
+
+    fn status(&self) -> BoxFuture<'_, Option<ContainerStatus>> {
+        Box::pin(async move {
+            let container = self.find_container()?;
+            Some(ContainerStatus {
+                pid: container.pid.unwrap_or_default().into(),
+                exit_code: match &container.phase {
+                    Phase::Exited(exit) => exit.code,
+                    _ => 0,
+                },
+                hostname: container.spec().effective_hostname(&container.id).to_owned(),
+                userns: container
+                    .spec()
+                    .users
+                    .as_ref()
+                    .map_or(Userns::Host, |_| Userns::Private)
+                    .into(),
+                userns_fallback: container.spec().userns_fallback.clone(),
+                container_id: container.id,
+            })
         })
     }
 
@@ -274,9 +304,11 @@ impl Controller for ContainerController {
         self.post_start_pending.load(Ordering::SeqCst)
     }
 
-    async fn pre_stop_error(&self) -> Option<String> {
-        let error = self.node.engine.pre_stop_error(&self.find_container()?.id).await?;
-        Some(sanitize::escape_single_line(&error.to_string()).into_owned())
+    fn pre_stop_error(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move {
+            let error = self.node.engine.pre_stop_error(&self.find_container()?.id).await?;
+            Some(sanitize::escape_single_line(&error.to_string()).into_owned())
+        })
     }
 
     fn allocated_addresses(&self) -> Vec<(String, Ipv4Addr)> {
@@ -287,8 +319,8 @@ impl Controller for ContainerController {
         self.created_volumes.lock().iter().cloned().collect()
     }
 
-    async fn host_ports(&self) -> Vec<PortConfig> {
-        self.host_ports.lock().clone()
+    fn host_ports(&self) -> BoxFuture<'_, Vec<PortConfig>> {
+        Box::pin(async move { self.host_ports.lock().clone() })
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use swarm_api::{ContainerStatus, NetworkAttachment, NodeDescription, PortConfig, Task};
 use tokio::sync::watch;
 
@@ -44,28 +45,30 @@ pub fn desired_networks(task: &Task) -> Vec<NetworkAttachment> {
 }
 
 /// Controls the lifecycle of a task's container.
-#[tonic::async_trait]
 pub trait Controller: Send + Sync + 'static {
     /// Fetches the image, waits for the managed volumes, and creates the sandbox and the container.
-    async fn prepare(&self) -> Result<(), StepError>;
+    fn prepare(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Starts the container, runs its hooks and waits until it is ready. A container with a health check is ready once healthy.
-    async fn start(&self) -> Result<(), StepError>;
+    fn start(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Waits for the container to exit.
-    async fn wait(&self) -> Result<Exit, StepError>;
+    fn wait(&self) -> BoxFuture<'_, Result<Exit, StepError>>;
     /// Takes over a container created by a previous daemon and restores the state that was lost when that daemon exited.
-    async fn resume(&self) -> Result<(), StepError>;
+    fn resume(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Attaches the running container to exactly these networks, detaching it from any other.
-    async fn set_networks(&self, networks: &[NetworkAttachment]) -> Result<(), StepError>;
+    fn set_networks<'a>(
+        &'a self,
+        networks: &'a [NetworkAttachment],
+    ) -> BoxFuture<'a, Result<(), StepError>>;
     /// Releases the addresses, ports and DNS names of a terminated task. The container is retained for its logs.
-    async fn release_networks(&self) -> Result<(), StepError>;
+    fn release_networks(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Sends the stop signal and kills the container after the grace period. Succeeds if the container never ran.
-    async fn shutdown(&self) -> Result<(), StepError>;
+    fn shutdown(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Removes the container and its sandbox.
-    async fn remove(&self) -> Result<(), StepError>;
+    fn remove(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Returns the container status, or `None` if the container does not exist.
-    async fn status(&self) -> Option<ContainerStatus>;
+    fn status(&self) -> BoxFuture<'_, Option<ContainerStatus>>;
     /// Returns the currently bound host ports.
-    async fn host_ports(&self) -> Vec<PortConfig>;
+    fn host_ports(&self) -> BoxFuture<'_, Vec<PortConfig>>;
     /// Subscribes to progress messages from a slow `prepare` or `start`.
     fn progress(&self) -> watch::Receiver<String> {
         watch::channel(String::new()).1
@@ -79,8 +82,8 @@ pub trait Controller: Send + Sync + 'static {
         false
     }
     /// Returns the error of the pre-stop hook that failed during `shutdown`, if any.
-    async fn pre_stop_error(&self) -> Option<String> {
-        None
+    fn pre_stop_error(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move { None })
     }
     /// Returns the addresses that this node has allocated for the task, each with its network ID.
     fn allocated_addresses(&self) -> Vec<(String, std::net::Ipv4Addr)> {
@@ -93,9 +96,8 @@ pub trait Controller: Send + Sync + 'static {
 }
 
 /// Creates controllers and describes the node.
-#[tonic::async_trait]
 pub trait Executor: Send + Sync + 'static {
-    async fn describe(&self) -> NodeDescription;
+    fn describe(&self) -> BoxFuture<'_, NodeDescription>;
     /// Returns a controller for `task`. The container may or may not exist yet.
     fn controller(&self, task: &Task) -> Arc<dyn Controller>;
 }

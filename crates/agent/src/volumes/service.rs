@@ -81,7 +81,6 @@ impl VolumeDataService {
     }
 }
 
-#[tonic::async_trait]
 impl VolumeData for VolumeDataService {
     type TransferStream = Chunks;
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use crate::{BuildResult, Entitlement};
 use futures::Stream;
+use futures::future::BoxFuture;
 use tokio::io::{AsyncWriteExt, split};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -72,21 +73,28 @@ fn upgrade_exporter(request: &mut SolveRequest) {
 
 impl ControlService {
     /// Returns the results of a job. The request either describes the build, or the client builds through the gateway.
-    async fn results(&self, job: &Job, request: SolveRequest) -> Result<Vec<BuildResult>, Status> {
-        if !request.frontend.is_empty() {
-            job.has_started.store(true, Ordering::SeqCst);
-            let options = Options::parse(&request.frontend, request.frontend_attrs)?;
-            let mut solve = Solve::new(&self.0, job, options, request.frontend_inputs);
-            return solve.run().await.map_err(|error| error.to_status(&solve.dockerfile));
-        }
-        if request.definition.is_some() {
-            // Only an empty graph gets here, and it has no result.
-            return Ok(Vec::new());
-        }
-        match job.wait_returned().await {
-            Some(returned) => returned.map_err(|error| from_rpc_status(&error)),
-            None => Err(BuildkitError::Interrupted.into()),
-        }
+    fn results<'a>(
+        &'a self,
+        job: &'a Job,
+        request: SolveRequest,
+    ) -> BoxFuture<'a, Result<Vec<BuildResult>, Status>> {
+        // Boxed, because the caller uses `#[async_trait]` (ADR 104).
+        Box::pin(async move {
+            if !request.frontend.is_empty() {
+                job.has_started.store(true, Ordering::SeqCst);
+                let options = Options::parse(&request.frontend, request.frontend_attrs)?;
+                let mut solve = Solve::new(&self.0, job, options, request.frontend_inputs);
+                return solve.run().await.map_err(|error| error.to_status(&solve.dockerfile));
+            }
+            if request.definition.is_some() {
+                // Only an empty graph gets here, and it has no result.
+                return Ok(Vec::new());
+            }
+            match job.wait_returned().await {
+                Some(returned) => returned.map_err(|error| from_rpc_status(&error)),
+                None => Err(BuildkitError::Interrupted.into()),
+            }
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use futures::future::BoxFuture;
 use swarm_image::{PushProgress, PushStep};
 use swarm_reference::ImageRef;
 
@@ -81,40 +82,43 @@ pub fn image_names(exporter: &Exporter) -> Vec<String> {
 }
 
 /// Runs all exporters on the per-platform results and returns the exporter response.
-pub async fn export(
-    service: &Service,
-    job: &Job,
-    results: &[BuildResult],
-    exporters: &[Exporter],
-) -> Result<HashMap<String, String>> {
-    let mut response = HashMap::new();
-    for (index, exporter) in exporters.iter().enumerate() {
-        let kind = exporter_kind(exporter)?;
-        if kind == ExporterKind::Image {
-            response.extend(export_image(service, job, results, exporter).await?);
-            continue;
-        }
-        let session = service.find_session(&job.session_id).await?;
-        let task = job.progress.start_vertex(CLIENT_VERTEX).await;
-        warn_about_ignored_options(job, exporter, CLIENT_VERTEX).await;
-        let result = match kind {
-            ExporterKind::FilesystemArchive => send_archive(&session, results, index).await,
-            ExporterKind::ImageArchive => {
-                match send_images(&session, results, &image_names(exporter), index).await {
-                    Ok(digest) => {
-                        response.insert(DIGEST_KEY.to_owned(), digest);
-                        Ok(())
+pub fn export<'a>(
+    service: &'a Service,
+    job: &'a Job,
+    results: &'a [BuildResult],
+    exporters: &'a [Exporter],
+) -> BoxFuture<'a, Result<HashMap<String, String>>> {
+    // Boxed, because the caller uses `#[async_trait]` (ADR 104).
+    Box::pin(async move {
+        let mut response = HashMap::new();
+        for (index, exporter) in exporters.iter().enumerate() {
+            let kind = exporter_kind(exporter)?;
+            if kind == ExporterKind::Image {
+                response.extend(export_image(service, job, results, exporter).await?);
+                continue;
+            }
+            let session = service.find_session(&job.session_id).await?;
+            let task = job.progress.start_vertex(CLIENT_VERTEX).await;
+            warn_about_ignored_options(job, exporter, CLIENT_VERTEX).await;
+            let result = match kind {
+                ExporterKind::FilesystemArchive => send_archive(&session, results, index).await,
+                ExporterKind::ImageArchive => {
+                    match send_images(&session, results, &image_names(exporter), index).await {
+                        Ok(digest) => {
+                            response.insert(DIGEST_KEY.to_owned(), digest);
+                            Ok(())
+                        }
+                        Err(error) => Err(error),
                     }
-                    Err(error) => Err(error),
                 }
-            }
-            ExporterKind::LocalDir | ExporterKind::Image => {
-                send_files(&session, results, index).await
-            }
-        };
-        task.finish(result).await?;
-    }
-    Ok(response)
+                ExporterKind::LocalDir | ExporterKind::Image => {
+                    send_files(&session, results, index).await
+                }
+            };
+            task.finish(result).await?;
+        }
+        Ok(response)
+    })
 }
 
 /// Keys of the exporter response.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use crate::BuildResult;
 use futures::Stream;
+use futures::future::BoxFuture;
 use serde_json::json;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
@@ -48,17 +49,27 @@ impl GatewayService {
         self.0.jobs.find(id).await.ok_or_else(missing)
     }
 
-    async fn build(&self, job: &Job, request: SolveRequest) -> Result<SolveResponse, Status> {
-        let has_graph =
-            request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
-        if has_graph || !request.source_policies.is_empty() {
-            let feature = if has_graph { "solving an LLB graph" } else { "source policy" };
-            return Err(BuildkitError::Unsupported(feature.to_owned()).into());
-        }
-        let options = Options::parse(&request.frontend, request.frontend_opt)?;
-        let mut solve = Solve::new(&self.0, job, options, request.frontend_inputs);
-        let results = solve.run().await.map_err(|error| error.to_status(&solve.dockerfile))?;
-        Ok(SolveResponse { result: Some(store_results(job, results)?), ..SolveResponse::default() })
+    fn build<'a>(
+        &'a self,
+        job: &'a Job,
+        request: SolveRequest,
+    ) -> BoxFuture<'a, Result<SolveResponse, Status>> {
+        // Boxed, because the caller uses `#[async_trait]` (ADR 104).
+        Box::pin(async move {
+            let has_graph =
+                request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
+            if has_graph || !request.source_policies.is_empty() {
+                let feature = if has_graph { "solving an LLB graph" } else { "source policy" };
+                return Err(BuildkitError::Unsupported(feature.to_owned()).into());
+            }
+            let options = Options::parse(&request.frontend, request.frontend_opt)?;
+            let mut solve = Solve::new(&self.0, job, options, request.frontend_inputs);
+            let results = solve.run().await.map_err(|error| error.to_status(&solve.dockerfile))?;
+            Ok(SolveResponse {
+                result: Some(store_results(job, results)?),
+                ..SolveResponse::default()
+            })
+        })
     }
 }
 

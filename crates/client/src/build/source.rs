@@ -4,6 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use super::context::BuildContext;
@@ -21,28 +22,34 @@ pub struct ContextArchive {
 }
 
 /// The place from which build contexts are read.
-#[tonic::async_trait]
 pub trait ContextSource: Send + Sync {
     /// Starts to archive the context of a build.
-    async fn open(&self, options: &BuildOptions) -> Result<ContextArchive, ImageError>;
+    fn open<'a>(
+        &'a self,
+        options: &'a BuildOptions,
+    ) -> BoxFuture<'a, Result<ContextArchive, ImageError>>;
 }
 
 /// Reads contexts from the filesystem of this process.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalContexts;
 
-#[tonic::async_trait]
 impl ContextSource for LocalContexts {
-    async fn open(&self, options: &BuildOptions) -> Result<ContextArchive, ImageError> {
-        let options = options.clone();
-        let context = tokio::task::spawn_blocking(move || BuildContext::open(&options))
-            .await
-            .map_err(|error| ImageError::Interrupted(error.to_string()))?
-            .map_err(|error| ImageError::Failed(error.to_string()))?;
-        Ok(ContextArchive {
-            dockerfile: context.dockerfile.clone(),
-            dockerfile_name: context.dockerfile_name.clone(),
-            chunks: context.into_chunks().boxed(),
+    fn open<'a>(
+        &'a self,
+        options: &'a BuildOptions,
+    ) -> BoxFuture<'a, Result<ContextArchive, ImageError>> {
+        Box::pin(async move {
+            let options = options.clone();
+            let context = tokio::task::spawn_blocking(move || BuildContext::open(&options))
+                .await
+                .map_err(|error| ImageError::Interrupted(error.to_string()))?
+                .map_err(|error| ImageError::Failed(error.to_string()))?;
+            Ok(ContextArchive {
+                dockerfile: context.dockerfile.clone(),
+                dockerfile_name: context.dockerfile_name.clone(),
+                chunks: context.into_chunks().boxed(),
+            })
         })
     }
 }

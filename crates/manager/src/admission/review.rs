@@ -56,7 +56,7 @@ impl Review {
         store: &Store,
         clock: &Clock,
         request_id: &str,
-        mut body: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
+        body: &mut (dyn FnMut(&mut Transaction) -> Result<R, ApiError> + Send),
     ) -> Result<R, ApiError> {
         let respond_at = Instant::now() + RESPONSE_TIME;
         let mut collection = self.admission.suspended.take(&self.key);

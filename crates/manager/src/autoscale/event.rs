@@ -13,7 +13,7 @@ pub(super) async fn commit(
     evaluated: &Service,
     event: &ScaleEvent,
     now: i64,
-    still_applies: impl Fn(&Service) -> bool,
+    still_applies: impl Fn(&Service) -> bool + Sync,
 ) -> Result<(), StoreError> {
     let result = store.transact(now, |tx| {
         let current = tx.view().get::<Service>(&evaluated.id).filter(|service| {

@@ -231,7 +231,7 @@ mod tests {
 
     use super::*;
 
-    async fn update_target(store: &Store, update: impl Fn(&mut BackupTarget)) {
+    async fn update_target(store: &Store, update: impl Fn(&mut BackupTarget) + Sync) {
         let commit = store.transact::<_, StoreError>(0, |tx| {
             let mut cluster = tx.view().get::<Cluster>("cluster").unwrap().clone();
             update(&mut cluster.backup_targets[0]);

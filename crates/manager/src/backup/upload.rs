@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use futures::future::BoxFuture;
 use swarm_api::backup::CLUSTER_REPOSITORY;
 use swarm_api::{Backup, BackupRepository, BackupTarget, Cluster, SnapshotFile, time};
 use swarm_raft_store::{Replica, View};
@@ -24,13 +25,20 @@ const STAGING_DIR: &str = "upload";
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 
 /// Access to backup repositories, implemented by the node. Errors are messages for users.
-#[tonic::async_trait]
 pub trait RepositoryClient: Send + Sync {
     /// Backs up `dir`, and creates the repository first if it does not exist.
-    async fn back_up(&self, repository: &BackupRepository, dir: &Path) -> Result<Backup, String>;
+    fn back_up<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+        dir: &'a Path,
+    ) -> BoxFuture<'a, Result<Backup, String>>;
 
     /// Deletes all but the latest `keep` backups.
-    async fn forget(&self, repository: &BackupRepository, keep: u32) -> Result<(), String>;
+    fn forget<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+        keep: u32,
+    ) -> BoxFuture<'a, Result<(), String>>;
 }
 
 /// Uploader of one manager's snapshots.

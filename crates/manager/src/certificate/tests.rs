@@ -52,7 +52,7 @@ impl World {
     /// Commits a write that passes the admission, and updates the inventory.
     async fn write(
         &self,
-        change: impl Fn(&mut Transaction) -> Result<(), ApiError>,
+        change: impl Fn(&mut Transaction) -> Result<(), ApiError> + Sync,
     ) -> Result<(), ApiError> {
         let now = unix_nanos(self.now);
         self.store.transact(now, |tx| change(tx).and_then(|()| check_writes(tx, now))).await?;

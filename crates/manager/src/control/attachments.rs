@@ -32,7 +32,6 @@ pub struct AttachmentService {
     connector: Mutex<Option<NetworkConnector>>,
 }
 
-#[tonic::async_trait]
 impl attachments_server::Attachments for AttachmentService {
     async fn sync_attachments(
         &self,

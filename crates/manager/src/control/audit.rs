@@ -21,7 +21,6 @@ pub struct AuditService {
     pub clock: Clock,
 }
 
-#[tonic::async_trait]
 impl audit_server::Audit for AuditService {
     async fn list_audit_events(
         &self,

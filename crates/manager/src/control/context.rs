@@ -180,13 +180,13 @@ impl ControlContext {
         &self,
         mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
     ) -> Result<R, ApiError> {
-        let checked = |tx: &mut Transaction| {
+        let mut checked = |tx: &mut Transaction| {
             let output = callback(tx)?;
             stack_history::remove_orphaned(tx)?;
             super::route::admit(self.client.as_ref(), tx, &|_| String::new())?;
             self.check_writes(tx).map(|()| output)
         };
-        self.review.transact(&self.store, &self.clock, "", checked).await
+        self.review.transact(&self.store, &self.clock, "", &mut checked).await
     }
 
     /// Rejects writes that are too large, unauthorized or exceed the available disk space.
@@ -204,13 +204,14 @@ impl ControlContext {
         &self,
         mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
     ) -> Result<Option<R>, ApiError> {
-        let checked = |tx: &mut Transaction| {
+        let mut checked = |tx: &mut Transaction| {
             let output = callback(tx)?;
             stack_history::remove_orphaned(tx)?;
             super::route::admit(self.client.as_ref(), tx, &|_| String::new())?;
             self.check_writes(tx).map(|()| output)
         };
-        let commit = self.review.transact(&self.store, &self.clock, &self.idempotency_key, checked);
+        let commit =
+            self.review.transact(&self.store, &self.clock, &self.idempotency_key, &mut checked);
         match commit.await {
             Err(ApiError::Store(StoreError::DuplicateRequest { .. })) => Ok(None),
             result => result.map(Some),

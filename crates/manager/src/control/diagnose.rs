@@ -27,7 +27,6 @@ pub struct DiagnosticsService {
     pub credentials: Credentials,
 }
 
-#[tonic::async_trait]
 impl diagnostics_server::Diagnostics for DiagnosticsService {
     async fn diagnose_networks(
         &self,

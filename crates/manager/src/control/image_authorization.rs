@@ -11,7 +11,6 @@ pub struct ImageAuthorizationService {
     pub store: Store,
 }
 
-#[tonic::async_trait]
 impl image_authorization_server::ImageAuthorization for ImageAuthorizationService {
     async fn authorize_image(
         &self,

@@ -41,7 +41,6 @@ pub struct EngineProxyService {
     pub credentials: Credentials,
 }
 
-#[tonic::async_trait]
 impl engine_proxy_server::EngineProxy for EngineProxyService {
     type ConnectEngineStream = Pin<Box<dyn Stream<Item = Result<EngineChunk, Status>> + Send>>;
 

@@ -113,7 +113,6 @@ impl NodeVolumesService {
     }
 }
 
-#[tonic::async_trait]
 impl node_volumes_server::NodeVolumes for NodeVolumesService {
     async fn report_volumes(
         &self,

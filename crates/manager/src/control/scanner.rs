@@ -47,7 +47,6 @@ impl ScannerService {
     }
 }
 
-#[tonic::async_trait]
 impl ScannerControl for ScannerService {
     async fn get_scanner_status(
         &self,

@@ -36,7 +36,6 @@ impl SnapshotService {
 
 type ChunkStream = Pin<Box<dyn Stream<Item = Result<SnapshotChunk, Status>> + Send>>;
 
-#[tonic::async_trait]
 impl snapshots_server::Snapshots for SnapshotService {
     type SaveSnapshotStream = ChunkStream;
 

@@ -42,7 +42,6 @@ impl WatchService {
 
 type MessageStream = Pin<Box<dyn Stream<Item = Result<WatchMessage, Status>> + Send>>;
 
-#[tonic::async_trait]
 impl watch_server::Watch for WatchService {
     type WatchStream = MessageStream;
 

@@ -130,7 +130,7 @@ pub(super) async fn update_states(
     nodes: &[String],
     to: NodeState,
     message: &str,
-    still_applies: impl Fn(&str) -> bool,
+    still_applies: impl Fn(&str) -> bool + Sync,
 ) -> Result<(), DispatchError> {
     let now = shared.clock.now_nanos();
     let result = shared

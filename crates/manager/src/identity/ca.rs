@@ -244,7 +244,6 @@ fn role_for_token(
     matches(&tokens.worker).then_some(NodeRole::Worker)
 }
 
-#[tonic::async_trait]
 impl node_ca_server::NodeCa for NodeCa {
     async fn get_root_ca(
         &self,

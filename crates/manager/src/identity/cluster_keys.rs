@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use swarm_api::Cluster;
 use swarm_api::object::Stored;
 use swarm_ca::{RecoveryKey, UnlockKey};
@@ -70,16 +71,14 @@ pub trait KeyStore: Send + Sync + 'static {
 }
 
 /// Storage that is encrypted with the data key.
-#[tonic::async_trait]
 pub trait EncryptedStore: Send + Sync + 'static {
     /// Re-encrypts all data on disk with `new_key`. May be called again with the same key.
-    async fn reencrypt(&self, new_key: &DataKey) -> Result<(), StoreError>;
+    fn reencrypt<'a>(&'a self, new_key: &'a DataKey) -> BoxFuture<'a, Result<(), StoreError>>;
 }
 
-#[tonic::async_trait]
 impl EncryptedStore for Replica {
-    async fn reencrypt(&self, new_key: &DataKey) -> Result<(), StoreError> {
-        self.rotate_data_key(new_key).await
+    fn reencrypt<'a>(&'a self, new_key: &'a DataKey) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async move { self.rotate_data_key(new_key).await })
     }
 }
 
@@ -210,13 +209,14 @@ mod tests {
         attempts_until_success: Mutex<u32>,
     }
 
-    #[tonic::async_trait]
     impl EncryptedStore for FakeEncryptedStore {
-        async fn reencrypt(&self, new_key: &DataKey) -> Result<(), StoreError> {
-            self.sender.send((new_key[0], self.fake_keys.data_key_ids())).unwrap();
-            let mut fails = self.attempts_until_success.lock();
-            *fails = fails.saturating_sub(1);
-            if *fails == 0 { Ok(()) } else { Err(StoreError::Rejected("not now".into())) }
+        fn reencrypt<'a>(&'a self, new_key: &'a DataKey) -> BoxFuture<'a, Result<(), StoreError>> {
+            Box::pin(async move {
+                self.sender.send((new_key[0], self.fake_keys.data_key_ids())).unwrap();
+                let mut fails = self.attempts_until_success.lock();
+                *fails = fails.saturating_sub(1);
+                if *fails == 0 { Ok(()) } else { Err(StoreError::Rejected("not now".into())) }
+            })
         }
     }
 

@@ -28,7 +28,6 @@ impl DispatcherService {
     }
 }
 
-#[tonic::async_trait]
 impl DispatcherRpc for DispatcherService {
     type SessionStream = <Dispatcher as DispatcherRpc>::SessionStream;
     type AssignmentsStream = <Dispatcher as DispatcherRpc>::AssignmentsStream;

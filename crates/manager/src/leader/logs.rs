@@ -35,7 +35,6 @@ impl LogsService {
     }
 }
 
-#[tonic::async_trait]
 impl logs_server::Logs for LogsService {
     type SubscribeLogsStream = ResponseStream<SubscribeLogsMessage>;
 
@@ -61,7 +60,6 @@ impl LogBrokerService {
     }
 }
 
-#[tonic::async_trait]
 impl log_broker_server::LogBroker for LogBrokerService {
     type ListenSubscriptionsStream = ResponseStream<SubscriptionMessage>;
 

@@ -13,7 +13,6 @@ pub struct UsageService {
     pub clock: Clock,
 }
 
-#[tonic::async_trait]
 impl usage_server::Usage for UsageService {
     async fn get_usage(
         &self,

@@ -23,7 +23,6 @@ mod retries;
 /// Stand-in for the discovery service that the node crate normally provides.
 struct DiscoveryService(Manager);
 
-#[tonic::async_trait]
 impl manager_discovery_server::ManagerDiscovery for DiscoveryService {
     async fn announce(
         &self,

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::{EventType, Notification, NotificationTarget, sanitize};
 use swarm_raft_store::{Change, Store, Transaction, View};
@@ -32,14 +33,13 @@ pub enum SendError {
 }
 
 /// HTTP client for webhooks.
-#[tonic::async_trait]
 pub trait WebhookSender: Send + Sync {
     /// Makes one attempt of bounded duration to deliver a notification.
-    async fn send(
-        &self,
-        target: &NotificationTarget,
-        notification: &Notification,
-    ) -> Result<(), SendError>;
+    fn send<'a>(
+        &'a self,
+        target: &'a NotificationTarget,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<(), SendError>>;
 }
 
 /// The job that delivers the first pending notification of one target.

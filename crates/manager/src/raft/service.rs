@@ -142,7 +142,6 @@ impl RaftService {
     }
 }
 
-#[tonic::async_trait]
 impl raft_server::Raft for RaftService {
     async fn append(
         &self,

@@ -83,7 +83,7 @@ impl World {
         block_on(created).unwrap();
     }
 
-    pub(crate) fn edit<T: Stored>(&self, id: &str, edit: impl Fn(&mut T)) {
+    pub(crate) fn edit<T: Stored>(&self, id: &str, edit: impl Fn(&mut T) + Sync) {
         let edited = self.store.transact(self.now, |tx| {
             let mut object = tx.view().get::<T>(id).cloned().unwrap();
             edit(&mut object);
@@ -126,7 +126,7 @@ impl World {
         });
     }
 
-    pub(crate) fn create_network(&self, id: &str, change: impl Fn(&mut NetworkSpec)) {
+    pub(crate) fn create_network(&self, id: &str, change: impl Fn(&mut NetworkSpec) + Sync) {
         let mut spec = NetworkSpec {
             annotations: annotations(id),
             driver: "overlay".into(),
@@ -141,7 +141,7 @@ impl World {
         &self,
         name: &str,
         replicas: u64,
-        change: impl Fn(&mut ServiceSpec),
+        change: impl Fn(&mut ServiceSpec) + Sync,
     ) {
         let container = Some(ContainerSpec { image: "app:1".into(), ..Default::default() });
         let mut spec = ServiceSpec {
@@ -161,7 +161,7 @@ impl World {
 
     /// Updates a service as the control API does: saves the previous spec and increments the version if the task
     /// template changed.
-    pub(crate) fn update_service(&self, name: &str, change: impl Fn(&mut ServiceSpec)) {
+    pub(crate) fn update_service(&self, name: &str, change: impl Fn(&mut ServiceSpec) + Sync) {
         self.edit::<Service>(name, |s| {
             let previous = s.spec.clone().unwrap();
             change(s.spec.as_mut().unwrap());

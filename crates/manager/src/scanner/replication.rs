@@ -145,7 +145,6 @@ fn has_current_state(state: &Leadership, node_id: &str) -> bool {
     state.is_leader || state.leader.as_ref().is_some_and(|leader| leader.node_id != node_id)
 }
 
-#[tonic::async_trait]
 impl ScannerReplica for ClusterScanner {
     type FetchScannerFileStream = BoxStream<'static, Result<ScannerChunk, Status>>;
 

@@ -38,7 +38,6 @@ impl AnnounceService {
     }
 }
 
-#[tonic::async_trait]
 impl ManagerDiscovery for AnnounceService {
     async fn announce(
         &self,

@@ -21,6 +21,7 @@ use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use super::Shutdown;
@@ -105,9 +106,9 @@ async fn stop_through_daemon(host: &str) -> Result<Option<ShutdownProgress>> {
     let socket = socket_path(host).map_err(anyhow::Error::msg)?;
     let Some(pid) = daemon_pid(&socket).await? else { return Ok(None) };
     let request = async {
-        let client = NodeControlClient::connect(host.to_owned()).await;
-        let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
-        client.prepare_shutdown(PrepareShutdownRequest {}).await
+        let channel = async { Endpoint::new(host.to_owned())?.connect().await }.await;
+        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+        NodeControlClient::new(channel).prepare_shutdown(PrepareShutdownRequest {}).await
     };
     let result = match timeout(RESPONSE_TIMEOUT, request).await {
         Ok(Ok(response)) => follow(response.into_inner()).await,

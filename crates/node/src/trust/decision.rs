@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod tests;
 
+use futures::future::BoxFuture;
 use swarm_api::trust::{ANY_IMAGE, Evaluator, Violation};
 use swarm_api::{ImageEvidence, TrustRule};
 use swarm_image::{AdmissionOptions, Candidate};
@@ -17,13 +18,16 @@ const MAX_REPOSITORIES: usize = 8;
 const UNKNOWN_ORIGIN: &str = "the image has no name that another rule allows";
 
 /// Source of facts about the content of the candidate.
-#[tonic::async_trait]
 pub(super) trait Facts: Sync {
     /// Returns the evidence that `rule` requires for the content in the repository of `name`.
-    async fn evidence(&self, name: &ImageRef, rule: &TrustRule) -> ImageEvidence;
+    fn evidence<'a>(
+        &'a self,
+        name: &'a ImageRef,
+        rule: &'a TrustRule,
+    ) -> BoxFuture<'a, ImageEvidence>;
 
     /// Returns whether the repository of `name` has the content.
-    async fn is_in_registry(&self, name: &ImageRef) -> bool;
+    fn is_in_registry<'a>(&'a self, name: &'a ImageRef) -> BoxFuture<'a, bool>;
 }
 
 /// A repository whose rule allows the image, but that is not known to be its source.

@@ -4,6 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use futures::future::BoxFuture;
 use swarm_api::node_trust_client::NodeTrustClient;
 use swarm_api::sanitize::{error_message, truncate_middle};
 use swarm_api::trust::Evaluator;
@@ -47,38 +48,45 @@ enum LookupError {
     Failed(String),
 }
 
-#[tonic::async_trait]
 impl Facts for Collector<'_> {
-    async fn evidence(&self, name: &ImageRef, rule: &TrustRule) -> ImageEvidence {
-        let cached = self.cached(name).await;
-        let mut evidence = match &cached {
-            _ if !self.needs_registry(name, rule) => {
-                cached.clone().unwrap_or_else(|| self.unverified())
+    fn evidence<'a>(
+        &'a self,
+        name: &'a ImageRef,
+        rule: &'a TrustRule,
+    ) -> BoxFuture<'a, ImageEvidence> {
+        Box::pin(async move {
+            let cached = self.cached(name).await;
+            let mut evidence = match &cached {
+                _ if !self.needs_registry(name, rule) => {
+                    cached.clone().unwrap_or_else(|| self.unverified())
+                }
+                Some(cached)
+                    if !self.options.refresh
+                        && cached.verified_at.is_some()
+                        && self.is_sufficient(Some(rule), cached) =>
+                {
+                    cached.clone()
+                }
+                _ => self.look_up(name, Some(rule), cached.as_ref()).await,
+            };
+            let is_signed = self.is_sufficient(Some(rule), &evidence);
+            if is_signed && rule.max_severity.is_some() && !evidence.digest.is_empty() {
+                self.update_scan(name, &mut evidence).await;
             }
-            Some(cached)
-                if !self.options.refresh
-                    && cached.verified_at.is_some()
-                    && self.is_sufficient(Some(rule), cached) =>
-            {
-                cached.clone()
-            }
-            _ => self.look_up(name, Some(rule), cached.as_ref()).await,
-        };
-        let is_signed = self.is_sufficient(Some(rule), &evidence);
-        if is_signed && rule.max_severity.is_some() && !evidence.digest.is_empty() {
-            self.update_scan(name, &mut evidence).await;
-        }
-        self.store(name, &evidence).await;
-        evidence
+            self.store(name, &evidence).await;
+            evidence
+        })
     }
 
-    async fn is_in_registry(&self, name: &ImageRef) -> bool {
-        if self.cached(name).await.is_some_and(|evidence| evidence.verified_at.is_some()) {
-            return true;
-        }
-        let evidence = self.look_up(name, None, None).await;
-        self.store(name, &evidence).await;
-        !evidence.digest.is_empty()
+    fn is_in_registry<'a>(&'a self, name: &'a ImageRef) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            if self.cached(name).await.is_some_and(|evidence| evidence.verified_at.is_some()) {
+                return true;
+            }
+            let evidence = self.look_up(name, None, None).await;
+            self.store(name, &evidence).await;
+            !evidence.digest.is_empty()
+        })
     }
 }
 

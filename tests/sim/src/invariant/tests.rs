@@ -8,7 +8,7 @@ use super::*;
 mod placement;
 
 type LogPosition = (u64, u64);
-type Write = Box<dyn Fn(&mut Transaction) -> Result<(), StoreError>>;
+type Write = Box<dyn Fn(&mut Transaction) -> Result<(), StoreError> + Sync>;
 
 /// Builder for an observation of one replica.
 #[derive(Default)]

@@ -1,5 +1,6 @@
 //! Tests for status reports, network changes and host shutdowns, using a fake controller that records its calls.
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_api::{ContainerStatus, PortConfig};
 use tokio::sync::Notify;
@@ -18,47 +19,55 @@ struct FakeController {
     start_lock: tokio::sync::Mutex<()>,
 }
 
-#[tonic::async_trait]
 impl Controller for FakeController {
-    async fn prepare(&self) -> Result<(), StepError> {
-        Ok(())
+    fn prepare(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move { Ok(()) })
     }
-    async fn start(&self) -> Result<(), StepError> {
-        drop(self.start_lock.lock().await);
-        Ok(())
+    fn start(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move {
+            drop(self.start_lock.lock().await);
+            Ok(())
+        })
     }
-    async fn wait(&self) -> Result<Exit, StepError> {
-        self.exit.notified().await;
-        let detail = (!self.node_restarted).then(|| "unhealthy container".into());
-        Ok(Exit { code: 0, detail, node_restarted: self.node_restarted })
+    fn wait(&self) -> BoxFuture<'_, Result<Exit, StepError>> {
+        Box::pin(async move {
+            self.exit.notified().await;
+            let detail = (!self.node_restarted).then(|| "unhealthy container".into());
+            Ok(Exit { code: 0, detail, node_restarted: self.node_restarted })
+        })
     }
-    async fn resume(&self) -> Result<(), StepError> {
-        Ok(())
+    fn resume(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move { Ok(()) })
     }
-    async fn set_networks(&self, networks: &[NetworkAttachment]) -> Result<(), StepError> {
-        let ids: Vec<String> = networks.iter().map(|n| n.network_id.clone()).collect();
-        let is_slow = ids.iter().any(|id| id == "slow");
-        self.connect_calls.lock().push(ids);
-        self.connect_called.notify_one();
-        if is_slow {
-            std::future::pending::<()>().await;
-        }
-        Ok(())
+    fn set_networks<'a>(
+        &'a self,
+        networks: &'a [NetworkAttachment],
+    ) -> BoxFuture<'a, Result<(), StepError>> {
+        Box::pin(async move {
+            let ids: Vec<String> = networks.iter().map(|n| n.network_id.clone()).collect();
+            let is_slow = ids.iter().any(|id| id == "slow");
+            self.connect_calls.lock().push(ids);
+            self.connect_called.notify_one();
+            if is_slow {
+                std::future::pending::<()>().await;
+            }
+            Ok(())
+        })
     }
-    async fn release_networks(&self) -> Result<(), StepError> {
-        Ok(())
+    fn release_networks(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move { Ok(()) })
     }
-    async fn shutdown(&self) -> Result<(), StepError> {
-        Ok(())
+    fn shutdown(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move { Ok(()) })
     }
-    async fn remove(&self) -> Result<(), StepError> {
-        Ok(())
+    fn remove(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move { Ok(()) })
     }
-    async fn status(&self) -> Option<ContainerStatus> {
-        None
+    fn status(&self) -> BoxFuture<'_, Option<ContainerStatus>> {
+        Box::pin(async move { None })
     }
-    async fn host_ports(&self) -> Vec<PortConfig> {
-        Vec::new()
+    fn host_ports(&self) -> BoxFuture<'_, Vec<PortConfig>> {
+        Box::pin(async move { Vec::new() })
     }
 }
 

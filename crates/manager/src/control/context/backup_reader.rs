@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use swarm_api::volume_data_client::VolumeDataClient;
 use swarm_api::{Backup, BackupRepository, Node, ReadBackupsRequest};
 use swarm_ca::Credentials;
@@ -12,23 +13,31 @@ use crate::raft::discovery::status_cause;
 const READ_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Access to repositories through nodes.
-#[tonic::async_trait]
 pub trait BackupReader: Send + Sync {
     /// Returns the backups in `repository` as reported by `node`, or the cause of the failure.
-    async fn read(&self, node: &Node, repository: BackupRepository) -> Result<Vec<Backup>, String>;
+    fn read<'a>(
+        &'a self,
+        node: &'a Node,
+        repository: BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, String>>;
 }
 
-#[tonic::async_trait]
 impl BackupReader for Credentials {
-    async fn read(&self, node: &Node, repository: BackupRepository) -> Result<Vec<Backup>, String> {
-        let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
-        let channel = self.peer_channel(addr, &node.id).map_err(|error| error.to_string())?;
-        let mut client = VolumeDataClient::new(channel);
-        let request = ReadBackupsRequest { repository: Some(repository) };
-        match tokio::time::timeout(READ_TIMEOUT, client.read_backups(request)).await {
-            Ok(Ok(response)) => Ok(response.into_inner().backups),
-            Ok(Err(status)) => Err(status_cause(&status)),
-            Err(_) => Err(format!("no response within {} s", READ_TIMEOUT.as_secs())),
-        }
+    fn read<'a>(
+        &'a self,
+        node: &'a Node,
+        repository: BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, String>> {
+        Box::pin(async move {
+            let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
+            let channel = self.peer_channel(addr, &node.id).map_err(|error| error.to_string())?;
+            let mut client = VolumeDataClient::new(channel);
+            let request = ReadBackupsRequest { repository: Some(repository) };
+            match tokio::time::timeout(READ_TIMEOUT, client.read_backups(request)).await {
+                Ok(Ok(response)) => Ok(response.into_inner().backups),
+                Ok(Err(status)) => Err(status_cause(&status)),
+                Err(_) => Err(format!("no response within {} s", READ_TIMEOUT.as_secs())),
+            }
+        })
     }
 }

@@ -1,5 +1,6 @@
 //! Generation and decoding of the keys for image signatures. The node provides the implementation.
 
+use futures::future::BoxFuture;
 use swarm_api::KeyFile;
 
 /// A key in the form in which it is stored.
@@ -14,13 +15,12 @@ pub struct KeyMaterial {
 }
 
 /// Source of keys. Errors are messages for the user.
-#[tonic::async_trait]
 pub trait KeyCodec: Send + Sync {
     /// Generates a key pair.
-    async fn generate(&self) -> Result<KeyMaterial, String>;
+    fn generate(&self) -> BoxFuture<'_, Result<KeyMaterial, String>>;
 
     /// Decodes a public or private key.
-    async fn decode(&self, file: KeyFile) -> Result<KeyMaterial, String>;
+    fn decode(&self, file: KeyFile) -> BoxFuture<'_, Result<KeyMaterial, String>>;
 
     /// Validates a Sigstore `trusted_root.json`, which contains the keys for keyless signatures.
     fn validate_trusted_root(&self, json: &[u8]) -> Result<(), String>;

@@ -1,5 +1,7 @@
 //! Interface to the process that handles age keys and SOPS files. The files are untrusted, so the daemon does not parse them.
 
+use futures::future::BoxFuture;
+
 /// An age key in its text encoding.
 pub struct AgeKeyPair {
     /// Public key.
@@ -35,15 +37,14 @@ pub enum SopsError {
 }
 
 /// Key generation and decryption.
-#[tonic::async_trait]
 pub trait Sops: Send + Sync {
     /// Generates an X25519 key.
-    async fn generate_key(&self) -> Result<AgeKeyPair, SopsError>;
+    fn generate_key(&self) -> BoxFuture<'_, Result<AgeKeyPair, SopsError>>;
 
     /// Returns the plaintext of each file, after verifying its MAC.
-    async fn decrypt(
+    fn decrypt(
         &self,
         private_keys: Vec<String>,
         files: Vec<EncryptedFile>,
-    ) -> Result<Vec<Vec<u8>>, SopsError>;
+    ) -> BoxFuture<'_, Result<Vec<Vec<u8>>, SopsError>>;
 }

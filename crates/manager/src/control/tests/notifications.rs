@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -19,11 +20,16 @@ struct FakeReceiver {
     attempts: Mutex<Vec<Notification>>,
 }
 
-#[tonic::async_trait]
 impl WebhookSender for FakeReceiver {
-    async fn send(&self, _: &NotificationTarget, sent: &Notification) -> Result<(), SendError> {
-        self.attempts.lock().push(sent.clone());
-        self.failure.lock().clone().map_or(Ok(()), Err)
+    fn send<'a>(
+        &'a self,
+        _: &'a NotificationTarget,
+        sent: &'a Notification,
+    ) -> BoxFuture<'a, Result<(), SendError>> {
+        Box::pin(async move {
+            self.attempts.lock().push(sent.clone());
+            self.failure.lock().clone().map_or(Ok(()), Err)
+        })
     }
 }
 

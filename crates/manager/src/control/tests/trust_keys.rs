@@ -2,24 +2,29 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+
 use super::*;
 
 /// Treats the text of a file as its fingerprint. Files that start with `public` have no private key.
 struct FakeCodec;
 
-#[tonic::async_trait]
 impl KeyCodec for FakeCodec {
     fn validate_trusted_root(&self, _json: &[u8]) -> Result<(), String> {
         Ok(())
     }
 
-    async fn generate(&self) -> Result<KeyMaterial, String> {
-        self.decode(KeyFile { pem: id::random_id(), password: String::new() }).await
+    fn generate(&self) -> BoxFuture<'_, Result<KeyMaterial, String>> {
+        Box::pin(async move {
+            self.decode(KeyFile { pem: id::random_id(), password: String::new() }).await
+        })
     }
 
-    async fn decode(&self, file: KeyFile) -> Result<KeyMaterial, String> {
-        let private_key_pem = (!file.pem.starts_with("public")).then(|| "hidden".to_owned());
-        Ok(KeyMaterial { public_key_pem: "pem".into(), fingerprint: file.pem, private_key_pem })
+    fn decode(&self, file: KeyFile) -> BoxFuture<'_, Result<KeyMaterial, String>> {
+        Box::pin(async move {
+            let private_key_pem = (!file.pem.starts_with("public")).then(|| "hidden".to_owned());
+            Ok(KeyMaterial { public_key_pem: "pem".into(), fingerprint: file.pem, private_key_pem })
+        })
     }
 }
 

@@ -12,7 +12,7 @@ fn message<T>(result: Result<T, ApiError>) -> String {
     result.err().expect("the request should fail").to_string()
 }
 
-async fn edit<T: Stored>(context: &ControlContext, id: &str, change: impl Fn(&mut T)) {
+async fn edit<T: Stored>(context: &ControlContext, id: &str, change: impl Fn(&mut T) + Sync) {
     let write = context.store.transact(0, |tx| {
         let mut object = tx.view().get::<T>(id).cloned().unwrap();
         change(&mut object);

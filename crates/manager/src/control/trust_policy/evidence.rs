@@ -43,7 +43,6 @@ pub async fn test(
     Ok(TestTrustPolicyResponse { rule: Some(rule.clone()), evidence, violation })
 }
 
-#[tonic::async_trait]
 impl node_trust_server::NodeTrust for Control {
     async fn get_image_evidence(
         &self,

@@ -58,7 +58,6 @@ impl NodeCa {
 /// Certificate recovery service. Requests are not forwarded to the leader.
 pub struct RecoveryService(pub std::sync::Arc<NodeCa>);
 
-#[tonic::async_trait]
 impl node_recovery_server::NodeRecovery for RecoveryService {
     async fn recover_certificate(
         &self,

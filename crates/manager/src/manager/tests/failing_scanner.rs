@@ -1,5 +1,7 @@
 //! A scanner host whose calls all fail, so that the routes of the scanners can be tested without an engine.
 
+use futures::future::BoxFuture;
+
 use super::*;
 use crate::image_query::ImageQuery;
 use crate::scanner::{ByteStream, Scanner};
@@ -26,62 +28,76 @@ pub fn routes_with_scanner(manager: &Manager) -> Routes {
     routes::routes(inner, Some(scanner))
 }
 
-#[tonic::async_trait]
 impl Scanner for FailingScanner {
-    async fn create_sbom(&self, _: &ScannerConfig, _: &ImageQuery) -> Outcome<Vec<u8>> {
-        fail()
+    fn create_sbom<'a>(
+        &'a self,
+        _: &'a ScannerConfig,
+        _: &'a ImageQuery,
+    ) -> BoxFuture<'a, Outcome<Vec<u8>>> {
+        Box::pin(async move { fail() })
     }
 
-    async fn match_sbom(&self, _: &ScannerConfig, _: Vec<u8>) -> Outcome<ScanReport> {
-        fail()
+    fn match_sbom<'a>(
+        &'a self,
+        _: &'a ScannerConfig,
+        _: Vec<u8>,
+    ) -> BoxFuture<'a, Outcome<ScanReport>> {
+        Box::pin(async move { fail() })
     }
 }
 
-#[tonic::async_trait]
 impl ScannerHost for FailingScanner {
-    async fn store_file(&self, _: ByteStream) -> Outcome<ScannerFile> {
-        fail()
+    fn store_file(&self, _: ByteStream) -> BoxFuture<'_, Outcome<ScannerFile>> {
+        Box::pin(async move { fail() })
     }
 
-    async fn open_file(&self, _: &ScannerFile) -> Outcome<ByteStream> {
-        fail()
+    fn open_file<'a>(&'a self, _: &'a ScannerFile) -> BoxFuture<'a, Outcome<ByteStream>> {
+        Box::pin(async move { fail() })
     }
 
-    async fn list_files(&self) -> Outcome<Vec<String>> {
-        fail()
+    fn list_files(&self) -> BoxFuture<'_, Outcome<Vec<String>>> {
+        Box::pin(async move { fail() })
     }
 
-    async fn remove_unused(&self, _: &ScannerConfig) -> Outcome<()> {
-        fail()
+    fn remove_unused<'a>(&'a self, _: &'a ScannerConfig) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move { fail() })
     }
 
-    async fn store_image(&self, _: &ImageQuery) -> Outcome<ScannerTool> {
-        fail()
+    fn store_image<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Outcome<ScannerTool>> {
+        Box::pin(async move { fail() })
     }
 
-    async fn tool_version(&self, _: &'static str, _: &ScannerTool) -> Outcome<String> {
-        fail()
+    fn tool_version<'a>(
+        &'a self,
+        _: &'static str,
+        _: &'a ScannerTool,
+    ) -> BoxFuture<'a, Outcome<String>> {
+        Box::pin(async move { fail() })
     }
 
-    async fn install_database(&self, _: &ScannerTool, _: &ScannerFile) -> Outcome<ScanDatabase> {
-        fail()
+    fn install_database<'a>(
+        &'a self,
+        _: &'a ScannerTool,
+        _: &'a ScannerFile,
+    ) -> BoxFuture<'a, Outcome<ScanDatabase>> {
+        Box::pin(async move { fail() })
     }
 
-    async fn download_database(
-        &self,
-        _: &str,
-        _: Option<&ScanDatabase>,
-    ) -> Outcome<Option<ScannerFile>> {
-        fail()
+    fn download_database<'a>(
+        &'a self,
+        _: &'a str,
+        _: Option<&'a ScanDatabase>,
+    ) -> BoxFuture<'a, Outcome<Option<ScannerFile>>> {
+        Box::pin(async move { fail() })
     }
 
-    async fn scan_archive(
-        &self,
-        _: &ScannerConfig,
+    fn scan_archive<'a>(
+        &'a self,
+        _: &'a ScannerConfig,
         _: String,
         _: ScanOutput,
         _: ByteStream,
-    ) -> Outcome<ScanImageResponse> {
-        fail()
+    ) -> BoxFuture<'a, Outcome<ScanImageResponse>> {
+        Box::pin(async move { fail() })
     }
 }

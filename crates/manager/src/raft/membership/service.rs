@@ -75,7 +75,7 @@ impl MembershipService {
     async fn set_desired_worker(
         &self,
         node_id: &str,
-        edit: impl Fn(&mut Node),
+        edit: impl Fn(&mut Node) + Sync,
     ) -> Result<(), ApiError> {
         self.store
             .transact(self.clock.now_nanos(), |tx| {
@@ -90,7 +90,6 @@ impl MembershipService {
     }
 }
 
-#[tonic::async_trait]
 impl raft_membership_server::RaftMembership for MembershipService {
     async fn join(
         &self,

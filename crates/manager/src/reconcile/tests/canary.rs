@@ -27,7 +27,7 @@ impl World {
         self.converge();
     }
 
-    fn edit_spec(&mut self, edit: impl Fn(&mut ServiceSpec)) {
+    fn edit_spec(&mut self, edit: impl Fn(&mut ServiceSpec) + Sync) {
         self.edit::<Service>("web", |service| edit(service.spec.as_mut().unwrap()));
         self.converge();
     }

@@ -29,7 +29,7 @@ fn never_restart(spec: &mut ServiceSpec) {
 }
 
 /// Returns a cluster with nodes `a`, `b` and `c`, in which service `db` runs on `a` with volume `data`.
-fn world_with_db(change: impl Fn(&mut ServiceSpec)) -> World {
+fn world_with_db(change: impl Fn(&mut ServiceSpec) + Sync) -> World {
     let mut world = World::new(&["a"]);
     world.create_service("db", 1, |spec| {
         with_volume(spec);
@@ -45,7 +45,7 @@ impl World {
         self.store.view().by_name::<Volume>(name).cloned().unwrap()
     }
 
-    fn edit_volume(&self, name: &str, edit: impl Fn(&mut Volume)) {
+    fn edit_volume(&self, name: &str, edit: impl Fn(&mut Volume) + Sync) {
         self.edit::<Volume>(&self.volume(name).id, edit);
     }
 

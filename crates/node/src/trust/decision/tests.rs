@@ -1,5 +1,6 @@
 //! Tests of the rules that apply to images with various names and origins.
 
+use futures::future::BoxFuture;
 use swarm_api::image_signer::Signer;
 use swarm_api::{ImageSigner, TrustKey, TrustMode, TrustPolicy};
 
@@ -14,20 +15,25 @@ impl Registries {
     }
 }
 
-#[tonic::async_trait]
 impl Facts for Registries {
-    async fn evidence(&self, name: &ImageRef, _rule: &TrustRule) -> ImageEvidence {
-        let Some(is_signed) = self.find(name) else { return ImageEvidence::default() };
-        let signer = ImageSigner {
-            signer: Some(Signer::KeyFingerprint("f".into())),
-            ..ImageSigner::default()
-        };
-        let signers = is_signed.then_some(signer).into_iter().collect();
-        ImageEvidence { digest: "sha256:1".into(), signers, ..ImageEvidence::default() }
+    fn evidence<'a>(
+        &'a self,
+        name: &'a ImageRef,
+        _rule: &'a TrustRule,
+    ) -> BoxFuture<'a, ImageEvidence> {
+        Box::pin(async move {
+            let Some(is_signed) = self.find(name) else { return ImageEvidence::default() };
+            let signer = ImageSigner {
+                signer: Some(Signer::KeyFingerprint("f".into())),
+                ..ImageSigner::default()
+            };
+            let signers = is_signed.then_some(signer).into_iter().collect();
+            ImageEvidence { digest: "sha256:1".into(), signers, ..ImageEvidence::default() }
+        })
     }
 
-    async fn is_in_registry(&self, name: &ImageRef) -> bool {
-        self.find(name).is_some()
+    fn is_in_registry<'a>(&'a self, name: &'a ImageRef) -> BoxFuture<'a, bool> {
+        Box::pin(async move { self.find(name).is_some() })
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::*;
@@ -15,19 +16,22 @@ use crate::job_runner::Job;
 #[derive(Default)]
 struct FakeRegistry(Mutex<BTreeMap<String, char>>);
 
-#[tonic::async_trait]
 impl ImageRegistry for FakeRegistry {
-    async fn list_tags(&self, _: &ImageQuery) -> Result<Vec<String>, String> {
-        Ok(self.0.lock().keys().cloned().collect())
+    fn list_tags<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Result<Vec<String>, String>> {
+        Box::pin(async move { Ok(self.0.lock().keys().cloned().collect()) })
     }
 
-    async fn digest(&self, image: &ImageQuery) -> Result<String, String> {
-        let digit = self.0.lock().get(image.reference.tag.as_ref().unwrap()).copied();
-        digit.map(digest).ok_or_else(|| "manifest unknown".into())
+    fn digest<'a>(&'a self, image: &'a ImageQuery) -> BoxFuture<'a, Result<String, String>> {
+        Box::pin(async move {
+            let digit = self.0.lock().get(image.reference.tag.as_ref().unwrap()).copied();
+            digit.map(digest).ok_or_else(|| "manifest unknown".into())
+        })
     }
 
-    async fn platforms(&self, _: &ImageQuery) -> Result<Vec<Platform>, String> {
-        Ok(vec![Platform { os: "linux".into(), architecture: "arm64".into() }])
+    fn platforms<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Result<Vec<Platform>, String>> {
+        Box::pin(
+            async move { Ok(vec![Platform { os: "linux".into(), architecture: "arm64".into() }]) },
+        )
     }
 }
 

@@ -2,32 +2,37 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+
 use super::super::operators::root_and_operator;
 use super::*;
 
 /// Treats `RECIPIENT:PLAINTEXT` as a file that is encrypted to the recipient, which equals its private key.
 struct FakeSops;
 
-#[tonic::async_trait]
 impl Sops for FakeSops {
-    async fn generate_key(&self) -> Result<AgeKeyPair, SopsError> {
-        let recipient = id::random_id();
-        Ok(AgeKeyPair { private_key: recipient.clone(), recipient })
+    fn generate_key(&self) -> BoxFuture<'_, Result<AgeKeyPair, SopsError>> {
+        Box::pin(async move {
+            let recipient = id::random_id();
+            Ok(AgeKeyPair { private_key: recipient.clone(), recipient })
+        })
     }
 
-    async fn decrypt(
+    fn decrypt(
         &self,
         private_keys: Vec<String>,
         files: Vec<EncryptedFile>,
-    ) -> Result<Vec<Vec<u8>>, SopsError> {
-        let decrypt = |(index, file): (usize, &EncryptedFile)| {
-            let (recipient, plaintext) = file.text.split_once(':').unwrap();
-            match private_keys.iter().any(|key| key == recipient) {
-                true => Ok(plaintext.as_bytes().to_vec()),
-                false => Err(SopsError::File { index, line: 3, message: "wrong key".into() }),
-            }
-        };
-        files.iter().enumerate().map(decrypt).collect()
+    ) -> BoxFuture<'_, Result<Vec<Vec<u8>>, SopsError>> {
+        Box::pin(async move {
+            let decrypt = |(index, file): (usize, &EncryptedFile)| {
+                let (recipient, plaintext) = file.text.split_once(':').unwrap();
+                match private_keys.iter().any(|key| key == recipient) {
+                    true => Ok(plaintext.as_bytes().to_vec()),
+                    false => Err(SopsError::File { index, line: 3, message: "wrong key".into() }),
+                }
+            };
+            files.iter().enumerate().map(decrypt).collect()
+        })
     }
 }
 

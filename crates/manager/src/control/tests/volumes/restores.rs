@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use swarm_api::time::from_nanos;
 
 use super::*;
@@ -11,18 +12,23 @@ use crate::control::volume::restore;
 /// Reader for which each repository has the backups `aa1` and `aa2`, except that of the volume `locked`.
 struct TwoBackups;
 
-#[tonic::async_trait]
 impl BackupReader for TwoBackups {
-    async fn read(&self, _: &Node, repository: BackupRepository) -> Result<Vec<Backup>, String> {
-        if repository.path == "volumes/locked" {
-            return Err("wrong password".into());
-        }
-        let backup = |n: i64| Backup {
-            id: format!("aa{n}"),
-            created_at: Some(from_nanos(n * 10)),
-            ..Default::default()
-        };
-        Ok(vec![backup(2), backup(1)])
+    fn read<'a>(
+        &'a self,
+        _: &'a Node,
+        repository: BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, String>> {
+        Box::pin(async move {
+            if repository.path == "volumes/locked" {
+                return Err("wrong password".into());
+            }
+            let backup = |n: i64| Backup {
+                id: format!("aa{n}"),
+                created_at: Some(from_nanos(n * 10)),
+                ..Default::default()
+            };
+            Ok(vec![backup(2), backup(1)])
+        })
     }
 }
 

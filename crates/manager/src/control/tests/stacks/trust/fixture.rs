@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -27,42 +28,48 @@ pub struct Images {
 #[derive(Default)]
 pub struct FakeRegistry(pub Mutex<Images>);
 
-#[tonic::async_trait]
 impl ImageVerifier for FakeRegistry {
-    async fn verify(&self, image: &ImageQuery, _: &TrustPolicy) -> ImageEvidence {
-        self.0.lock().queries.push(image.clone());
-        let responds_at = self.0.lock().responds_at;
-        if let Some(time) = responds_at {
-            sleep_until(time).await;
-        }
-        let images = self.0.lock();
-        if images.is_down {
-            return ImageEvidence { problems: vec!["no route".into()], ..Default::default() };
-        }
-        let ImageQuery { reference, .. } = image;
-        let tagged = reference.tag.as_ref().and_then(|tag| images.tags.get(tag)).copied();
-        let pinned = reference.digest.as_ref().and_then(|digest| digest.chars().next_back());
-        let digit = pinned.or(tagged).unwrap_or('a');
-        let signer = Some(image_signer::Signer::KeyFingerprint("fingerprint".into()));
-        let signers = images
-            .signed
-            .contains(&digit)
-            .then_some(ImageSigner { signer, ..ImageSigner::default() });
-        ImageEvidence {
-            digest: format!("sha256:{}", digit.to_string().repeat(64)),
-            signers: signers.into_iter().collect(),
-            verified_at: Some(time::from_nanos(0)),
-            ..ImageEvidence::default()
-        }
+    fn verify<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+        _: &'a TrustPolicy,
+    ) -> BoxFuture<'a, ImageEvidence> {
+        Box::pin(async move {
+            self.0.lock().queries.push(image.clone());
+            let responds_at = self.0.lock().responds_at;
+            if let Some(time) = responds_at {
+                sleep_until(time).await;
+            }
+            let images = self.0.lock();
+            if images.is_down {
+                return ImageEvidence { problems: vec!["no route".into()], ..Default::default() };
+            }
+            let ImageQuery { reference, .. } = image;
+            let tagged = reference.tag.as_ref().and_then(|tag| images.tags.get(tag)).copied();
+            let pinned = reference.digest.as_ref().and_then(|digest| digest.chars().next_back());
+            let digit = pinned.or(tagged).unwrap_or('a');
+            let signer = Some(image_signer::Signer::KeyFingerprint("fingerprint".into()));
+            let signers = images
+                .signed
+                .contains(&digit)
+                .then_some(ImageSigner { signer, ..ImageSigner::default() });
+            ImageEvidence {
+                digest: format!("sha256:{}", digit.to_string().repeat(64)),
+                signers: signers.into_iter().collect(),
+                verified_at: Some(time::from_nanos(0)),
+                ..ImageEvidence::default()
+            }
+        })
     }
 }
 
-#[tonic::async_trait]
 impl ScanVerdicts for FakeRegistry {
-    async fn verdict(&self, _: &ImageQuery) -> Result<ScanVerdict, String> {
-        let severity = self.0.lock().severity.ok_or("there is no database")?;
-        let (highest_severity, vulnerability_id) = (Some(severity.into()), "CVE-1".into());
-        Ok(ScanVerdict { highest_severity, vulnerability_id, ..ScanVerdict::default() })
+    fn verdict<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Result<ScanVerdict, String>> {
+        Box::pin(async move {
+            let severity = self.0.lock().severity.ok_or("there is no database")?;
+            let (highest_severity, vulnerability_id) = (Some(severity.into()), "CVE-1".into());
+            Ok(ScanVerdict { highest_severity, vulnerability_id, ..ScanVerdict::default() })
+        })
     }
 }
 

@@ -1,5 +1,7 @@
 //! Compiles `proto/` with a pure Rust compiler, so the build does not require `protoc`.
 
+mod services;
+
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
@@ -51,7 +53,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     use_shared_task_spec(&mut descriptors)?;
-    tonic_prost_build::configure()
+    prost_build::Config::new()
+        .service_generator(Box::new(services::Generator))
         .extern_path(SHARED_TASK_SPEC, "crate::cow_arc::CowArc<crate::TaskSpec>")
         // These messages contain secrets or keys; the `redact` module implements `Debug` for them.
         .skip_debug(
@@ -95,14 +98,16 @@ fn main() -> Result<(), Box<dyn Error>> {
         )
         // Box the variants so that an `Object` is not as large as its largest variant.
         .boxed(".swarm.v1.Object.object")
-        .btree_map(".")
-        .bytes(".swarm.v1.BlobChunk")
-        .bytes(".swarm.v1.EngineChunk")
-        .bytes(".swarm.v1.VolumeChunk")
-        .bytes(".swarm.v1.ScannerChunk")
-        .bytes(".swarm.v1.ScanArchiveRequest")
+        .btree_map(["."])
         .boxed(".swarm.v1.Assignment.item.volume")
-        .bytes(".swarm.v1.AssignmentsMessage.shared_changes")
+        .bytes([
+            ".swarm.v1.BlobChunk",
+            ".swarm.v1.EngineChunk",
+            ".swarm.v1.VolumeChunk",
+            ".swarm.v1.ScannerChunk",
+            ".swarm.v1.ScanArchiveRequest",
+            ".swarm.v1.AssignmentsMessage.shared_changes",
+        ])
         .compile_fds(descriptors)?;
     Ok(())
 }

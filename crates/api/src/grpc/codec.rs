@@ -1,0 +1,89 @@
+//! A Protobuf codec that does not depend on the type of the messages that it sends.
+
+use prost::Message;
+use prost::bytes::{Buf, Bytes};
+use tonic::Status;
+use tonic::codec::{DecodeBuf, Decoder, EncodeBuf, Encoder};
+
+/// A message of any type that is about to be sent.
+pub struct Outgoing(Box<dyn Encode>);
+
+impl Outgoing {
+    pub fn new<M: Message + 'static>(message: M) -> Self {
+        Self(Box::new(message))
+    }
+}
+
+trait Encode: Send + Sync {
+    fn encode_into(&self, buffer: &mut EncodeBuf<'_>) -> Result<(), prost::EncodeError>;
+}
+
+impl<M: Message> Encode for M {
+    fn encode_into(&self, buffer: &mut EncodeBuf<'_>) -> Result<(), prost::EncodeError> {
+        self.encode(buffer)
+    }
+}
+
+/// Decodes a message. Invalid data has the code `Internal`, as the gRPC specification requires.
+pub fn decode<M: Message + Default>(data: Bytes) -> Result<M, Status> {
+    match M::decode(data) {
+        Ok(message) => Ok(message),
+        Err(error) => Err(Status::internal(error.to_string())),
+    }
+}
+
+/// Sends [`Outgoing`] messages and receives values of type `T`.
+pub struct Codec<T> {
+    decode: fn(Bytes) -> Result<T, Status>,
+}
+
+impl Codec<Bytes> {
+    /// Returns a codec that leaves it to the caller to [`decode`] the received message.
+    pub fn raw() -> Self {
+        Self { decode: Ok }
+    }
+}
+
+impl<M: Message + Default> Codec<M> {
+    /// Returns a codec that decodes each received message.
+    pub fn typed() -> Self {
+        Self { decode }
+    }
+}
+
+impl<T: Send + 'static> tonic::codec::Codec for Codec<T> {
+    type Encode = Outgoing;
+    type Decode = T;
+    type Encoder = OutgoingEncoder;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> OutgoingEncoder {
+        OutgoingEncoder
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self { decode: self.decode }
+    }
+}
+
+impl<T> Decoder for Codec<T> {
+    type Item = T;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<T>, Status> {
+        // Despite its name, this splits tonic's buffer without copying it.
+        let data = buffer.copy_to_bytes(buffer.remaining());
+        (self.decode)(data).map(Some)
+    }
+}
+
+pub struct OutgoingEncoder;
+
+impl Encoder for OutgoingEncoder {
+    type Item = Outgoing;
+    type Error = Status;
+
+    fn encode(&mut self, message: Outgoing, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        message.0.encode_into(buffer).map_err(|error| Status::internal(error.to_string()))
+    }
+}

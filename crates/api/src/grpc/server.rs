@@ -1,0 +1,136 @@
+//! Serves the four kinds of gRPC calls. Each function decodes an HTTP request, passes it to a
+//! method of a service, and encodes the result. Errors become gRPC statuses, never HTTP errors.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use prost::Message;
+use tonic::codegen::tokio_stream::{Stream, StreamExt};
+use tonic::codegen::{BoxFuture, BoxStream, Bytes, http};
+use tonic::server::Grpc;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::codec::{Codec, Outgoing, decode};
+
+pub type HttpRequest = http::Request<tonic::body::Body>;
+pub type HttpResponse = http::Response<tonic::body::Body>;
+pub type HttpFuture = BoxFuture<HttpResponse, Infallible>;
+
+/// A method of the service `S`, with the input `I` and the output `O`.
+type Method<S, I, O> = fn(Arc<S>, Request<I>) -> BoxFuture<Response<O>, Status>;
+
+/// The future response of any method. On the wire, a single message is a stream of length one.
+type Reply = BoxFuture<Response<BoxStream<Outgoing>>, Status>;
+
+/// The output of a method that returns a stream of `M`.
+pub trait ResponseStream<M>: Stream<Item = Result<M, Status>> + Send + 'static {}
+
+impl<M, S: Stream<Item = Result<M, Status>> + Send + 'static> ResponseStream<M> for S {}
+
+/// Maximum message sizes in bytes. `None` selects tonic's default.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Limits {
+    pub request: Option<usize>,
+    pub response: Option<usize>,
+}
+
+pub fn unary<S: Send + Sync + 'static>(
+    limits: Limits,
+    request: HttpRequest,
+    service: Arc<S>,
+    method: Method<S, impl Message + Default + 'static, impl Message + 'static>,
+) -> HttpFuture {
+    let call = move |request| Ok(reply_once(method(service.clone(), decode_request(request)?)));
+    serve_message(limits, request, Handler(Box::new(call)))
+}
+
+pub fn server_streaming<S: Send + Sync + 'static, M: Message + 'static>(
+    limits: Limits,
+    request: HttpRequest,
+    service: Arc<S>,
+    method: Method<S, impl Message + Default + 'static, impl ResponseStream<M>>,
+) -> HttpFuture {
+    let call = move |request| Ok(reply_many(method(service.clone(), decode_request(request)?)));
+    serve_message(limits, request, Handler(Box::new(call)))
+}
+
+pub fn client_streaming<S: Send + Sync + 'static>(
+    limits: Limits,
+    request: HttpRequest,
+    service: Arc<S>,
+    method: Method<S, Streaming<impl Message + Default + 'static>, impl Message + 'static>,
+) -> HttpFuture {
+    let call = move |request| Ok(reply_once(method(service.clone(), request)));
+    serve_stream(limits, request, Handler(Box::new(call)))
+}
+
+pub fn streaming<S: Send + Sync + 'static, M: Message + 'static>(
+    limits: Limits,
+    request: HttpRequest,
+    service: Arc<S>,
+    method: Method<S, Streaming<impl Message + Default + 'static>, impl ResponseStream<M>>,
+) -> HttpFuture {
+    let call = move |request| Ok(reply_many(method(service.clone(), request)));
+    serve_stream(limits, request, Handler(Box::new(call)))
+}
+
+pub fn unknown_method() -> HttpFuture {
+    Box::pin(async { Ok(Status::unimplemented("").into_http()) })
+}
+
+fn serve_message(limits: Limits, request: HttpRequest, handler: Handler<Bytes>) -> HttpFuture {
+    let grpc = Grpc::new(Codec::raw());
+    let mut grpc = grpc.apply_max_message_size_config(limits.request, limits.response);
+    Box::pin(async move { Ok(grpc.server_streaming(handler, request).await) })
+}
+
+fn serve_stream<M: Message + Default + 'static>(
+    limits: Limits,
+    request: HttpRequest,
+    handler: Handler<Streaming<M>>,
+) -> HttpFuture {
+    let grpc = Grpc::new(Codec::<M>::typed());
+    let mut grpc = grpc.apply_max_message_size_config(limits.request, limits.response);
+    Box::pin(async move { Ok(grpc.streaming(handler, request).await) })
+}
+
+fn decode_request<M: Message + Default>(request: Request<Bytes>) -> Result<Request<M>, Status> {
+    let (metadata, extensions, data) = request.into_parts();
+    Ok(Request::from_parts(metadata, extensions, decode(data)?))
+}
+
+fn reply_once(response: BoxFuture<Response<impl Message + 'static>, Status>) -> Reply {
+    Box::pin(async move { Ok(response.await?.map(|message| once(Outgoing::new(message)))) })
+}
+
+fn once(message: Outgoing) -> BoxStream<Outgoing> {
+    Box::pin(tonic::codegen::tokio_stream::once(Ok(message)))
+}
+
+fn reply_many<M: Message + 'static>(
+    response: BoxFuture<Response<impl ResponseStream<M>>, Status>,
+) -> Reply {
+    Box::pin(async move { Ok(response.await?.map(erase_stream)) })
+}
+
+fn erase_stream<M: Message + 'static>(messages: impl ResponseStream<M>) -> BoxStream<Outgoing> {
+    Box::pin(messages.map(|message| message.map(Outgoing::new)))
+}
+
+/// A method in the form that tonic calls. It fails immediately if the request is invalid.
+struct Handler<I>(Box<dyn Fn(Request<I>) -> Result<Reply, Status> + Send>);
+
+impl<I> tower::Service<Request<I>> for Handler<I> {
+    type Response = Response<BoxStream<Outgoing>>;
+    type Error = Status;
+    type Future = Reply;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<I>) -> Reply {
+        (self.0)(request).unwrap_or_else(|status| Box::pin(async { Err(status) }))
+    }
+}

@@ -1,0 +1,80 @@
+//! Calls a generated server in memory.
+
+use prost::Message;
+use tonic::client::Grpc;
+use tonic::{Code, Request, Response, Status};
+
+use crate::manager_discovery_client::ManagerDiscoveryClient;
+use crate::manager_discovery_server::{ManagerDiscovery, ManagerDiscoveryServer};
+use crate::{AnnounceRequest, AnnounceResponse};
+
+/// Returns the address and the `trace` header of the request.
+struct Echo;
+
+impl ManagerDiscovery for Echo {
+    async fn announce(
+        &self,
+        request: Request<AnnounceRequest>,
+    ) -> Result<Response<AnnounceResponse>, Status> {
+        let trace = request.metadata().get("trace").ok_or(Status::not_found("no trace"))?.clone();
+        let addr = request.into_inner().addr;
+
+        let mut response = Response::new(AnnounceResponse { addr, ..Default::default() });
+        response.metadata_mut().insert("trace", trace);
+        Ok(response)
+    }
+}
+
+fn server() -> ManagerDiscoveryServer<Echo> {
+    ManagerDiscoveryServer::new(Echo)
+}
+
+fn request(addr: &str) -> Request<AnnounceRequest> {
+    let mut request = Request::new(AnnounceRequest { addr: addr.into() });
+    request.metadata_mut().insert("trace", "1".parse().unwrap());
+    request
+}
+
+async fn error_code(path: &'static str, message: impl Message + 'static) -> Code {
+    let mut grpc = Grpc::new(server());
+    let call = super::client::unary::<AnnounceResponse>(&mut grpc, path, Request::new(message));
+    call.await.unwrap_err().code()
+}
+
+#[tokio::test]
+async fn passes_messages_and_metadata() {
+    // The first message has no bytes at all.
+    for addr in ["", "m1:2377"] {
+        let response = ManagerDiscoveryClient::new(server()).announce(request(addr)).await.unwrap();
+
+        assert_eq!(response.get_ref().addr, addr);
+        assert_eq!(response.metadata().get("trace").unwrap(), "1");
+    }
+}
+
+#[tokio::test]
+async fn enforces_size_limits() {
+    let clients = [
+        ManagerDiscoveryClient::new(server().max_decoding_message_size(8)),
+        ManagerDiscoveryClient::new(server().max_encoding_message_size(8)),
+        ManagerDiscoveryClient::new(server()).max_decoding_message_size(8),
+        ManagerDiscoveryClient::new(server()).max_encoding_message_size(8),
+    ];
+
+    for mut client in clients {
+        client.announce(request("short")).await.unwrap();
+        let status = client.announce(request("far too long")).await.unwrap_err();
+        assert_eq!(status.code(), Code::OutOfRange);
+    }
+}
+
+#[tokio::test]
+async fn reports_errors_as_statuses() {
+    let path = "/swarm.v1.ManagerDiscovery/Announce";
+    assert_eq!(error_code(path, ()).await, Code::NotFound);
+
+    // The first field is a number instead of a string.
+    assert_eq!(error_code(path, 7_u64).await, Code::Internal);
+
+    assert_eq!(error_code("/swarm.v1.ManagerDiscovery/Other", ()).await, Code::Unimplemented);
+}
