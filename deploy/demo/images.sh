@@ -7,7 +7,7 @@
 # them with `swarmctl image load -i FILE`. Packages are cached in OUT_DIR/debs, and an image is
 # rebuilt only if its inputs have changed. Identical inputs produce identical digests.
 #
-# Without WEB_BINARY, web.tar is not built. Without apt, the images are made from the busybox, nginx
+# Without WEB_BINARY, web.tar is omitted. Without apt, the images are made from the busybox, nginx
 # and Redis that are installed on this machine.
 set -eu
 script_dir=$(cd "$(dirname "$0")" && pwd)

@@ -11,8 +11,9 @@ use crate::client::{Client, call};
 use crate::output;
 
 /// Text below the options in the help.
-pub const AFTER_HELP: &str = "Without --password-file, a password is generated and printed once. S3 \
-                              credentials default to AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.";
+pub const AFTER_HELP: &str = "\
+    Without --password-file, a password is generated and printed once. S3 credentials default to \
+    AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.";
 
 #[derive(Args, Debug)]
 pub struct CreateFlags {

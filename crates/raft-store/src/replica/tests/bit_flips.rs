@@ -163,7 +163,7 @@ thread_local! {
     static EXPECTS_PANIC: Cell<bool> = const { Cell::new(false) };
 }
 
-/// redb panics on some kinds of corruption, which counts as detection. The hook is shared with the
+/// Some kinds of corruption make redb panic, which counts as detection. The hook is shared with the
 /// other tests of this process, whose panics must still be printed.
 fn silence_expected_panics() {
     let default_hook = std::panic::take_hook();
