@@ -184,7 +184,9 @@ impl<'s> RollingUpdate<'s> {
             self.start_slot_update(pass, slot, wakeup);
         }
         let is_done = |(slot, phase): (&SlotUpdate, &SlotPhase)| {
-            *phase == SlotPhase::Idle && (slot.old_tasks.is_empty() || slot.is_abandoned())
+            // The delay separates batches, so only the monitor period follows the last one.
+            matches!(phase, SlotPhase::Idle | SlotPhase::DelayedUntil(_))
+                && (slot.old_tasks.is_empty() || slot.is_abandoned())
         };
         if dirty.is_empty() && slots.iter().zip(&phases).all(is_done) {
             match abandoned.iter().flat_map(|slot| &slot.created_tasks).next_back() {

@@ -51,6 +51,20 @@ fn initial_deployment_sets_no_update_status() {
 }
 
 #[test]
+fn no_delay_follows_the_last_batch() {
+    let config = UpdateConfig { delay: seconds(600), monitor: seconds(5), ..one_by_one() };
+    let mut world = world_with_service(1, config);
+    world.set_image("web", "app:2");
+    world.converge();
+
+    world.advance_secs(4);
+    assert_eq!(world.update_state("web"), UpdateState::Updating);
+
+    world.advance_secs(2);
+    assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
+}
+
+#[test]
 fn honors_parallelism_and_delay() {
     let config = UpdateConfig { parallelism: 2, delay: seconds(10), ..one_by_one() };
     let mut world = world_with_service(5, config);
