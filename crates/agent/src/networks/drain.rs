@@ -3,6 +3,7 @@
 //! still has packets in flight or HTTP requests. The managers combine these reports for the task's
 //! node. The wait is bounded so that the task is always stopped.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -160,11 +161,12 @@ fn applied_request(
     in_flight: &InFlight,
     proxy: &ProxyState,
 ) -> Option<NetworksAppliedRequest> {
-    let draining = proxy.report.draining_tasks.iter().chain(in_flight.task_ids());
+    let draining: BTreeSet<&String> =
+        proxy.report.draining_tasks.iter().chain(in_flight.task_ids()).collect();
     (networks.session_id == proxy.applied.session_id).then(|| NetworksAppliedRequest {
         session_id: networks.session_id.clone(),
         version: networks.version.min(proxy.applied.version),
-        draining_task_ids: draining.cloned().collect(),
+        draining_task_ids: draining.into_iter().cloned().collect(),
     })
 }
 

@@ -17,7 +17,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::networks::{Networks, NetworksError};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Bounds of the interval between checks. It grows, because hundreds of tasks may stop together.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(320);
 /// Time allowed for a response. Slower applications must finish theirs after the stop signal.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which a sleeping task is expected to respond on a connection that it has used before.
@@ -35,6 +37,8 @@ pub async fn wait_until_served(
 ) {
     let deadline = Instant::now() + grace_period.min(RESPONSE_TIMEOUT);
     let mut pending = PendingConnections::default();
+    let mut interval = MIN_POLL_INTERVAL;
+
     loop {
         match networks.run_in_sandbox(task_id, inbound_connections).await {
             Ok(Ok(sockets)) => {
@@ -55,7 +59,8 @@ pub async fn wait_until_served(
             tracing::info!(task = %task_id, "the task may have requests in progress; stopping it");
             return;
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(interval).await;
+        interval = MAX_POLL_INTERVAL.min(interval * 2);
     }
 }
 
