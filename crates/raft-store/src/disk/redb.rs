@@ -1,8 +1,8 @@
 //! Log backend based on redb. Every commit uses `Durability::Immediate`.
 //!
-//! redb only verifies its pages after a crash, so a corrupted key or count could silently drop records. To detect this,
-//! every commit also writes a manifest with the named records and the range of log records. The manifest is verified
-//! when the database is opened.
+//! By itself, redb verifies its pages only after a crash, so this module requests that on every
+//! open. Each commit also writes a manifest with the named records and the range of log records,
+//! which detects records that have disappeared.
 
 mod file;
 
@@ -134,8 +134,12 @@ impl Redb {
         Ok(backend)
     }
 
-    /// Verifies that the database contents match the manifest.
-    fn verify(database: Database, path: PathBuf) -> io::Result<Self> {
+    /// Verifies the checksums of all pages, and that the database contents match the manifest.
+    fn verify(mut database: Database, path: PathBuf) -> io::Result<Self> {
+        // The manifest does not cover redb's own tables. If its list of free pages is corrupted,
+        // the next commit aborts the process, and the manager never resyncs from its peers.
+        database.check_integrity().map_err(|e| read_error(&path, e))?;
+
         let transaction = database.begin_read().map_err(|e| read_error(&path, e))?;
         let log = transaction.open_table(LOG_TABLE).map_err(|e| read_error(&path, e))?;
         let table = transaction.open_table(MANIFEST_TABLE).map_err(|e| read_error(&path, e))?;
