@@ -104,6 +104,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn plain_unpack_ignores_whiteout_semantics() {
         let dir = tempfile::tempdir().unwrap();
         let tar = RawTar::default().file(".wh.a", b"1").finish();

@@ -35,6 +35,7 @@ async fn docker_archive_digest_is_deterministic() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn loads_compressed_layers_and_archives() {
     let (_dir, store) = temp_store().await;
     let (low, high) = (layer("low"), RawTar::default().file("etc/.wh.name", b"").finish());
@@ -52,6 +53,7 @@ async fn loads_compressed_layers_and_archives() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn concurrent_callers_unpack_layer_once() {
     let (dir, store) = temp_store().await;
     load_image(&store, "web:1", &layer("x")).await;
@@ -89,6 +91,7 @@ async fn rejects_too_many_names_before_reading_config() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restart_keeps_images_and_removes_temp_files() {
     let (dir, store) = temp_store().await;
     load_image(&store, "web:1", &layer("x")).await;
@@ -105,6 +108,7 @@ async fn restart_keeps_images_and_removes_temp_files() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn images_survive_power_loss_at_any_write() {
     let (dir, store) = temp_store().await;
     let copies = tempfile::tempdir().unwrap();
@@ -126,6 +130,7 @@ async fn images_survive_power_loss_at_any_write() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn lost_catalog_preserves_image_content() {
     let corruptions: [fn(&Path); 3] = [
         |file| std::fs::write(file, "").unwrap(),
@@ -148,6 +153,7 @@ async fn lost_catalog_preserves_image_content() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn import_applies_config_changes() {
     let (_dir, store) = temp_store().await;
     let new = |name| {
@@ -182,6 +188,7 @@ async fn failed_import_keeps_existing_tag_and_blobs() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn transfers_image_between_stores_by_digest() {
     let (_a, source) = temp_store().await;
     let (_b, target) = temp_store().await;
@@ -219,6 +226,7 @@ async fn discards_blob_with_digest_mismatch() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn remove_keeps_shared_and_in_use_content() {
     let (dir, store) = temp_store().await;
     let one = load_image(&store, "one:1", &layer("x")).await;

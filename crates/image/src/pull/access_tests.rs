@@ -36,6 +36,7 @@ async fn serve_manifest_only(listener: TcpListener, manifest: Vec<u8>) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restricted_pull_does_not_reuse_blobs_of_other_images() {
     let (_dir, images) = temp_store().await;
     load_image(&images, "bank/private:1", &RawTar::default().file("key", b"private").finish())

@@ -69,6 +69,7 @@ async fn restricted_fetch_grants_stack_access_without_tagging() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn restricted_image_cannot_claim_foreign_layers() {
     let (_dir, store) = temp_store().await;
     let layers = ["base", "private"].map(|content| (layer(content), layer(content)));

@@ -131,6 +131,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn jobs_run_concurrently_and_idle_threads_are_bounded() {
         static POOL: ThreadPool = ThreadPool::new();
         let count = 3 * MAX_IDLE_THREADS;

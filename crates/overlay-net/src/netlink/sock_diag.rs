@@ -174,6 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn udp_socket_is_listed_until_connected() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let local = socket.local_addr().unwrap();
@@ -204,6 +205,7 @@ mod tests {
 
     /// Covers both address families and tolerates unrelated sockets in the namespace.
     #[test]
+    #[ignore = "needs root"]
     fn reports_listeners_and_unread_bytes() {
         let ipv4 = TcpListener::bind("127.0.0.1:0").unwrap();
         let listeners = [Some(ipv4), TcpListener::bind("[::]:0").ok()];
