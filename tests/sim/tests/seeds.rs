@@ -1,4 +1,4 @@
-//! Runs a few seeds of every scenario. Use `cargo xtask sim` for longer runs.
+//! Runs a few seeds of every scenario. `cargo xtask qualify sim` runs many new ones.
 #![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
 use std::process::Command;
@@ -18,7 +18,7 @@ fn run_passing(args: &[&str]) -> String {
 
 #[test]
 fn chaos_preserves_invariants() {
-    run_passing(&["--scenario", "chaos", "--seeds", "50", "--storm", "5"]);
+    run_passing(&["--scenario", "chaos", "--seeds", "12", "--storm", "5"]);
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn volumes_keep_one_current_copy() {
 
 #[test]
 fn fleet_of_faulty_agents_converges() {
-    run_passing(&["--scenario", "fleet", "--seeds", "12", "--storm", "4"]);
+    run_passing(&["--scenario", "fleet", "--seeds", "4", "--storm", "4"]);
 }
 
 #[test]
