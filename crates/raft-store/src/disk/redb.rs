@@ -1,6 +1,6 @@
 //! Log backend based on redb. Every commit uses `Durability::Immediate`.
 //!
-//! By itself, redb verifies its pages only after a crash, so this module requests that on every
+//! By default, redb verifies its pages only after a crash, so this module requests that on every
 //! open. Each commit also writes a manifest with the named records and the range of log records,
 //! which detects records that have disappeared.
 
