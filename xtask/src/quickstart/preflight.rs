@@ -7,11 +7,11 @@
 const GIB: u64 = 1 << 30;
 
 /// CPU time of a clean build, in seconds.
-const BUILD_CPU_SECONDS: usize = 1300;
+const BUILD_CPU_SECONDS: usize = 1000;
 /// Number of CPUs that the dependencies between the crates let the build use, on average.
 const MAX_BUILD_PARALLELISM: usize = 6;
 /// Disk space for a clean build.
-const BUILD_SPACE: Need = Need { minimum: 2 * GIB, recommended: 5 * GIB };
+const BUILD_SPACE: Need = Need { minimum: 3 * GIB, recommended: 5 * GIB };
 /// Memory and swap for the build. The minimum is for compiling the largest crate alone.
 const BUILD_MEMORY: Need = Need { minimum: GIB, recommended: 4 * GIB };
 /// Disk space for the state and images of the lab's nodes.
