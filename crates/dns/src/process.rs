@@ -16,7 +16,7 @@ use std::thread;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
-use swarm_proxy::serve_relay;
+use swarm_proxy_protocol::serve_relay;
 use swarm_supervisor::BinaryId;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;

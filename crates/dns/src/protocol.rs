@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use swarm_proxy::Relay;
+use swarm_proxy_protocol::Relay;
 use swarm_supervisor::{BinaryId, Protocol};
 
 use crate::resolver::Scope;

@@ -10,7 +10,7 @@ use swarm_api::{DnsConfig, NetworkAssignment};
 use swarm_dns::ZoneChange;
 use swarm_dns::protocol::WorkerSpec;
 use swarm_dns::resolv_conf::DnsOverrides;
-use swarm_proxy::Relay;
+use swarm_proxy_protocol::Relay;
 use swarm_sandbox::ResolverConfig;
 
 use self::zone::ZoneUpdate;

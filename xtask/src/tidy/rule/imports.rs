@@ -1,252 +1,86 @@
-//! Allowed dependencies between workspace crates. This table defines the architecture.
+//! Allowed dependencies between the top-level directories of `crates/`. This table defines the
+//! architecture. Crates in the same directory may depend on each other.
 
 use super::manifest_path;
 use crate::tidy::violation::Violation;
 use crate::workspace::Package;
 
-/// Each package and the workspace packages that it may depend on.
-const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("swarm-reference", &[]),
-    ("swarm-api", &["swarm-reference"]),
-    ("swarm-budget", &[]),
-    ("swarm-client", CLIENT_DEPS),
-    ("swarm-disk", &[]),
-    ("swarm-image", &["swarm-disk", "swarm-reference"]),
-    ("swarm-engine", &["swarm-disk", "swarm-image"]),
-    ("swarm-supervisor", &[]),
-    ("swarm-logging", &[]),
-    ("swarm-wireguard", &["swarm-logging", "swarm-supervisor"]),
-    ("swarm-overlay-net", &["swarm-supervisor", "swarm-wireguard", "swarm-disk"]),
-    ("swarm-proxy", &[]),
-    ("swarm-confine", &[]),
+/// Each directory and the directories that it may depend on, which must be listed before it.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("api", &[]),
+    ("support", &["api"]),
+    ("scheduler", &["api"]),
+    ("raft-store", &["api", "support"]),
+    ("manager", &["api", "support", "scheduler", "raft-store"]),
+    ("dns", &["support"]),
+    ("overlay-net", &["support", "dns"]),
+    ("engine", &["api", "support", "dns", "overlay-net"]),
+    ("agent", &["api", "support", "dns", "overlay-net", "engine"]),
+    ("client", &["api", "support"]),
+    ("docker-api", &["api", "support", "overlay-net", "engine", "client"]),
+    ("web-ui", &["api", "support", "client"]),
+    ("ctl", &["api", "support", "client", "web-ui"]),
+    ("features", &["api", "support", "raft-store", "manager", "engine", "agent", "client"]),
     (
-        "swarm-http-proxy",
-        &["swarm-api", "swarm-budget", "swarm-confine", "swarm-logging", "swarm-supervisor"],
+        "node",
+        &[
+            "api",
+            "support",
+            "raft-store",
+            "manager",
+            "overlay-net",
+            "engine",
+            "agent",
+            "client",
+            "docker-api",
+            "web-ui",
+            "features",
+        ],
     ),
-    ("swarm-volume", &["swarm-confine"]),
-    ("swarm-stack-source", STACK_SOURCE_DEPS),
-    ("swarm-gitops", &["swarm-api", "swarm-client", "swarm-raft-store", "swarm-stack-source"]),
-    ("swarm-dns", &["swarm-logging", "swarm-proxy", "swarm-supervisor"]),
-    ("swarm-ca", &["swarm-api", "swarm-disk"]),
-    ("swarm-acme", &["swarm-api"]),
-    ("swarm-scheduler", &["swarm-api"]),
-    ("swarm-raft-store", &["swarm-api", "swarm-disk"]),
-    ("swarm-compose", &["swarm-api", "swarm-reference"]),
-    ("swarm-docker-types", &["swarm-api", "swarm-reference"]),
-    ("swarm-dockerfile", &[]),
-    ("swarm-sops", &[]),
-    ("swarm-signature", &["swarm-api", "swarm-budget", "swarm-image", "swarm-reference"]),
-    ("swarm-builder", BUILDER_DEPS),
-    ("swarm-sandbox", &["swarm-overlay-net", "swarm-dns", "swarm-disk"]),
-    (
-        "swarm-standalone",
-        &["swarm-api", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-sandbox"],
-    ),
-    ("swarm-log-forwarder", &["swarm-api", "swarm-disk", "swarm-engine"]),
-    (
-        "swarm-registry-storage",
-        &["swarm-api", "swarm-dockerfile", "swarm-image", "swarm-reference"],
-    ),
-    ("swarm-plugin", PLUGIN_DEPS),
-    ("swarm-scan", &["swarm-api", "swarm-disk", "swarm-engine", "swarm-image"]),
-    ("swarm-docker-api", DOCKER_API_DEPS),
-    ("swarm-tui", &["swarm-api", "swarm-client", "swarm-docker-types"]),
-    (
-        "swarm-web-ui",
-        &["swarm-api", "swarm-budget", "swarm-client", "swarm-docker-types", "swarm-stack-source"],
-    ),
-    ("swarm-gitops", &["swarm-api", "swarm-client", "swarm-raft-store", "swarm-stack-source"]),
-    ("swarm-manager", MANAGER_DEPS),
-    ("swarm-agent", AGENT_DEPS),
-    ("swarm-lab", &[]),
-    ("swarm-ctl", CTL_DEPS),
-    ("swarm-node", NODE_DEPS),
-    ("swarm-tests", E2E_DEPS),
-    ("swarm-conformance", E2E_DEPS),
-    ("swarm-test-features", &["swarm-disk", "swarm-fuzz", "swarm-tests"]),
-    ("swarm-sim", &["swarm-api", "swarm-ca", "swarm-raft-store", "swarm-manager"]),
-    (
-        "swarm-fleet",
-        &["swarm-api", "swarm-ca", "swarm-client", "swarm-raft-store", "swarm-manager"],
-    ),
-    ("swarm-fuzz", FUZZ_DEPS),
-    ("base2histogram", &[]),
-    ("rustic_cdc", &[]),
-    ("demo-web", &[]),
-    ("xtask", &[]),
-];
-
-const CLIENT_DEPS: &[&str] =
-    &["swarm-api", "swarm-ca", "swarm-docker-types", "swarm-dockerfile", "swarm-reference"];
-
-const STACK_SOURCE_DEPS: &[&str] =
-    &["swarm-api", "swarm-client", "swarm-compose", "swarm-confine", "swarm-sops"];
-
-const BUILDER_DEPS: &[&str] = &[
-    "swarm-disk",
-    "swarm-dockerfile",
-    "swarm-engine",
-    "swarm-image",
-    "swarm-reference",
-    "swarm-standalone",
-];
-
-const PLUGIN_DEPS: &[&str] =
-    &["swarm-disk", "swarm-docker-types", "swarm-engine", "swarm-image", "swarm-reference"];
-
-const DOCKER_API_DEPS: &[&str] = &[
-    "swarm-plugin",
-    "swarm-api",
-    "swarm-image",
-    "swarm-reference",
-    "swarm-budget",
-    "swarm-builder",
-    "swarm-client",
-    "swarm-sandbox",
-    "swarm-standalone",
-    "swarm-docker-types",
-    "swarm-dockerfile",
-    "swarm-engine",
-];
-
-const CTL_DEPS: &[&str] = &[
-    "swarm-api",
-    "swarm-reference",
-    "swarm-ca",
-    "swarm-client",
-    "swarm-compose",
-    "swarm-docker-types",
-    "swarm-lab",
-    "swarm-stack-source",
-    "swarm-tui",
-    "swarm-web-ui",
-];
-
-const MANAGER_DEPS: &[&str] = &[
-    "swarm-acme",
-    "swarm-api",
-    "swarm-reference",
-    "swarm-budget",
-    "swarm-ca",
-    "swarm-raft-store",
-    "swarm-scheduler",
-    "swarm-disk",
-];
-
-const AGENT_DEPS: &[&str] = &[
-    "swarm-http-proxy",
-    "swarm-volume",
-    "swarm-api",
-    "swarm-image",
-    "swarm-proxy",
-    "swarm-reference",
-    "swarm-ca",
-    "swarm-engine",
-    "swarm-overlay-net",
-    "swarm-dns",
-    "swarm-disk",
-    "swarm-sandbox",
-];
-
-/// Crates that parse untrusted input.
-const FUZZ_DEPS: &[&str] = &[
-    "swarm-api",
-    "swarm-compose",
-    "swarm-ctl",
-    "swarm-disk",
-    "swarm-dns",
-    "swarm-docker-api",
-    "swarm-docker-types",
-    "swarm-dockerfile",
-    "swarm-engine",
-    "swarm-http-proxy",
-    "swarm-image",
-    "swarm-reference",
-    "swarm-signature",
-    "swarm-sops",
-    "swarm-wireguard",
-];
-
-/// The daemon crate assembles all components, so it may use every crate except the client-side ones.
-const NODE_DEPS: &[&str] = &[
-    "swarm-logging",
-    "swarm-reference",
-    "swarm-scan",
-    "swarm-signature",
-    "swarm-registry-storage",
-    "swarm-http-proxy",
-    "swarm-gitops",
-    "swarm-log-forwarder",
-    "swarm-volume",
-    "swarm-api",
-    "swarm-image",
-    "swarm-budget",
-    "swarm-client",
-    "swarm-ca",
-    "swarm-raft-store",
-    "swarm-scheduler",
-    "swarm-manager",
-    "swarm-agent",
-    "swarm-sandbox",
-    "swarm-standalone",
-    "swarm-engine",
-    "swarm-overlay-net",
-    "swarm-dns",
-    "swarm-compose",
-    "swarm-docker-types",
-    "swarm-docker-api",
-    "swarm-disk",
-    "swarm-plugin",
-    "swarm-gitops",
-    "swarm-stack-source",
-    "swarm-supervisor",
-    "swarm-web-ui",
-];
-
-const E2E_DEPS: &[&str] = &[
-    "swarm-sops",
-    "swarm-api",
-    "swarm-reference",
-    "swarm-budget",
-    "swarm-client",
-    "swarm-ca",
-    "swarm-raft-store",
-    "swarm-scheduler",
-    "swarm-manager",
-    "swarm-agent",
-    "swarm-standalone",
-    "swarm-engine",
-    "swarm-overlay-net",
-    "swarm-dns",
-    "swarm-compose",
-    "swarm-docker-types",
-    "swarm-dockerfile",
-    "swarm-docker-api",
-    "swarm-lab",
-    "swarm-ctl",
-    "swarm-node",
-    "swarm-disk",
 ];
 
 pub fn check(packages: &[Package]) -> Vec<Violation> {
-    packages.iter().flat_map(|package| check_package(package, packages)).collect()
+    let mut violations = Vec::new();
+    for package in packages {
+        for message in check_package(package, packages) {
+            let path = manifest_path(package);
+            violations.push(Violation { path, line: 0, rule: "imports", message });
+        }
+    }
+    violations
 }
 
-fn check_package(package: &Package, packages: &[Package]) -> Vec<Violation> {
-    let name = package.name.as_str();
-    let report =
-        |message| Violation { path: manifest_path(package), line: 0, rule: "imports", message };
-    let Some((_, allowed)) = ALLOWED_DEPENDENCIES.iter().find(|(entry, _)| *entry == name) else {
-        return vec![report(format!("{name} is missing from the import table"))];
+fn check_package(package: &Package, packages: &[Package]) -> Vec<String> {
+    // Tests and tools may use any crate.
+    let Some(layer) = directory_in("crates/", package) else { return Vec::new() };
+    let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == layer) else {
+        return vec![format!("crates/{layer} is not part of the architecture; nest the crate")];
     };
-    let internal =
-        package.dependencies.iter().filter(|d| packages.iter().any(|p| p.name == d.name));
-    let forbidden = internal.filter(|d| !allowed.contains(&d.name.as_str()) && d.name != name);
-    let list = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
-    let message = |d: &crate::workspace::Dependency| {
-        format!("{name} may not use {}; allowed: {list}", d.name)
-    };
-    forbidden.map(|dependency| report(message(dependency))).collect()
+
+    let mut messages = Vec::new();
+    for dependency in &package.dependencies {
+        let Some(target) = packages.iter().find(|p| p.name == dependency.name) else { continue };
+
+        let is_allowed = match directory_in("crates/", target) {
+            Some(other) if other == layer => feature_of(package) == feature_of(target),
+            Some(other) => allowed.contains(&other),
+            None => false,
+        };
+        if !is_allowed {
+            messages.push(format!("{} may not depend on {}", package.dir, target.dir));
+        }
+    }
+    messages
+}
+
+/// Returns the feature that a package belongs to. Each can be removed, so none may use another.
+fn feature_of(package: &Package) -> Option<&str> {
+    directory_in("crates/features/", package)
+}
+
+/// Returns the entry of `parent` that contains the package.
+fn directory_in<'a>(parent: &str, package: &'a Package) -> Option<&'a str> {
+    package.dir.strip_prefix(parent)?.split('/').next()
 }
 
 #[cfg(test)]
@@ -259,21 +93,40 @@ mod tests {
     }
 
     #[test]
-    fn reports_forbidden_dependency() {
-        let packages = [
-            package("swarm-api", &["serde"]),
-            package("swarm-scheduler", &["swarm-api", "+swarm-scheduler"]),
-            package("swarm-raft-store", &["swarm-api", "+swarm-scheduler"]),
-        ];
-        assert_eq!(
-            messages(&packages),
-            ["swarm-raft-store may not use swarm-scheduler; allowed: swarm-api, swarm-disk"]
-        );
+    fn layers_have_no_cycle() {
+        let mut lower = Vec::new();
+        for (layer, allowed) in LAYERS {
+            assert!(allowed.iter().all(|other| lower.contains(&other)), "{layer}");
+            lower.push(layer);
+        }
     }
 
     #[test]
-    fn reports_crate_missing_from_table() {
-        let violations = messages(&[package("swarm-extra", &[])]);
-        assert_eq!(violations, ["swarm-extra is missing from the import table"]);
+    fn core_cannot_import_a_feature() {
+        let packages = [
+            package("api", &["serde"]),
+            package("features/trust", &["manager"]),
+            package("manager", &["api", "manager/control"]),
+            package("manager/control", &["+features/trust"]),
+        ];
+        let expected = "crates/manager/control may not depend on crates/features/trust";
+        assert_eq!(messages(&packages), [expected]);
+    }
+
+    #[test]
+    fn feature_can_import_only_its_own_crates() {
+        let packages = [
+            package("features/trust", &["features/trust/scan"]),
+            package("features/trust/scan", &[]),
+            package("features/registry", &["features/trust/scan"]),
+        ];
+        let expected = "crates/features/registry may not depend on crates/features/trust/scan";
+        assert_eq!(messages(&packages), [expected]);
+    }
+
+    #[test]
+    fn reports_unknown_directory() {
+        let expected = "crates/extra is not part of the architecture; nest the crate";
+        assert_eq!(messages(&[package("extra", &[])]), [expected]);
     }
 }

@@ -5,7 +5,7 @@ use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
 /// Directories that contain decision logic.
-const PURE_DIRS: [&str; 2] = ["crates/scheduler/src/", "crates/compose/src/"];
+const PURE_DIRS: [&str; 2] = ["crates/scheduler/src/", "crates/client/compose/src/"];
 /// Types that read the clock.
 const CLOCKS: [&str; 2] = ["Instant", "SystemTime"];
 

@@ -69,7 +69,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-node",
     "swarm-overlay-net",
     "swarm-plugin",
-    "swarm-proxy",
+    "swarm-proxy-protocol",
     "swarm-raft-store",
     "swarm-scan",
     "swarm-signature",

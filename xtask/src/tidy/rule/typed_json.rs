@@ -6,7 +6,7 @@ use crate::tidy::violation::Violation;
 
 /// Directories to which the rule applies.
 const CLIENT_DIRS: [&str; 4] =
-    ["crates/client/src/", "crates/ctl/src/", "crates/tui/src/", "crates/web-ui/src/"];
+    ["crates/client/src/", "crates/ctl/src/", "crates/ctl/tui/src/", "crates/web-ui/src/"];
 /// Keywords that can precede an array literal or slice pattern.
 const KEYWORDS: [&str; 8] = ["break", "else", "if", "in", "let", "match", "mut", "return"];
 

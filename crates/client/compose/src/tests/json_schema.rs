@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 
 use super::*;
 
-const SCHEMA: &str = include_str!("../../../../docs/reference/compose-extensions.schema.json");
+const SCHEMA: &str = include_str!("../../../../../docs/reference/compose-extensions.schema.json");
 
 /// Collects the subschemas below `schema` by their pattern in the schema table.
 fn collect<'a>(schema: &'a Json, pattern: &str, found: &mut BTreeMap<String, &'a Json>) {

@@ -30,6 +30,6 @@ mod tests {
     /// Run with `UPDATE_EXPECT=1` to regenerate the document.
     #[test]
     fn support_matrix_is_up_to_date() {
-        expect_file!["../../../../docs/compose.md"].assert_eq(&super::support_matrix());
+        expect_file!["../../../../../docs/compose.md"].assert_eq(&super::support_matrix());
     }
 }

@@ -379,7 +379,7 @@ fn update_parallelism_defaults_to_one() {
 
 #[test]
 fn demo_stack_loads_successfully() {
-    let demo = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../deploy/demo/compose.yaml");
+    let demo = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../deploy/demo/compose.yaml");
     let stack = load(&[Source::File(demo)], &BTreeMap::new(), "demo").unwrap();
     assert!(!stack.services.is_empty());
 }

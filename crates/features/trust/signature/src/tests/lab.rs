@@ -100,7 +100,7 @@ impl Lab {
 
     /// Runs cosign with this major version. The arguments are separated by spaces.
     pub fn try_cosign(&self, version: u8, args: &str) -> Output {
-        let program = format!("../../target/clients/cosign{version}/usr/bin/cosign");
+        let program = format!("../../../../target/clients/cosign{version}/usr/bin/cosign");
         let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(program));
         command.args(args.split_whitespace()).current_dir(&self.dir).env_clear();
         command.env("HOME", self.dir.path()).env("COSIGN_PASSWORD", PASSWORD);
