@@ -8,7 +8,7 @@ use swarm_api::{
     EndpointSpec, FileTarget, Mount, Network, NetworkSpec, PortConfig, PublishMode, Resources,
     RestartPolicy, Secret, SecretReference, SecretSpec, ServiceSpec, UpdateConfig, mount, port,
 };
-use swarm_manager::clock::Clock;
+use swarm_controller::clock::Clock;
 use swarm_manager::control::Control;
 use swarm_manager::quorum_of;
 use swarm_manager::raft::managers::Managers;

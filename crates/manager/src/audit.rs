@@ -12,8 +12,8 @@ use swarm_api::{AuditBatch, AuditEvent, id, sanitize};
 use swarm_raft_store::{Store, StoreError};
 use tokio::sync::Notify;
 
-use crate::clock::Clock;
 use eviction::Eviction;
+use swarm_controller::clock::Clock;
 
 mod call;
 mod eviction;

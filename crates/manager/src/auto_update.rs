@@ -16,11 +16,11 @@ use swarm_raft_store::{Change, Store, Transaction, View};
 
 use crate::admission::{Admission, Review};
 use crate::audit::Recorder;
-use crate::clock::Clock;
 use crate::control::service::auto_update::{failure, update_image};
 use crate::error::ApiError;
 use crate::image_query::ImageQuery;
 use crate::job_runner::Job;
+use swarm_controller::clock::Clock;
 
 /// Maximum duration of one check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);

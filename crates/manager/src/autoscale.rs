@@ -18,9 +18,9 @@ use swarm_raft_store::{Store, StoreError, View};
 use tokio_util::sync::CancellationToken;
 
 use self::target::{Load, Recommendation};
-use crate::clock::Clock;
 use crate::traffic::TrafficRecords;
 use crate::usage::UsageRecords;
+use swarm_controller::clock::Clock;
 
 /// Interval between load evaluations.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);

@@ -20,9 +20,9 @@ use swarm_raft_store::{Store, View};
 use tokio::time::Instant;
 
 use self::step::Progress;
-use crate::changes::wait_for_service;
-use crate::clock::Clock;
 use crate::traffic::{StepId, TrafficRecords};
+use swarm_controller::changes::wait_for_service;
+use swarm_controller::clock::Clock;
 
 /// Interval between evaluations.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(1);

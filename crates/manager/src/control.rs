@@ -8,8 +8,8 @@ use swarm_api::*;
 use swarm_raft_store::Store;
 use tonic::{Request, Response, Status};
 
-use crate::clock::Clock;
 use crate::raft::managers::Managers;
+use swarm_controller::clock::Clock;
 
 mod acme;
 mod age_key;

@@ -46,8 +46,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status};
 
-use crate::clock::Clock;
 use crate::identity::authorize::{calling_node, is_removed};
+use swarm_controller::clock::Clock;
 
 use self::peer_list::PeerList;
 use crate::error::ApiError;

@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use swarm_raft_store::{Change, Store, View};
 use tokio::time::{Instant, sleep_until};
 
-use crate::changes::{Tasks, wait_for_commit};
+use swarm_controller::changes::{Tasks, wait_for_commit};
 
 /// A kind of recurring job.
 pub trait Job {

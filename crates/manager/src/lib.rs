@@ -26,7 +26,6 @@
 //! Containers and kernel networking are handled by the agent. The node crate serves this crate's services on its listeners.
 #![forbid(unsafe_code)]
 
-pub mod clock;
 pub mod control;
 pub mod dispatch;
 pub mod logs;
@@ -42,7 +41,6 @@ mod backup_target;
 mod budget;
 mod canary;
 mod certificate;
-mod changes;
 pub mod error;
 mod feature_gate;
 mod http_settings;

@@ -20,7 +20,6 @@ use crate::admission::{Admission, ImageVerifier};
 use crate::audit::Recorder;
 use crate::backup::schedule::SnapshotScheduler;
 use crate::backup::upload::{RepositoryClient, SnapshotUploader};
-use crate::clock::Clock;
 use crate::control::Sops;
 use crate::identity::authorize::{Authorizer, RequiredRole};
 use crate::identity::cluster_keys;
@@ -40,6 +39,7 @@ use crate::raft::peers::PeerChannels;
 use crate::raft::service::PeerTransport;
 use crate::scanner::{ClusterScanner, ScannerHost};
 use crate::vulnerability::Inventory;
+use swarm_controller::clock::Clock;
 
 mod controllers;
 mod handover;

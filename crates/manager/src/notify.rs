@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep};
 pub(crate) use delivery::Delivery;
 pub use delivery::{SendError, WebhookSender};
 
-use crate::changes::{Tasks, affects, wait_for_change, wait_for_commit};
-use crate::clock::Clock;
 use crate::control::incident::{self, Incidents};
+use swarm_controller::changes::{Tasks, affects, wait_for_change, wait_for_commit};
+use swarm_controller::clock::Clock;
 
 /// Minimum interval between scans, which coalesces bursts of changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);

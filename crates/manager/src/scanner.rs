@@ -18,9 +18,9 @@ use swarm_api::{
 use swarm_raft_store::{Replica, View};
 use tokio::sync::Mutex;
 
-use crate::clock::Clock;
 use crate::image_query::ImageQuery;
 use crate::raft::peers::PeerChannels;
+use swarm_controller::clock::Clock;
 
 /// Content of a file.
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::history::History;
-use crate::clock::Clock;
+use swarm_controller::clock::Clock;
 
 /// Sampling interval, unless the cluster has too many tasks.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);

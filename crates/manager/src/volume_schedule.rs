@@ -12,8 +12,8 @@ use swarm_raft_store::{Change, Store, StoreError, Transaction};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::changes::wait_for_change;
-use crate::clock::Clock;
+use swarm_controller::changes::wait_for_change;
+use swarm_controller::clock::Clock;
 
 /// Minimum interval between checks, which coalesces bursts of changes.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);

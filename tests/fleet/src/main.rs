@@ -29,8 +29,8 @@ use swarm_api::{
     ReplicatedMode, Resources, Service, ServiceSpec, TaskSpec, service_spec, time,
 };
 use swarm_ca::Root;
+use swarm_controller::clock::Clock;
 use swarm_manager::ClusterSeed;
-use swarm_manager::clock::Clock;
 use swarm_manager::dispatch::Dispatcher;
 use swarm_manager::simulation::{LeaderState, TermRunner};
 use swarm_raft_store::{Replica, Store};

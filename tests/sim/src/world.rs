@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use swarm_manager::clock::Clock;
+use swarm_controller::clock::Clock;
 use swarm_raft_store::simulation::{SimulatedCpu, SimulatedDisk, state_digest};
 use swarm_raft_store::{Member, Replica, ReplicaConfig};
 use tokio::sync::{broadcast, mpsc};

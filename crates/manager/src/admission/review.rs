@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::collection::{Collected, Collection, Lookup};
 use super::{Admission, unresolved};
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::image_query::ImageQuery;
+use swarm_controller::clock::Clock;
 
 /// Time after which a request asks its client to retry. Less than the timeout of one attempt.
 const RESPONSE_TIME: Duration = Duration::from_secs(4);

@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
     use crate::audit::write_batch;
-    use crate::clock::Clock;
+    use swarm_controller::clock::Clock;
 
     const DAY: u64 = 86_400;
 

@@ -12,9 +12,9 @@ use swarm_raft_store::{Store, StoreError, View};
 use tokio::time::Instant;
 
 use super::event::{commit, ignore_transient};
-use crate::changes::wait_for_service;
-use crate::clock::Clock;
 use crate::traffic::{Coverage, TrafficRecords};
+use swarm_controller::changes::wait_for_service;
+use swarm_controller::clock::Clock;
 
 /// Interval between checks for idle services. Reports do not arrive more often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

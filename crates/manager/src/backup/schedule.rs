@@ -15,9 +15,9 @@ use swarm_disk::Level;
 use swarm_raft_store::{ArchiveError, ArchiveMeta, Change, Replica, Store, View, write_archive};
 use tokio_util::sync::CancellationToken;
 
-use crate::changes::{affects, wait_for_change};
-use crate::clock::Clock;
 use crate::identity::cluster_keys::ManagerKeys;
+use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::clock::Clock;
 
 /// Default snapshot interval. With the default retention, snapshots cover two days.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3600);

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use super::schedule::{self, POLL_INTERVAL};
 use crate::backup_target;
-use crate::changes::{affects, wait_for_change};
-use crate::clock::Clock;
 use crate::error::ApiError;
+use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::clock::Clock;
 
 /// Subdirectory of the snapshot directory that contains the snapshot being uploaded.
 const STAGING_DIR: &str = "upload";

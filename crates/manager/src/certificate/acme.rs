@@ -14,8 +14,8 @@ use swarm_raft_store::{Change, View};
 use super::challenge::{Leader, Provider, Settings};
 use super::order::{Attempt, id_of};
 use super::{schedule, source};
-use crate::changes::affects;
 use crate::job_runner::Job;
+use swarm_controller::changes::affects;
 
 /// Default interval between requests for renewal information, and the bounds for the interval that the server requests.
 const RENEWAL_INFO_INTERVAL: Duration = Duration::from_secs(6 * 3600);

@@ -10,8 +10,8 @@ use swarm_api::{
 use swarm_raft_store::{Store, StoreError, Transaction};
 
 use super::{hook, schedule};
-use crate::clock::Clock;
 use crate::dispatch::Dispatcher;
+use swarm_controller::clock::Clock;
 
 /// The components of the leader that an order uses.
 #[derive(Clone, Copy)]

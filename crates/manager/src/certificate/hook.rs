@@ -13,10 +13,10 @@ use swarm_api::{
 };
 use swarm_raft_store::{Store, StoreError, Transaction, View};
 
-use crate::changes::{affects, wait_for_change};
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::reconcile::job;
+use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::clock::Clock;
 
 /// Label of a job that contains the ID of its certificate.
 const CERTIFICATE_LABEL: &str = "swarm.acme.certificate";

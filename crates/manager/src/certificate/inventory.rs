@@ -17,9 +17,9 @@ use swarm_raft_store::{Action, Change, Store, StoreError, Transaction, View};
 
 use super::source::{self, SecretPair};
 use super::{hook, schedule};
-use crate::changes::{affects, wait_for_change};
-use crate::clock::Clock;
 use crate::error::ApiError;
+use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::clock::Clock;
 
 /// Time for which an ACME certificate is kept without a route, so that a redeployment does not order it again.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);

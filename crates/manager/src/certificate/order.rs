@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::challenge::{Leader, Settings, internal};
 use super::schedule;
-use crate::changes::{affects, wait_for_change};
+use swarm_controller::changes::{affects, wait_for_change};
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);

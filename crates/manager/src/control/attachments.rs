@@ -12,10 +12,10 @@ use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
 use super::network::find_overlap;
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_node;
 use crate::reconcile::NetworkConnector;
+use swarm_controller::clock::Clock;
 
 /// Maximum encoded size of a node's attachments in bytes, enough for a few thousand. Every manager stores them.
 const MAX_ATTACHMENT_BYTES: usize = 128 << 10;

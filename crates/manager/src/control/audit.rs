@@ -8,10 +8,10 @@ use swarm_raft_store::{Store, View};
 use tonic::{Request, Response, Status};
 
 use crate::audit::{MAX_BATCH_SIZE, Recorder};
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_node;
 use crate::raft::managers::Managers;
+use swarm_controller::clock::Clock;
 
 /// Serves [`Audit`](audit_server::Audit).
 pub struct AuditService {

@@ -27,12 +27,12 @@ use super::status::StatusCache;
 use crate::admission::{Admission, Review};
 use crate::audit::CallerName;
 use crate::canary::CanaryStatuses;
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_client;
 use crate::object_id;
 use crate::raft::managers::Managers;
 use crate::raft::replica_read::ReplicaRead;
+use swarm_controller::clock::Clock;
 
 /// Store handle and request metadata passed to each handler.
 pub(crate) struct ControlContext {

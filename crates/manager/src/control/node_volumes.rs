@@ -26,11 +26,11 @@ pub use report::{Outcome, apply_report};
 
 use super::filter::check_count;
 use super::volume::removal;
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_node;
 use crate::raft::managers::Managers;
 use crate::rate_limit::RateLimiter;
+use swarm_controller::clock::Clock;
 
 /// Maximum length of each list in a request.
 const MAX_ENTRIES: usize = 16_384;

@@ -12,9 +12,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::backup::upload::SnapshotUploader;
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::cluster_keys::ManagerKeys;
+use swarm_controller::clock::Clock;
 
 /// Number of chunks buffered for a slow client.
 const BUFFERED_CHUNKS: usize = 2;

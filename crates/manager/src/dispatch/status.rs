@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{DispatchError, Shared};
 use crate::budget::CommitBudget;
-use crate::clock::Clock;
+use swarm_controller::clock::Clock;
 
 /// Minimum interval between batches, so that one commit covers a burst. A report to an idle leader is written at once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(5);

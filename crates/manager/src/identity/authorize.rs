@@ -11,8 +11,8 @@ use tonic::body::Body;
 use tonic::{Request, Status};
 
 use crate::audit::{PendingEvent, Recorder};
-use crate::clock::Clock;
 use crate::error::ApiError;
+use swarm_controller::clock::Clock;
 
 mod guard;
 mod rules;

@@ -13,13 +13,13 @@ use swarm_ca::JoinToken;
 use swarm_raft_store::{Store, View};
 use tonic::{Request, Response, Status};
 
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::{calling_node, is_removed};
 use crate::identity::{hostname, temporary_token};
 use crate::object_id;
 use failures::FailureLimit;
 use join_rate::{JoinRateLimiter, MAX_NODES};
+use swarm_controller::clock::Clock;
 
 pub use recovery::RecoveryService;
 pub use signer::{Signer, issuing_digest, trusted_roots};

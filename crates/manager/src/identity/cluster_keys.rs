@@ -15,7 +15,7 @@ use tokio::task::{JoinError, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
-use crate::changes::{affects, wait_for_change};
+use swarm_controller::changes::{affects, wait_for_change};
 
 /// Delay before retrying a failed key update.
 const RETRY_DELAY: Duration = Duration::from_secs(5);

@@ -7,8 +7,8 @@ use swarm_api::{Cluster, Node, NodeRole};
 use swarm_ca::{Caller, Credentials};
 use swarm_raft_store::{Action, Change, Store, View};
 
-use crate::changes::wait_for_change;
 use crate::identity::authorize::{is_demoted, is_removed};
+use swarm_controller::changes::wait_for_change;
 
 /// Watches the store and closes revoked connections until the future is dropped.
 pub async fn run(store: Store, credentials: Credentials) -> Result<(), String> {

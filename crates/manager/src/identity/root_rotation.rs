@@ -13,9 +13,9 @@ use swarm_ca::{JoinToken, Root};
 use swarm_raft_store::{Change, Store, View};
 use tokio_util::sync::CancellationToken;
 
-use crate::changes::{affects, wait_for_change};
-use crate::clock::Clock;
 use crate::error::ApiError;
+use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::clock::Clock;
 
 #[cfg(test)]
 mod tests;

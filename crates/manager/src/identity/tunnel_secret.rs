@@ -9,9 +9,9 @@ use swarm_api::{Cluster, TunnelSecret};
 use swarm_raft_store::Store;
 use tokio_util::sync::CancellationToken;
 
-use crate::changes::{affects, wait_for_change};
-use crate::clock::Clock;
 use crate::error::ApiError;
+use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::clock::Clock;
 
 /// Maximum age of the current secret.
 const ROTATION_INTERVAL: Duration = Duration::from_secs(12 * 3600);

@@ -8,9 +8,9 @@ use swarm_raft_store::Store;
 use tokio::time::{sleep, timeout};
 
 use crate::audit::{Recorder, write_batch};
-use crate::clock::Clock;
 use crate::leader::state::{LeaderState, LeaderWatch};
 use crate::raft::peers::PeerChannels;
+use swarm_controller::clock::Clock;
 
 /// Delay between batches. Limits the audit log to one extra transaction per interval.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);

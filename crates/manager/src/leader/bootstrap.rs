@@ -9,9 +9,9 @@ use swarm_api::*;
 use swarm_ca::{JoinToken, RecoveryKey, Root};
 use swarm_raft_store::Store;
 
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::ca::{DEFAULT_CERT_VALIDITY, new_node};
+use swarm_controller::clock::Clock;
 
 /// Name of the cluster object.
 const CLUSTER_NAME: &str = "default";

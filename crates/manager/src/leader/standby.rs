@@ -12,9 +12,9 @@ use swarm_api::{ClusterSpec, Node, NodeAvailability, NodeRole};
 use swarm_raft_store::{MemberState, RemovalImpact, Store, StoreError, View};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::raft::managers::Managers;
+use swarm_controller::clock::Clock;
 
 /// Node label that marks a worker as eligible for automatic promotion. The value must be `true`.
 pub const SPARE_MANAGER_LABEL: &str = "swarm.spare-manager";

@@ -13,7 +13,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::autoscale;
-use crate::clock::Clock;
 use crate::dispatch::Dispatcher;
 use crate::error::ApiError;
 use crate::identity::root_rotation::RotationReconciler;
@@ -30,6 +29,7 @@ use crate::raft::membership::RoleManager;
 use crate::reconcile;
 use crate::reconcile::rebalance::automatic;
 use crate::{usage, volume_schedule};
+use swarm_controller::clock::Clock;
 
 /// Time allowed for actors to exit after leadership is lost.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,9 +3,9 @@
 use swarm_api::*;
 use tonic::{Request, Response, Status};
 
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::leader::state::LeaderWatch;
+use swarm_controller::clock::Clock;
 
 /// Serves [`Usage`](usage_server::Usage).
 pub struct UsageService {

@@ -9,9 +9,9 @@ use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::{EventType, Notification, NotificationTarget, sanitize};
 use swarm_raft_store::{Change, Store, Transaction, View};
 
-use crate::changes::affects;
-use crate::clock::Clock;
 use crate::job_runner::Job;
+use swarm_controller::changes::affects;
+use swarm_controller::clock::Clock;
 
 /// Delay before the first retry. It doubles with each attempt.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -11,11 +11,11 @@ use swarm_api::{ManagerStatus, Node, NodeRole};
 use swarm_raft_store::{Member, Store, View};
 use tokio_util::sync::CancellationToken;
 
-use crate::changes::{affects, wait_for_change};
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::raft::managers::Managers;
 use crate::raft::quorum::check_removal;
+use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::clock::Clock;
 
 mod service;
 #[cfg(test)]

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::orchestrate::settled::is_normal_progress;
 use super::pass::backlog::Backlog;
 use super::{PassCache, Plan, Scope, compute_scoped_plan};
-use crate::clock::Clock;
+use swarm_controller::clock::Clock;
 
 /// Number of consecutive writing passes before the loop is throttled. Even large updates need fewer, so more indicate
 /// conflicting rules that would otherwise saturate the CPU.

@@ -14,8 +14,8 @@ use swarm_raft_store::{Store, StoreError, Subscription, Transaction, View};
 use tokio_util::sync::CancellationToken;
 
 use super::runner::{ReconcileError, Runner};
-use crate::clock::Clock;
 use crate::dispatch::record_task_statuses;
+use swarm_controller::clock::Clock;
 
 /// Maximum number of simulation steps. Sufficient for updating several hundred tasks one at a time.
 const MAX_STEPS: usize = 5000;

@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::{ClusterScanner, stored_config};
-use crate::changes::{affects, wait_for_change};
+use swarm_controller::changes::{affects, wait_for_change};
 
 /// Timeout for the start of another manager's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,9 +8,9 @@ use swarm_api::{Cluster, ScanDatabase, ScannerConfig, UpdateScanDatabaseResponse
 use swarm_raft_store::{Change, Transaction, View};
 
 use super::{ClusterScanner, stored_config};
-use crate::changes::affects;
 use crate::error::ApiError;
 use crate::job_runner::Job;
+use swarm_controller::changes::affects;
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Delay after a failed update.

@@ -16,7 +16,7 @@ use swarm_api::node_engine_server::NodeEngineServer;
 use swarm_api::peer_server::PeerServer;
 use swarm_api::volume_data_server::VolumeDataServer;
 use swarm_ca::{Credentials, Identity};
-use swarm_manager::clock::Clock;
+use swarm_controller::clock::Clock;
 use swarm_manager::raft::discovery::AnnounceResult;
 use swarm_manager::{Manager, ManagerConfig, Mode, NodeStorage};
 use swarm_overlay_net::NodeNet;

@@ -4,8 +4,8 @@ use swarm_ca::{Credentials, Root};
 use swarm_raft_store::{ArchiveMeta, Store, write_archive};
 
 use super::*;
-use crate::clock::Clock;
 use crate::{Manager, ManagerConfig, Mode};
+use swarm_controller::clock::Clock;
 
 const DATA_KEY: [u8; 32] = [3; 32];
 

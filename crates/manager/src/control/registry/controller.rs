@@ -12,12 +12,12 @@ use swarm_raft_store::{Change, Store, View};
 use super::hosts;
 use super::instance::Instance;
 use crate::admission::Admission;
-use crate::changes::{Tasks, affects};
-use crate::clock::Clock;
 use crate::control::context::ControlContext;
 use crate::error::ApiError;
 use crate::job_runner::{self, Job};
 use crate::raft::managers::Managers;
+use swarm_controller::changes::{Tasks, affects};
+use swarm_controller::clock::Clock;
 
 /// Delay after a change, so that a joining manager causes one restart of the registry, and not one per reported name.
 const SETTLE_DELAY: Duration = Duration::from_secs(1);

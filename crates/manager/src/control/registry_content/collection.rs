@@ -15,11 +15,11 @@ use swarm_raft_store::{Change, Store, Transaction, View};
 use super::storage::Storage;
 use crate::admission::Admission;
 use crate::audit::Recorder;
-use crate::clock::Clock;
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
 use crate::job_runner::Job;
 use crate::raft::managers::Managers;
+use swarm_controller::clock::Clock;
 
 /// Time for deployments that resolved an image before its removal to commit, so that the sweep restores the image.
 const DEPLOYMENT_DELAY: Duration = Duration::from_secs(2);

@@ -5,11 +5,11 @@ use swarm_raft_store::{Member, Store};
 use tonic::{Request, Response, Status};
 
 use super::{apply_role, desired_workers, store_manager_addresses};
-use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_node;
 use crate::raft::managers::Managers;
 use crate::raft::quorum::check_removal;
+use swarm_controller::clock::Clock;
 
 /// The `RaftMembership` gRPC service.
 pub struct MembershipService {

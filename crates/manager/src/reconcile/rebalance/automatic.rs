@@ -10,8 +10,8 @@ use swarm_raft_store::{Store, StoreError, View};
 use swarm_scheduler::RebalanceLimits;
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::Clock;
 use crate::reconcile::{plan_relocations, relocate};
+use swarm_controller::clock::Clock;
 
 /// Interval between balance checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);

@@ -8,7 +8,6 @@ use proptest::prelude::*;
 use swarm_api::ContainerAttachment;
 
 use super::*;
-use crate::clock::Clock;
 use crate::reconcile::NetworkConnector;
 use crate::reconcile::orchestrate::orchestrate_full;
 use crate::reconcile::orchestrate::settled::is_settled;
@@ -16,6 +15,7 @@ use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::cache::PassCache;
 use crate::reconcile::pass::wake::WakeupTime;
 use crate::reconcile::runner::Runner;
+use swarm_controller::clock::Clock;
 
 /// A random change to the cluster. Node arguments are indexes into [`NODES`].
 #[derive(Clone, Debug)]

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::clock::Clock;
 use crate::reconcile::run_with_clock;
+use swarm_controller::clock::Clock;
 
 /// Returns a clock that follows Tokio's time.
 fn clock() -> Clock {

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use swarm_api::control_client::ControlClient;
 use swarm_api::*;
 use swarm_ca::{JoinToken, Root, StoredIdentity};
-use swarm_manager::clock::Clock;
+use swarm_controller::clock::Clock;
 use swarm_manager::{ClusterSeed, Manager, ManagerConfig, Mode};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};

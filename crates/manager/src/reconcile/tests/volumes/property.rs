@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use proptest::prelude::*;
 
 use super::*;
-use crate::clock::Clock;
 use crate::reconcile::runner::Runner;
 use crate::reconcile::tests::property::{self, NODES, config_with_cases};
+use swarm_controller::clock::Clock;
 
 #[derive(Clone, Debug)]
 enum Event {
