@@ -1,7 +1,6 @@
 //! Tidy rules, one per module. Each rule is a pure function from parsed input to violations.
 
 mod comments;
-mod cycles;
 mod docs;
 mod early_returns;
 mod errors;
@@ -57,7 +56,6 @@ pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
         violations.extend(paths::check(file));
         violations.extend(vocabulary::check(file));
     }
-    violations.extend(cycles::check(&tree.sources));
     violations.extend(imports::check(packages));
     violations.extend(third_party::check(packages));
     violations.extend(docs::check(tree, packages));

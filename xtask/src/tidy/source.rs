@@ -1,12 +1,10 @@
 //! A Rust file, parsed once for all rules: its declarations, test regions and tokens.
 
-mod references;
 mod tokens;
 mod visit;
 
 use anyhow::Result;
 
-pub use references::Reference;
 pub use tokens::Token;
 
 /// Inclusive range of 1-based line numbers.
@@ -85,8 +83,6 @@ pub struct Source {
     pub outline: Outline,
     /// All tokens, excluding comments.
     pub tokens: Vec<Token>,
-    /// Paths that refer to the file's own crate.
-    pub references: Vec<Reference>,
     /// Whether the whole file is compiled only for tests.
     pub is_test: bool,
 }
@@ -100,7 +96,6 @@ impl Source {
             path: path.to_owned(),
             text: text.to_owned(),
             outline: visit::outline(&file),
-            references: references::find(&tokens),
             tokens,
             is_test: is_test_path(path),
         })
