@@ -51,7 +51,6 @@ mod leader;
 mod notify;
 mod object_id;
 pub mod raft;
-mod rate_limit;
 mod route_state;
 pub mod scanner;
 pub mod simulation;

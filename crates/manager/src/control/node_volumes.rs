@@ -11,6 +11,7 @@ mod tests;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use swarm_api::object::Stored;
@@ -19,6 +20,7 @@ use swarm_api::{
     ReportVolumesRequest, ReportVolumesResponse, Volume, node_volumes_server,
 };
 use swarm_raft_store::{Store, Transaction};
+use swarm_throttle::{Rate, RateLimiter};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
@@ -29,19 +31,14 @@ use super::volume::removal;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_node;
 use crate::raft::managers::Managers;
-use crate::rate_limit::RateLimiter;
 use swarm_controller::clock::Clock;
 
 /// Maximum length of each list in a request.
 const MAX_ENTRIES: usize = 16_384;
-/// Number of writes that a node may cause in a burst, not counting progress and changes that happen only once.
-const WRITE_BURST: u32 = 60;
-/// Minimum interval between such writes once the burst is exhausted, in milliseconds.
-const WRITE_INTERVAL_MS: u64 = 5000;
+/// Limit of the writes that a node causes, not counting progress and changes that happen only once.
+const WRITE_RATE: Rate = Rate { burst: 60, interval: Duration::from_secs(5) };
 /// Maximum number of concurrent searches for references. Each occupies a thread of the blocking pool.
 const MAX_SEARCHES: usize = 2;
-
-type WriteLimiter = RateLimiter<WRITE_BURST, WRITE_INTERVAL_MS>;
 
 /// Implementation of the `NodeVolumes` gRPC service.
 pub struct NodeVolumesService {
@@ -49,7 +46,7 @@ pub struct NodeVolumesService {
     managers: Managers,
     clock: Clock,
     /// Limiters of the nodes that caused a write recently, by node ID.
-    limiters: Mutex<HashMap<String, WriteLimiter>>,
+    limiters: Mutex<HashMap<String, RateLimiter<SystemTime>>>,
     searches: Arc<Semaphore>,
 }
 
@@ -93,7 +90,7 @@ impl NodeVolumesService {
         if limiters.len() == limiters.capacity() {
             limiters.retain(|_, limiter| !limiter.is_idle(now));
         }
-        limiters.entry(node_id.to_owned()).or_default().try_acquire(now)
+        limiters.entry(node_id.to_owned()).or_default().try_acquire(WRITE_RATE, now)
     }
 
     /// Removes a volume whose current copy is on the node. Succeeds if it was already removed.

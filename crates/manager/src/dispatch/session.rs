@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use swarm_throttle::{Rate, RateLimiter};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::assignments::Scope;
 use super::progress::Progress;
-use crate::rate_limit::RateLimiter;
 
 /// A node's registration with the dispatcher.
 pub(super) struct Session {
@@ -40,7 +40,7 @@ pub(super) struct Session {
     /// Time of the last write caused by a heartbeat.
     last_write: Mutex<Option<Instant>>,
     /// Limits the writes that wake services.
-    wake_limiter: Mutex<RateLimiter<WAKE_BURST, WAKE_INTERVAL_MS>>,
+    wake_limiter: Mutex<RateLimiter<SystemTime>>,
     /// Whether the node has closed its stream, in which case its host may have rejoined as another node.
     disconnected: AtomicBool,
     /// Cancels the node's current assignments stream.
@@ -62,10 +62,8 @@ const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DRAINING_TASKS: usize = 4096;
 /// Maximum length of the ID of a draining task, in bytes.
 const MAX_TASK_ID_LEN: usize = 64;
-/// Number of services that a node may wake at once.
-const WAKE_BURST: u32 = 200;
-/// Interval at which a node may wake further services.
-const WAKE_INTERVAL_MS: u64 = 20;
+/// Rate at which a node may wake services.
+const WAKE_RATE: Rate = Rate { burst: 200, interval: Duration::from_millis(20) };
 
 impl Session {
     /// Records that the node closed its stream, and keeps it alive for at least `grace`.
@@ -185,7 +183,7 @@ impl Session {
 
     /// Returns whether the node may wake a service now, and counts the write if so.
     pub(super) fn try_reserve_wake(&self, now: SystemTime) -> bool {
-        self.wake_limiter.lock().try_acquire(now)
+        self.wake_limiter.lock().try_acquire(WAKE_RATE, now)
     }
 
     /// Extends the deadline by the duration of a leader stall, up to a full grace period from now.

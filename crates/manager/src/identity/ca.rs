@@ -7,6 +7,7 @@
 
 use parking_lot::Mutex;
 use std::time::{Duration, SystemTime};
+use swarm_throttle::{Rate, RateLimiter};
 
 use swarm_api::*;
 use swarm_ca::JoinToken;
@@ -17,16 +18,20 @@ use crate::error::ApiError;
 use crate::identity::authorize::{calling_node, is_removed};
 use crate::identity::{hostname, temporary_token};
 use crate::object_id;
-use failures::FailureLimit;
-use join_rate::{JoinRateLimiter, MAX_NODES};
 use swarm_controller::clock::Clock;
 
 pub use recovery::RecoveryService;
 pub use signer::{Signer, issuing_digest, trusted_roots};
 
+/// Limit of joins, so that a stolen join token cannot fill the managers' stores. The burst allows a
+/// scripted setup.
+const JOIN_RATE: Rate = Rate { burst: 200, interval: Duration::from_millis(200) };
+/// Limit of detailed responses to invalid join tokens, enough to cover typos.
+const FAILURE_RATE: Rate = Rate { burst: 30, interval: Duration::from_secs(2) };
+/// Maximum number of nodes, including down nodes. At this size the heartbeat period is ten seconds.
+const MAX_NODES: usize = 10_000;
+
 mod api_port;
-mod failures;
-mod join_rate;
 mod recovery;
 mod signer;
 #[cfg(test)]
@@ -39,8 +44,8 @@ pub const DEFAULT_CERT_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
 pub struct NodeCa {
     store: Store,
     clock: Clock,
-    failure_limit: Mutex<FailureLimit>,
-    join_limiter: Mutex<JoinRateLimiter>,
+    failure_limit: Mutex<RateLimiter<SystemTime>>,
+    join_limiter: Mutex<RateLimiter<SystemTime>>,
 }
 
 impl NodeCa {
@@ -120,7 +125,7 @@ impl NodeCa {
                 "the swarm has reached the limit of {MAX_NODES} nodes: remove unused nodes"
             )));
         }
-        if self.join_limiter.lock().try_acquire(now) {
+        if self.join_limiter.lock().try_acquire(JOIN_RATE, now) {
             Ok(())
         } else {
             Err(ApiError::RateLimited(
@@ -142,7 +147,7 @@ impl NodeCa {
     /// Records a failure and returns `error`, or a rate limit error after too many failures.
     fn record_failure(&self, now: SystemTime, error: ApiError) -> ApiError {
         let mut failures = self.failure_limit.lock();
-        if failures.record_failure(now) {
+        if failures.try_acquire(FAILURE_RATE, now) {
             error
         } else {
             ApiError::RateLimited("too many failed attempts to join: wait a minute".into())

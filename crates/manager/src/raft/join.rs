@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backon::{BackoffBuilder, ExponentialBuilder};
 use parking_lot::Mutex;
 use rand::RngExt;
 use swarm_api::raft_membership_client::RaftMembershipClient;
 use swarm_api::{Node, RaftJoinRequest, RaftJoinResponse};
 use swarm_raft_store::{Member, Replica};
+use swarm_throttle::Backoff;
 use tokio::sync::{Notify, watch};
 
 use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer, status_cause};
@@ -18,11 +18,7 @@ use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer, status_c
 /// Timeout for a join request, which may include a snapshot transfer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(150);
 /// Delays between join rounds.
-const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
-    .with_min_delay(Duration::from_millis(200))
-    .with_max_delay(MAX_BACKOFF)
-    .without_max_times();
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// Maximum number of non-manager nodes queried for manager addresses per round.
 const MAX_WORKER_QUERIES: usize = 8;
 
@@ -98,7 +94,7 @@ impl Joiner {
     }
 
     async fn join_with_retries(&self, raft_id: u64) {
-        let mut backoff = BACKOFF.build();
+        let mut backoff = BACKOFF.delays();
         while !self.is_voter(raft_id) {
             match self.try_join(raft_id).await {
                 Ok(()) => return,
@@ -111,8 +107,8 @@ impl Joiner {
                 }
             }
             tokio::select! {
-                () = tokio::time::sleep(backoff.next().unwrap_or(MAX_BACKOFF)) => {}
-                () = self.remotes.changed.notified() => backoff = BACKOFF.build(),
+                () = tokio::time::sleep(backoff.next_delay()) => {}
+                () = self.remotes.changed.notified() => backoff.reset(),
             }
         }
     }

@@ -145,10 +145,10 @@ async fn small_size_changes_and_flapping_do_not_flood_the_store() {
         cluster.copy("a", 2, CopyState::Missing, 0).await;
         cluster.copy("a", 2, CopyState::Present, 0).await;
     }
-    assert_eq!(version() - before, u64::from(2 * WRITE_BURST + 1));
+    assert_eq!(version() - before, u64::from(2 * WRITE_RATE.burst + 1));
     assert!(!cluster.copy("a", 2, CopyState::Present, 0).await, "the node must retry");
     assert_eq!(cluster.stage("a", Failed).await, Failed, "stages are not limited");
-    cluster.advance(Duration::from_millis(WRITE_INTERVAL_MS));
+    cluster.advance(WRITE_RATE.interval);
     assert!(cluster.copy("a", 2, CopyState::Present, 0).await);
 }
 
