@@ -29,6 +29,7 @@ const PROTO_FILES: &[&str] = &[
     "audit_event.proto",
     "usage.proto",
     "notification.proto",
+    "problem.proto",
     "certificate.proto",
     "route.proto",
     "volume.proto",

@@ -52,6 +52,7 @@ pub mod notification;
 pub mod object;
 pub mod port;
 pub mod privileges;
+mod problem;
 pub mod proxy_node;
 pub mod quota;
 pub mod registry_content;
