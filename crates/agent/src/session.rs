@@ -10,7 +10,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use backon::{BackoffBuilder, ExponentialBackoff};
 use swarm_api::dispatcher_client::DispatcherClient;
 use swarm_api::time::{timestamp, to_std_or};
 use swarm_api::{
@@ -18,13 +17,14 @@ use swarm_api::{
     SessionMessage, SessionRequest,
 };
 use swarm_ca::Credentials;
+use swarm_throttle::Delays;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use self::retry::{BACKOFF, MAX_BACKOFF, ManagerPicker};
+use self::retry::{BACKOFF, ManagerPicker};
 use self::status_reporter::report_statuses;
 use crate::assignment::Assignments;
 use crate::host_shutdown;
@@ -102,7 +102,7 @@ impl SessionConfig {
 /// A node that was removed from the cluster stops its tasks, which have already been rescheduled, and keeps retrying.
 /// `info` reports the removal, and the user must run `leave` to clear the membership.
 pub async fn run(config: SessionConfig, cancel: CancellationToken) {
-    let mut backoff = BACKOFF.build();
+    let mut backoff = BACKOFF.delays();
     let mut picker = ManagerPicker::new(rand::random::<u32>() as usize);
     let mut manager_addrs = config.managers.clone();
     loop {
@@ -126,12 +126,14 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
             if managers.is_empty() {
                 std::future::pending().await
             } else {
-                sleep(backoff.next().unwrap_or(MAX_BACKOFF)).await;
+                // Nodes that lost the same manager must not reconnect simultaneously.
+                let jitter = 1.0 + rand::random::<f64>();
+                sleep(backoff.next_delay().mul_f64(jitter)).await;
             }
         };
         tokio::select! {
             () = cancel.cancelled() => return,
-            Ok(()) = manager_addrs.changed() => backoff = BACKOFF.build(),
+            Ok(()) = manager_addrs.changed() => backoff.reset(),
             () = delay => {}
         }
     }
@@ -150,7 +152,7 @@ fn handle_removal(config: &SessionConfig, status: &Status) {
 async fn run_session(
     config: &SessionConfig,
     addr: &str,
-    backoff: &mut ExponentialBackoff,
+    backoff: &mut Delays,
 ) -> Result<Infallible, Status> {
     let channel =
         config.credentials.manager_channel(addr).map_err(|e| Status::unavailable(e.to_string()))?;
@@ -166,7 +168,7 @@ async fn run_session(
     let session_id = first.session_id.clone();
     let heartbeat_period = to_std_or(first.heartbeat_period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
     tracing::info!(manager = %addr, session = %session_id, "session opened");
-    *backoff = BACKOFF.build();
+    backoff.reset();
     let connection = Connection { channel, session_id: session_id.clone() };
     config.state.send_replace(SessionState {
         connection: Some(connection.clone()),

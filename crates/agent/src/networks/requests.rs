@@ -12,14 +12,14 @@ use std::time::Duration;
 use swarm_engine::Engine;
 use swarm_overlay_net::NetError;
 use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket, TcpState};
+use swarm_throttle::Backoff;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::networks::{Networks, NetworksError};
 
 /// Bounds of the interval between checks. It grows, because hundreds of tasks may stop together.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(320);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(320));
 /// Time allowed for a response. Slower applications must finish theirs after the stop signal.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which a sleeping task is expected to respond on a connection that it has used before.
@@ -37,7 +37,7 @@ pub async fn wait_until_served(
 ) {
     let deadline = Instant::now() + grace_period.min(RESPONSE_TIMEOUT);
     let mut pending = PendingConnections::default();
-    let mut interval = MIN_POLL_INTERVAL;
+    let mut intervals = POLL_BACKOFF.delays();
 
     loop {
         match networks.run_in_sandbox(task_id, inbound_connections).await {
@@ -59,8 +59,7 @@ pub async fn wait_until_served(
             tracing::info!(task = %task_id, "the task may have requests in progress; stopping it");
             return;
         }
-        sleep(interval).await;
-        interval = MAX_POLL_INTERVAL.min(interval * 2);
+        sleep(intervals.next_delay()).await;
     }
 }
 

@@ -1,22 +1,17 @@
-//! Manager selection and backoff for new sessions. Deterministic except for the jitter.
+//! Manager selection and backoff for new sessions. Deterministic.
 
 use std::collections::HashMap;
 use std::error::Error;
 use std::time::Duration;
 
-use backon::ExponentialBuilder;
 use swarm_api::request_id;
+use swarm_throttle::Backoff;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-/// Maximum delay before a new session, excluding jitter. Kept short so that a recovered manager is found within seconds.
-pub const MAX_BACKOFF: Duration = Duration::from_secs(2);
-/// Delays between sessions. Jitter extends each by up to 100%, so that nodes do not reconnect simultaneously.
-pub const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
-    .with_min_delay(Duration::from_millis(20))
-    .with_max_delay(MAX_BACKOFF)
-    .with_jitter()
-    .without_max_times();
+/// Delays between sessions, excluding jitter. They are short, so that a recovered manager is found
+/// within seconds.
+pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
 /// Penalty added to the attempt time of an unreachable manager, so that responsive managers are tried first. A relocated
 /// cluster has many stale addresses, each of which takes seconds to time out.
 const UNREACHABLE_PENALTY: Duration = Duration::from_secs(10);

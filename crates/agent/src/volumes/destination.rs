@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use backon::{BackoffBuilder, ExponentialBuilder};
 use futures::{StreamExt, stream};
 use swarm_api::volume_data_client::VolumeDataClient;
 use swarm_api::{VolumeChunk, VolumeStage};
+use swarm_throttle::Backoff;
 use swarm_volume::job::{ErrorKind, Event, Job, JobError};
 use swarm_volume::worker::Worker;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -18,10 +18,8 @@ use super::operation::{Operation, min_free_bytes};
 use super::relay;
 
 /// Retry policy for interrupted transfers. The total of about a minute covers a restart of the source's daemon.
-const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
-    .with_min_delay(Duration::from_millis(100))
-    .with_max_delay(Duration::from_secs(2))
-    .with_max_times(35);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+const MAX_RETRIES: usize = 35;
 /// Duration of an attempt after which earlier failures no longer count.
 const STABLE_DURATION: Duration = Duration::from_secs(60);
 /// Timeout for the source to accept the transfer. Longer than its waits for the assignment and the copy.
@@ -50,7 +48,7 @@ async fn receive_with_retries(operation: &Operation, dir: &Path) -> Result<(), J
         permit = operation.context.transfer_permits.acquire() => permit.ok(),
         () = operation.wait_for_phase(Some(swarm_api::VolumePhase::Finalizing)) => None,
     };
-    let mut backoff = BACKOFF.build();
+    let mut backoff = BACKOFF.delays().take(MAX_RETRIES);
     loop {
         let start = Instant::now();
         let error = match receive(operation, &job, &mut permit).await {
@@ -58,7 +56,7 @@ async fn receive_with_retries(operation: &Operation, dir: &Path) -> Result<(), J
             result => return result,
         };
         if start.elapsed() >= STABLE_DURATION {
-            backoff = BACKOFF.build();
+            backoff = BACKOFF.delays().take(MAX_RETRIES);
         }
         let Some(delay) = backoff.next() else { return Err(error) };
         operation.report_warning(&error.message);

@@ -8,6 +8,7 @@ use swarm_api::LocalVolume;
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
 use swarm_engine::EngineError;
 use swarm_engine::volume::{Volume, VolumeStore};
+use swarm_throttle::Backoff;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::context::Context;
@@ -48,7 +49,7 @@ impl Entry {
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "failed to measure volume"),
         }
-        self.interval = MAX_INTERVAL.min(self.interval * 2);
+        self.interval = Backoff::new(MIN_INTERVAL, MAX_INTERVAL).after(self.interval);
         let others = total.saturating_sub(self.duration);
         self.duration = start.elapsed();
         self.due_at = Instant::now() + self.interval.max((others + self.duration) * IDLE_FACTOR);

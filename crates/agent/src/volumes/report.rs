@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use backon::{BackoffBuilder, ExponentialBuilder};
 use swarm_api::node_volumes_client::NodeVolumesClient;
 use swarm_api::{
     CopyReport, CopyState, LocalVolume, OperationReport, ReportVolumesRequest, VolumeInventory,
     VolumeProgress, VolumeStage,
 };
 use swarm_engine::volume::CopyId;
+use swarm_throttle::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
@@ -21,12 +21,8 @@ use crate::session_state::{Connection, SessionState, next_connection};
 /// Minimum interval between reports that change no stage or copy state. Each report is a Raft write.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Retry policy for failed reports.
-const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
-    .with_min_delay(Duration::from_millis(100))
-    .with_max_delay(MAX_RETRY_DELAY)
-    .without_max_times();
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// Identity of an operation on one volume. Volumes that move together share the operation ID.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -129,7 +125,8 @@ impl Reports {
     async fn send_changes(&self, connection: &Connection) -> Infallible {
         let mut client = NodeVolumesClient::new(connection.channel.clone());
         let (mut states, mut sent) = (self.0.subscribe(), State::default());
-        let (mut next_at, mut backoff) = (Instant::now(), BACKOFF.build());
+        let mut next_at = Instant::now();
+        let mut backoff = BACKOFF.delays();
         loop {
             // `self` holds the sender, so the channel does not close.
             drop(timeout_at(next_at, states.wait_for(|state| state.is_urgent(&sent))).await);
@@ -142,11 +139,14 @@ impl Reports {
             }
             let response = timeout(CALL_TIMEOUT, client.report_volumes(request)).await;
             match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))) {
-                Ok(_) => (sent, backoff) = (state, BACKOFF.build()),
+                Ok(_) => {
+                    sent = state;
+                    backoff.reset();
+                }
                 Err(status) => {
                     tracing::info!(error = status.message(), "failed to report volumes; retrying");
                     // The managers record stages even while they rate limit the rest of a report.
-                    let delay = backoff.next().unwrap_or(MAX_RETRY_DELAY);
+                    let delay = backoff.next_delay();
                     drop(timeout(delay, states.wait_for(|next| next.is_urgent(&state))).await);
                 }
             }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+use swarm_throttle::{Backoff, Delays};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
@@ -11,24 +11,19 @@ use crate::CallError;
 
 /// Total retry time, sufficient for dozens of concurrent writers.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum delay, about ten times the latency of a manager write.
-const MAX_BACKOFF: Duration = Duration::from_millis(200);
-/// Delays between attempts.
-const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
-    .with_min_delay(Duration::from_millis(5))
-    .with_max_delay(MAX_BACKOFF)
-    .without_max_times();
+/// Delays between attempts. The maximum is about ten times the latency of a manager write.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
 
 /// Retry state for one update.
 pub struct Retry {
     started: Instant,
-    delays: ExponentialBackoff,
+    delays: Delays,
 }
 
 impl Retry {
     /// Starts the retry timer. Call this before the first attempt.
     pub fn new() -> Self {
-        Retry { started: Instant::now(), delays: BACKOFF.build() }
+        Retry { started: Instant::now(), delays: BACKOFF.delays() }
     }
 
     /// Sleeps before the next attempt. Fails if `error` is not a version conflict or the timeout has expired. `object`
@@ -42,7 +37,7 @@ impl Retry {
                 "failed to update {object}: too many concurrent modifications; try again"
             ))));
         }
-        sleep(self.delays.next().unwrap_or(MAX_BACKOFF)).await;
+        sleep(self.delays.next_delay()).await;
         Ok(())
     }
 }

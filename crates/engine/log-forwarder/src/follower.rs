@@ -7,6 +7,7 @@ use std::time::Duration;
 use swarm_api::log_driver::destination::Delivery;
 use swarm_engine::LogLine;
 use swarm_engine::log::{Batch, Cursor, Position};
+use swarm_throttle::Backoff;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -223,7 +224,9 @@ impl Follower {
         phases: &mut watch::Receiver<LogPhase>,
     ) -> Result<(), DeliveryError> {
         self.poll_interval = match progress {
-            Progress::Idle => (self.poll_interval * 2).min(MAX_POLL_INTERVAL),
+            Progress::Idle => {
+                Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL).after(self.poll_interval)
+            }
             _ => self.delivery.batch_wait.unwrap_or(MIN_POLL_INTERVAL).min(MAX_DELAY),
         };
         let sink = &mut self.sink;
@@ -287,7 +290,7 @@ impl Follower {
         });
         let min = self.delivery.min_backoff.unwrap_or_default().clamp(MIN_BACKOFF, MAX_DELAY);
         let max = self.delivery.max_backoff.unwrap_or(MAX_BACKOFF).clamp(min, MAX_DELAY);
-        self.backoff = (self.backoff * 2).clamp(min, max);
+        self.backoff = Backoff::new(min, max).after(self.backoff);
     }
 
     async fn count_undelivered(&mut self) {

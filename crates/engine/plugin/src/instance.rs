@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use swarm_engine::plugin::Endpoint;
 use swarm_engine::{ContainerState, Engine, LogOptions, Phase, RemoveVolumes};
+use swarm_throttle::Backoff;
 use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -21,8 +22,7 @@ use crate::{propagated_mount, socket, spec};
 /// Default time for a plugin to create its socket and respond to the activation request.
 pub const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bounds of the interval between attempts to connect to a starting plugin.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
-const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
 /// Bounds of the delay before a restart. A plugin that ran for longer than the maximum restarts after the minimum.
 const MIN_RESTART_DELAY: Duration = Duration::from_millis(250);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(60);
@@ -78,7 +78,8 @@ impl Instance {
 
     /// Keeps the plugin running until `cancel` is canceled, which leaves its container unchanged.
     pub async fn supervise(self, cancel: CancellationToken) {
-        let (plugin, mut delay) = (&self.record.name, MIN_RESTART_DELAY);
+        let plugin = &self.record.name;
+        let mut backoff = Backoff::new(MIN_RESTART_DELAY, MAX_RESTART_DELAY).delays();
         loop {
             let started_at = Instant::now();
             // Starting is not interrupted, so that it leaves no incomplete container.
@@ -93,12 +94,11 @@ impl Instance {
                 Some(Err(error)) => tracing::warn!(plugin, %error, "failed to start plugin"),
             }
             if started_at.elapsed() > MAX_RESTART_DELAY {
-                delay = MIN_RESTART_DELAY;
+                backoff.reset();
             }
-            if cancel.run_until_cancelled(sleep(delay)).await.is_none() {
+            if cancel.run_until_cancelled(sleep(backoff.next_delay())).await.is_none() {
                 return;
             }
-            delay = (delay * 2).min(MAX_RESTART_DELAY);
         }
     }
 
@@ -161,7 +161,7 @@ impl Instance {
 
     /// Waits until the plugin accepts connections.
     async fn wait_for_socket(&self) {
-        let mut interval = MIN_POLL_INTERVAL;
+        let mut intervals = POLL_BACKOFF.delays();
         loop {
             let linked = self.with_files("link the socket of", |store, record| {
                 let socket = store.socket_dir(record).join(&record.config.interface.socket);
@@ -172,8 +172,7 @@ impl Instance {
             {
                 return;
             }
-            sleep(interval).await;
-            interval = (interval * 2).min(MAX_POLL_INTERVAL);
+            sleep(intervals.next_delay()).await;
         }
     }
 

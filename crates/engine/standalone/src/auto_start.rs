@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarm_api::Finding;
 use swarm_engine::{ContainerAction, ContainerState, EngineError, HealthState, Phase};
+use swarm_throttle::Backoff;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -203,10 +204,7 @@ fn retry_delay(error: &ContainersError, failures: u32) -> Option<Duration> {
         }
         // The managers may still be starting, for example after all hosts were rebooted.
         ContainersError::ManagerUnavailable { .. } => Some(MANAGER_RETRY_DELAY),
-        _ => {
-            let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
-            Some(MIN_RETRY_DELAY.saturating_mul(factor).min(MAX_RETRY_DELAY))
-        }
+        _ => Some(Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY).delay(failures)),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use swarm_throttle::Backoff;
 
 /// Delay before the first restart.
 const MIN_RESTART_DELAY: Duration = Duration::from_millis(100);
@@ -49,7 +50,7 @@ impl RestartPolicy {
 /// Returns the delay before the next restart, based on the previous delay and the container's uptime.
 pub fn next_restart_delay(last: Option<Duration>, uptime: Duration) -> Duration {
     let last = last.filter(|_| uptime < BACKOFF_RESET_UPTIME);
-    last.map_or(MIN_RESTART_DELAY, |last| (last * 2).min(MAX_RESTART_DELAY))
+    Backoff::new(MIN_RESTART_DELAY, MAX_RESTART_DELAY).after(last.unwrap_or_default())
 }
 
 #[cfg(test)]

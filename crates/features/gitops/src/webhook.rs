@@ -1,8 +1,9 @@
 //! The webhook that requests a poll. Each manager authenticates requests with its own replica, and only valid requests reach the
 //! leader. The payload is never parsed, so a request cannot select what is deployed.
 
+mod coalescer;
+mod failures;
 mod signature;
-mod throttle;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,8 +23,9 @@ use swarm_client::call;
 use swarm_raft_store::View;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::coalescer::Coalescer;
+use self::failures::FailureLimiter;
 use self::signature::Verifier;
-use self::throttle::{Coalescer, FailureLimiter};
 use crate::ClientFactory;
 use crate::target::active_follow;
 
@@ -97,7 +99,7 @@ async fn receive(
     headers: HeaderMap,
     body: Body,
 ) -> Reply {
-    if webhooks.0.failures.lock().is_blocked(source, Instant::now()) {
+    if webhooks.0.failures.lock().is_blocked(source, Instant::now().into_std()) {
         return (StatusCode::TOO_MANY_REQUESTS, "too many invalid requests\n");
     }
     let receiver = (webhooks.0.view)().await.and_then(|view| find_receiver(&view, &stack));
@@ -113,7 +115,7 @@ async fn receive(
         Ok(Receiver { is_suspended: true, .. }) => (StatusCode::CONFLICT, "stack is suspended\n"),
         Ok(receiver) => webhooks.request_poll(stack, receiver.identity).await,
         Err(reply) => {
-            webhooks.0.failures.lock().record(source, Instant::now());
+            webhooks.0.failures.lock().record(source, Instant::now().into_std());
             reply
         }
     }

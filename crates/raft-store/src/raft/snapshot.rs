@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use swarm_disk::is_full;
+use swarm_throttle::Backoff;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -36,8 +37,8 @@ const MAX_FRAME_SIZE: u32 = 4 << 20;
 
 /// Delay before retrying a snapshot write on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// For other errors, the delay grows with each attempt up to this multiple of [`RETRY_DELAY`].
-const MAX_BACKOFF_FACTOR: u32 = 60;
+/// Delays after other errors.
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(60));
 
 const KINDS: [Kind; KIND_COUNT - 1] = [
     Kind::Node,
@@ -199,8 +200,8 @@ impl SnapshotFile {
                     if u32::is_power_of_two(attempts) {
                         tracing::warn!(%error, attempts, "failed to write snapshot; retrying");
                     }
-                    let factor = if is_full(&error) { 1 } else { attempts.min(MAX_BACKOFF_FACTOR) };
-                    let _ = timeout(RETRY_DELAY * factor, self.closing.cancelled()).await;
+                    let delay = if is_full(&error) { RETRY_DELAY } else { BACKOFF.delay(attempts) };
+                    let _ = timeout(delay, self.closing.cancelled()).await;
                 }
                 result => return result,
             }

@@ -7,16 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, fs, io, thread};
 
-use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+use swarm_throttle::{Backoff, Delays};
 
 use crate::binary_id::BinaryId;
 use crate::client::{Client, POLL_INTERVAL, Protocol, TIMEOUT, is_disconnected, with_context};
 
 /// Minimum intervals between the starts of a process that keeps exiting.
-const RESTART_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
-    .with_min_delay(Duration::from_millis(50))
-    .with_max_delay(Duration::from_secs(5))
-    .without_max_times();
+const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// Time since the last start after which the backoff is reset.
 const BACKOFF_RESET_UPTIME: Duration = Duration::from_secs(10);
 
@@ -27,14 +24,14 @@ pub struct Supervisor {
     on_exit: Option<Arc<dyn Fn() + Send + Sync>>,
     /// Time at which the last process was started. `None` if the start failed or the process was stopped on purpose.
     started_at: Option<Instant>,
-    backoff: ExponentialBackoff,
+    backoff: Delays,
 }
 
 impl Supervisor {
     /// Creates a supervisor. `command` is the binary and its arguments, to which the control socket path is appended.
     pub fn new(command: Vec<OsString>) -> Self {
         let spawn = Box::new(|mut command: Command| command.spawn());
-        Self { command, spawn, on_exit: None, started_at: None, backoff: RESTART_BACKOFF.build() }
+        Self { command, spawn, on_exit: None, started_at: None, backoff: RESTART_BACKOFF.delays() }
     }
 
     /// Replaces [`Command::spawn`], for example to start the process in another namespace.
@@ -93,10 +90,10 @@ impl Supervisor {
     fn restart_delay(&mut self, uptime: Option<Duration>) -> Duration {
         match uptime {
             Some(uptime) if uptime < BACKOFF_RESET_UPTIME => {
-                self.backoff.next().unwrap_or_default().saturating_sub(uptime)
+                self.backoff.next_delay().saturating_sub(uptime)
             }
             _ => {
-                self.backoff = RESTART_BACKOFF.build();
+                self.backoff.reset();
                 Duration::ZERO
             }
         }

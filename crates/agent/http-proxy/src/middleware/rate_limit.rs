@@ -1,9 +1,9 @@
-//! Rate limits per route and client, as token buckets in the form of the generic cell rate algorithm.
+//! Rate limits per route and client.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroUsize;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Response, StatusCode};
@@ -11,14 +11,14 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use swarm_api::route::middleware::DEFAULT_RATE_PERIOD;
 use swarm_api::{HttpRateLimit, HttpRoute, time};
-use tokio::time::Instant;
+use swarm_throttle::{Rate, RateLimiter};
 
 use crate::body::Body;
 use crate::response;
 
 /// Number of tables with separate locks.
 const SHARDS: usize = 16;
-/// All shards together hold 65,536 buckets in about 4 MB.
+/// All shards together hold 65,536 buckets in about 5 MB.
 const BUCKETS_PER_SHARD: NonZeroUsize = NonZeroUsize::MIN.saturating_add(4095);
 
 /// The rate limit of one route.
@@ -26,25 +26,20 @@ const BUCKETS_PER_SHARD: NonZeroUsize = NonZeroUsize::MIN.saturating_add(4095);
 pub struct RateLimit {
     /// Hash of the route's match and limit. The route keeps its buckets for as long as these are unchanged.
     id: u64,
-    /// Time in which a bucket gains one token.
-    interval: Duration,
-    /// Time in which an empty bucket becomes full.
-    capacity: Duration,
+    rate: Rate,
 }
 
 /// The buckets of all routes. If the table is full, the least recently used bucket is discarded, so a client that keeps
 /// sending requests keeps its bucket.
 pub struct Buckets {
     hasher: RandomState,
-    epoch: Instant,
-    /// Time since `epoch` at which each bucket is full.
-    shards: [Mutex<LruCache<u64, Duration>>; SHARDS],
+    shards: [Mutex<LruCache<u64, RateLimiter<Instant>>>; SHARDS],
 }
 
 impl Default for Buckets {
     fn default() -> Self {
         let shards = std::array::from_fn(|_| Mutex::new(LruCache::sparse(BUCKETS_PER_SHARD)));
-        Self { hasher: RandomState::new(), epoch: Instant::now(), shards }
+        Self { hasher: RandomState::new(), shards }
     }
 }
 
@@ -62,7 +57,7 @@ impl Buckets {
         let burst = if spec.burst == 0 { spec.requests } else { spec.burst };
         let matcher = (&route.host, &route.path, route.path_match, &route.headers);
         let id = self.hasher.hash_one((service_id, matcher, interval, burst));
-        Ok(RateLimit { id, interval, capacity: interval.saturating_mul(burst) })
+        Ok(RateLimit { id, rate: Rate { burst, interval } })
     }
 
     /// Takes a token from the bucket of the client. Returns the rejection if there is none.
@@ -78,14 +73,14 @@ impl Buckets {
     fn take(&self, limit: RateLimit, address: IpAddr) -> Result<(), Duration> {
         let key = self.hasher.hash_one((limit.id, client_key(address)));
         let mut shard = self.shards[key as usize % SHARDS].lock();
-        let now = self.epoch.elapsed();
-        let full_at = shard.get_or_insert_mut(key, || now);
-        let deficit = full_at.saturating_sub(now).saturating_add(limit.interval);
-        if deficit > limit.capacity {
-            return Err(deficit - limit.capacity);
+        let now = tokio::time::Instant::now().into_std();
+
+        let limiter = shard.get_or_insert_mut(key, RateLimiter::default);
+        if limiter.try_acquire(limit.rate, now) {
+            Ok(())
+        } else {
+            Err(limiter.retry_after(limit.rate, now))
         }
-        *full_at = now.saturating_add(deficit);
-        Ok(())
     }
 }
 

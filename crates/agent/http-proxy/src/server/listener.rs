@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use swarm_budget::address_key;
+use swarm_throttle::Backoff;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::connection;
@@ -15,7 +16,7 @@ use super::context::ServerContext;
 use crate::client::{ClientInfo, Scheme};
 
 /// Delays after an error that the next attempt would repeat, such as the lack of file descriptors.
-const MIN_BACKOFF: Duration = Duration::from_millis(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), MAX_BACKOFF);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Idle time after which TCP probes whether a client still exists. Tunnels and streams can be idle for a long time.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -33,20 +34,20 @@ pub fn configure(listener: &std::net::TcpListener) -> io::Result<()> {
 
 /// Accepts connections until the future is dropped.
 pub async fn accept(server: Arc<ServerContext>, listener: TcpListener, scheme: Scheme) {
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = BACKOFF.delays();
     loop {
         match listener.accept().await {
             Ok((stream, address)) => {
-                backoff = MIN_BACKOFF;
+                backoff.reset();
                 admit(&server, stream, address, scheme);
             }
             Err(error) if affects_one_connection(&error) => {}
             Err(error) => {
-                if backoff == MAX_BACKOFF {
+                let delay = backoff.next_delay();
+                if delay == MAX_BACKOFF {
                     tracing::warn!(%error, "failed to accept a connection");
                 }
-                tokio::time::sleep(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                tokio::time::sleep(delay).await;
             }
         }
     }

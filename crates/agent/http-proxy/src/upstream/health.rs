@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use swarm_throttle::Backoff;
 use tokio::time::Instant;
 
 /// Consecutive failed requests that eject a backend. One failed connection is sufficient.
@@ -41,9 +42,9 @@ impl Record {
     fn eject(&mut self, now: Instant) -> bool {
         let is_new = self.ejected_until.is_none_or(|until| until <= now);
         if is_new {
-            let factor = 2_u32.saturating_pow(self.ejections);
-            self.ejected_until = Some(now + MIN_EJECTION.saturating_mul(factor).min(MAX_EJECTION));
             self.ejections = self.ejections.saturating_add(1);
+            let backoff = Backoff::new(MIN_EJECTION, MAX_EJECTION);
+            self.ejected_until = Some(now + backoff.delay(self.ejections));
         }
         is_new
     }

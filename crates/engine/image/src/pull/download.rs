@@ -5,8 +5,8 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use backon::{BackoffBuilder, ExponentialBuilder};
 use bytes::Bytes;
+use swarm_throttle::Backoff;
 use tokio::fs;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -18,8 +18,8 @@ use crate::manifest::Descriptor;
 use crate::registry::{BlobStream, Registry, retry};
 
 /// Delays between consecutive attempts without progress.
-const BACKOFF: ExponentialBuilder =
-    ExponentialBuilder::new().with_min_delay(Duration::from_millis(400)).with_max_times(3);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(400), Duration::from_secs(2));
+const MAX_RETRIES: usize = 3;
 /// Minimum number of bytes that must arrive per [`PROGRESS_WINDOW`]. Prevents a slow registry from stalling a pull indefinitely.
 const MIN_PROGRESS_BYTES: u64 = 64 * 1024;
 const PROGRESS_WINDOW: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl Download<'_> {
                 limit: MAX_BLOB_SIZE,
             });
         }
-        let mut backoff = BACKOFF.build();
+        let mut backoff = BACKOFF.delays().take(MAX_RETRIES);
         loop {
             let initial_length = self.partial_length().await;
             match self.attempt(on_bytes).await {
@@ -63,7 +63,7 @@ impl Download<'_> {
                 Err(error) if !is_transient(&error) => return Err(error),
                 Err(error) => {
                     if self.partial_length().await > initial_length + MIN_PROGRESS_BYTES {
-                        backoff = BACKOFF.build();
+                        backoff = BACKOFF.delays().take(MAX_RETRIES);
                     }
                     let Some(delay) = retry::apply_retry_after(&error, backoff.next()) else {
                         return Err(error);

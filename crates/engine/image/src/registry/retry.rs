@@ -2,26 +2,32 @@
 
 use std::time::Duration;
 
-use backon::{ExponentialBuilder, Retryable};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
+use swarm_throttle::Backoff;
 
 use crate::error::{ImageError, Result};
 
 /// Delays between the attempts of a request.
-const REQUEST_BACKOFF: ExponentialBuilder =
-    ExponentialBuilder::new().with_min_delay(Duration::from_millis(500)).with_max_times(3);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
+const MAX_RETRIES: usize = 3;
 /// Maximum `Retry-After` delay to honor. Longer delays are reported as errors because a client is waiting for the image.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// Sends a request, and retries it while the registry is busy.
-pub async fn while_busy<T, F: Future<Output = Result<T>>>(request: impl FnMut() -> F) -> Result<T> {
-    request
-        .retry(REQUEST_BACKOFF)
-        .sleep(tokio::time::sleep)
-        .when(|error| matches!(error, ImageError::Busy { .. }))
-        .adjust(apply_retry_after)
-        .notify(|error, delay| tracing::debug!(%error, ?delay, "registry is busy; retrying"))
-        .await
+pub async fn while_busy<T, F: Future<Output = Result<T>>>(
+    mut request: impl FnMut() -> F,
+) -> Result<T> {
+    let mut delays = BACKOFF.delays().take(MAX_RETRIES);
+    loop {
+        let error = match request().await {
+            Err(error @ ImageError::Busy { .. }) => error,
+            result => return result,
+        };
+
+        let Some(delay) = apply_retry_after(&error, delays.next()) else { return Err(error) };
+        tracing::debug!(%error, ?delay, "registry is busy; retrying");
+        tokio::time::sleep(delay).await;
+    }
 }
 
 /// Extends a backoff delay to the one that the registry requested. Returns `None` if the request must not be retried.

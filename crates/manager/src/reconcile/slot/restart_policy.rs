@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarm_api::time::{nanos, to_nanos, to_std, to_std_or};
 use swarm_api::{RestartCondition, RestartPolicy, Task, TaskState, defaults, id};
+use swarm_throttle::Backoff;
 
 use super::node_condition::NodeCondition;
 use super::{exited_unexpectedly, self_terminated, status_time};
@@ -126,7 +127,7 @@ pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
     let failures = RestartCounts::for_replacement(pass, task).consecutive_failures;
     let doublings =
         failures.saturating_sub(restarts_before_backoff(&restart_policy(task))).min(MAX_DOUBLINGS);
-    let doubled = base.saturating_mul(1 << doublings).min(MAX_BACKOFF.max(base));
+    let doubled = Backoff::new(base, MAX_BACKOFF.max(base)).delay(doublings + 1);
     if doubled == base {
         return nanos(base);
     }

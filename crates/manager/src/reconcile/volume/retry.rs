@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use swarm_api::time::{nanos, to_nanos};
 use swarm_api::{Volume, VolumeOperation, VolumeOperationKind, VolumePhase};
+use swarm_throttle::Backoff;
 
 /// Delay after a canceled move or the first failed one. It doubles with each further failure.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -23,7 +24,8 @@ pub(super) fn unsuccessful_moves(volume: &Volume) -> impl Iterator<Item = &Volum
 pub(super) fn retry_time(volume: &Volume, now: i64) -> Option<i64> {
     let last = unsuccessful_moves(volume).next()?;
     let failures = unsuccessful_moves(volume).take_while(|op| op.phase() == VolumePhase::Failed);
-    let delay = failures.skip(1).fold(RETRY_DELAY, |delay, _| (delay * 2).min(MAX_RETRY_DELAY));
+    let failures = u32::try_from(failures.count()).unwrap_or(u32::MAX);
+    let delay = Backoff::new(RETRY_DELAY, MAX_RETRY_DELAY).delay(failures);
     period_end(last, delay, now)
 }
 

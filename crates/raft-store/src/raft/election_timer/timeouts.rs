@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use swarm_throttle::Backoff;
+
 /// Default interval between heartbeats, which cause most of the CPU usage of an idle manager.
 pub(crate) const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(250);
 /// Default election timeout range, chosen so that writes resume within 2 s of a leader failure.
@@ -9,8 +11,8 @@ pub(crate) const DEFAULT_ELECTION_TIMEOUT: (Duration, Duration) =
     (Duration::from_millis(1000), Duration::from_millis(1500));
 /// Maximum election timeout, as a multiple of the base timeout.
 const MAX_TIMEOUT_FACTOR: u32 = 4;
-/// Maximum number of times that the delay between failed elections doubles.
-const MAX_BACKOFF_EXPONENT: u32 = 2;
+/// Maximum ratio of the delay between failed elections to the first such delay.
+const MAX_BACKOFF_FACTOR: u32 = 4;
 
 /// Base timeouts of a healthy group.
 ///
@@ -53,7 +55,7 @@ impl Timeouts {
     pub(crate) fn election_backoff(&self, attempts: u32, jitter: f64) -> Duration {
         let (min, max) = (self.election_range.0 / 4, self.election_range.1 / 2);
         let first = min + max.saturating_sub(min).mul_f64(jitter);
-        first * (1 << attempts.saturating_sub(1).min(MAX_BACKOFF_EXPONENT))
+        Backoff::new(first, first * MAX_BACKOFF_FACTOR).delay(attempts)
     }
 
     /// Returns the time after the last leader contact during which followers reject other candidates.

@@ -9,13 +9,13 @@ use futures::future::join_all;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, RecordType};
 use swarm_api::{CertificateProblem, DnsChallengeRecord, DnsProvider, duration};
+use swarm_throttle::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::exchange::{find_zone, parse_name, query};
 use crate::AcmeError;
 
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
-const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 /// Maximum number of name servers of a zone that are queried.
 const MAX_NAME_SERVERS: usize = 16;
 const DNS_PORT: u16 = 53;
@@ -26,7 +26,8 @@ pub async fn wait_for_record(
     record: &DnsChallengeRecord,
 ) -> Result<(), AcmeError> {
     let timeout = provider.effective_propagation_timeout();
-    let (started, mut interval) = (Instant::now(), MIN_POLL_INTERVAL);
+    let started = Instant::now();
+    let mut intervals = POLL_BACKOFF.delays();
     loop {
         let Err(error) = check(&provider.resolvers, record).await else { return Ok(()) };
         if started.elapsed() >= timeout {
@@ -34,8 +35,7 @@ pub async fn wait_for_record(
             let message = format!("the TXT record {name} is not visible after {timeout}: {error}");
             return Err(AcmeError::new(CertificateProblem::Propagation, message));
         }
-        sleep(interval).await;
-        interval = (interval * 2).min(MAX_POLL_INTERVAL);
+        sleep(intervals.next_delay()).await;
     }
 }
 
