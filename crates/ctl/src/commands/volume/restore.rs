@@ -2,10 +2,10 @@
 
 use std::time::SystemTime;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::{BackupConsistency, ListVolumesRequest, RestoreVolumeRequest, id};
+use swarm_api::{BackupConsistency, RestoreVolumeRequest, id};
 
 use super::TargetFlag;
 use super::operation::{DetachFlag, Outcome};
@@ -41,17 +41,12 @@ pub struct RestoreFlags {
 impl RestoreFlags {
     /// Restores a backup and waits for the volume's tasks to run with it.
     pub async fn run(self, client: &Client) -> Result<()> {
-        if let Some(to) = self.to.as_ref().filter(|to| !self.force && **to != self.volume) {
-            let existing = call!(client, list_volumes, ListVolumesRequest { name: to.clone() })?;
-            ensure!(
-                existing.volumes.is_empty(),
-                "volume {to} already exists: use --force to replace its data"
-            );
-        }
+        let to = self.to.filter(|to| *to != self.volume);
         let request = RestoreVolumeRequest {
             volume: self.volume,
             target: self.target.into_name(),
-            to: self.to.unwrap_or_default(),
+            to: to.unwrap_or_default(),
+            force: self.force,
             at: self.at.map(|text| parse_since(&text, SystemTime::now())).transpose()?,
             backup_id: self.backup.unwrap_or_default(),
             node: self.node.unwrap_or_default(),

@@ -29,7 +29,9 @@ pub async fn restore(
     if let Some(earlier_attempt) = operation::find_response(&view, &id, to) {
         return Ok(earlier_attempt);
     }
-    let volume = prepare_volume(context, &view, to)?;
+
+    let create_only = !request.to.is_empty() && !request.force;
+    let volume = prepare_volume(context, &view, to, create_only)?;
     let target = backup::select_target(&view, &source, &request.target)?;
     let node = select_node(&view, &volume, &source, &request.node)?;
     let backups = repository::read(context, &view, node, &target, &source).await?;
@@ -40,13 +42,14 @@ pub async fn restore(
         target: target.clone(),
         source_volume: source.clone(),
         backup_id: backup_id.clone(),
+        create_only,
         ..operation::new(&id, VolumeOperationKind::Restore, &node.id, now)
     };
     let commit = context.write_idempotent(|tx| {
         // The state may have changed while the repository was read.
         lookup::authorized_name(context, tx.view(), &source)?;
         backup::select_target(tx.view(), &source, &target)?;
-        let volume = prepare_volume(context, tx.view(), to)?;
+        let volume = prepare_volume(context, tx.view(), to, create_only)?;
         select_node(tx.view(), &volume, &source, &node.id)?;
         operation::start(tx, volume, operation.clone(), now)
     });
@@ -54,9 +57,24 @@ pub async fn restore(
     operation::respond(context, &id, to)
 }
 
-/// Returns the volume to replace or create. Fails if it is busy or exceeds the caller's limit.
-fn prepare_volume(context: &ControlContext, view: &View, to: &str) -> Result<Volume, ApiError> {
+/// Returns the volume to replace or create. Fails if it exists although `create_only` is set, is
+/// busy, or exceeds the caller's limit.
+fn prepare_volume(
+    context: &ControlContext,
+    view: &View,
+    to: &str,
+    create_only: bool,
+) -> Result<Volume, ApiError> {
     let mut volume = lookup::managed_or_new(context, view, to)?;
+
+    // A volume that has a node but is not stored is a plain volume, which the restore would adopt.
+    let exists = volume.meta.is_some() || !volume.node_id.is_empty();
+    if create_only && exists {
+        return Err(ApiError::Conflict(format!(
+            "volume {to} already exists: choose another name, or use --force to replace its data"
+        )));
+    }
+
     operation::ensure_idle(&mut volume, context.clock.now_nanos())?;
     let is_created = volume.meta.is_none();
     let Some(client) = operator::restricted_client(context.client.as_ref()).filter(|_| is_created)

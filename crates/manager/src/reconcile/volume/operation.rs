@@ -112,6 +112,9 @@ impl Operation {
         {
             return Some(Step::Fail(error));
         }
+        if let Some(error) = self.name_conflict(pass) {
+            return Some(Step::Fail(error));
+        }
         if is_finished && self.is_finalizing() {
             // The source of a move has fenced the volume before the final copy. A restore has no such guarantee.
             let is_unused = |volume: &Volume| {
@@ -125,6 +128,22 @@ impl Operation {
             return None;
         }
         self.move_error(pass).map(Step::Fail)
+    }
+
+    /// Returns an error if a restore that may only create its volume would replace one. A user can
+    /// create a plain volume of the same name on the node while the backup is downloaded.
+    fn name_conflict(&self, pass: &Pass<'_>) -> Option<String> {
+        if !self.state.create_only {
+            return None;
+        }
+
+        let name = self.volumes.first()?.name();
+        let node = pass.node(&self.state.node_id)?;
+        let exists =
+            node.volumes.iter().any(|local| local.name == name && local.volume_id.is_empty());
+        exists.then(|| {
+            format!("volume {name} was created on node {} during the restore", node.hostname())
+        })
     }
 
     /// Returns the reason that an unfinished move cannot continue.

@@ -209,13 +209,6 @@ pub async fn create(context: Context, Form(form): Form<BackupForm>) -> Result<St
 pub async fn restore(context: Context, Form(form): Form<BackupForm>) -> Result<String, HttpError> {
     let BackupForm { volume, target, backup: backup_id, to } = form;
     let to = to.trim().to_owned();
-    if !to.is_empty() {
-        let existing =
-            call!(context.client, list_volumes, ListVolumesRequest { name: to.clone() })?;
-        if !existing.volumes.is_empty() {
-            return Err(HttpError::invalid(format!("volume {to} already exists: use a new name")));
-        }
-    }
     let message = format!("Restoring {}", if to.is_empty() { &volume } else { &to });
     let request = RestoreVolumeRequest { volume, target, to, backup_id, ..Default::default() };
     let reader = context.client.clone().with_attempt_timeout(REPOSITORY_TIMEOUT);

@@ -49,7 +49,7 @@ async fn selects_the_backup_before_changing_anything() {
     let id = |id: &str| RestoreVolumeRequest { backup_id: id.into(), ..request("data", "") };
     let version = context.store.view().version();
     for (request, expected) in [
-        (request("locked", "data"), "wrong password"),
+        (RestoreVolumeRequest { force: true, ..request("locked", "data") }, "wrong password"),
         (at(9), "no backup was created at or before"),
         (id("aa"), "ambiguous"),
         (id("b"), "backup b not found"),
@@ -91,4 +91,51 @@ async fn excluded_node_cannot_attract_a_restore_by_reporting_the_name() {
     edit::<Node>(&context, "c", |node| node.volumes = vec![local.clone()]).await;
     restore::restore(&context, request("data", "")).await.unwrap();
     assert_eq!(stored(&context, "data").operation.unwrap().node_id, "b");
+}
+
+#[tokio::test]
+async fn replacing_another_volume_requires_force() {
+    let context = with_backups(cluster().await);
+    add_volume(&context, "managed").await;
+    let local = LocalVolume { name: "plain".into(), ..Default::default() };
+    edit::<Node>(&context, "c", |node| node.volumes = vec![local.clone()]).await;
+
+    for name in ["managed", "plain"] {
+        let error = message(restore::restore(&context, request("data", name)).await);
+        assert!(error.contains("already exists"), "{error}");
+
+        let forced = RestoreVolumeRequest { force: true, ..request("data", name) };
+        restore::restore(&context, forced).await.unwrap();
+        assert!(!stored(&context, name).operation.unwrap().create_only);
+    }
+
+    restore::restore(&context, request("data", "new")).await.unwrap();
+    assert!(stored(&context, "new").operation.unwrap().create_only);
+}
+
+/// Reader that creates the volume `copy` before it responds.
+struct RacingReader(ControlContext);
+
+impl BackupReader for RacingReader {
+    fn read<'a>(
+        &'a self,
+        node: &'a Node,
+        repository: BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, String>> {
+        Box::pin(async move {
+            add_volume(&self.0, "copy").await;
+            TwoBackups.read(node, repository).await
+        })
+    }
+}
+
+#[tokio::test]
+async fn volume_created_during_the_request_is_not_replaced() {
+    let mut context = cluster().await;
+    let other = with_request_id(&context, "create_volume", "r1");
+    context.backup_reader = Some(Arc::new(RacingReader(other)));
+
+    let error = message(restore::restore(&context, request("data", "copy")).await);
+    assert!(error.contains("already exists"), "{error}");
+    assert_eq!(stored(&context, "copy").operation, None);
 }

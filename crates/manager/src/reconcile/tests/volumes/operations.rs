@@ -157,3 +157,17 @@ fn crashed_task_restarts_on_the_current_copy_while_data_is_copied() {
         assert_eq!(world.volume("data").generation, 2);
     }
 }
+
+#[test]
+fn restore_fails_if_its_new_volume_appears_on_the_node() {
+    let mut world = World::new(&["a"]);
+    world.create(Volume { id: "v".into(), annotations: annotations("data"), ..Default::default() });
+    world.start_operation("data", Kind::Restore, "a");
+    world.edit_volume("data", |volume| volume.operation.as_mut().unwrap().create_only = true);
+    world.finalize("data");
+
+    world.report_volume("a", LocalVolume { name: "data".into(), ..Default::default() });
+    world.report_stage("data", VolumeStage::Finished);
+    world.converge_tasks();
+    assert_eq!(world.phase("data"), VolumePhase::Failed);
+}
