@@ -96,6 +96,18 @@ impl ServiceSpec {
             mode.replicas = replicas.min(rule.max).max(rule.min);
         }
     }
+
+    /// Raises a replica count that was copied from `stored`, a service that scales to zero, to the
+    /// minimum of this spec's rule, or to 1 without a rule. A sleeping service would otherwise stay
+    /// down, because requests no longer wake it.
+    pub fn wake_if_needed(&mut self, stored: &Service) {
+        if let Some(Mode::Replicated(mode)) = &mut self.mode
+            && stored.is_wakeable()
+            && stored.replicas() == Some(mode.replicas)
+        {
+            mode.replicas = mode.replicas.max(self.autoscale.map_or(1, |rule| rule.min));
+        }
+    }
 }
 
 impl Service {

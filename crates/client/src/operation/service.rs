@@ -41,7 +41,7 @@ impl Client {
             let registry_auth = registry_auth.clone();
             Ok(UpdateServiceRequest { registry_auth, ..update_request(service, &change)? })
         };
-        self.update_with_retry(reference, build_request).await
+        self.update_service_with(reference, build_request).await
     }
 
     /// Sets the replica count of a replicated service or job.
@@ -81,10 +81,11 @@ impl Client {
                  {name}' and try again"
             ))))
         };
-        self.update_with_retry(reference, build_request).await
+        self.update_service_with(reference, build_request).await
     }
 
-    async fn update_with_retry<E: From<CallError>>(
+    /// Sends the request that `build_request` derives from the latest version of a service.
+    pub async fn update_service_with<E: From<CallError>>(
         &self,
         reference: &str,
         mut build_request: impl FnMut(&Service) -> Result<UpdateServiceRequest, E>,

@@ -236,12 +236,25 @@ impl ServiceUpdate {
         Ok(ServiceUpdate { request, spec })
     }
 
+    /// Returns the spec to store, or `None` for a rollback.
+    fn desired_spec(
+        &self,
+        context: &ControlContext,
+        view: &View,
+        stored: &Service,
+    ) -> Result<Option<ServiceSpec>, ApiError> {
+        let Some(mut spec) = self.spec.clone() else { return Ok(None) };
+        if !self.request.explicit_replicas {
+            spec.wake_if_needed(stored);
+        }
+        prepare_spec(context, view, Some(stored), spec).map(Some)
+    }
+
     /// Returns whether the service already matches the update. Rewriting the spec of a paused update resumes it, so that
     /// is not a no-op.
     fn is_noop(&self, context: &ControlContext, view: &View) -> Result<bool, ApiError> {
-        let Some(spec) = &self.spec else { return Ok(false) };
         let stored = view.resolve::<Service>(&self.request.service_id)?;
-        let desired = prepare_spec(context, view, Some(stored), spec.clone())?;
+        let Some(desired) = self.desired_spec(context, view, stored)? else { return Ok(false) };
         let is_same = stored.spec.clone().map(canonical::without_empty_sections)
             == Some(canonical::without_empty_sections(desired));
         Ok(is_same && !stored.is_update_paused())
@@ -257,9 +270,7 @@ impl ServiceUpdate {
         let stored = tx.view().resolve::<Service>(&self.request.service_id)?.clone();
         let id = stored.id.clone();
         let auth = &self.request.registry_auth;
-        let spec =
-            self.spec.clone().map(|spec| prepare_spec(context, tx.view(), Some(&stored), spec));
-        let mut changed = match spec.transpose()? {
+        let mut changed = match self.desired_spec(context, tx.view(), &stored)? {
             // New credentials with an unchanged spec do not replace tasks or create a revision.
             Some(spec) if auth.is_some() && stored.spec.as_ref() == Some(&spec) => {
                 // Resume a paused update, which may have failed because of missing credentials.

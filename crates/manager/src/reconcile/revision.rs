@@ -1,7 +1,7 @@
 //! Service revision history. Every spec change other than scaling or a forced update creates a revision for rollback.
 
 use prost_types::Timestamp;
-use swarm_api::{ReplicatedMode, Revision, Service, ServiceSpec, service_spec::Mode};
+use swarm_api::{Revision, Service, ServiceSpec};
 
 /// Maximum number of retained revisions, excluding the current spec.
 const MAX_REVISIONS: usize = 10;
@@ -47,11 +47,9 @@ pub(crate) fn restore_spec(service: &Service, number: u64) -> Result<ServiceSpec
         });
     };
     let mode = service.spec.as_ref().and_then(|s| s.mode);
-    // Without a rule, no request would wake the service.
-    let must_start = service.is_sleeping() && spec.autoscale.is_none();
-    let mode =
-        if must_start { Some(Mode::Replicated(ReplicatedMode { replicas: 1 })) } else { mode };
-    Ok(ServiceSpec { mode, ..spec.clone() })
+    let mut restored = ServiceSpec { mode, ..spec.clone() };
+    restored.wake_if_needed(service);
+    Ok(restored)
 }
 
 /// Returns the spec without the fields that change routinely: the mode (replica count) and the force-update counter.
@@ -66,6 +64,7 @@ fn without_routine_changes(spec: &ServiceSpec) -> ServiceSpec {
 #[cfg(test)]
 mod tests {
     use swarm_api::{ContainerSpec, TaskSpec};
+    use swarm_api::{ReplicatedMode, service_spec::Mode};
 
     use super::*;
 

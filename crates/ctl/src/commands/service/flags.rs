@@ -140,9 +140,8 @@ impl SharedFlags {
     /// Applies the specified options to `spec`.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         self.unsupported.check()?;
-        // Applied first, so that `--replicas` overrides the count.
         if let Some(rule) = &self.autoscale {
-            rule.apply(spec);
+            spec.autoscale = rule.0;
         }
         self.apply_mode(spec)?;
         self.job.apply(spec)?;
@@ -188,6 +187,11 @@ impl SharedFlags {
     pub fn apply_default_order(&self, before: &ServiceSpec, spec: &mut ServiceSpec) {
         let is_explicit = [self.update.update_order, self.rollback.rollback_order];
         route::apply_default_order(before, spec, is_explicit.map(|order| order.is_some()));
+    }
+
+    /// Returns whether `--replicas` is specified.
+    pub fn has_replicas(&self) -> bool {
+        self.replicas.is_some()
     }
 
     /// Returns whether `--update-order` is specified.

@@ -332,6 +332,12 @@ impl UpdateFlags {
             }
             networks.apply(task_mut(spec))
         };
+        let build_request = |service: &swarm_api::Service, registry_auth| {
+            let mut request = update_request(service, change)?;
+            request.registry_auth = registry_auth;
+            request.explicit_replicas = self.shared.has_replicas();
+            anyhow::Ok(request)
+        };
         // Warn only after the manager has accepted the update.
         let warn_if_unpinned = || {
             if let (Some(image), None, false) = (&self.image, &pinned, self.shared.no_resolve_image)
@@ -340,13 +346,15 @@ impl UpdateFlags {
             }
         };
         if self.shared.dry_run {
-            let request = update_request(&find(client, &self.service).await?, change)?;
+            let request = build_request(&find(client, &self.service).await?, None)?;
             dry_run::simulate_and_print(client, Change::UpdateService(request)).await?;
             warn_if_unpinned();
             return Ok(());
         }
         let auth = self.registry_auth(client).await?;
-        let result = client.update_service(&self.service, auth, change).await;
+        let result = client
+            .update_service_with(&self.service, |service| build_request(service, auth.clone()))
+            .await;
         let ServiceUpdate { service, mut warnings } =
             result.map_err(|error| client.convert_error(error))?;
         warn_if_unpinned();

@@ -49,6 +49,8 @@ impl<'a> ServiceApplier<'a> {
                 let request = UpdateServiceRequest {
                     service_id: id.clone(),
                     registry_auth,
+                    // A stack declares its count, which is 1 unless the file says otherwise.
+                    explicit_replicas: true,
                     ..UpdateServiceRequest::default()
                 };
                 let spec = spec.map(|spec| with_runtime_state(spec, stored));

@@ -377,3 +377,29 @@ async fn dry_run_succeeds_after_status_update() {
     let request = SimulateChangeRequest { change, validate_only: false };
     dry_run::simulate(&context, request).await.unwrap();
 }
+
+fn routed_spec(replicas: u64) -> ServiceSpec {
+    ServiceSpec {
+        mode: Some(service_spec::Mode::Replicated(ReplicatedMode { replicas })),
+        routes: vec![swarm_api::route::parse("a.test").unwrap()],
+        ..spec("web")
+    }
+}
+
+#[tokio::test]
+async fn starts_a_sleeping_service_that_can_no_longer_be_woken() {
+    let rule = |min| Some(Autoscale { min, max: 3, requests_per_second: 5, ..Default::default() });
+    for (autoscale, explicit_replicas, expected) in
+        [(None, false, 1), (None, true, 0), (rule(2), false, 2), (rule(0), false, 0)]
+    {
+        let context = test_context().await;
+        let sleeping = ServiceSpec { autoscale: rule(0), ..routed_spec(0) };
+        let created = create_service(&context, sleeping).await.unwrap();
+        assert!(created.is_sleeping());
+
+        let mut request = update_request(&created, ServiceSpec { autoscale, ..routed_spec(0) });
+        request.explicit_replicas = explicit_replicas;
+        let updated = service::update(&context, request).await.unwrap().service.unwrap();
+        assert_eq!(updated.replicas(), Some(expected), "{autoscale:?}");
+    }
+}

@@ -1,26 +1,12 @@
 //! Parser for `--autoscale`.
 
 use anyhow::{Context, Result, anyhow, bail};
-use swarm_api::service_spec::Mode;
+use swarm_api::Autoscale;
 use swarm_api::time::to_proto;
-use swarm_api::{Autoscale, ServiceSpec};
 
 /// An autoscaling rule. `None` disables autoscaling.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct AutoscaleRule(Option<Autoscale>);
-
-impl AutoscaleRule {
-    /// Replaces the rule of `spec`. A sleeping service is started if a request would no longer wake it.
-    pub fn apply(&self, spec: &mut ServiceSpec) {
-        let was_wakeable = spec.autoscale.is_some_and(|rule| rule.min == 0);
-        spec.autoscale = self.0;
-        if let Some(Mode::Replicated(mode)) = &mut spec.mode
-            && was_wakeable
-        {
-            mode.replicas = mode.replicas.max(self.0.map_or(1, |rule| rule.min));
-        }
-    }
-}
+pub struct AutoscaleRule(pub Option<Autoscale>);
 
 /// Parses `min=2,max=10,cpu=70%,cooldown=1m` or `off`.
 pub fn parse(text: &str) -> Result<AutoscaleRule> {
@@ -67,17 +53,6 @@ const EXPECTED_FORMAT: &str =
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn starts_a_sleeping_service_that_can_no_longer_be_woken() {
-        for (rule, expected) in [("off", 1), ("min=2,max=3,rps=5", 2), ("min=0,max=1,idle=1h", 0)] {
-            let mode = |replicas| Some(Mode::Replicated(swarm_api::ReplicatedMode { replicas }));
-            let autoscale = Some(Autoscale { max: 1, ..Autoscale::default() });
-            let mut spec = ServiceSpec { mode: mode(0), autoscale, ..ServiceSpec::default() };
-            parse(rule).unwrap().apply(&mut spec);
-            assert_eq!(spec.mode, mode(expected), "{rule}");
-        }
-    }
 
     #[test]
     fn parses_autoscale_rule() {
