@@ -6,8 +6,9 @@ mod retry;
 mod service;
 
 use swarm_api::{
-    Cluster, GetClusterRequest, GetNetworkRequest, GetNodeRequest, Network, NetworkSpec, Node,
-    NodeAvailability, NodeSpec, UpdateClusterRequest, UpdateNetworkRequest, UpdateNodeRequest,
+    GetClusterRequest, GetNetworkRequest, GetNodeRequest, Network, NetworkSpec, Node,
+    NodeAvailability, NodeSpec, UpdateClusterRequest, UpdateClusterResponse, UpdateNetworkRequest,
+    UpdateNodeRequest,
 };
 
 use self::retry::Retry;
@@ -70,23 +71,24 @@ impl Client {
         }
     }
 
-    /// Applies `change` to a request that contains the current cluster spec, and returns the updated cluster.
+    /// Applies `change` to a request that contains the current cluster spec, and returns the
+    /// updated cluster with the manager's warnings.
     pub async fn update_cluster(
         &self,
         mut change: impl FnMut(&mut UpdateClusterRequest),
-    ) -> Result<Cluster, CallError> {
+    ) -> Result<UpdateClusterResponse, CallError> {
         let mut retry = Retry::new();
         loop {
             let cluster =
                 call!(self, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
             let mut request = UpdateClusterRequest {
                 version: cluster.meta.and_then(|meta| meta.version),
-                spec: cluster.spec.clone(),
+                spec: cluster.spec,
                 ..UpdateClusterRequest::default()
             };
             change(&mut request);
             match call!(self, update_cluster, request) {
-                Ok(response) => return Ok(response.cluster.unwrap_or(cluster)),
+                Ok(response) => return Ok(response),
                 Err(error) => retry.backoff(error, "the cluster").await?,
             }
         }

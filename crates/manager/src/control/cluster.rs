@@ -47,6 +47,7 @@ pub async fn update(
     if let Some(spec) = &request.spec {
         validate_spec(spec)?;
     }
+    let before = context.store.view();
     let cluster = context
         .update_object(CLUSTER_NAME, |tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
@@ -71,7 +72,9 @@ pub async fn update(
             Ok(id)
         })
         .await?;
-    Ok(UpdateClusterResponse { cluster: Some(redact::cluster(cluster, context.client.as_ref())) })
+    let warnings = super::route_status::settings_warnings(&before, &context.store.view());
+    let cluster = Some(redact::cluster(cluster, context.client.as_ref()));
+    Ok(UpdateClusterResponse { cluster, warnings })
 }
 
 fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {

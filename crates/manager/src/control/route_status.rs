@@ -1,12 +1,13 @@
 //! Status of routes, for `ListRoutes`, `doctor` and the warnings about a service.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 
 use swarm_api::object::Stored;
 use swarm_api::route::{AuthResolver, effective_routes, redact_route};
 use swarm_api::{
-    Certificate, Cluster, Finding, HttpBackend, HttpRoute, LabelWarning, ListRoutesRequest,
-    ListRoutesResponse, Node, RouteEndpoint, RouteState, RouteStatus, Service, Task, certificate,
+    Certificate, Cluster, Finding, HttpBackend, HttpRoute, ListRoutesRequest, ListRoutesResponse,
+    Node, RouteEndpoint, RouteState, RouteStatus, Service, Task, certificate,
 };
 use swarm_raft_store::View;
 
@@ -121,12 +122,33 @@ fn label_warnings(service: &Service) -> &[String] {
     service.label_routes.as_ref().map_or(&[], |labels| &labels.warnings)
 }
 
+/// Returns the warnings about the Traefik labels of a service, each with the name of the service.
+fn named_label_warnings(service: &Service) -> Vec<String> {
+    let name = service.name();
+    label_warnings(service).iter().map(|warning| format!("service {name}: {warning}")).collect()
+}
+
+/// Returns the problems of a route and its certificate. The reason that a Traefik router is
+/// disabled is omitted if the warning about its labels repeats it.
+fn route_warnings(service: &Service, status: &RouteStatus) -> Vec<String> {
+    let labels = label_warnings(service);
+    let mut warnings = status.warnings.clone();
+    warnings.retain(|reason| !labels.iter().any(|warning| warning.ends_with(reason.as_str())));
+
+    if let Some(certificate) = &status.certificate
+        && !certificate.error.is_empty()
+    {
+        warnings.push(format!("certificate: {}", certificate.error));
+    }
+    warnings
+}
+
 /// Returns a hint for one service whose Traefik routers are ignored because the setting is off.
-fn ignored_labels(view: &View) -> Option<LabelWarning> {
+fn ignored_labels(view: &View) -> Option<String> {
     view.cluster().filter(|cluster| !cluster.http_settings().traefik_labels)?;
     let labeled = view.all::<Service>().filter(|service| has_routers(service));
     let name = labeled.map(Service::spec_name).min()?;
-    Some(LabelWarning { service_name: name.to_owned(), message: LABELS_IGNORED.to_owned() })
+    Some(format!("service {name}: {LABELS_IGNORED}"))
 }
 
 /// Handles `ListRoutes`.
@@ -136,21 +158,34 @@ pub async fn list(
 ) -> Result<ListRoutesResponse, ApiError> {
     let (view, now) = (context.view().await?, context.clock.now_nanos());
     let inspector = Inspector::new(&view);
+    let of_proxies = proxy_warnings(&view);
+
+    let selected: BTreeSet<&String> = request.service_ids.iter().collect();
     let mut services: Vec<&Service> = view.all().collect();
+    services.retain(|service| selected.is_empty() || selected.contains(&service.id));
     services.sort_by_key(|service| service.name());
+
     let mut response = ListRoutesResponse::default();
     for service in services {
-        response.routes.extend(inspector.statuses(service, now, request.include_endpoints));
-        response.label_warnings.extend(label_warnings(service).iter().map(|message| {
-            LabelWarning { service_name: service.name().to_owned(), message: message.clone() }
-        }));
+        for mut status in inspector.statuses(service, now, request.include_endpoints) {
+            let name = status.route.as_ref().map(HttpRoute::name).unwrap_or_default();
+            let own = route_warnings(service, &status);
+            response.warnings.extend(own.iter().map(|warning| format!("route {name}: {warning}")));
+            status.warnings =
+                [own.as_slice(), label_warnings(service), of_proxies.as_slice()].concat();
+            response.routes.push(status);
+        }
+        response.warnings.extend(named_label_warnings(service));
     }
+    response.warnings.dedup();
+
     if response.routes.is_empty() {
         // Only an empty list has the hint, because the labels may be meant for a Traefik instance.
-        response.label_warnings.extend(ignored_labels(&view));
+        response.warnings.extend(ignored_labels(&view));
     } else {
-        response.warnings = proxy_warnings(&view);
+        response.warnings.extend(of_proxies);
     }
+
     response
         .routes
         .sort_by_cached_key(|s| s.route.as_ref().map(|r| (r.host.clone(), r.path.clone())));
@@ -167,6 +202,23 @@ pub fn warnings(view: &View, service: &Service) -> Vec<String> {
     let unserved = if routes.is_empty() { Vec::new() } else { proxy_warnings(view) };
     let all = label_warnings(service).iter().cloned().chain(unresolved).chain(unserved);
     all.map(|warning| format!("service {}: {warning}", service.name())).collect()
+}
+
+/// Returns the warnings about the HTTP settings that an update of the cluster has changed.
+pub fn settings_warnings(before: &View, after: &View) -> Vec<String> {
+    let old = before.cluster().map(Cluster::http_settings).unwrap_or_default();
+    let new = after.cluster().map(Cluster::http_settings).unwrap_or_default();
+
+    let mut warnings = Vec::new();
+    if new.constraints != old.constraints && !has_proxy_node(after) {
+        warnings.push(NO_PROXY.to_owned());
+    }
+    if new.traefik_labels && !old.traefik_labels {
+        let mut services: Vec<&Service> = after.all().collect();
+        services.sort_by_key(|service| service.name());
+        warnings.extend(services.into_iter().flat_map(named_label_warnings));
+    }
+    warnings
 }
 
 /// Reports the routes that cannot serve requests.

@@ -87,6 +87,7 @@ pub async fn batch_update(
     warnings
         .extend(services.iter().flat_map(|s| volume_warnings::for_change(context, &previous, s)));
     warnings.extend(services.iter().filter_map(|service| canary::warning(&previous, service)));
+    warnings.extend(services.iter().filter_map(|s| warnings::update_downtime(&previous, s)));
     let services = services.into_iter().map(redact::service).collect();
     Ok(BatchUpdateServicesResponse { services, warnings })
 }

@@ -2,11 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, value_parser};
-use swarm_api::{ClusterSpec, HttpSettings, ListNodesRequest, Node};
-
-use crate::client::{Client, call};
-use crate::commands::route::print_label_warnings;
-use crate::output;
+use swarm_api::{ClusterSpec, HttpSettings};
 
 // Cluster-wide settings of the HTTP ingress.
 #[derive(Args, Debug, Default, PartialEq)]
@@ -57,28 +53,6 @@ impl HttpFlags {
         }
     }
 
-    /// Prints the warnings about the settings that the options have changed.
-    pub async fn print_warnings(&self, client: &Client) -> Result<()> {
-        if !self.http_constraint.is_empty() {
-            let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
-            if !self.selects_any(&nodes) {
-                output::diagnostic(
-                    "no node matches --http-constraint: routes are not served until one does",
-                );
-            }
-        }
-        if self.traefik_labels == Some(true) {
-            print_label_warnings(client).await?;
-        }
-        Ok(())
-    }
-
-    fn selects_any(&self, nodes: &[Node]) -> bool {
-        let mut settings = HttpSettings::default();
-        self.apply_to_settings(&mut settings);
-        nodes.iter().any(|node| settings.selects(node))
-    }
-
     fn apply_to_settings(&self, settings: &mut HttpSettings) {
         settings.http_port = self.http_port.map_or(settings.http_port, u32::from);
         settings.https_port = self.https_port.map_or(settings.https_port, u32::from);
@@ -92,20 +66,5 @@ impl HttpFlags {
         }
         settings.access_log = self.http_access_log.unwrap_or(settings.access_log);
         settings.traefik_labels = self.traefik_labels.unwrap_or(settings.traefik_labels);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn detects_constraints_that_no_node_matches() {
-        let nodes = [Node { id: "a".into(), ..Node::default() }];
-        for (constraint, expected) in [("node.id==a", true), ("", true), ("node.id==b", false)] {
-            let flags =
-                HttpFlags { http_constraint: vec![constraint.into()], ..Default::default() };
-            assert_eq!(flags.selects_any(&nodes), expected, "{constraint}");
-        }
     }
 }

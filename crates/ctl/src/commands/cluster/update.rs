@@ -272,7 +272,6 @@ impl UpdateFlags {
         if self.rotate_data_keys {
             update_cluster(client, |request| request.rotate_data_key = true).await?;
         }
-        self.spec.http.print_warnings(client).await?;
         output::line("Swarm updated.")?;
         if autolock_enabled { unlock_key::print_key(client).await } else { Ok(()) }
     }

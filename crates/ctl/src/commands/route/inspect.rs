@@ -9,7 +9,7 @@ use swarm_docker_types::spec::route::Route;
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::wire::Mirror;
 
-use super::{describe_certificate, middleware, warnings};
+use super::{describe_certificate, middleware};
 use crate::client::{Client, call};
 use crate::output::record::Record;
 use crate::view::inspect::PrettyFlags;
@@ -26,7 +26,8 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints detailed information on each selected route.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let response = call!(client, list_routes, ListRoutesRequest { include_endpoints: true })?;
+        let request = ListRoutesRequest { include_endpoints: true, ..Default::default() };
+        let response = call!(client, list_routes, request)?;
         let (mut selected, mut errors) = (Vec::new(), Vec::new());
         for reference in &self.routes {
             let found = select(&response.routes, reference);
@@ -88,7 +89,7 @@ fn to_record(status: &RouteStatus, response: &ListRoutesResponse) -> Record {
         .set("State", status.state().label())
         .set("Endpoints", status.endpoints.iter().map(endpoint).collect::<Vec<_>>())
         .set("Certificate", status.certificate.as_ref().map(certificate))
-        .set("Warnings", warnings(status, response))
+        .set("Warnings", status.warnings.clone())
 }
 
 fn format_route(status: &RouteStatus, response: &ListRoutesResponse) -> String {
@@ -110,7 +111,7 @@ fn format_route(status: &RouteStatus, response: &ListRoutesResponse) -> String {
         let task = format!("{} on {}{canary}", e.task_name, e.node_name);
         ("Endpoint", format!("{}:{} ({task})", e.address, route.port))
     }));
-    fields.extend(warnings(status, response).into_iter().map(|w| ("Warning", w)));
+    fields.extend(status.warnings.iter().map(|warning| ("Warning", warning.clone())));
     fields.retain(|(_, value)| !value.is_empty());
     let line = |(label, value): &(&str, String)| format!("{:<16}{value}\n", format!("{label}:"));
     fields.iter().map(line).collect()

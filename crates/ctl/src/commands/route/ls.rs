@@ -3,9 +3,9 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::route::{PROTOCOLS, SCHEMES, name_of};
-use swarm_api::{ListRoutesRequest, ListRoutesResponse, RouteStatus};
+use swarm_api::{ListRoutesRequest, RouteStatus};
 
-use super::{describe_certificate, describe_label_warning, own_warnings, warnings};
+use super::describe_certificate;
 use crate::client::{Client, call};
 use crate::commands::service::print_warnings;
 use crate::output::listing::{Column, ListFlags, Listing};
@@ -30,28 +30,16 @@ impl LsFlags {
     /// Lists the routes. The default table is followed by the warnings.
     pub async fn run(self, client: &Client) -> Result<()> {
         let response = call!(client, list_routes, ListRoutesRequest::default())?;
-        let rows = response.routes.iter().map(|status| row(status, &response)).collect();
+        let rows = response.routes.iter().map(row).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)?;
         if self.list.table.is_default_table() && !self.list.quiet {
-            print_warnings(&all_warnings(&response));
+            print_warnings(&response.warnings);
         }
         Ok(())
     }
 }
 
-fn all_warnings(response: &ListRoutesResponse) -> Vec<String> {
-    let mut all = response.warnings.clone();
-    for status in &response.routes {
-        let name = status.route.as_ref().map(|route| route.name()).unwrap_or_default();
-        let own = own_warnings(status, response);
-        all.extend(own.iter().map(|warning| format!("route {name}: {warning}")));
-    }
-    all.extend(response.label_warnings.iter().map(describe_label_warning));
-    all.dedup();
-    all
-}
-
-fn row(status: &RouteStatus, response: &ListRoutesResponse) -> Record {
+fn row(status: &RouteStatus) -> Record {
     let route = status.route.clone().unwrap_or_default();
     Record::new()
         .set("Name", route.name())
@@ -68,5 +56,5 @@ fn row(status: &RouteStatus, response: &ListRoutesResponse) -> Record {
         .set("Endpoints", status.endpoint_count.to_string())
         .set("Certificate", describe_certificate(status))
         .set("Middleware", route.middleware_names().join(","))
-        .set("Warnings", warnings(status, response).join("; "))
+        .set("Warnings", status.warnings.join("; "))
 }

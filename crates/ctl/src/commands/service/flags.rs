@@ -194,11 +194,6 @@ impl SharedFlags {
         self.replicas.is_some()
     }
 
-    /// Returns whether `--update-order` is specified.
-    pub fn has_update_order(&self) -> bool {
-        self.update.update_order.is_some()
-    }
-
     fn apply_mode(&self, spec: &mut ServiceSpec) -> Result<()> {
         if let Some(replicas) = self.replicas
             && !spec.set_replicas(replicas)

@@ -355,11 +355,9 @@ impl UpdateFlags {
         let result = client
             .update_service_with(&self.service, |service| build_request(service, auth.clone()))
             .await;
-        let ServiceUpdate { service, mut warnings } =
+        let ServiceUpdate { service, warnings } =
             result.map_err(|error| client.convert_error(error))?;
         warn_if_unpinned();
-        let spec = service.spec.as_ref().filter(|_| !self.shared.has_update_order());
-        warnings.extend(spec.and_then(|spec| self.routes.order_warning(spec)));
         print_warnings(&warnings);
         output::line(&self.service)?;
         // An update to a scheduled job takes effect on its next run.

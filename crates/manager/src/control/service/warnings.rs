@@ -28,6 +28,30 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
     warnings
 }
 
+/// Warns if an update adds a route to a single replica that remains stop-first, although its tasks
+/// could overlap. `before` is the state that preceded the update.
+pub fn update_downtime(before: &View, service: &Service) -> Option<String> {
+    let old = before.get::<Service>(&service.id)?.spec.as_ref()?;
+    let new = service.spec.as_ref()?;
+
+    let is_known = |route: &HttpRoute| old.routes.iter().any(|r| r.matches_same_requests(route));
+    if new.routes.iter().all(is_known) {
+        return None;
+    }
+
+    let is_avoidable = service.replicas() == Some(1)
+        && old.update.as_ref()?.order() == UpdateOrder::StopFirst
+        && new.update.as_ref()?.order() == UpdateOrder::StopFirst
+        && new.default_update_order() == UpdateOrder::StartFirst;
+    is_avoidable.then(|| {
+        format!(
+            "service {}: updates stop its only task first, so requests can fail: use \
+             --update-order start-first",
+            new.name()
+        )
+    })
+}
+
 /// Warns about the violations of the trust policy that did not prevent the change.
 pub fn trust_violations(view: &View, service: &Service) -> Vec<String> {
     let evaluator = view.cluster().and_then(Cluster::trust_evaluator);

@@ -117,6 +117,7 @@ async fn commit<'t>(
             let written = written.filter_map(|service| after.get::<Service>(&service.id));
             for stored in written {
                 result.warnings.extend(service::warnings::for_service(&after, stored));
+                result.warnings.extend(service::warnings::update_downtime(&before, stored));
                 result.warnings.extend(service::canary::warning(&before, stored));
                 result
                     .warnings

@@ -403,3 +403,25 @@ async fn starts_a_sleeping_service_that_can_no_longer_be_woken() {
         assert_eq!(updated.replicas(), Some(expected), "{autoscale:?}");
     }
 }
+
+#[tokio::test]
+async fn warns_once_about_a_route_to_a_single_stop_first_replica() {
+    for (order, replicas, expected) in [
+        (UpdateOrder::StopFirst, 1, true),
+        (UpdateOrder::StopFirst, 2, false),
+        (UpdateOrder::StartFirst, 1, false),
+    ] {
+        let context = test_context().await;
+        let update = Some(UpdateConfig { order: order.into(), ..UpdateConfig::default() });
+        let routed = ServiceSpec { update, ..routed_spec(replicas) };
+        let unrouted = ServiceSpec { routes: Vec::new(), ..routed.clone() };
+        let mut current = create_service(&context, unrouted).await.unwrap();
+
+        for expected in [expected, false] {
+            let request = update_request(&current, routed.clone());
+            let response = service::update(&context, request).await.unwrap();
+            assert_eq!(response.warnings.concat().contains("its only task"), expected);
+            current = response.service.unwrap();
+        }
+    }
+}

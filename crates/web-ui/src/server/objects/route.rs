@@ -6,9 +6,10 @@ use axum::extract::Path;
 use maud::{Markup, html};
 use swarm_api::route::effective_routes;
 use swarm_api::{
-    BackendProtocol, CertificateStatus, GetUsageRequest, HttpRoute, RouteScheme, Service,
-    TrafficRate,
+    BackendProtocol, CertificateStatus, GetUsageRequest, HttpRoute, ListRoutesRequest, RouteScheme,
+    Service, TrafficRate,
 };
+use swarm_client::call;
 
 use super::certificate;
 use super::context::{Context, Panel};
@@ -37,6 +38,8 @@ struct LiveStatus {
     certificates: BTreeMap<String, CertificateStatus>,
     /// Rates by service ID, or `None` if the leader did not respond.
     traffic: Option<BTreeMap<String, TrafficRate>>,
+    /// Warnings of the manager about the selected services.
+    warnings: Vec<String>,
 }
 
 /// Renders all routes.
@@ -70,10 +73,15 @@ async fn load(
     context: &Context,
     is_selected: impl Fn(&Service) -> bool,
 ) -> Result<Option<Markup>, HttpError> {
-    if select(&context.cluster(), &is_selected).is_empty() {
+    let service_ids: Vec<String> =
+        select(&context.cluster(), &is_selected).iter().map(|service| service.id.clone()).collect();
+    if service_ids.is_empty() {
         return Ok(None);
     }
-    let mut status = LiveStatus::default();
+
+    let request = ListRoutesRequest { service_ids, include_endpoints: false };
+    let warnings = call!(context.client, list_routes, request)?.warnings;
+    let mut status = LiveStatus { warnings, ..LiveStatus::default() };
     for summary in certificate::fetch(context).await? {
         let host = summary.certificate.unwrap_or_default().host().to_owned();
         status.certificates.insert(host, summary.status.unwrap_or_default());
@@ -109,12 +117,7 @@ fn render(cluster: &ClusterState, services: &[&Service], status: &LiveStatus) ->
     routes.sort_by(|(a, _), (b, _)| (&a.host, &a.path).cmp(&(&b.host, &b.path)));
     let rows = routes.iter().map(|(route, service)| row(cluster, service, route, status));
     html! {
-        @for service in services.iter().filter(|service| !label_warnings(service).is_empty()) {
-            p.notice.warning {
-                b { "Traefik labels of " (link("service", service.spec_name())) }
-                @for warning in label_warnings(service) { "\n" (warning) }
-            }
-        }
+        @for warning in &status.warnings { p.notice.warning { (warning) } }
         @if !routes.is_empty() { (table(HEADERS, rows)) }
     }
 }
@@ -194,12 +197,11 @@ mod tests {
             middleware: Some(HttpMiddleware { basic_auth, ..HttpMiddleware::default() }),
             ..HttpRoute::default()
         };
-        let label_routes =
-            Some(LabelRoutes { routes: vec![route], warnings: vec!["<x>".into()], endpoint: None });
+        let label_routes = Some(LabelRoutes { routes: vec![route], ..LabelRoutes::default() });
         let service = Service { label_routes, ..Service::default() };
         let rate = TrafficRate { requests_per_second: 40.0, errors_per_second: 2.0, active: 3 };
         let traffic = Some(BTreeMap::from([(String::new(), rate)]));
-        let status = LiveStatus { traffic, ..LiveStatus::default() };
+        let status = LiveStatus { traffic, warnings: vec!["<x>".into()], ..LiveStatus::default() };
         let html = render(&ClusterState::default(), &[&service], &status).into_string();
         for expected in ["shop.test/api", "40.0/s", "3 open", "(5.0%)", "&lt;x&gt;"] {
             assert!(html.contains(expected), "{expected}: {html}");

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::service_spec::Mode;
 use swarm_api::{HttpMaintenance, HttpRoute, ServiceSpec, UpdateConfig, UpdateOrder, route};
 
 // Route options of `service update`.
@@ -48,20 +47,6 @@ impl RouteFlags {
         spec.routes.retain(|old| !added.iter().any(|new| new.matches_same_requests(old)));
         spec.routes.extend(added);
         self.maintenance.map_or(Ok(()), |is_on| self.set_maintenance(spec, is_on))
-    }
-
-    /// Returns a warning if a route was added to a single replica that is stopped first, although its tasks could overlap.
-    pub fn order_warning(&self, spec: &ServiceSpec) -> Option<String> {
-        let has_downtime = matches!(spec.mode(), Mode::Replicated(mode) if mode.replicas == 1)
-            && spec.update.as_ref().is_some_and(|update| update.order() == UpdateOrder::StopFirst)
-            && spec.default_update_order() == UpdateOrder::StartFirst;
-        (has_downtime && !self.route_add.is_empty()).then(|| {
-            format!(
-                "service {}: updates stop its only task first, so requests can fail: use \
-                 --update-order start-first",
-                spec.name()
-            )
-        })
     }
 
     fn set_maintenance(&self, spec: &mut ServiceSpec, is_on: bool) -> Result<()> {
@@ -135,21 +120,5 @@ mod tests {
         assert_eq!(orders, [UpdateOrder::StartFirst, UpdateOrder::StopFirst]);
         assert_eq!(update(&mut spec, &["a.test:81"], &["a.test/api"]).unwrap(), ["a.test:81"]);
         assert!(update(&mut spec, &[], &["b.test"]).is_err());
-    }
-
-    #[test]
-    fn warns_if_a_customized_config_remains_stop_first() {
-        let flags = RouteFlags { route_add: vec!["a.test".into()], ..RouteFlags::default() };
-        for (is_customized, replicas, expected) in
-            [(true, 1, true), (true, 2, false), (false, 1, false)]
-        {
-            let mode = Some(Mode::Replicated(swarm_api::ReplicatedMode { replicas }));
-            let mut spec = ServiceSpec { mode, ..ServiceSpec::default() };
-            spec.fill_defaults();
-            spec.update.as_mut().unwrap().parallelism += u64::from(is_customized);
-            update(&mut spec, &["a.test"], &[]).unwrap();
-            assert_eq!(flags.order_warning(&spec).is_some(), expected, "{spec:?}");
-            assert_eq!(RouteFlags::default().order_warning(&spec), None);
-        }
     }
 }

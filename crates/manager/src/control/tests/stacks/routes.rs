@@ -328,12 +328,35 @@ async fn only_an_empty_list_reports_ignored_labels() {
     let context = test_context().await;
     let hints = async || {
         let response = route_status::list(&context, ListRoutesRequest::default()).await.unwrap();
-        response.label_warnings
+        response.warnings
     };
     assert_eq!(create(&context, routed("plain", &[])).await, "");
     assert!(hints().await.is_empty());
     assert_eq!(create(&context, with_router("blog_web", "Host(`a.test`)", "")).await, "");
-    assert_contains(&hints().await[0].message, "--traefik-labels");
+    assert_contains(&hints().await[0], "--traefik-labels");
     assert_eq!(create(&context, routed("web", &["b.test"])).await, "");
     assert!(hints().await.is_empty());
+}
+
+#[tokio::test]
+async fn settings_and_lists_report_each_warning_once() {
+    let context = test_context().await;
+    assert_eq!(create(&context, with_router("blog_web", "Host(`a.test`)", "missing")).await, "");
+
+    let mut spec = context.store.view().cluster().unwrap().spec.clone().unwrap();
+    spec.http = Some(HttpSettings { constraints: vec!["node.id==none".into()], ..traefik(true) });
+    let request = UpdateClusterRequest { spec: Some(spec), ..Default::default() };
+    let updated = cluster::update(&context, request).await.unwrap();
+    let listed = route_status::list(&context, ListRoutesRequest::default()).await.unwrap();
+
+    let reason = routes_of(&context, "blog_web")[0].disabled_reason().unwrap().to_owned();
+    for warnings in [&updated.warnings, &listed.warnings, &listed.routes[0].warnings] {
+        for expected in [reason.as_str(), "no node matches"] {
+            assert_eq!(warnings.concat().matches(expected).count(), 1, "{warnings:?}");
+        }
+    }
+
+    let request = ListRoutesRequest { service_ids: vec!["other".into()], ..Default::default() };
+    let other = route_status::list(&context, request).await.unwrap();
+    assert!(other.routes.is_empty() && other.warnings.is_empty());
 }
