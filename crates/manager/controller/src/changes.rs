@@ -1,8 +1,35 @@
 //! Wakes background tasks when the objects that they depend on change.
 
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
 use swarm_api::Service;
 use swarm_api::object::Stored;
 use swarm_raft_store::{Change, Store, Subscription};
+use tokio::sync::watch;
+
+/// Changes to state outside the store, such as the Raft membership.
+pub struct Signal(BoxStream<'static, ()>);
+
+impl Signal {
+    /// Returns a signal that fires whenever the channel's value changes.
+    pub fn new<T: Send + Sync + 'static>(receiver: watch::Receiver<T>) -> Self {
+        let changes = stream::unfold(receiver, |mut receiver| async move {
+            receiver.changed().await.ok()?;
+            Some(((), receiver))
+        });
+        Self(changes.chain(stream::pending()).boxed())
+    }
+
+    /// Returns a signal that never fires.
+    pub fn never() -> Self {
+        Self(stream::pending().boxed())
+    }
+
+    /// Waits for the next change. Cancel safe.
+    pub(crate) async fn fired(&mut self) {
+        self.0.next().await;
+    }
+}
 
 /// Waits for a relevant change to an object other than a task. Also returns if the subscription lagged and may have missed one.
 pub async fn wait_for_change(commits: &mut Subscription, is_relevant: fn(&Change) -> bool) {

@@ -1,5 +1,24 @@
-//! The basis of background work on a manager: the clock, and wake-ups on store changes.
+//! The framework for background work on a manager.
+//!
+//! A [`Controller`] derives jobs from the store and knows how to run one. It has no loop: the
+//! driver behind [`Controllers::run`] decides when a job runs, limits concurrency, and contains
+//! errors, panics and hangs. A failure affects only its job, which is retried with backoff and
+//! listed in [`Statuses`] with its latest cause until it succeeds or no longer exists.
+//!
+//! The driver keeps its state in memory, so a new leader starts by running every job. It uses only
+//! Tokio's clock and ordered collections, so that a simulation is reproducible.
 #![forbid(unsafe_code)]
 
 pub mod changes;
 pub mod clock;
+mod controller;
+mod driver;
+mod erased;
+mod list;
+mod status;
+#[cfg(test)]
+mod tests;
+
+pub use controller::{Controller, JobError, Jobs, Next};
+pub use list::Controllers;
+pub use status::{Failure, FailureKind, Status, Statuses};
