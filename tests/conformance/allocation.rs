@@ -3,7 +3,7 @@
 use futures::executor::block_on;
 use serde_json::{Value, json};
 use swarm_api::{Cluster, ClusterSpec, Network, NetworkSpec, Service, ServiceSpec, Task};
-use swarm_manager::reconcile::compute_plan;
+use swarm_orchestrator::compute_plan;
 use swarm_raft_store::{Store, StoreError};
 
 use crate::case::{Case, CaseResult};

@@ -2,6 +2,7 @@
 
 use futures::executor::block_on;
 use serde_json::{Value, json};
+use swarm_access::managers::Managers;
 use swarm_api::control_server::Control as _;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, CreateServiceRequest, EndpointMode,
@@ -11,7 +12,6 @@ use swarm_api::{
 use swarm_controller::clock::Clock;
 use swarm_manager::control::Control;
 use swarm_manager::quorum_of;
-use swarm_manager::raft::managers::Managers;
 use swarm_raft_store::{Store, StoreError};
 use tonic::{Code, Request, Status};
 

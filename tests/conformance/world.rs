@@ -9,7 +9,7 @@ use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, Network, NetworkSpec, Node, NodeDescription,
     NodeSpec, NodeState, NodeStatus, Service, ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
 };
-use swarm_manager::reconcile::compute_plan;
+use swarm_orchestrator::compute_plan;
 use swarm_raft_store::{Store, StoreError};
 
 const NANOS_PER_SEC: i64 = 1_000_000_000;

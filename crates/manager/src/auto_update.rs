@@ -6,21 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use swarm_access::audit::Recorder;
+use swarm_access::error::ApiError;
 use swarm_api::audit::OUTCOME_DONE;
 use swarm_api::auto_update::{self, TagVersion};
 use swarm_api::object::Stored;
 use swarm_api::sanitize;
 use swarm_api::time::from_nanos;
 use swarm_api::{AuditEvent, AutoUpdate, Finding, Node, Platform, Service};
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{Change, Store, Transaction, View};
 
 use crate::admission::{Admission, Review};
-use crate::audit::Recorder;
 use crate::control::service::auto_update::{failure, update_image};
-use crate::error::ApiError;
 use crate::image_query::ImageQuery;
 use crate::job_runner::Job;
-use swarm_controller::clock::Clock;
 
 /// Maximum duration of one check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);

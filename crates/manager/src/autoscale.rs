@@ -4,8 +4,7 @@
 //! decision like `service scale` and records the reason. Runs on the leader; a new leader waits until it has collected
 //! its own samples.
 
-mod event;
-pub(crate) mod sleep;
+mod sleep;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +13,14 @@ use std::time::Duration;
 use swarm_api::defaults::AUTOSCALE_COOLDOWN;
 use swarm_api::time::{from_nanos, nanos, to_nanos, to_std_or};
 use swarm_api::{ScaleEvent, Service, Task};
+use swarm_controller::clock::Clock;
+use swarm_dispatcher::traffic::TrafficRecords;
+use swarm_dispatcher::usage::UsageRecords;
+use swarm_orchestrator::scale;
 use swarm_raft_store::{Store, StoreError, View};
 use tokio_util::sync::CancellationToken;
 
 use self::target::{Load, Recommendation};
-use crate::traffic::TrafficRecords;
-use crate::usage::UsageRecords;
-use swarm_controller::clock::Clock;
 
 /// Interval between load evaluations.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
@@ -120,8 +120,8 @@ async fn scale_by_load(
         };
         for service in autoscaled {
             if let Some(decided) = scaler.decide(&view, service, &load, now) {
-                let result = event::commit(store, service, &decided, now, |_| true).await;
-                event::ignore_transient(result)?;
+                let result = scale::commit(store, service, &decided, now, |_| true).await;
+                scale::ignore_transient(result)?;
             }
         }
     }
@@ -163,7 +163,7 @@ mod tests {
             let load = Load { cpu_by_task: loads.collect(), ..Load::default() };
             let service = store.view().get::<Service>("s").cloned().unwrap();
             if let Some(event) = scaler.decide(&store.view(), &service, &load, now) {
-                block_on(event::commit(&store, &service, &event, now, |_| true)).unwrap();
+                block_on(scale::commit(&store, &service, &event, now, |_| true)).unwrap();
             }
             counts.push(sync_tasks(&store, now));
         }

@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::{CanaryStatus, CanaryVerdict, Finding, Service, Task, TaskState};
+use swarm_controller::changes::wait_for_service;
+use swarm_controller::clock::Clock;
+use swarm_dispatcher::traffic::{StepId, TrafficRecords};
 use swarm_raft_store::{Store, View};
 use tokio::time::Instant;
 
 use self::step::Progress;
-use crate::traffic::{StepId, TrafficRecords};
-use swarm_controller::changes::wait_for_service;
-use swarm_controller::clock::Clock;
 
 /// Interval between evaluations.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(1);

@@ -23,9 +23,9 @@ pub(crate) use admission::check_writes;
 pub(crate) use health::{findings, problem};
 pub(crate) use source::add_authority;
 
-use crate::dispatch::Dispatcher;
 use crate::job_runner;
 use swarm_controller::clock::Clock;
+use swarm_dispatcher::Dispatcher;
 
 /// Issues and renews certificates until the future is dropped.
 pub(crate) async fn run(store: &Store, clock: &Clock, dispatcher: &Dispatcher) -> Infallible {

@@ -4,12 +4,11 @@
 //! transaction, so reconcilers can assume that stored specs are valid. Reads are linearizable. Mutating requests are
 //! idempotent per request ID. Handlers do not modify tasks; the `reconcile` passes apply the new specs.
 
+use swarm_access::managers::Managers;
 use swarm_api::*;
+use swarm_controller::clock::Clock;
 use swarm_raft_store::Store;
 use tonic::{Request, Response, Status};
-
-use crate::raft::managers::Managers;
-use swarm_controller::clock::Clock;
 
 mod acme;
 mod age_key;

@@ -2,11 +2,10 @@
 //!
 //! Worker feature levels never cause a rejection. They are self-reported, so they only affect scheduling.
 
+use swarm_access::error::ApiError;
 use swarm_api::feature_gate::Feature;
 use swarm_api::{Node, NodeRole};
 use swarm_raft_store::View;
-
-use crate::error::ApiError;
 
 /// Fails if a manager does not support one of `features`. That manager would drop the data, and its
 /// state would diverge.

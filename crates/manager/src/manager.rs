@@ -7,7 +7,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_access::audit::Recorder;
+use swarm_access::authorize::{Authorizer, RequiredRole};
+use swarm_access::managers;
+use swarm_access::managers::address_book::AddressBook;
+use swarm_access::managers::peers::PeerChannels;
 use swarm_ca::{Caller, Credentials};
+use swarm_controller::clock::Clock;
+use swarm_identity::cluster_keys;
+use swarm_identity::cluster_keys::KeyStore;
+use swarm_identity::revoke;
 use swarm_raft_store::{
     Commit, DataKeys, Lagged, Member, RemovalImpact, Replica, ReplicaConfig, Store, StoreError,
 };
@@ -17,29 +26,20 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::admission::{Admission, ImageVerifier};
-use crate::audit::Recorder;
 use crate::backup::schedule::SnapshotScheduler;
 use crate::backup::upload::{RepositoryClient, SnapshotUploader};
 use crate::control::Sops;
-use crate::identity::authorize::{Authorizer, RequiredRole};
-use crate::identity::cluster_keys;
-use crate::identity::cluster_keys::KeyStore;
-use crate::identity::revoke;
 use crate::leader::audit_forwarder::AuditForwarder;
 use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::state::LeaderState;
 use crate::leader::term::TermRunner;
-use crate::raft::address_book::AddressBook;
 use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use crate::raft::join::{RAFT_DIR, Remotes, new_raft_id};
 use crate::raft::log_limits;
-use crate::raft::managers;
 use crate::raft::not_ready::{NotReadyReason, PeerFailures};
-use crate::raft::peers::PeerChannels;
 use crate::raft::service::PeerTransport;
 use crate::scanner::{ClusterScanner, ScannerHost};
 use crate::vulnerability::Inventory;
-use swarm_controller::clock::Clock;
 
 mod controllers;
 mod handover;

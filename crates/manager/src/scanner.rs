@@ -11,16 +11,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use swarm_access::managers::peers::PeerChannels;
 use swarm_api::{
     ScanDatabase, ScanImageResponse, ScanOutput, ScanReport, ScannerConfig, ScannerFile,
     ScannerTool,
 };
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{Replica, View};
 use tokio::sync::Mutex;
 
 use crate::image_query::ImageQuery;
-use crate::raft::peers::PeerChannels;
-use swarm_controller::clock::Clock;
 
 /// Content of a file.
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;

@@ -4,13 +4,13 @@
 
 use std::time::{Duration, SystemTime};
 
+use swarm_access::audit::{PendingEvent, Recorder};
+use swarm_access::authorize::{Effect, effect};
 use swarm_agent::session_state::{Connection, SessionState};
 use swarm_api::audit_client::AuditClient;
 use swarm_api::time::unix_nanos;
 use swarm_api::{AuditEvent, ReportAuditEventsRequest};
 use swarm_ca::Caller;
-use swarm_manager::identity::authorize::{Effect, effect};
-use swarm_manager::{PendingEvent, Recorder};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;

@@ -10,7 +10,7 @@ use swarm_api::{
     TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest,
 };
 use swarm_ca::Caller;
-use swarm_manager::dispatch::Dispatcher;
+use swarm_dispatcher::Dispatcher;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};

@@ -3,13 +3,13 @@
 
 use std::path::PathBuf;
 
+use swarm_access::managers::Managers;
 use swarm_api::control_server::ControlServer;
 use swarm_api::usage_server::UsageServer;
 use swarm_api::watch_server::WatchServer;
 use swarm_controller::clock::Clock;
 use swarm_manager::control::Control;
 use swarm_manager::control::watch::WatchService;
-use swarm_manager::raft::managers::Managers;
 use swarm_manager::simulation::{LeaderState, UsageService};
 use swarm_raft_store::Replica;
 use tokio::net::UnixListener;

@@ -30,8 +30,8 @@ use swarm_api::{
 };
 use swarm_ca::Root;
 use swarm_controller::clock::Clock;
+use swarm_dispatcher::Dispatcher;
 use swarm_manager::ClusterSeed;
-use swarm_manager::dispatch::Dispatcher;
 use swarm_manager::simulation::{LeaderState, TermRunner};
 use swarm_raft_store::{Replica, Store};
 use tokio::runtime::{Handle, Runtime};

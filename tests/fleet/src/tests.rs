@@ -1,5 +1,6 @@
 //! Tests of the client cache against the real API, for clusters with too many tasks to cache.
 
+use swarm_access::managers::Managers;
 use swarm_api::control_server::ControlServer;
 use swarm_api::watch_server::WatchServer;
 use swarm_api::{Cluster, ClusterSpec, Task};
@@ -7,7 +8,6 @@ use swarm_client::Client;
 use swarm_client::cache::{Cache, Coverage, Focus, Selection, Subscription, TaskSource};
 use swarm_manager::control::Control;
 use swarm_manager::control::watch::WatchService;
-use swarm_manager::raft::managers::Managers;
 use swarm_raft_store::{StoreError, Transaction};
 use tonic::service::Routes;
 

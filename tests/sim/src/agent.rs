@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
+use swarm_access::managers::Managers;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
 use swarm_api::assignments_message::Type;
@@ -17,9 +18,8 @@ use swarm_api::{
     TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest, VolumeBinding,
 };
 use swarm_ca::Caller;
+use swarm_dispatcher::Dispatcher;
 use swarm_manager::control::node_volumes::NodeVolumesService;
-use swarm_manager::dispatch::Dispatcher;
-use swarm_manager::raft::managers::Managers;
 use swarm_manager::simulation::LeaderState;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rand::RngExt;
+use swarm_access::managers::Managers;
 use swarm_api::control_server::Control as _;
 use swarm_api::service_spec::Mode;
 use swarm_api::{
@@ -13,7 +14,6 @@ use swarm_api::{
     UpdateServiceRequest, request_id,
 };
 use swarm_manager::control::Control;
-use swarm_manager::raft::managers::Managers;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 

@@ -10,7 +10,7 @@ use super::report::Report;
 pub fn run(args: &[String]) -> Result<()> {
     let mut report = Report::default();
     example::measure("swarm-scheduler", "placements", &mut report, |_| {})?;
-    example::measure("swarm-manager", "scale_up", &mut report, |command| {
+    example::measure("swarm-orchestrator", "scale_up", &mut report, |command| {
         command.args(args);
     })?;
     println!("\n{}", report.table());

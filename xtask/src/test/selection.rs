@@ -30,7 +30,7 @@ pub fn select(tests: &[Test<'_>], filters: &[String]) -> Result<Selection> {
         ensure!(
             tests.iter().any(|test| matches(test, filter)),
             "no test matches {filter:?}: expected a part of a test's name, such as \
-             reconcile::volume, or a package, such as swarm-scheduler"
+             volumes::adoption, or a package, such as swarm-scheduler"
         );
     }
 
@@ -92,10 +92,13 @@ mod tests {
 
     #[test]
     fn unit_tests_need_only_their_library() {
-        let selection = select_in_workspace(&["reconcile::volume"]).unwrap();
+        let selection = select_in_workspace(&["volumes::adoption"]).unwrap();
 
         assert!(!selection.needs_root && !selection.needs_binaries && selection.tools.is_empty());
-        assert_eq!(Vec::from_iter(selection.cargo_flags), ["--lib", "--package=swarm-manager"]);
+        assert_eq!(
+            Vec::from_iter(selection.cargo_flags),
+            ["--lib", "--package=swarm-orchestrator"]
+        );
     }
 
     #[test]

@@ -160,7 +160,11 @@ impl Source {
 
 /// Returns whether the path alone marks a file as test code.
 fn is_test_path(path: &str) -> bool {
-    path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs")
+    let is_harness = path.contains("/src/testing/") || path.ends_with("/src/testing.rs");
+    is_harness
+        || path.starts_with("tests/")
+        || path.contains("/tests/")
+        || path.ends_with("/tests.rs")
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use parking_lot::Mutex;
+use swarm_access::error::ApiError;
 use swarm_api::trust::{Evaluator, MAX_ADMISSION_TIME};
 use swarm_api::{Cluster, ImageEvidence, TrustPolicy};
 use tokio::time::{Instant, timeout_at};
@@ -15,7 +16,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::pending::PendingGuard;
 use super::{Admission, unresolved};
-use crate::error::ApiError;
 use crate::image_query::ImageQuery;
 
 /// Maximum number of images that one request verifies concurrently.

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use swarm_access::error::ApiError;
 use swarm_api::trust::{self, Evaluator, Violation};
 use swarm_api::{Cluster, FailureAction, ImageEvidence, Service, ServiceSpec, mount};
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, Transaction, View};
 use tokio::time::{Instant, timeout_at};
 
 use super::collection::{Collected, Collection, Lookup};
 use super::{Admission, unresolved};
-use crate::error::ApiError;
 use crate::image_query::ImageQuery;
-use swarm_controller::clock::Clock;
 
 /// Time after which a request asks its client to retry. Less than the timeout of one attempt.
 const RESPONSE_TIME: Duration = Duration::from_secs(4);

@@ -8,30 +8,17 @@ use std::time::Duration;
 
 use swarm_api::time::from_nanos;
 use swarm_api::{ScaleEvent, Service, Task, TaskState};
-use swarm_raft_store::{Store, StoreError, View};
-use tokio::time::Instant;
-
-use super::event::{commit, ignore_transient};
-use crate::traffic::{Coverage, TrafficRecords};
 use swarm_controller::changes::wait_for_service;
 use swarm_controller::clock::Clock;
+use swarm_dispatcher::traffic::{Coverage, TrafficRecords};
+use swarm_orchestrator::scale::{commit, ignore_transient, wake};
+use swarm_raft_store::{Store, StoreError, View};
+use tokio::time::Instant;
 
 /// Interval between checks for idle services. Reports do not arrive more often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of nodes that are recorded when a service is scaled to zero.
 const MAX_RECORDED_NODES: usize = 16;
-
-/// Scales a sleeping service to one replica in one commit, regardless of the cooldown. Does nothing if it has replicas.
-pub(crate) async fn wake(store: &Store, service: &Service, now: i64) -> Result<(), StoreError> {
-    let event = ScaleEvent {
-        timestamp: Some(from_nanos(now)),
-        from: 0,
-        to: 1,
-        reason: "woken by a request".to_owned(),
-        node_ids: Vec::new(),
-    };
-    commit(store, service, &event, now, Service::is_sleeping).await
-}
 
 /// Checks the services periodically while any can scale to zero. Returns only if leadership is lost.
 pub(super) async fn run(

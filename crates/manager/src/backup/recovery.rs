@@ -21,11 +21,11 @@ use swarm_raft_store::{
 
 pub use swarm_raft_store::ArchiveError;
 
-use crate::error::ApiError;
-use crate::identity::authorize::is_removed;
-use crate::identity::ca::{new_node, sign, trusted_roots};
 use crate::raft::join::{RAFT_DIR, new_raft_id};
 use crate::raft::membership::apply_role;
+use swarm_access::authorize::is_removed;
+use swarm_access::error::ApiError;
+use swarm_identity::ca::{new_node, sign, trusted_roots};
 
 /// Minimum number of generations that each volume skips, whatever the clock says.
 const MIN_SKIPPED_GENERATIONS: u64 = 1 << 20;

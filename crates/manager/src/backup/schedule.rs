@@ -11,13 +11,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use swarm_api::time::{to_std, unix_nanos};
 use swarm_api::{AutoSnapshots, Cluster, SnapshotFile, time};
 use swarm_ca::RecoveryKey;
-use swarm_disk::Level;
-use swarm_raft_store::{ArchiveError, ArchiveMeta, Change, Replica, Store, View, write_archive};
-use tokio_util::sync::CancellationToken;
-
-use crate::identity::cluster_keys::ManagerKeys;
 use swarm_controller::changes::{affects, wait_for_change};
 use swarm_controller::clock::Clock;
+use swarm_disk::Level;
+use swarm_identity::cluster_keys::ManagerKeys;
+use swarm_raft_store::{ArchiveError, ArchiveMeta, Change, Replica, Store, View, write_archive};
+use tokio_util::sync::CancellationToken;
 
 /// Default snapshot interval. With the default retention, snapshots cover two days.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3600);

@@ -7,17 +7,17 @@ use std::time::Duration;
 use std::{fs, io};
 
 use futures::future::BoxFuture;
+use swarm_access::error::ApiError;
 use swarm_api::backup::CLUSTER_REPOSITORY;
 use swarm_api::{Backup, BackupRepository, BackupTarget, Cluster, SnapshotFile, time};
+use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::clock::Clock;
+use swarm_identity::backup_target;
 use swarm_raft_store::{Replica, View};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::schedule::{self, POLL_INTERVAL};
-use crate::backup_target;
-use crate::error::ApiError;
-use swarm_controller::changes::{affects, wait_for_change};
-use swarm_controller::clock::Clock;
 
 /// Subdirectory of the snapshot directory that contains the snapshot being uploaded.
 const STAGING_DIR: &str = "upload";

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use swarm_api::time::to_proto;
 use swarm_api::{CanaryConfig, CanaryTraffic, CanaryVerdict, latency};
+use swarm_dispatcher::traffic::{TrafficCounts, VersionCounts};
 
 use super::confidence::Rate;
-use crate::traffic::{TrafficCounts, VersionCounts};
 
 /// Probability that one of the bounds that justify a pass is wrong, over all evaluations of a step.
 const PASS_RISK: f64 = 0.05;

@@ -1,11 +1,11 @@
 use swarm_api::{
     CanaryConfig, CanaryState, HttpRoute, HttpTraffic, Node, ServiceSpec, UpdateState, UpdateStatus,
 };
+use swarm_dispatcher::traffic::TrafficReport;
 use swarm_raft_store::StoreError;
 use tokio::time::advance;
 
 use super::*;
-use crate::traffic::TrafficReport;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::{CertificateIssuer, HttpRoute, IssuedCertificate, Secret, Service};
 use swarm_raft_store::{Transaction, View};
 
 use super::source::{SecretPair, acme_obstacle};
-use crate::error::ApiError;
 
 /// Maximum number of certificates that one transaction may add, because verifying an RSA key takes milliseconds.
 const MAX_LOADED: usize = 100;

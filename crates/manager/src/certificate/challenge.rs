@@ -7,11 +7,11 @@ use swarm_api::{
     AcmeAccount, AcmeChallenge, AcmeOrder, Certificate, CertificateProblem, ChallengeAssignment,
     Cluster, DnsChallengeRecord, DnsProvider,
 };
+use swarm_controller::clock::Clock;
+use swarm_dispatcher::Dispatcher;
 use swarm_raft_store::{Store, StoreError, Transaction};
 
 use super::{hook, schedule};
-use crate::dispatch::Dispatcher;
-use swarm_controller::clock::Clock;
 
 /// The components of the leader that an order uses.
 #[derive(Clone, Copy)]

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_acme::AcmeError;
 use swarm_acme::dns::Action;
 use swarm_api::object::Stored;
@@ -11,12 +12,10 @@ use swarm_api::{
     Annotations, CertificateProblem, DnsChallengeRecord, ReplicatedJobMode, RestartCondition,
     RunState, Service, ServiceSpec, Task, duration, id,
 };
-use swarm_raft_store::{Store, StoreError, Transaction, View};
-
-use crate::error::ApiError;
-use crate::reconcile::job;
 use swarm_controller::changes::{affects, wait_for_change};
 use swarm_controller::clock::Clock;
+use swarm_orchestrator::job;
+use swarm_raft_store::{Store, StoreError, Transaction, View};
 
 /// Label of a job that contains the ID of its certificate.
 const CERTIFICATE_LABEL: &str = "swarm.acme.certificate";

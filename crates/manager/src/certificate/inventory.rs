@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
+use swarm_access::error::ApiError;
 use swarm_api::certificate::name;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
@@ -13,13 +14,12 @@ use swarm_api::{
 };
 use swarm_ca::CaError;
 use swarm_ca::http::HttpAuthority;
+use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{Action, Change, Store, StoreError, Transaction, View};
 
 use super::source::{self, SecretPair};
 use super::{hook, schedule};
-use crate::error::ApiError;
-use swarm_controller::changes::{affects, wait_for_change};
-use swarm_controller::clock::Clock;
 
 /// Time for which an ACME certificate is kept without a route, so that a redeployment does not order it again.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);

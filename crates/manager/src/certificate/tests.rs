@@ -2,15 +2,15 @@
 
 use std::time::{Duration, SystemTime};
 
+use swarm_access::error::ApiError;
 use swarm_acme::{AcmeError, RenewalWindow};
 use swarm_api::time::{from_nanos, nanos, unix_nanos};
 use swarm_api::*;
 use swarm_ca::http::HttpAuthority;
+use swarm_dispatcher::{AssignmentKey, node_assignments};
 use swarm_raft_store::{Store, Transaction};
 
 use super::{check_writes, findings, inventory, schedule, source};
-use crate::dispatch::{AssignmentKey, node_assignments};
-use crate::error::ApiError;
 
 const HOST: &str = "shop.example.com";
 const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_acme::{Client, ExternalAccount, Registration};
 use swarm_api::certificate::is_in_domain;
 use swarm_api::*;
 use swarm_raft_store::Transaction;
 
 use super::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
 
 /// Maximum size of the account settings in bytes.
 const MAX_ACCOUNT_BYTES: usize = 32 << 10;

@@ -1,11 +1,11 @@
 //! The age keys that decrypt SOPS files: one series for the cluster and one for each stack. No RPC returns a private key.
 
+use swarm_access::error::ApiError;
 use swarm_api::{AgeKey, EnsureAgeKeyRequest, EnsureAgeKeyResponse, name};
 use swarm_raft_store::View;
 
 use super::context::{ControlContext, Sops, stored_cluster};
 use super::operator;
-use crate::error::ApiError;
 
 /// Maximum number of keys of the cluster or of one stack.
 const MAX_KEYS_PER_SCOPE: usize = 16;

@@ -3,14 +3,14 @@
 
 use std::time::{Duration, SystemTime};
 
+use swarm_access::error::ApiError;
 use swarm_api::time::{timestamp, to_nanos, to_std};
 use swarm_api::*;
 use swarm_ca::pem_digest;
+use swarm_identity::ca::{Signer, issuing_digest, trusted_roots};
 use swarm_raft_store::Transaction;
 
 use super::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
-use crate::identity::ca::{Signer, issuing_digest, trusted_roots};
 
 /// Maximum number of clients. The full list is sent to every node.
 const MAX_CLIENTS: usize = 256;

@@ -2,20 +2,20 @@
 //! each new session, so unused addresses cannot leak.
 
 use prost::Message;
+use swarm_access::authorize::calling_node;
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{
     ContainerAttachment, Driver, Network, Node, NodeRole, RejectedAttachment,
     SyncAttachmentsRequest, SyncAttachmentsResponse, attachments_server, name,
 };
+use swarm_controller::clock::Clock;
+use swarm_orchestrator::NetworkConnector;
 use swarm_raft_store::{Store, Transaction, View};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
 use super::network::find_overlap;
-use crate::error::ApiError;
-use crate::identity::authorize::calling_node;
-use crate::reconcile::NetworkConnector;
-use swarm_controller::clock::Clock;
 
 /// Maximum encoded size of a node's attachments in bytes, enough for a few thousand. Every manager stores them.
 const MAX_ATTACHMENT_BYTES: usize = 128 << 10;

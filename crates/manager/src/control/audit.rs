@@ -1,17 +1,16 @@
 //! The audit service: lists events for admins, and accepts the events that nodes report.
 
+use swarm_access::audit::{MAX_BATCH_SIZE, Recorder};
+use swarm_access::authorize::calling_node;
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
 use swarm_api::audit::OUTCOME_UNKNOWN;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_api::*;
 use swarm_ca::Caller;
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, View};
 use tonic::{Request, Response, Status};
-
-use crate::audit::{MAX_BATCH_SIZE, Recorder};
-use crate::error::ApiError;
-use crate::identity::authorize::calling_node;
-use crate::raft::managers::Managers;
-use swarm_controller::clock::Clock;
 
 /// Serves [`Audit`](audit_server::Audit).
 pub struct AuditService {

@@ -167,7 +167,7 @@ fn describe_services(view: &View, request: &BatchUpdateServicesRequest) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::authorize::{Effect, effect};
+    use swarm_access::authorize::{Effect, effect};
 
     #[test]
     fn every_audited_rpc_has_resource() {

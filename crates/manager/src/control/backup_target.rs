@@ -2,15 +2,15 @@
 
 mod validate;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::volume::{claim, policy};
 use swarm_api::*;
+use swarm_identity::backup_target::{find, repository, stored_credentials};
 use swarm_raft_store::{Transaction, View};
 
 use super::context::{ControlContext, stored_cluster};
 use super::in_use;
-use crate::backup_target::{find, repository, stored_credentials};
-use crate::error::ApiError;
 
 /// Maximum number of targets. They are part of the cluster object, which is rewritten on every change.
 const MAX_TARGETS: usize = 32;

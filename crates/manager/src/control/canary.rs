@@ -1,11 +1,11 @@
 //! Canary release handlers: the live comparison and the manual promotion.
 
+use swarm_access::error::ApiError;
 use swarm_api::{
     GetCanaryRequest, GetCanaryResponse, PromoteServiceRequest, PromoteServiceResponse, Service,
 };
 
 use super::context::ControlContext;
-use crate::error::ApiError;
 
 pub async fn get(
     context: &ControlContext,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::time::{nanos, to_nanos};
@@ -10,7 +11,6 @@ use swarm_raft_store::View;
 
 use super::context::ControlContext;
 use super::redact;
-use crate::error::ApiError;
 
 pub(super) async fn list(
     context: &ControlContext,

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::time::to_std;
 use swarm_api::*;
 use swarm_ca::{JoinToken, Root};
+use swarm_identity::tunnel_secret;
 
 use super::context::{ControlContext, stored_cluster};
 use super::redact;
-use crate::error::ApiError;
-use crate::identity::tunnel_secret;
 
 pub mod join_token;
 pub mod keys;

@@ -1,12 +1,12 @@
 //! Configs: non-sensitive files mounted into containers.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 
 use super::context::ControlContext;
 use super::operator::ownership::stack_name;
 use super::{filter, secret_config};
-use crate::error::ApiError;
 
 pub async fn create(
     context: &ControlContext,

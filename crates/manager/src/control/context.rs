@@ -25,13 +25,13 @@ pub use sops::{AgeKeyPair, EncryptedFile, Sops, SopsError};
 use super::operator;
 use super::status::StatusCache;
 use crate::admission::{Admission, Review};
-use crate::audit::CallerName;
 use crate::canary::CanaryStatuses;
-use crate::error::ApiError;
-use crate::identity::authorize::calling_client;
-use crate::object_id;
-use crate::raft::managers::Managers;
-use crate::raft::replica_read::ReplicaRead;
+use swarm_access::audit::CallerName;
+use swarm_access::authorize::calling_client;
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
+use swarm_access::managers::replica_read::ReplicaRead;
+use swarm_access::object_id;
 use swarm_controller::clock::Clock;
 
 /// Store handle and request metadata passed to each handler.

@@ -4,16 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use swarm_access::error::ApiError;
+use swarm_access::error::status_cause;
+use swarm_access::managers::Managers;
 use swarm_api::peer_client::PeerClient;
 use swarm_api::*;
 use swarm_ca::Credentials;
 use swarm_raft_store::{Store, View};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
-
-use crate::error::ApiError;
-use crate::raft::discovery::status_cause;
-use crate::raft::managers::Managers;
 
 /// Maximum number of concurrent probes. Each node listens on its interfaces during a probe.
 const MAX_CONCURRENCY: usize = 16;

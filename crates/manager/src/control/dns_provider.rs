@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_acme::dns::Rfc2136;
 use swarm_api::dns_provider::Kind;
 use swarm_api::object::Stored;
@@ -15,7 +16,6 @@ use swarm_api::{
 
 use super::acme::update_settings;
 use super::context::ControlContext;
-use crate::error::ApiError;
 
 const MAX_PROVIDERS: usize = 100;
 const MAX_RESOLVERS: usize = 8;

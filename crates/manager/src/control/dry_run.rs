@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{View, quorum};
@@ -12,8 +13,6 @@ use tokio_util::sync::CancellationToken;
 use super::context::ControlContext;
 use super::redact;
 use super::task::find::{hostname, is_live, service_or_task};
-use crate::error::ApiError;
-use crate::reconcile;
 
 mod apply;
 mod no_tasks;
@@ -32,7 +31,7 @@ pub async fn explain(
     let view = context.view().await?;
     let now = context.clock.now_nanos();
     let (service, task) = service_or_task(&view, &request.reference)?;
-    let fits = reconcile::explain(&view, service, task, now);
+    let fits = swarm_orchestrator::explain(&view, service, task, now);
     let tasks = match task {
         Some(task) => vec![task.clone()],
         None => explained_tasks(&view, &service.id),
@@ -112,7 +111,7 @@ pub async fn simulate(
     let _cancel_on_drop = cancel.clone().drop_guard();
     let converged = swarm_budget::spawn_blocking(move || {
         let _permit = permit;
-        futures::executor::block_on(reconcile::simulate(&store, now, &cancel))
+        futures::executor::block_on(swarm_orchestrator::simulate(&store, now, &cancel))
     });
     let converged =
         converged.await.map_err(|e| ApiError::Internal(format!("simulation failed: {e}")))?;

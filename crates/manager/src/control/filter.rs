@@ -1,9 +1,8 @@
 //! Limits on the filters and other lists in a request.
 
+use swarm_access::error::ApiError;
 use swarm_api::Filters;
 use swarm_api::filter::ObjectFilter;
-
-use crate::error::ApiError;
 
 /// Maximum number of values in a request list.
 pub const MAX_VALUES: usize = 4096;

@@ -15,7 +15,7 @@ use super::stack::drift::has_drifted;
 use super::status::task_counts;
 use super::volume::health;
 pub use super::volume::health::Health;
-use crate::reconcile::volume::unavailable_reason;
+use swarm_orchestrator::volume::unavailable_reason;
 
 /// Maximum number of services, and of volumes, with individual metrics, selected by name. Bounds label cardinality.
 pub(crate) const MAX_SERVICES: usize = 2_000;
@@ -273,7 +273,7 @@ fn count_by_key<K: Ord>(keys: impl Iterator<Item = K>) -> Counts<K> {
 
 #[cfg(test)]
 mod tests {
-    use crate::reconcile::tests::World;
+    use swarm_orchestrator::testing::World;
 
     use super::*;
 

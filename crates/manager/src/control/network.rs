@@ -5,14 +5,13 @@ mod local;
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
 use super::context::ControlContext;
 use super::{filter, in_use};
-use crate::error::ApiError;
-use crate::reconcile;
 
 pub use ipam::{find_overlap, warnings};
 
@@ -114,7 +113,8 @@ pub async fn usage(
     for network in &request.networks {
         network_ids.insert(view.resolve::<Network>(network)?.id.clone());
     }
-    let mut usage = reconcile::address_usage(&view, service.map(|s| (s, request.replicas)));
+    let mut usage =
+        swarm_orchestrator::address_usage(&view, service.map(|s| (s, request.replicas)));
     usage.networks.retain(|n| network_ids.is_empty() || network_ids.contains(&n.network_id));
     Ok(usage)
 }

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use prost::Message;
+use swarm_access::error::ApiError;
+use swarm_access::managers::quorum::desired_workers;
+use swarm_access::managers::quorum::{check_removal, describe_removal};
 use swarm_api::object::Stored;
 use swarm_api::time::{timestamp, to_nanos, to_std_or};
 use swarm_api::*;
+use swarm_identity::ca::DEFAULT_CERT_VALIDITY;
+use swarm_identity::hostname;
+use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::{MemberState, Transaction, View};
 
 use super::context::ControlContext;
 use super::filter;
-use crate::budget::CommitBudget;
-use crate::error::ApiError;
-use crate::identity::ca::DEFAULT_CERT_VALIDITY;
-use crate::identity::hostname;
-use crate::raft::membership::desired_workers;
-use crate::raft::quorum::{check_removal, describe_removal};
 
 /// Clock skew allowance added to the certificate validity before a removed node's revocation expires.
 const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);

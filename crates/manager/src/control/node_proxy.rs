@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use futures::future::{self, Either};
 use futures::{Stream, StreamExt, stream};
+use swarm_access::authorize::calling_client;
+use swarm_access::error::ApiError;
+use swarm_access::error::status_cause;
+use swarm_access::managers::Managers;
 use swarm_api::impersonation::Impersonation;
 use swarm_api::node_engine_client::NodeEngineClient;
 use swarm_api::object::Stored;
@@ -17,10 +21,6 @@ use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::task::find;
-use crate::error::ApiError;
-use crate::identity::authorize::calling_client;
-use crate::raft::discovery::status_cause;
-use crate::raft::managers::Managers;
 
 /// Maximum wait for a read barrier. Without quorum, the local state is sufficient because the node rejects requests for
 /// containers that it does not have.

@@ -28,9 +28,9 @@ pub use report::{Outcome, apply_report};
 
 use super::filter::check_count;
 use super::volume::removal;
-use crate::error::ApiError;
-use crate::identity::authorize::calling_node;
-use crate::raft::managers::Managers;
+use swarm_access::authorize::calling_node;
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
 use swarm_controller::clock::Clock;
 
 /// Maximum length of each list in a request.

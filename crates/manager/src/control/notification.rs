@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::limits::{MAX_NOTIFICATION_TARGETS, MAX_PENDING_NOTIFICATIONS};
 use swarm_api::object::Stored;
 use swarm_api::*;
@@ -9,7 +10,6 @@ use swarm_raft_store::{Action, Subscription};
 
 use super::context::ControlContext;
 use super::{incident, redact};
-use crate::error::ApiError;
 
 /// Time allowed for a test, which may have to wait for one delivery in progress.
 const TEST_TIMEOUT: Duration = Duration::from_secs(25);

@@ -5,11 +5,10 @@
 
 use std::cell::OnceCell;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
-
-use crate::error::ApiError;
 
 pub mod dns_scope;
 pub mod ownership;

@@ -1,11 +1,11 @@
 //! Rebalances tasks across nodes on request.
 
+use swarm_access::error::ApiError;
 use swarm_api::{RebalanceRequest, RebalanceResponse, TaskMove};
+use swarm_orchestrator::{Relocation, plan_relocations, relocate};
 use swarm_scheduler::RebalanceLimits;
 
 use crate::control::context::ControlContext;
-use crate::error::ApiError;
-use crate::reconcile::{Relocation, plan_relocations, relocate};
 
 /// Maximum number of task moves per request.
 const MAX_MOVES: u64 = 100;

@@ -8,13 +8,13 @@ mod hosts;
 mod instance;
 mod service_spec;
 
+use swarm_access::error::ApiError;
 use swarm_api::stack::REGISTRY_NAME;
 use swarm_api::*;
 use swarm_raft_store::View;
 
 use self::instance::Instance;
 use super::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
 
 /// Maximum number of hostnames that a request may add to those of the managers.
 const MAX_EXTRA_NAMES: usize = 64;

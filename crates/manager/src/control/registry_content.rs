@@ -6,12 +6,12 @@ pub mod retention;
 mod storage;
 pub(super) mod uses;
 
+use swarm_access::error::ApiError;
 use swarm_api::*;
 use swarm_reference::ImageRef;
 
 use self::storage::Storage;
 use super::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
 
 pub async fn list(
     context: &ControlContext,

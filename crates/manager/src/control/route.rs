@@ -4,14 +4,14 @@
 mod ports;
 mod references;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::{RouteIndex, effective_routes};
 use swarm_api::{ApiClient, Cluster, HttpSettings, Network, Service};
 use swarm_raft_store::Transaction;
+use swarm_route_state::ServiceChange;
 
 use super::operator::ownership::stack_name;
-use crate::error::ApiError;
-use crate::route_state::{self, ServiceChange};
 
 /// Maximum number of conflicts in one error.
 const MAX_REPORTED_CONFLICTS: usize = 10;
@@ -29,7 +29,9 @@ pub fn admit(
     if tx.changes::<Service>().next().is_none() && previous_settings(tx).is_none() {
         return Ok(());
     }
-    if previous_settings(tx).is_some() || tx.changes::<Service>().any(route_state::is_affected_by) {
+    if previous_settings(tx).is_some()
+        || tx.changes::<Service>().any(swarm_route_state::is_affected_by)
+    {
         translate_labels(tx)?;
         attach_services(tx)?;
     }
@@ -65,7 +67,7 @@ fn translate_labels(tx: &mut Transaction) -> Result<(), ApiError> {
     let settings = tx.view().cluster().map(Cluster::http_settings).unwrap_or_default();
     let services: Vec<&Service> = tx.view().all().collect();
     let changes: Vec<ServiceChange<'_>> = tx.changes().collect();
-    if let Some(traefik) = route_state::lost_restrictions(&services, &settings, &changes) {
+    if let Some(traefik) = swarm_route_state::lost_restrictions(&services, &settings, &changes) {
         return Err(ApiError::Conflict(format!(
             "the middleware, TLS options or constraints in the Traefik flags of service {} protect \
              the routes of other services: remove these flags first, or scale the service to 0",
@@ -73,19 +75,19 @@ fn translate_labels(tx: &mut Transaction) -> Result<(), ApiError> {
         )));
     }
     let changes_only = previous_settings(tx).is_none().then_some(changes.as_slice());
-    let translated = route_state::update_label_routes(&services, &settings, changes_only);
+    let translated = swarm_route_state::update_label_routes(&services, &settings, changes_only);
     Ok(translated.into_iter().try_for_each(|service| tx.update(service))?)
 }
 
 fn attach_services(tx: &mut Transaction) -> Result<(), ApiError> {
     let services: Vec<&Service> = tx.view().all().collect();
-    let targets = route_state::update_auth_targets(&services);
+    let targets = swarm_route_state::update_auth_targets(&services);
     targets.into_iter().try_for_each(|service| tx.update(service))?;
     let attach = |(before, after): ServiceChange<'_>| {
         let before = before?;
         let is_affected = |after: &&Service| after.is_proxied() || after.ports() != before.ports();
         let mut after = after.filter(is_affected)?.clone();
-        route_state::replace_unattached_tasks(before, &mut after).then_some(after)
+        swarm_route_state::replace_unattached_tasks(before, &mut after).then_some(after)
     };
     let attached: Vec<Service> = tx.changes::<Service>().filter_map(attach).collect();
     Ok(attached.into_iter().try_for_each(|service| tx.update(service))?)

@@ -3,19 +3,19 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::{AuthResolver, effective_routes, redact_route};
 use swarm_api::{
     Certificate, Cluster, Finding, HttpBackend, HttpRoute, ListRoutesRequest, ListRoutesResponse,
     Node, RouteEndpoint, RouteState, RouteStatus, Service, Task, certificate,
 };
+use swarm_dispatcher::http_backends;
 use swarm_raft_store::View;
+use swarm_route_state::has_routers;
 
 use crate::control::context::ControlContext;
 use crate::control::operator::ownership::stack_name;
-use crate::dispatch::http_backends;
-use crate::error::ApiError;
-use crate::route_state::has_routers;
 
 /// Maximum number of findings about routes.
 const MAX_FINDINGS: usize = 20;

@@ -5,6 +5,7 @@ mod setup;
 use std::io;
 
 use futures::{StreamExt, TryStreamExt};
+use swarm_access::error::ApiError;
 use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
 use swarm_api::scanner_control_server::ScannerControl;
 use swarm_api::*;
@@ -16,7 +17,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::Control;
 use super::context::ControlContext;
-use crate::error::ApiError;
 use crate::scanner::{ClusterScanner, stored_config};
 
 /// Maximum number of scans in progress for the clients of managers, and separately for those of workers.

@@ -1,12 +1,12 @@
 //! Secret handlers. Secret data is sent only to nodes with tasks that use it and never appears in responses.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 
 use super::context::ControlContext;
 use super::operator::ownership::stack_name;
 use super::{filter, redact, secret_config, sops};
-use crate::error::ApiError;
 
 pub async fn create(
     context: &ControlContext,

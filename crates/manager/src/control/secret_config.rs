@@ -1,6 +1,7 @@
 //! Logic shared by secrets and configs: names must be valid file names, data is size-limited and immutable, and objects
 //! in use by a service cannot be removed.
 
+use swarm_access::error::ApiError;
 use swarm_api::route::effective_routes;
 use swarm_api::{
     Annotations, Config, Secret, Service, ServiceSpec, Version, limits, name, template,
@@ -9,7 +10,6 @@ use swarm_raft_store::{Transaction, View};
 
 use super::context::{ControlContext, Updatable};
 use super::{in_use, operator};
-use crate::error::ApiError;
 
 /// A secret or a config.
 pub trait SecretOrConfig: Updatable {

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::*;
+use swarm_orchestrator::{job, revision};
 use swarm_raft_store::{Transaction, View};
 
 use super::context::{ControlContext, stored_cluster};
@@ -12,8 +14,6 @@ use super::operator::update::enforce_private_userns;
 use super::operator::{dns_scope, restricted_client};
 use super::status::task_counts;
 use super::{backup_target, filter, redact};
-use crate::error::ApiError;
-use crate::reconcile::{job, revision};
 
 pub(super) mod addresses;
 mod admission;

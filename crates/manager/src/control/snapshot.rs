@@ -5,16 +5,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::Stream;
+use swarm_access::error::ApiError;
 use swarm_api::*;
+use swarm_controller::clock::Clock;
+use swarm_identity::cluster_keys::ManagerKeys;
 use swarm_raft_store::{ArchiveMeta, Replica, View, write_archive};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::backup::upload::SnapshotUploader;
-use crate::error::ApiError;
-use crate::identity::cluster_keys::ManagerKeys;
-use swarm_controller::clock::Clock;
 
 /// Number of chunks buffered for a slow client.
 const BUFFERED_CHUNKS: usize = 2;

@@ -1,10 +1,10 @@
 //! Handlers that list and configure stack quotas. `operator::quota` enforces them.
 
+use swarm_access::error::ApiError;
 use swarm_api::*;
 
 use super::context::{ControlContext, stored_cluster};
 use super::operator;
-use crate::error::ApiError;
 
 /// Maximum number of configured quotas. They are all stored in the cluster object.
 const MAX_QUOTAS: usize = 1024;

@@ -14,7 +14,6 @@ use swarm_api::{Node, Service, ServiceCounts, ServiceStatus, Task, TaskError, Ta
 use swarm_raft_store::{Action, Change, View};
 
 pub(super) use self::cache::StatusCache;
-use crate::reconcile;
 
 /// Maximum number of distinct task errors in a status.
 const MAX_ERRORS: usize = 8;
@@ -135,6 +134,8 @@ fn global_node_count(view: &View, service: &Service) -> u64 {
     let occupied: BTreeSet<&str> = tasks.map(|t| t.node_id.as_str()).collect();
     let nodes = view.all::<Node>();
     nodes
-        .filter(|n| occupied.contains(n.id.as_str()) || reconcile::should_have_task(n, spec))
+        .filter(|n| {
+            occupied.contains(n.id.as_str()) || swarm_orchestrator::should_have_task(n, spec)
+        })
         .count() as u64
 }

@@ -5,6 +5,7 @@ pub mod find;
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::filter::ObjectFilter;
 use swarm_api::object::Stored;
 use swarm_api::*;
@@ -12,7 +13,6 @@ use swarm_raft_store::View;
 
 use super::context::ControlContext;
 use super::filter;
-use crate::error::ApiError;
 
 pub async fn list(
     context: &ControlContext,

@@ -1,17 +1,18 @@
 use std::time::{Duration, SystemTime};
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::stack;
 use swarm_raft_store::{StoreError, Transaction};
 
 use super::*;
-use crate::error::ApiError;
 
 mod api_clients;
 mod attachments;
 mod canary;
 mod certificates;
 mod container_attachments;
+mod containment;
 mod credentials;
 mod feature_gates;
 mod image_access;

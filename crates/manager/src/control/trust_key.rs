@@ -1,21 +1,12 @@
 //! Handlers for the keys that sign and verify images. Public keys are part of the trust policy. Private keys are stored
 //! with the cluster's other keys, and no RPC returns them.
 
-use swarm_api::signing::{KeyError, MAX_KEY_FILE_SIZE, MAX_KEYS, find_key, signing_keys};
+use swarm_access::error::ApiError;
+use swarm_api::signing::{MAX_KEY_FILE_SIZE, MAX_KEYS, find_key, signing_keys};
 use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::context::{ControlContext, KeyMaterial, stored_cluster};
-use crate::error::ApiError;
-
-impl From<KeyError> for ApiError {
-    fn from(error: KeyError) -> Self {
-        match error {
-            KeyError::NotFound(_) => Self::NotFound(error.to_string()),
-            KeyError::PublicOnly(_) | KeyError::NoDefault => Self::Conflict(error.to_string()),
-        }
-    }
-}
 
 pub async fn create(
     context: &ControlContext,

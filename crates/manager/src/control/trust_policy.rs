@@ -5,11 +5,11 @@ pub mod nodes;
 pub mod status;
 mod validate;
 
+use swarm_access::error::ApiError;
 use swarm_api::trust::normalize_prefix;
 use swarm_api::*;
 
 use super::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
 
 /// Maximum number of rules. The policy is sent to every node.
 const MAX_RULES: usize = 256;

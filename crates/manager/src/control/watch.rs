@@ -7,16 +7,16 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
+use swarm_access::authorize::calling_client;
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
+use swarm_access::managers::replica_read::ReplicaRead;
 use swarm_api::*;
 use swarm_raft_store::{Action, Change, Lagged, Selector, Store, Subscription};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use crate::control::{filter, redact, status};
-use crate::error::ApiError;
-use crate::identity::authorize::calling_client;
-use crate::raft::managers::Managers;
-use crate::raft::replica_read::ReplicaRead;
 
 /// Maximum number of selectors per watch. Watching a stack requires two per service.
 const MAX_SELECTORS: usize = 8192;

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use swarm_access::audit::{Recorder, write_batch};
+use swarm_access::managers::peers::PeerChannels;
 use swarm_api::audit_client::AuditClient;
 use swarm_api::{AuditEvent, ReportAuditEventsRequest};
+use swarm_controller::clock::Clock;
 use swarm_raft_store::Store;
 use tokio::time::{sleep, timeout};
 
-use crate::audit::{Recorder, write_batch};
 use crate::leader::state::{LeaderState, LeaderWatch};
-use crate::raft::peers::PeerChannels;
-use swarm_controller::clock::Clock;
 
 /// Delay between batches. Limits the audit log to one extra transaction per interval.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);

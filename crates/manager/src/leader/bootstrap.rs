@@ -4,14 +4,13 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::time::to_proto;
 use swarm_api::*;
 use swarm_ca::{JoinToken, RecoveryKey, Root};
-use swarm_raft_store::Store;
-
-use crate::error::ApiError;
-use crate::identity::ca::{DEFAULT_CERT_VALIDITY, new_node};
 use swarm_controller::clock::Clock;
+use swarm_identity::ca::{DEFAULT_CERT_VALIDITY, new_node};
+use swarm_raft_store::Store;
 
 /// Name of the cluster object.
 const CLUSTER_NAME: &str = "default";

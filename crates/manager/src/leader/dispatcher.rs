@@ -2,13 +2,13 @@
 //!
 //! The RPCs are implemented in `dispatch`.
 
+use dispatcher_server::Dispatcher as DispatcherRpc;
+use swarm_access::error::ApiError;
 use swarm_api::*;
+use swarm_dispatcher::Dispatcher;
 use tonic::{Request, Response, Status};
 
-use crate::dispatch::Dispatcher;
-use crate::error::ApiError;
 use crate::leader::state::LeaderWatch;
-use dispatcher_server::Dispatcher as DispatcherRpc;
 
 /// Service front end for the leader's dispatcher.
 pub struct DispatcherService {

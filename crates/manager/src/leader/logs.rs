@@ -4,15 +4,15 @@
 use std::pin::Pin;
 
 use futures::{Stream, StreamExt};
+use swarm_access::authorize::calling_node;
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
 use swarm_api::*;
+use swarm_dispatcher::logs::Broker;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::error::ApiError;
-use crate::identity::authorize::calling_node;
 use crate::leader::state::LeaderWatch;
-use crate::logs::Broker;
-use crate::raft::managers::Managers;
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 

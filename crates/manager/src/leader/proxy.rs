@@ -11,6 +11,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::{HeaderValue, Request, Response};
+use swarm_access::audit::ForwardedBy;
+use swarm_access::authorize::{Authorizer, RequiredRole};
+use swarm_access::error::ApiError;
+use swarm_access::error::root_cause;
+use swarm_access::managers::peers::{ChannelClass, PeerChannels};
+use swarm_access::managers::replica_read::{ReadKind, ReplicaReadGate};
 use swarm_api::{ErrorReason, NodeRole, request_id};
 use swarm_ca::Caller;
 use swarm_raft_store::Member;
@@ -21,14 +27,8 @@ use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Status};
 use tower::Service;
 
-use crate::audit::ForwardedBy;
-use crate::error::ApiError;
-use crate::identity::authorize::{Authorizer, RequiredRole};
 use crate::leader::state::{LeaderState, LeaderWatch};
-use crate::raft::discovery::root_cause;
 use crate::raft::not_ready::NotReadyReason;
-use crate::raft::peers::{ChannelClass, PeerChannels};
-use crate::raft::replica_read::{ReadKind, ReplicaReadGate};
 use term_body::bind_to_term;
 
 mod term_body;

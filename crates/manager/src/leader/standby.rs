@@ -7,14 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
 use swarm_api::time::{nanos, to_std_or};
 use swarm_api::{ClusterSpec, Node, NodeAvailability, NodeRole};
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{MemberState, RemovalImpact, Store, StoreError, View};
 use tokio_util::sync::CancellationToken;
-
-use crate::error::ApiError;
-use crate::raft::managers::Managers;
-use swarm_controller::clock::Clock;
 
 /// Node label that marks a worker as eligible for automatic promotion. The value must be `true`.
 pub const SPARE_MANAGER_LABEL: &str = "swarm.spare-manager";

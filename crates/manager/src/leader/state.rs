@@ -5,12 +5,11 @@
 
 use std::sync::Arc;
 
+use swarm_dispatcher::Dispatcher;
+use swarm_dispatcher::logs::Broker;
 use swarm_raft_store::Member;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-use crate::dispatch::Dispatcher;
-use crate::logs::Broker;
 
 /// Leader-only services, recreated for each term.
 pub struct LeaderServices {

@@ -6,6 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
+use swarm_controller::clock::Clock;
+use swarm_dispatcher::Dispatcher;
+use swarm_dispatcher::logs::Broker;
+use swarm_dispatcher::usage;
+use swarm_identity::root_rotation::RotationReconciler;
+use swarm_identity::tunnel_secret;
+use swarm_orchestrator::rebalance::automatic;
 use swarm_raft_store::{Leadership, Replica, Store, StoreError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -13,23 +22,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::autoscale;
-use crate::dispatch::Dispatcher;
-use crate::error::ApiError;
-use crate::identity::root_rotation::RotationReconciler;
-use crate::identity::tunnel_secret;
 use crate::leader::bootstrap;
 use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::standby::StandbyController;
 use crate::leader::state::{LeaderServices, LeaderState};
 use crate::leader::transfer;
-use crate::logs::Broker;
-use crate::raft::managers::Managers;
 use crate::raft::membership;
 use crate::raft::membership::RoleManager;
-use crate::reconcile;
-use crate::reconcile::rebalance::automatic;
-use crate::{usage, volume_schedule};
-use swarm_controller::clock::Clock;
+use crate::volume_schedule;
 
 /// Time allowed for actors to exit after leadership is lost.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -194,8 +194,11 @@ impl TermRunner {
     ) -> LeaderServices {
         let store = &self.store;
         let managers = Managers::Replicated(self.replica.clone());
-        let reconciler =
-            reconcile::run_with_clock(store.clone(), self.clock.clone(), term_ended.clone());
+        let reconciler = swarm_orchestrator::run_with_clock(
+            store.clone(),
+            self.clock.clone(),
+            term_ended.clone(),
+        );
         actors.spawn(async { ("reconciler", reconciler.await.map_err(|e| e.to_string())) });
         let address_sync =
             sync_manager_addresses(self.replica.clone(), store.clone(), self.clock.clone());

@@ -1,11 +1,11 @@
 //! The `Usage` gRPC service. Responds from the current term's usage records if this manager is the leader.
 
+use swarm_access::error::ApiError;
 use swarm_api::*;
+use swarm_controller::clock::Clock;
 use tonic::{Request, Response, Status};
 
-use crate::error::ApiError;
 use crate::leader::state::LeaderWatch;
-use swarm_controller::clock::Clock;
 
 /// Serves [`Usage`](usage_server::Usage).
 pub struct UsageService {

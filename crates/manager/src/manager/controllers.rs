@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures::FutureExt;
+use swarm_access::managers::Managers;
 use swarm_raft_store::Store;
 
 use super::Manager;
@@ -15,7 +16,6 @@ use crate::control::registry_content::collection::GarbageCollector;
 use crate::job_runner;
 use crate::leader::state::{LeaderState, LeaderWatch};
 use crate::notify::{self, Delivery, WebhookSender};
-use crate::raft::managers::Managers;
 use crate::scanner::ClusterScanner;
 
 impl Manager {

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use swarm_access::authorize::{AuthService, Authorizer};
+use swarm_access::managers::Managers;
+use swarm_access::managers::replica_read::ReplicaReadGate;
 use swarm_api::attachments_server::AttachmentsServer;
 use swarm_api::audit_server::AuditServer;
 use swarm_api::control_server::ControlServer;
@@ -23,6 +26,7 @@ use swarm_api::snapshots_server::SnapshotsServer;
 use swarm_api::usage_server::UsageServer;
 use swarm_api::vulnerabilities_server::VulnerabilitiesServer;
 use swarm_api::watch_server::WatchServer;
+use swarm_identity::ca::{NodeCa, RecoveryService};
 use tonic::service::Routes;
 
 use super::ManagerInner;
@@ -36,15 +40,11 @@ use crate::control::node_volumes::NodeVolumesService;
 use crate::control::scanner::ScannerService;
 use crate::control::snapshot::SnapshotService;
 use crate::control::watch::WatchService;
-use crate::identity::authorize::{AuthService, Authorizer};
-use crate::identity::ca::{NodeCa, RecoveryService};
 use crate::leader::dispatcher::DispatcherService;
 use crate::leader::logs::{LogBrokerService, LogsService};
 use crate::leader::proxy::LeaderProxy;
 use crate::leader::usage::UsageService;
-use crate::raft::managers::Managers;
 use crate::raft::membership::MembershipService;
-use crate::raft::replica_read::ReplicaReadGate;
 use crate::raft::service::{MAX_MESSAGE_SIZE, RaftService};
 use crate::scanner::ClusterScanner;
 use crate::vulnerability::VulnerabilityService;

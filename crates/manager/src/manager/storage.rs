@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use swarm_access::managers::peers::PeerChannels;
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{Replica, ReplicaConfig, StoreError};
 
 use super::{Mode, NodeStorage};
 use crate::backup::upload::SnapshotUploader;
 use crate::raft::join::new_raft_id;
-use crate::raft::peers::PeerChannels;
 use crate::raft::service::PeerTransport;
 use crate::scanner::ClusterScanner;
-use swarm_controller::clock::Clock;
 
 impl NodeStorage {
     pub(super) fn cluster_scanner(

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use swarm_access::error::status_cause;
+use swarm_access::managers::address_book::AddressBook;
 use swarm_api::manager_discovery_client::ManagerDiscoveryClient;
 use swarm_api::{AnnounceRequest, AnnounceResponse};
 use swarm_ca::Credentials;
 use swarm_raft_store::Member;
-
-use crate::raft::address_book::AddressBook;
 
 /// Timeout for an announcement. Connecting alone can take three seconds.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -72,23 +72,6 @@ pub async fn announce(
         Ok(Err(status)) => Err(status_cause(&status)),
         Err(_) => Err(format!("no response within {} s", ANNOUNCE_TIMEOUT.as_secs())),
     }
-}
-
-/// Returns the innermost error message of a failed RPC, such as the OS error for a connection failure.
-pub fn status_cause(status: &tonic::Status) -> String {
-    match std::error::Error::source(status) {
-        Some(error) => root_cause(error),
-        None => status.message().to_owned(),
-    }
-}
-
-/// Returns the message of the innermost error source.
-pub fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut last = error;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    last.to_string()
 }
 
 /// Announces this manager's address and records the addresses of other managers.

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::RngExt;
+use swarm_access::error::status_cause;
 use swarm_api::raft_membership_client::RaftMembershipClient;
 use swarm_api::{Node, RaftJoinRequest, RaftJoinResponse};
 use swarm_raft_store::{Member, Replica};
 use swarm_throttle::Backoff;
 use tokio::sync::{Notify, watch};
 
-use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer, status_cause};
+use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 
 /// Timeout for a join request, which may include a snapshot transfer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(150);

@@ -7,15 +7,14 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
+use swarm_access::managers::quorum::{check_removal, desired_workers};
 use swarm_api::{ManagerStatus, Node, NodeRole};
-use swarm_raft_store::{Member, Store, View};
-use tokio_util::sync::CancellationToken;
-
-use crate::error::ApiError;
-use crate::raft::managers::Managers;
-use crate::raft::quorum::check_removal;
 use swarm_controller::changes::{affects, wait_for_change};
 use swarm_controller::clock::Clock;
+use swarm_raft_store::{Member, Store, View};
+use tokio_util::sync::CancellationToken;
 
 mod service;
 #[cfg(test)]
@@ -151,11 +150,4 @@ fn pending_role_changes(view: &View) -> Vec<(String, NodeRole)> {
         (desired != node.role()).then(|| (node.id.clone(), desired))
     };
     view.all::<Node>().filter_map(pending).collect()
-}
-
-/// Returns the nodes with a desired role of worker. Some may still be managers, and quorum checks must treat them as removed.
-pub fn desired_workers(view: &View) -> Vec<String> {
-    let is_desired_worker =
-        |n: &&Node| n.spec.as_ref().is_some_and(|s| s.desired_role() == NodeRole::Worker);
-    view.all::<Node>().filter(is_desired_worker).map(|n| n.id.clone()).collect()
 }

@@ -7,6 +7,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
+use swarm_access::authorize::calling_node;
+use swarm_access::error::status_cause;
+use swarm_access::managers::peers::PeerChannels;
 use swarm_api::raft_client::RaftClient;
 use swarm_api::{RaftEnvelope, raft_server};
 use swarm_raft_store::{
@@ -16,10 +19,7 @@ use tokio_stream::{Stream, StreamExt};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::identity::authorize::calling_node;
-use crate::raft::discovery::status_cause;
 use crate::raft::not_ready::{PeerFailures, PendingCall};
-use crate::raft::peers::PeerChannels;
 
 /// Maximum size of a Raft message, in bytes: a framed snapshot chunk or a batch of log entries.
 pub const MAX_MESSAGE_SIZE: usize =

@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::scanner::NOT_SET_UP;
 use swarm_api::{Cluster, ScanDatabase, ScannerConfig, UpdateScanDatabaseResponse, time};
+use swarm_controller::changes::affects;
 use swarm_raft_store::{Change, Transaction, View};
 
 use super::{ClusterScanner, stored_config};
-use crate::error::ApiError;
 use crate::job_runner::Job;
-use swarm_controller::changes::affects;
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Delay after a failed update.

@@ -4,11 +4,11 @@ use std::time::UNIX_EPOCH;
 
 use swarm_api::time::nanos;
 use swarm_api::*;
+use swarm_orchestrator::testing::{World, annotations, task_template};
 
 use super::plan::{MAX_OPERATIONS_PER_NODE, RETRY_DELAYS};
 use super::*;
 use crate::control::volume::health;
-use crate::reconcile::tests::{World, annotations, task_template};
 
 const HOUR: i64 = 3600 * 1_000_000_000;
 

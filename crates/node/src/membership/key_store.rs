@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swarm_manager::identity::cluster_keys::{DataKey, KeyStore, ManagerKeys};
+use swarm_identity::cluster_keys::{DataKey, KeyStore, ManagerKeys};
 
 use crate::membership::certificate::CertificateRenewer;
 use crate::state::StateDir;

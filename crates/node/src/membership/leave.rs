@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use swarm_access::error::status_cause;
 use swarm_api::raft_membership_client::RaftMembershipClient;
 use swarm_api::{Config, Network, Node, NodeRole, RaftLeaveRequest, Secret, Service};
-use swarm_manager::raft::discovery::status_cause;
 use swarm_manager::{Manager, RemovalImpact, View};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_access::managers::address_book::AddressBook;
 use swarm_agent::doctor::ManagerCheck;
 use swarm_api::{ManagerPeer, SessionMessage};
 use swarm_ca::{Caller, Credentials};
-use swarm_manager::raft::address_book::AddressBook;
 use swarm_manager::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use swarm_manager::{Manager, ManagerConfig, ManagerError, ManagerMember, Mode};
 use tokio::sync::{Mutex, watch};

@@ -8,10 +8,10 @@ use std::future::ready;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use swarm_access::authorize::required_role;
 use swarm_agent::session_state::SessionState;
 use swarm_budget::Account;
 use swarm_ca::{Caller, ClientConnection, ClientInfo};
-use swarm_manager::identity::authorize::required_role;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

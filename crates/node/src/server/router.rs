@@ -10,7 +10,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
-use swarm_manager::identity::authorize::{RequiredRole, required_role};
+use swarm_access::authorize::{RequiredRole, required_role};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;

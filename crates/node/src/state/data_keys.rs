@@ -6,8 +6,8 @@
 use std::io;
 
 use aws_lc_rs::rand;
+use swarm_identity::cluster_keys::DataKey;
 use swarm_manager::DataKeys;
-use swarm_manager::identity::cluster_keys::DataKey;
 use zeroize::Zeroizing;
 
 use crate::state::vault::{Vault, VaultError};

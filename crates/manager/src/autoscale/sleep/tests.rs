@@ -3,9 +3,9 @@ use swarm_api::time::to_proto;
 use swarm_api::{
     Autoscale, HttpRoute, HttpTraffic, Node, NodeState, ReplicatedMode, ServiceSpec, UpdateState,
 };
+use swarm_dispatcher::traffic::TrafficReport;
 
 use super::*;
-use crate::traffic::TrafficReport;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,11 +1,11 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use swarm_ca::{Credentials, Root};
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{ArchiveMeta, Store, write_archive};
 
 use super::*;
 use crate::{Manager, ManagerConfig, Mode};
-use swarm_controller::clock::Clock;
 
 const DATA_KEY: [u8; 32] = [3; 32];
 
@@ -85,7 +85,7 @@ async fn start_manager(dir: &Path, identity: Identity) -> (Manager, View) {
         advertise_addr: "127.0.0.1:1".into(),
         data_keys: DATA_KEY.into(),
         clock: Clock::system(),
-        address_book: crate::raft::address_book::AddressBook::default(),
+        address_book: swarm_access::managers::address_book::AddressBook::default(),
         storage: None,
     };
     let manager = Manager::start(config, Mode::Restart { manager_addrs: vec![] }).await.unwrap();

@@ -1,11 +1,11 @@
 //! Seeded simulations of whole releases, which evaluate the requests as often as the leader does.
 
-use CanaryVerdict::{Fail, InsufficientTraffic, Pass};
 use swarm_api::latency;
+use swarm_dispatcher::traffic::{TrafficCounts, VersionCounts};
 
 use super::*;
 use crate::canary::analysis::compare;
-use crate::traffic::{TrafficCounts, VersionCounts};
+use CanaryVerdict::{Fail, InsufficientTraffic, Pass};
 
 /// SplitMix64, so that the simulations do not depend on the version of a library.
 struct Random(u64);

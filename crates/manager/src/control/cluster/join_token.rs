@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::time::{timestamp, to_std};
 use swarm_api::*;
 use swarm_ca::JoinToken;
+use swarm_identity::temporary_token::is_expired;
 
 use crate::control::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
-use crate::identity::temporary_token::is_expired;
 
 /// Maximum lifetime of a temporary token.
 const MAX_VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);

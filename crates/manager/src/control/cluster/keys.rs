@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::time::to_std;
 use swarm_api::*;
 use swarm_ca::{CaError, RecoveryKey, UnlockKey};
 
 use crate::control::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
 
 /// Minimum snapshot interval. Shorter intervals would overload a large cluster.
 const MIN_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);

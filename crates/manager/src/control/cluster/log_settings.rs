@@ -1,8 +1,7 @@
 //! Validation of the cluster's log settings.
 
+use swarm_access::error::ApiError;
 use swarm_api::{ClusterSpec, log_driver};
-
-use crate::error::ApiError;
 
 /// Returns `spec` with the credentials that were redacted when the caller read it, and validates its log settings.
 pub(super) fn resolve(

@@ -1,13 +1,13 @@
 //! Starts a root CA rotation, which `identity::root_rotation` completes.
 
+use swarm_access::error::ApiError;
 use swarm_api::*;
 use swarm_ca::Root;
+use swarm_identity::root_rotation;
 
 use super::CLUSTER_NAME;
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::control::redact;
-use crate::error::ApiError;
-use crate::identity::root_rotation;
 
 pub async fn rotate(
     context: &ControlContext,

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use swarm_access::error::status_cause;
 use swarm_api::volume_data_client::VolumeDataClient;
 use swarm_api::{Backup, BackupRepository, Node, ReadBackupsRequest};
 use swarm_ca::Credentials;
-
-use crate::raft::discovery::status_cause;
 
 /// Timeout for reading a repository. It includes the key derivation and one request per backup.
 const READ_TIMEOUT: Duration = Duration::from_secs(90);

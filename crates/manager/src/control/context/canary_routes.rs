@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::route::effective_routes;
 use swarm_api::{BackendProtocol, Service};
 use swarm_raft_store::Transaction;
-
-use crate::error::ApiError;
 
 /// Rejects a change after which a release could not compare the versions. Routes from labels must be up to date.
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {

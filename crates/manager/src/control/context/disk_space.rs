@@ -1,12 +1,12 @@
 //! Rejects writes that grow the cluster state while the leader's disk is full. The remaining space is reserved for
 //! removals and essential records.
 
+use swarm_access::error::ApiError;
 use swarm_api::service_spec::Mode;
 use swarm_api::{Node, Service};
 use swarm_raft_store::{Transaction, View};
 
 use super::ControlContext;
-use crate::error::ApiError;
 
 /// Permitted growth in bytes. Draining a node or scaling a service to zero slightly enlarges the object but frees much
 /// more space.

@@ -1,12 +1,11 @@
 //! Enforces a common spec size limit for all object kinds and RPCs.
 
 use prost::Message;
+use swarm_access::error::ApiError;
 use swarm_api::limits::MAX_OBJECT_BYTES;
 use swarm_api::object::Stored;
 use swarm_api::{Cluster, Config, Network, Node, Secret};
 use swarm_raft_store::Transaction;
-
-use crate::error::ApiError;
 
 /// Rejects a transaction that grows a spec beyond the limit. Services are omitted here because they are checked earlier,
 /// before validation, which would be too slow for an oversized spec.

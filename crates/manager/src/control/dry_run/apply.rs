@@ -1,12 +1,12 @@
 //! Applies dry-run changes to a copy of the cluster through the regular handlers, so that the same validation applies.
 
+use swarm_access::error::ApiError;
 use swarm_api::simulate_change_request::Change;
 use swarm_api::*;
 use swarm_raft_store::View;
 
 use crate::control::context::ControlContext;
 use crate::control::{service, stack};
-use crate::error::ApiError;
 
 /// Services or node affected by a change.
 pub enum Affected {

@@ -1,10 +1,8 @@
 //! Explains why a service has no tasks.
 
 use swarm_api::Service;
+use swarm_orchestrator::cron::CronSchedule;
 use swarm_raft_store::View;
-
-use crate::reconcile;
-use crate::reconcile::cron::CronSchedule;
 
 pub fn reason(view: &View, service: &Service, now: i64) -> String {
     let cron = service.schedule().and_then(|schedule| CronSchedule::parse(schedule).ok());
@@ -14,7 +12,7 @@ pub fn reason(view: &View, service: &Service, now: i64) -> String {
         return format!("next run is at {}", cron.format_time(next));
     }
     let no_eligible_node =
-        || !reconcile::explain(view, service, None, now).iter().any(|fit| fit.rank > 0);
+        || !swarm_orchestrator::explain(view, service, None, now).iter().any(|fit| fit.rank > 0);
     if service.is_sleeping() {
         "the service is sleeping until its route receives a request".into()
     } else if service.replicas() == Some(0) {

@@ -6,14 +6,14 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::subnet::{MAX_IPV6_PREFIX_LEN, subnets_overlap};
 use swarm_api::{IpamConfig, Network, NetworkSpec, Node, Service, name};
+use swarm_orchestrator::host_routes;
 use swarm_raft_store::View;
 
 use crate::control::in_use;
-use crate::error::ApiError;
-use crate::reconcile::host_routes;
 
 /// Maximum number of subnets in a spec. They are compared pairwise.
 const MAX_SUBNETS: usize = 256;

@@ -1,10 +1,10 @@
 //! Validation of networks without inter-node tunnels: node-local bridges and macvlan and ipvlan networks on the hosts' LAN.
 
 use ipnet::Ipv6Net;
+use swarm_access::error::ApiError;
 use swarm_api::{Driver, NetworkSpec};
 
 use super::{DOCKER_MTU_OPTION, check_mtu};
-use crate::error::ApiError;
 
 /// Driver option that specifies the host interface.
 const PARENT_OPTION: &str = "parent";

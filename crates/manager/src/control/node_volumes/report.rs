@@ -2,14 +2,14 @@
 //! honest node sends them too when a report crosses a change of ownership.
 
 use prost::Message;
+use swarm_access::error::ApiError;
 use swarm_api::{
     CopyReport, CopyState, Node, ReportVolumesRequest, Volume, VolumeCondition, VolumeInventory,
 };
+use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::Transaction;
 
 use super::{inventory, progress};
-use crate::budget::CommitBudget;
-use crate::error::ApiError;
 
 /// Extent to which a report was recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

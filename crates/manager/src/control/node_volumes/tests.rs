@@ -7,11 +7,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use swarm_api::VolumeStage::{AwaitingStop, Failed, Finished, Working};
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
 use swarm_api::*;
+use swarm_orchestrator::testing::{World, annotations, task_template};
 
 use super::progress::PROGRESS_INTERVAL;
 use super::*;
 use crate::control::volume::reported::MAX_SIZE_BYTES;
-use crate::reconcile::tests::{World, annotations, task_template};
 
 /// A cluster in which volume `data` is moving from node `a` to node `b`.
 struct Fixture {

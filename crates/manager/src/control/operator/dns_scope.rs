@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_access::error::ApiError;
 use swarm_api::dns_scope::GrantedName;
 use swarm_api::object::Stored;
 use swarm_api::*;
@@ -14,7 +15,6 @@ use swarm_raft_store::Transaction;
 use super::ownership::stack_name;
 use super::restricted_client;
 use super::update::only_scales_or_restarts;
-use crate::error::ApiError;
 
 /// A network ID and a lowercase name on that network.
 type NetworkDnsName = (String, String);

@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_access::error::ApiError;
 use swarm_api::mount::Type;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
-
-use crate::error::ApiError;
 
 /// Returns the object's stack name, or an empty string if it has none.
 pub fn stack_name<T: Stored>(object: &T) -> &str {

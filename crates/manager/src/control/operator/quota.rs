@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_access::error::ApiError;
 use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
 use super::ownership::{assigned_stacks, stack_name};
 use super::usage::{QuotaUsage, Usage, is_lingering, task_usage};
-use crate::error::ApiError;
 
 /// Key of the shared quota. Limits configured under this key are also the defaults for all stacks.
 const SHARED_KEY: &str = "";

@@ -1,11 +1,11 @@
 //! Authorizes the routes of an operator's service. `control::route` checks their references.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::{Service, grant};
 
 use super::{OperatorAuthorizer, missing_grant};
-use crate::error::ApiError;
 
 /// Returns whether the managers have changed only what they derive from the routes and labels of other services.
 pub(super) fn is_derived_change(before: Option<&Service>, after: Option<&Service>) -> bool {

@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::{ApiClient, Cluster, GrantKind, HttpRoute, Secret, Service};
 use swarm_raft_store::{Transaction, View};
+use swarm_route_state::ServiceChange;
 
 use super::missing_grant;
 use super::ownership::{members, stack_name};
 use super::usage::may_roll_back;
-use crate::error::ApiError;
-use crate::route_state::{self, ServiceChange};
 
 /// The limits of a stack, in the order of [`Cost`]. Each host may cause a certificate order, every proxy receives a copy of a
 /// secret for each route, and a compiled pattern is much larger than its text.
@@ -94,7 +94,7 @@ fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Servic
         }
         let all: Vec<&Service> = by_id.into_values().collect();
         let changes: Vec<ServiceChange<'_>> = restored.iter().map(|s| (None, Some(s))).collect();
-        let translated = route_state::update_label_routes(&all, &settings, Some(&changes));
+        let translated = swarm_route_state::update_label_routes(&all, &settings, Some(&changes));
         restored.extend(translated);
     }
     // A translated service replaces its earlier entry.

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use swarm_access::error::ApiError;
 use swarm_api::grant::Grant;
 use swarm_api::object::Stored;
 use swarm_api::*;
@@ -9,7 +10,6 @@ use swarm_api::*;
 use super::ownership::{literal_prefix, named_volumes, stack_name};
 use super::update::{changes_tasks, only_scales_or_restarts};
 use super::{OperatorAuthorizer, admin_only, check_access, missing_grant, out_of_scope};
-use crate::error::ApiError;
 
 impl OperatorAuthorizer<'_> {
     /// Checks the creation or update of a service in one of the operator's stacks.

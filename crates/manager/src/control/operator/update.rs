@@ -1,10 +1,10 @@
 //! Classifies an update of a service, and applies the settings that operators' services must have.
 
+use swarm_access::error::ApiError;
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
 
 use super::restricted_client;
-use crate::error::ApiError;
 
 /// Returns whether an update only scales or restarts the service. These are the only changes that an operator may apply
 /// to a service with host access; all other fields must be equal.

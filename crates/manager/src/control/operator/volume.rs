@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::volume::claim;
 use swarm_api::*;
@@ -12,7 +13,6 @@ use swarm_raft_store::View;
 use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_name};
 use super::{OperatorAuthorizer, admin_only, check_access, out_of_scope};
 use crate::control::in_use::bound_tasks;
-use crate::error::ApiError;
 
 impl OperatorAuthorizer<'_> {
     /// Rejects a volume unless every possible expansion of its name belongs to the service's stack. `is_new` is false

@@ -1,12 +1,12 @@
 //! Pull-through caches. A registry in proxy mode has one upstream registry and rejects pushes, so each has its own service.
 
+use swarm_access::error::ApiError;
 use swarm_api::stack::REGISTRY_CACHE_PREFIX;
 use swarm_api::*;
 
 use super::instance::{self, Instance};
 use super::{files, hosts, service_spec};
 use crate::control::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
 
 /// Maximum number of caches. The full list is sent to every node.
 const MAX_CACHES: usize = 16;

@@ -4,20 +4,20 @@ use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
 use swarm_api::object::Stored;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::{Cluster, Meta, Node, Service, Task};
+use swarm_controller::changes::{Tasks, affects};
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{Change, Store, View};
 
 use super::hosts;
 use super::instance::Instance;
 use crate::admission::Admission;
 use crate::control::context::ControlContext;
-use crate::error::ApiError;
 use crate::job_runner::{self, Job};
-use crate::raft::managers::Managers;
-use swarm_controller::changes::{Tasks, affects};
-use swarm_controller::clock::Clock;
 
 /// Delay after a change, so that a joining manager causes one restart of the registry, and not one per reported name.
 const SETTLE_DELAY: Duration = Duration::from_secs(1);

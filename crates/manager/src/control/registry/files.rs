@@ -1,9 +1,8 @@
 //! The files that a registry container receives as secrets.
 
+use swarm_access::error::ApiError;
 pub use swarm_api::registry_content::STORAGE_PATH;
 use swarm_api::{RegistryAuth, id};
-
-use crate::error::ApiError;
 
 /// Name of the configuration file.
 pub const CONFIG: &str = "registry.yml";

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::*;
@@ -14,7 +15,6 @@ use crate::control::context::{ControlContext, stored_cluster};
 use crate::control::secret_config::{self, SecretOrConfig};
 use crate::control::service::declarative::{self, ServiceApplier};
 use crate::control::service::{self, ports};
-use crate::error::ApiError;
 
 /// Remaining validity at which a server certificate is renewed.
 const RENEW_BEFORE: Duration = Duration::from_secs(VALIDITY.as_secs() / 3);

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::service_spec::Mode;
 use swarm_api::stack::REGISTRY_LABEL;
 use swarm_api::*;
 
 use super::files::{self, CONTAINER_PORT};
-use crate::error::ApiError;
 
 /// Only the user of the registry process can read its secrets.
 const SECRET_MODE: u32 = 0o400;

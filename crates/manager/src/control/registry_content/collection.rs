@@ -3,6 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use swarm_access::audit::Recorder;
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
 use swarm_api::audit::OUTCOME_DONE;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::{
@@ -10,16 +13,13 @@ use swarm_api::{
     RegistryRetention, sanitize,
 };
 use swarm_ca::Credentials;
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{Change, Store, Transaction, View};
 
 use super::storage::Storage;
 use crate::admission::Admission;
-use crate::audit::Recorder;
 use crate::control::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
 use crate::job_runner::Job;
-use crate::raft::managers::Managers;
-use swarm_controller::clock::Clock;
 
 /// Time for deployments that resolved an image before its removal to commit, so that the sweep restores the image.
 const DEPLOYMENT_DELAY: Duration = Duration::from_secs(2);

@@ -1,5 +1,7 @@
 //! Connection to the node that runs the cluster registry.
 
+use swarm_access::error::ApiError;
+use swarm_access::error::status_cause;
 use swarm_api::object::Stored;
 use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
 use swarm_api::registry_storage_client::RegistryStorageClient;
@@ -11,8 +13,6 @@ use tonic::{Code, Response, Status};
 
 use crate::admission::Admission;
 use crate::control::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
-use crate::raft::discovery::status_cause;
 
 /// The files of one running registry task. Replicas share their storage.
 pub struct Storage {

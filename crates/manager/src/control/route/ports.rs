@@ -1,13 +1,13 @@
 //! Conflicts between the ports of the proxy and the ports of services and daemons.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Cluster, HttpSettings, Node, NodeRole, PortConfig, Service};
+use swarm_orchestrator::http_port;
 use swarm_raft_store::{Transaction, View};
 
 use super::Locate;
 use crate::control::daemon_port::daemon_port_purpose;
-use crate::error::ApiError;
-use crate::reconcile::http_port;
 
 const REMEDY: &str = "'swarmctl update --http-port N --https-port N'";
 

@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::{AuthResolver, effective_routes, htpasswd};
 use swarm_api::{ApiClient, HttpRoute, Secret, Service};
@@ -9,7 +10,6 @@ use swarm_raft_store::{Transaction, View};
 
 use super::Locate;
 use crate::control::operator::check_readable;
-use crate::error::ApiError;
 
 /// Checks the routes of the `changed` services, each with its state before the transaction.
 pub fn check(

@@ -1,13 +1,13 @@
 //! Changes the configuration of the scanners. The leader runs them first, so that a broken setup is never stored.
 
 use http::Uri;
+use swarm_access::error::ApiError;
 use swarm_api::scanner::{GRYPE, NOT_SET_UP, SYFT};
 use swarm_api::scanner_tool_source::Source;
 use swarm_api::{ImageAccess, ScannerConfig, ScannerTool, ScannerToolSource, SetupScannerRequest};
 use swarm_reference::ImageRef;
 
 use crate::control::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
 use crate::image_query::ImageQuery;
 use crate::scanner::{ScannerHost, stored_config};
 

@@ -3,12 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv6Net;
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Network, NetworkAttachmentConfig, Node, Service, Task, subnet};
+use swarm_orchestrator::holds_address;
 use swarm_raft_store::View;
-
-use crate::error::ApiError;
-use crate::reconcile::holds_address;
 
 /// Rejects the static addresses that the service has gained since `before` and cannot have. Must be called after all
 /// writes of a transaction, so that services can swap addresses.

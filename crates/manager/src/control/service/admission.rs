@@ -1,5 +1,6 @@
 //! Decides which changes of a service are subject to the trust policy.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Service, ServiceSpec, stack};
 use swarm_raft_store::View;
@@ -7,7 +8,6 @@ use swarm_raft_store::View;
 use super::canonical::without_empty_sections;
 use super::image_access::images;
 use crate::admission::Review;
-use crate::error::ApiError;
 
 /// Returns whether writing `spec` starts tasks from a template that is not running. Other changes, such as scaling, remain
 /// possible for a service that violates the policy.

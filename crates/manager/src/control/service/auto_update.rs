@@ -1,5 +1,6 @@
 //! Applies automatic image updates to services, and records their rollbacks.
 
+use swarm_access::error::ApiError;
 use swarm_api::auto_update::{self, set_image};
 use swarm_api::time::from_nanos;
 use swarm_api::{AutoUpdateStatus, Platform, Service};
@@ -9,7 +10,6 @@ use swarm_reference::ImageRef;
 use super::{admission, apply_spec, image_access};
 use crate::admission::Review;
 use crate::control::operator::ownership::members;
-use crate::error::ApiError;
 
 /// Returns `service` updated to `image`, which must belong to the repository of its current image. Fails if the trust
 /// policy rejects it.

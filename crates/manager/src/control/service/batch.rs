@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{ApiClient, Service};
 use swarm_raft_store::View;
 
 use super::validate;
 use crate::control::operator::restricted_client;
-use crate::error::ApiError;
 
 /// Maximum number of changes per operator request.
 const MAX_CHANGES: usize = 2000;

@@ -1,11 +1,11 @@
 //! Admission of canary releases: whether an update starts one, and how it affects one that is in progress.
 
+use swarm_access::error::ApiError;
 use swarm_api::{CanaryState, Service, ServiceSpec, TaskSpec, UpdateState, canary};
 use swarm_raft_store::{Transaction, View};
 
 use crate::control::context::canary_routes::http_ports;
 use crate::control::operator::ownership::members;
-use crate::error::ApiError;
 
 /// Starts, continues or ends the release of `service`, whose spec has just been replaced. `before` is its earlier state.
 ///

@@ -1,5 +1,6 @@
 //! Creates or updates services by name, for stack deployments and rollbacks.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::Transaction;
@@ -8,7 +9,6 @@ use super::batch::BatchLimiter;
 use super::{ServiceUpdate, create_one, new_service};
 use crate::control::context::ControlContext;
 use crate::control::operator::restricted_client;
-use crate::error::ApiError;
 
 /// Applies defaults to the spec of a declared service and runs the validation that does not require the store.
 pub fn validate(Service { id, spec, registry_auth, .. }: Service) -> Result<Service, ApiError> {

@@ -3,6 +3,7 @@
 //! There is one record per image reference, and it is kept as long as a rollback could restore that image. An unchanged
 //! image keeps its record regardless of which client updates the service.
 
+use swarm_access::error::ApiError;
 use swarm_api::image_access::ImagePolicy;
 use swarm_api::{ApiClient, ClientRole, ContainerSpec, ImageAccess, Service, ServiceSpec};
 use swarm_raft_store::View;
@@ -10,7 +11,6 @@ use swarm_reference::ImageRef;
 
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::control::operator::ownership::Stacks;
-use crate::error::ApiError;
 
 /// Updates `service.image_access` for a service that is about to be written. `view` still shows its stored version, if any.
 ///

@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Node, NodeRole, PortConfig, Protocol, Service, port};
 use swarm_raft_store::View;
 
 use crate::control::daemon_port::daemon_port_purpose;
-use crate::error::ApiError;
 
 /// Index of published ports by number and protocol.
 #[derive(Default)]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{
     ApiClient, Config, Network, NetworkAttachmentConfig, PortConfig, Secret, SecretReference,
@@ -12,7 +13,6 @@ use swarm_raft_store::{ResolveError, View};
 use crate::control::network;
 use crate::control::operator::check_readable;
 use crate::control::secret_config::SecretOrConfig;
-use crate::error::ApiError;
 
 /// Returns the spec with names replaced by IDs. Predefined node-local networks keep their names.
 pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {

@@ -2,12 +2,11 @@
 //!
 //! This module performs no I/O. `resolve` and `ports` check references and port conflicts.
 
+use swarm_access::error::ApiError;
 use swarm_api::constraint::Constraint;
 use swarm_api::limits::MAX_REPLICAS;
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
-
-use crate::error::ApiError;
 
 mod container;
 mod endpoint;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{StoreError, View};
@@ -16,7 +17,6 @@ use crate::control::context::ControlContext;
 use crate::control::operator::ownership::{members, stack_name};
 use crate::control::service::{self, declarative::ServiceApplier};
 use crate::control::{operator, sops};
-use crate::error::ApiError;
 
 pub async fn apply(
     context: &ControlContext,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_api::*;
@@ -9,7 +10,6 @@ use swarm_raft_store::View;
 
 use crate::control::operator::ownership::stack_name;
 use crate::control::{network, secret_config, service};
-use crate::error::ApiError;
 
 /// An object as declared in a stack spec. It has no ID.
 pub struct Declared<T> {

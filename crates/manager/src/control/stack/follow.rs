@@ -2,6 +2,7 @@
 
 mod authorize;
 
+use swarm_access::error::ApiError;
 use swarm_api::gitops::url::Scheme;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
@@ -11,7 +12,6 @@ use super::sync_status::{self, Transition};
 use crate::control::context::ControlContext;
 use crate::control::service::warnings::trust_violations;
 use crate::control::{operator, trust_key};
-use crate::error::ApiError;
 
 /// Maximum number of followed stacks. The leader polls all of them.
 const MAX_FOLLOWED: usize = 500;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Config, ContainerSpec, Secret, Service, StackManifest, Task};
 use swarm_raft_store::View;
@@ -11,7 +12,6 @@ use super::writer::StackWriter;
 use crate::control::in_use;
 use crate::control::operator::check_readable;
 use crate::control::operator::ownership::stack_name;
-use crate::error::ApiError;
 
 /// Removes the managed secrets and configs that no revision, service, service rollback target or active task references.
 pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {

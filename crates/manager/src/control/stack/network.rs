@@ -1,12 +1,12 @@
 //! Creates and updates the networks of a stack. A setting that cannot change on an existing network is an error.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Driver, Network, NetworkSpec};
 
 use super::writer::StackWriter;
 use crate::control::network;
 use crate::control::operator::ownership::stack_name;
-use crate::error::ApiError;
 
 /// Creates the network, or updates the existing network with the same name.
 pub fn apply(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<(), ApiError> {

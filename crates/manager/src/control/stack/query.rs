@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
@@ -11,7 +12,6 @@ use crate::control::context::ControlContext;
 use crate::control::operator::ownership::{has_members, stack_name};
 use crate::control::operator::restricted_client;
 use crate::control::redact;
-use crate::error::ApiError;
 
 /// Lists the stacks that have services or revisions.
 pub async fn list(

@@ -1,5 +1,6 @@
 //! Removes a stack in one transaction. Tasks retain their networks, secrets and configs until they have stopped.
 
+use swarm_access::error::ApiError;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::object::Stored;
 use swarm_api::*;
@@ -9,7 +10,6 @@ use super::query;
 use crate::control::context::{ControlContext, stack_history};
 use crate::control::operator::ownership::members;
 use crate::control::{network, operator, secret_config, service};
-use crate::error::ApiError;
 
 /// Removes the stack's objects and revisions. As in Docker, an object that is in use outside the stack is retained.
 pub async fn remove(

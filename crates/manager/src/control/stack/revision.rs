@@ -1,12 +1,12 @@
 //! Records and looks up the revisions of a stack.
 
+use swarm_access::error::ApiError;
 use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::writer::StackWriter;
 use super::{diff, gc, manifest};
-use crate::error::ApiError;
 
 /// Maximum number of retained revisions, including the latest.
 const MAX_REVISIONS: usize = 10;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Config, Secret, Service, StackManifest};
 use swarm_raft_store::View;
@@ -15,7 +16,6 @@ use super::writer::StackWriter;
 use crate::control::operator::check_readable;
 use crate::control::operator::ownership::members;
 use crate::control::secret_config;
-use crate::error::ApiError;
 
 /// Names of the selected versions, keyed by declared name.
 pub type VersionNames = BTreeMap<String, String>;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{
     AppliedService, ChangeAction, ContainerSpec, HttpRoute, Secret, Service, ServiceSpec, Stack,
@@ -21,7 +22,6 @@ use crate::control::operator::check_readable;
 use crate::control::operator::ownership::{members, stack_name};
 use crate::control::secret_config;
 use crate::control::service::declarative::ServiceApplier;
-use crate::error::ApiError;
 
 /// Stores `data` under the name of `reference`, and updates the services that use other data of that name. `stack` is the
 /// stack that the object belonged to when the request was authorized.

@@ -1,16 +1,16 @@
 //! Connects individual running tasks to attachable networks and disconnects them, for debugging or temporary access. The
 //! task's node applies the change. Replacement tasks are not connected; add the network to the service spec for that.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
+use swarm_orchestrator::NetworkConnector;
 use swarm_raft_store::View;
 
 use super::find;
 use crate::control::context::ControlContext;
 use crate::control::network;
 use crate::control::operator::dns_scope;
-use crate::error::ApiError;
-use crate::reconcile::NetworkConnector;
 
 pub async fn connect(
     context: &ControlContext,

@@ -1,10 +1,9 @@
 //! Resolves tasks by ID, name or container name.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Node, Service, Task};
 use swarm_raft_store::{ResolveError, View};
-
-use crate::error::ApiError;
 
 /// Resolves `reference` to a service (by name or ID) or to a task (by ID or a name such as `web.1`).
 pub fn service_or_task<'v>(

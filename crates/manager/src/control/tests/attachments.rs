@@ -3,7 +3,6 @@
 use super::placement::{context_with_nodes, converge};
 use super::services::{create_service, spec};
 use super::*;
-use crate::dispatch;
 
 /// Creates two nodes, a one-replica service `web` on network `own`, and three more networks.
 async fn setup() -> ControlContext {
@@ -53,9 +52,13 @@ async fn report_running(context: &ControlContext, task: &Task, connected: &str) 
     let state = TaskState::Running.into();
     let status = Some(TaskStatus { state, connected_networks, ..TaskStatus::default() });
     let update = TaskStatusUpdate { task_id: task.id.clone(), status };
-    dispatch::record_task_statuses(&context.store, &context.clock, &[(&task.node_id, &update)])
-        .await
-        .unwrap();
+    swarm_orchestrator::task_status::record_task_statuses(
+        &context.store,
+        &context.clock,
+        &[(&task.node_id, &update)],
+    )
+    .await
+    .unwrap();
 }
 
 #[tokio::test]

@@ -1,10 +1,10 @@
 //! Standalone containers attached to swarm networks.
 
+use swarm_orchestrator::testing::{World, on_network};
 use tonic::Code;
 
 use super::*;
 use crate::control::attachments::AttachmentService;
-use crate::reconcile::tests::{World, on_network};
 
 fn new_attachment(container: &str, network: &str) -> ContainerAttachment {
     ContainerAttachment {

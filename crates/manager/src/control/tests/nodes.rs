@@ -49,7 +49,7 @@ async fn removal_revokes_node_and_orphans_tasks() {
     let view = context.view().await.unwrap();
     assert!(view.get::<Node>("w1").is_none());
     assert_eq!(view.get::<Task>("t1").unwrap().state(), TaskState::Orphaned);
-    assert!(crate::identity::authorize::is_removed(&view, "w1"));
+    assert!(swarm_access::authorize::is_removed(&view, "w1"));
 }
 
 #[tokio::test]

@@ -92,7 +92,7 @@ async fn create_shared_network(root: &ControlContext) {
 
 /// Returns the lower-case names that the assignments export for this service.
 fn exported_names(view: &swarm_raft_store::View, service: &Service) -> Vec<String> {
-    let endpoints = crate::dispatch::service_endpoints(view, service).into_iter();
+    let endpoints = swarm_dispatcher::service_endpoints(view, service).into_iter();
     let names = endpoints.flat_map(|endpoint| match endpoint.dns_scoped {
         true => endpoint.exported_names,
         false => endpoint.aliases.into_iter().chain([endpoint.service_name]).collect(),

@@ -4,7 +4,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::services::{create_service, spec, update_request};
 use super::*;
-use crate::reconcile;
 
 /// Returns a context with ready nodes that have the given memory in bytes.
 pub async fn context_with_nodes(nodes: &[(&str, i64)]) -> ControlContext {
@@ -56,15 +55,15 @@ fn placements(response: &SimulateChangeResponse) -> Vec<(&str, &str, &str)> {
 /// Runs the reconciler on the real store until it converges.
 pub async fn converge(context: &ControlContext) {
     let (now, cancel) = (context.clock.now_nanos(), CancellationToken::new());
-    assert!(reconcile::simulate(&context.store, now, &cancel).await.unwrap());
+    assert!(swarm_orchestrator::simulate(&context.store, now, &cancel).await.unwrap());
 }
 
 #[tokio::test]
 async fn canceled_simulation_stops_before_convergence() {
     let (store, cancel) = (swarm_raft_store::Store::standalone(), CancellationToken::new());
-    assert!(reconcile::simulate(&store, 0, &cancel).await.unwrap());
+    assert!(swarm_orchestrator::simulate(&store, 0, &cancel).await.unwrap());
     cancel.cancel();
-    assert!(!reconcile::simulate(&store, 0, &cancel).await.unwrap());
+    assert!(!swarm_orchestrator::simulate(&store, 0, &cancel).await.unwrap());
 }
 
 #[tokio::test]

@@ -213,7 +213,7 @@ async fn reconciler_removes_tasks_of_removed_service() {
     service::remove(&context, request).await.unwrap();
     let view = context.view().await.unwrap();
     assert!(view.get::<Service>(&web.id).is_none());
-    let plan = crate::reconcile::compute_plan(&view, 0, &mut id::random_id);
+    let plan = swarm_orchestrator::compute_plan(&view, 0, &mut id::random_id);
     assert_eq!(plan.updated_tasks[0].desired_state(), TaskState::Remove);
 }
 
@@ -242,7 +242,7 @@ async fn removes_large_service_across_multiple_commits() {
     let remaining = || context.store.view().tasks_by_service(&web.id).filter(is_remaining).count();
     while remaining() > 0 {
         let write = |tx: &mut Transaction| {
-            let mut plan = crate::reconcile::compute_plan(tx.view(), 0, &mut id::random_id);
+            let mut plan = swarm_orchestrator::compute_plan(tx.view(), 0, &mut id::random_id);
             Ok(plan.apply(tx)?)
         };
         context.write(write).await.unwrap();

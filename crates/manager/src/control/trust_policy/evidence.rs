@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::*;
 use swarm_reference::ImageRef;
 use tokio::time::timeout;
@@ -10,7 +11,6 @@ use tonic::{Request, Response, Status};
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::control::service::image_access::image_rule;
 use crate::control::{Control, operator};
-use crate::error::ApiError;
 use crate::image_query::ImageQuery;
 
 /// Maximum time for a test, which may include a scan. Shorter than the timeout of the client.

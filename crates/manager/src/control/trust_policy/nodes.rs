@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use swarm_access::error::status_cause;
 use swarm_api::peer_client::PeerClient;
 use swarm_api::sanitize::escape_single_line;
 use swarm_api::workload_violation::Kind;
@@ -12,7 +13,6 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use crate::control::context::ControlContext;
-use crate::raft::discovery::status_cause;
 
 /// Maximum number of nodes that are called concurrently.
 const MAX_CONCURRENCY: usize = 64;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::trust::{Evaluator, Violation, ViolationReason};
 use swarm_api::workload_violation::Kind;
@@ -13,7 +14,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::nodes;
 use crate::control::context::{ControlContext, stored_cluster};
-use crate::error::ApiError;
 use crate::image_query::ImageQuery;
 
 /// Time to verify the images whose stored evidence does not satisfy the policy.

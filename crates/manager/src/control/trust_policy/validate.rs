@@ -1,12 +1,12 @@
 //! Validation of a new rule.
 
 use prost::Message;
+use swarm_access::error::ApiError;
 use swarm_api::signing::MAX_TRUSTED_ROOT_SIZE;
 use swarm_api::trust::normalize_prefix;
 use swarm_api::{KeylessIdentity, TrustMode, TrustRule, VulnerabilitySeverity};
 
 use crate::control::context::ControlContext;
-use crate::error::ApiError;
 
 /// Maximum encoded size of a rule in bytes.
 const MAX_RULE_SIZE: usize = 2 << 10;

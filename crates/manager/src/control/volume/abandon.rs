@@ -1,11 +1,11 @@
 //! Abandons the current copy of a volume, so that its tasks start with an empty one.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{AbandonVolumeRequest, AbandonVolumeResponse, VolumeCondition};
 
 use super::{lookup, operation};
 use crate::control::context::ControlContext;
-use crate::error::ApiError;
 
 pub async fn abandon(
     context: &ControlContext,

@@ -1,18 +1,18 @@
 //! Backups and verifications, and the backup policy of a volume.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::volume::claim;
 use swarm_api::volume::policy::{self, BackupPolicy, PolicyError};
 use swarm_api::*;
+use swarm_identity::backup_target;
 use swarm_raft_store::View;
 
 use super::users::{VolumeUsers, slot_claims};
 use super::{lookup, operation};
-use crate::backup_target;
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::control::in_use::bound_tasks;
 use crate::control::operator::ownership::stack_name;
-use crate::error::ApiError;
 
 /// Backup policy and the service that declares it.
 pub struct DeclaredPolicy<'v> {

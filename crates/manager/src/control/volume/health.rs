@@ -6,10 +6,10 @@ use prost_types::Timestamp;
 use swarm_api::object::Stored;
 use swarm_api::time::{nanos, to_nanos};
 use swarm_api::*;
+use swarm_orchestrator::volume::unavailable_reason;
 use swarm_raft_store::View;
 
 use crate::control::in_use::bound_tasks;
-use crate::reconcile::volume::unavailable_reason;
 
 /// Time after its due time at which a backup or verification that has not started is overdue. Allows for queuing.
 const GRACE_PERIOD: Duration = Duration::from_secs(15 * 60);

@@ -1,14 +1,14 @@
 //! Lists the named volumes of all nodes.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
+use swarm_orchestrator::volume::unavailable_reason;
 use swarm_raft_store::View;
 
 use super::users::VolumeUsers;
 use super::{health, lookup};
 use crate::control::context::ControlContext;
-use crate::error::ApiError;
-use crate::reconcile::volume::unavailable_reason;
 
 pub async fn list(
     context: &ControlContext,

@@ -1,16 +1,16 @@
 //! Resolves and authorizes the volume of a request, and adopts plain volumes. ID prefixes are not accepted, because they could
 //! also be the names of unmanaged volumes.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::volume::claim;
 use swarm_api::{Annotations, LocalVolume, Node, Volume, name};
+use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
 
 use super::users::{VolumeUsers, unbound_reason};
 use crate::control::context::ControlContext;
 use crate::control::operator;
-use crate::error::ApiError;
-use crate::reconcile::meets_constraints;
 
 /// Position of a new volume among the IDs that a request generates.
 const VOLUME_ID_INDEX: usize = 1;

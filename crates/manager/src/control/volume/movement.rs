@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
+use swarm_orchestrator::should_have_task;
 use swarm_raft_store::{Transaction, View};
 use swarm_scheduler::{NodeResources, matches_placement};
 
@@ -11,8 +13,6 @@ use super::users::{VolumeUsers, slot_claims, unbound_reason};
 use super::{lookup, operation};
 use crate::control::context::ControlContext;
 use crate::control::in_use::bound_tasks;
-use crate::error::ApiError;
-use crate::reconcile::should_have_task;
 
 /// Maximum number of volumes in one move. They change phases in one transaction.
 const MAX_GROUP_SIZE: usize = 64;

@@ -1,5 +1,6 @@
 //! Steps that all volume operations share: preconditions, start, cancellation and the response.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::*;
@@ -7,7 +8,6 @@ use swarm_raft_store::{Transaction, View};
 
 use super::lookup;
 use crate::control::context::ControlContext;
-use crate::error::ApiError;
 
 /// Position of the operation among the IDs that a request generates.
 const OPERATION_ID_INDEX: usize = 0;

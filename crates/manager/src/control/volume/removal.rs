@@ -1,5 +1,6 @@
 //! Removal of managed volumes. The object is retained until the nodes have deleted all of its copies.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::volume::claim;
 use swarm_api::{Node, RemoveVolumeRequest, RemoveVolumeResponse, Service, Volume};
@@ -8,7 +9,6 @@ use swarm_raft_store::Transaction;
 use super::{lookup, operation};
 use crate::control::context::ControlContext;
 use crate::control::in_use::bound_tasks;
-use crate::error::ApiError;
 
 pub async fn remove_volume(
     context: &ControlContext,

@@ -1,16 +1,16 @@
 //! Lists the backups in a repository. A node reads it, because the backup libraries run only in the confined volume process
 //! and a directory target may exist only on that node.
 
+use swarm_access::error::ApiError;
 use swarm_api::time::to_nanos;
 use swarm_api::*;
+use swarm_identity::backup_target;
 use swarm_raft_store::View;
 
 use super::reported::{sanitize_backup, sanitize_error};
 use super::{backup, lookup};
-use crate::backup_target;
 use crate::control::backup_target::volume_path;
 use crate::control::context::ControlContext;
-use crate::error::ApiError;
 
 pub async fn list_backups(
     context: &ControlContext,

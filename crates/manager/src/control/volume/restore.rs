@@ -1,8 +1,10 @@
 //! Restores. The backup is selected before anything is written, so a wrong password or an unreachable target changes nothing.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::*;
+use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
 
 use super::movement::{check_destination, companions};
@@ -10,8 +12,6 @@ use super::users::VolumeUsers;
 use super::{backup, lookup, operation, repository};
 use crate::control::context::ControlContext;
 use crate::control::operator;
-use crate::error::ApiError;
-use crate::reconcile::meets_constraints;
 
 /// Number of volumes that no service uses at which an operator's restores can no longer create volumes. No quota counts them.
 const MAX_UNUSED_VOLUMES: usize = 16;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use swarm_access::authorize::{RequiredRole, required_role};
 use swarm_ca::Caller;
 use swarm_raft_store::StoreError;
 use tonic::body::Body;
@@ -9,7 +10,6 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use super::*;
-use crate::identity::authorize::{RequiredRole, required_role};
 
 /// Services that are served by the node instead of the manager.
 const NODE_SERVICES: [&str; 9] = [

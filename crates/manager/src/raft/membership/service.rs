@@ -1,15 +1,16 @@
 //! Handles Raft join and leave requests on the leader.
 
+use swarm_access::authorize::calling_node;
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
+use swarm_access::managers::quorum::check_removal;
+use swarm_access::managers::quorum::desired_workers;
 use swarm_api::*;
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{Member, Store};
 use tonic::{Request, Response, Status};
 
-use super::{apply_role, desired_workers, store_manager_addresses};
-use crate::error::ApiError;
-use crate::identity::authorize::calling_node;
-use crate::raft::managers::Managers;
-use crate::raft::quorum::check_removal;
-use swarm_controller::clock::Clock;
+use super::{apply_role, store_manager_addresses};
 
 /// The `RaftMembership` gRPC service.
 pub struct MembershipService {

@@ -57,7 +57,7 @@ async fn start_cluster(age: Duration) -> Cluster {
         data_keys: [7; 32].into(),
         clock: Clock::system(),
         storage: None,
-        address_book: swarm_manager::raft::address_book::AddressBook::open(
+        address_book: swarm_access::managers::address_book::AddressBook::open(
             &dir.path().join("addresses"),
         ),
     };

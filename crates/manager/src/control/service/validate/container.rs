@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swarm_access::error::ApiError;
 use swarm_api::time::to_std;
 use swarm_api::*;
 use swarm_reference::ImageRef;
 
 use super::{check_duration, invalid};
-use crate::error::ApiError;
 
 /// Minimum health check interval.
 const MIN_HEALTH_INTERVAL: Duration = Duration::from_millis(1);

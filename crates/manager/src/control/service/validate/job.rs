@@ -1,10 +1,10 @@
 //! Validates job-specific settings.
 
+use swarm_access::error::ApiError;
 use swarm_api::ServiceSpec;
+use swarm_orchestrator::cron::CronSchedule;
 
 use super::invalid;
-use crate::error::ApiError;
-use crate::reconcile::cron::CronSchedule;
 
 /// Maximum number of finished runs retained per job. Each retained run also keeps its tasks in the store.
 const MAX_RETAINED_RUNS: u32 = 100;

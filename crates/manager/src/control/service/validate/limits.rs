@@ -1,10 +1,9 @@
 //! Size limits for service specs. Each task embeds most of the spec, and every manager stores every task.
 
 use prost::Message;
+use swarm_access::error::ApiError;
 use swarm_api::ServiceSpec;
 use swarm_api::limits::MAX_OBJECT_BYTES;
-
-use crate::error::ApiError;
 
 /// Maximum number of entries per list.
 const MAX_ENTRIES_PER_LIST: usize = 1000;

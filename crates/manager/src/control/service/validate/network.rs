@@ -1,8 +1,7 @@
 //! Validates a service's network attachments without accessing the store.
 
+use swarm_access::error::ApiError;
 use swarm_api::NetworkAttachmentConfig;
-
-use crate::error::ApiError;
 
 /// Prefix of the driver options that Docker recognizes. Other options have no effect in Docker either and only produce a
 /// warning.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use swarm_access::error::ApiError;
 use swarm_api::ServiceSpec;
 use swarm_api::template::{Context, Expander};
 
 use super::invalid;
-use crate::error::ApiError;
 
 /// Maximum size in bytes of a hostname template. Managers parse it for every task.
 const MAX_HOSTNAME_TEMPLATE_BYTES: usize = 4096;

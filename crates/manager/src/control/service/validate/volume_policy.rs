@@ -1,13 +1,13 @@
 //! Validation of the volume labels that configure backups and the behavior on node loss.
 
+use swarm_access::error::ApiError;
 use swarm_api::volume::claim;
 use swarm_api::volume::policy::{self, BackupPolicy};
 use swarm_api::{Mount, Schedule, Service, ServiceSpec};
+use swarm_orchestrator::cron::CronSchedule;
 
 use super::invalid;
 use crate::control::volume::users::unmanaged_reason;
-use crate::error::ApiError;
-use crate::reconcile::cron::CronSchedule;
 
 /// Validates the policies of all mounts. The existence of the backup targets is checked in the transaction.
 pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {

@@ -1,13 +1,13 @@
 //! Authorization of follow specs. A repository never gets more rights than the client that selected it. A request replaces
 //! the whole spec, so an operator cannot inherit the grants or secrets of an admin's spec.
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
 
 use crate::control::operator::ownership::stack_name;
 use crate::control::operator::{check_readable, restricted_client};
-use crate::error::ApiError;
 
 /// Returns whether `client` is the controller of `stack`.
 pub fn is_controller(client: Option<&ApiClient>, stack: &str) -> bool {

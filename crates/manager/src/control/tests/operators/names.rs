@@ -108,7 +108,7 @@ async fn connecting_task_scopes_service_names() {
     let request = ConnectTaskRequest { network, task, aliases: vec!["db".into()] };
     assert!(task::connect::connect(&ci, request).await.unwrap().task.unwrap().dns_scoped);
     let view = root.store.view();
-    let endpoints = crate::dispatch::service_endpoints(&view, view.resolve("shop_web").unwrap());
+    let endpoints = swarm_dispatcher::service_endpoints(&view, view.resolve("shop_web").unwrap());
     assert!(endpoints[0].dns_scoped && endpoints[0].exported_names == ["shop_web"]);
 }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use swarm_access::audit::Recorder;
 
 use super::*;
-use crate::audit::Recorder;
 use crate::auto_update::{ImageRegistry, ImageUpdater, findings};
 use crate::image_query::ImageQuery;
 use crate::job_runner::Job;

@@ -1,0 +1,178 @@
+//! API errors and their gRPC status codes. Each message is a single actionable line.
+
+use swarm_api::signing::KeyError;
+use swarm_api::trust::Violation;
+use swarm_api::{ErrorReason, request_id, sanitize};
+use swarm_raft_store::{ResolveError, StoreError};
+use tonic::{Code, Status};
+
+/// Likely cause of a missing leader, shown if the actual cause is unknown.
+const NO_QUORUM_HINT: &str = "it is possible that too few managers are online; make sure more than \
+     half of the managers are online";
+
+/// Error returned for a failed request. Variants are grouped by how the caller should react.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    /// The request is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// A referenced object does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// The name is already in use.
+    #[error("{0}")]
+    AlreadyExists(String),
+    /// The current state of another object prevents the operation.
+    #[error("{0}")]
+    Conflict(String),
+    /// The feature is not supported.
+    #[error("{0}")]
+    Unsupported(String),
+    /// The caller is not authorized.
+    #[error("{0}")]
+    Denied(String),
+    /// An image of the named object violates the trust policy.
+    #[error("{0}: {1}")]
+    Untrusted(String, Box<Violation>),
+    /// The evidence about the request's images is not complete yet. The request can be retried.
+    #[error("the images are still being verified: try again")]
+    Verifying,
+    /// The calling node was removed from the cluster and must rejoin.
+    #[error("node {0} was removed from the swarm")]
+    NodeRemoved(String),
+    /// The cluster has no leader. Contains the cause; the request can be retried.
+    #[error("the swarm does not have a leader: {0}")]
+    NoLeader(String),
+    /// This manager is out of disk space.
+    #[error("{0}")]
+    InsufficientSpace(String),
+    /// A rate limit was exceeded.
+    #[error("{0}")]
+    RateLimited(String),
+    /// A transient failure, such as an unreachable peer. The request can be retried.
+    #[error("{0}")]
+    Unavailable(String),
+    /// An internal error.
+    #[error("{0}")]
+    Internal(String),
+    /// A store error.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl ApiError {
+    /// Returns the error for a new cluster that has not been initialized yet.
+    pub fn initializing() -> Self {
+        Self::Unavailable("the swarm is initializing: try again".into())
+    }
+
+    /// Prefixes the message of an error about the request with `location`, unless that is empty.
+    #[must_use]
+    pub fn at(mut self, location: &str) -> Self {
+        if let Self::Invalid(message)
+        | Self::NotFound(message)
+        | Self::AlreadyExists(message)
+        | Self::Conflict(message)
+        | Self::Unsupported(message)
+        | Self::Untrusted(message, _)
+        | Self::Denied(message) = &mut self
+            && !location.is_empty()
+        {
+            *message = format!("{location}: {message}");
+        }
+        self
+    }
+
+    /// Returns the error for a missing leader with no known cause.
+    pub fn no_leader() -> Self {
+        Self::NoLeader(NO_QUORUM_HINT.into())
+    }
+}
+
+impl From<KeyError> for ApiError {
+    fn from(error: KeyError) -> Self {
+        match error {
+            KeyError::NotFound(_) => Self::NotFound(error.to_string()),
+            KeyError::PublicOnly(_) | KeyError::NoDefault => Self::Conflict(error.to_string()),
+        }
+    }
+}
+
+impl From<ResolveError> for ApiError {
+    fn from(error: ResolveError) -> Self {
+        match error {
+            ResolveError::NotFound { .. } => Self::NotFound(error.to_string()),
+            ResolveError::Ambiguous { .. } => Self::Invalid(error.to_string()),
+        }
+    }
+}
+
+impl From<ApiError> for Status {
+    fn from(error: ApiError) -> Self {
+        // Messages quote the request, which may be megabytes long.
+        let message = sanitize::error_message(&error);
+        match error {
+            ApiError::Invalid(_) => Self::invalid_argument(message),
+            ApiError::NotFound(_) => Self::not_found(message),
+            ApiError::AlreadyExists(_) => Self::already_exists(message),
+            ApiError::Conflict(_) => Self::failed_precondition(message),
+            ApiError::Unsupported(_) => Self::unimplemented(message),
+            ApiError::Denied(_) => Self::permission_denied(message),
+            ApiError::Untrusted(_, violation) => {
+                let cause = violation.reason.label();
+                ErrorReason::ImageUntrusted.status(Code::PermissionDenied, message, cause)
+            }
+            ApiError::Verifying => {
+                ErrorReason::VerifyingImages.status(Code::Unavailable, message, "")
+            }
+            ApiError::NodeRemoved(_) => {
+                ErrorReason::NodeRemoved.status(Code::PermissionDenied, message, "")
+            }
+            ApiError::NoLeader(cause) => {
+                ErrorReason::NoLeader.status(Code::Unavailable, message, &cause)
+            }
+            ApiError::RateLimited(_) | ApiError::InsufficientSpace(_) => {
+                Self::resource_exhausted(message)
+            }
+            ApiError::Unavailable(_) => Self::unavailable(message),
+            ApiError::Internal(_) => Self::internal(message),
+            ApiError::Store(error) => store_error_status(&error, message),
+        }
+    }
+}
+
+fn store_error_status(error: &StoreError, message: String) -> Status {
+    match error {
+        StoreError::AlreadyExists { .. } | StoreError::DuplicateRequest { .. } => {
+            Status::already_exists(message)
+        }
+        StoreError::NotFound { .. } => Status::not_found(message),
+        StoreError::OutOfSequence { .. } => Status::aborted(message),
+        StoreError::NotLeader { .. } => ApiError::no_leader().into(),
+        StoreError::TooLarge { .. } | StoreError::InsufficientSpace(_) => {
+            Status::resource_exhausted(message)
+        }
+        StoreError::Invalid { .. } => Status::invalid_argument(message),
+        StoreError::Rejected(_) => Status::failed_precondition(message),
+        StoreError::Fatal(_) | StoreError::Corrupted(_) => Status::internal(message),
+        StoreError::NoQuorum { .. } => Status::unavailable(message),
+        StoreError::Timeout { .. } => request_id::mark_indeterminate(Status::unavailable(message)),
+    }
+}
+
+/// Returns the innermost error message of a failed RPC, such as the OS error for a connection failure.
+pub fn status_cause(status: &tonic::Status) -> String {
+    match std::error::Error::source(status) {
+        Some(error) => root_cause(error),
+        None => status.message().to_owned(),
+    }
+}
+
+/// Returns the message of the innermost error source.
+pub fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut last = error;
+    while let Some(source) = last.source() {
+        last = source;
+    }
+    last.to_string()
+}

@@ -1,0 +1,380 @@
+//! Service endpoint assignments: addresses, names and backends per network. They are identical for all nodes and computed once.
+
+mod attachments;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use swarm_api::{
+    Backend, DnsScope, EndpointAssignment, Network, NetworkAttachment, Node, PublishMode, Service,
+    ServiceSpec, Task, TaskState, id, stack, template,
+};
+use swarm_raft_store::View;
+
+/// Length of a container ID in hexadecimal digits.
+const CONTAINER_ID_LEN: usize = 64;
+
+/// Cache of service endpoints for one view. Without it, every agent that connects to a new leader would trigger a scan
+/// of all tasks.
+#[derive(Debug, Default)]
+pub(super) struct EndpointCache {
+    view: View,
+    /// Contains only existing services and removed services with running tasks.
+    by_service: HashMap<String, Arc<[EndpointAssignment]>>,
+    /// IDs of removed services that may still have running tasks.
+    removed_services: BTreeSet<String>,
+    /// IDs of nodes with attached containers.
+    nodes_with_containers: BTreeSet<String>,
+}
+
+impl EndpointCache {
+    /// Advances to `view` and invalidates changed entries. The cost is proportional to the number of changes.
+    pub(super) fn advance(&mut self, view: &View) {
+        if self.view.ptr_eq(view) {
+            return;
+        }
+        let before = std::mem::replace(&mut self.view, view.clone());
+        self.track_removed_services(&before);
+        self.track_nodes_with_containers(&before);
+        if self.by_service.is_empty() {
+            return;
+        }
+        if view.changes_since::<Network>(&before).next().is_some() {
+            return self.by_service.clear();
+        }
+        for (old, new) in view.changes_since::<Service>(&before) {
+            old.or(new).iter().for_each(|service| self.invalidate(&service.id));
+        }
+        for (old, new) in view.changes_since::<Task>(&before) {
+            let old_backends = old.into_iter().flat_map(|task| task_backends(&before, task));
+            if !old_backends.eq(new.into_iter().flat_map(|task| task_backends(view, task))) {
+                old.iter().chain(&new).for_each(|task| self.invalidate(&task.service_id));
+            }
+        }
+        for (old, new) in view.changes_since::<Node>(&before) {
+            if old.is_none_or(Node::is_down) != new.is_none_or(Node::is_down) {
+                let id = old.or(new).map_or("", |node| &node.id);
+                view.tasks_by_node(id).for_each(|task| self.invalidate(&task.service_id));
+            }
+            // The node's attached containers may have changed.
+            old.or(new).iter().for_each(|node| self.invalidate(&node.id));
+        }
+    }
+
+    fn track_removed_services(&mut self, before: &View) {
+        let view = &self.view;
+        if before.version() == 0 {
+            let owners = view.first_task_per_service().map(|task| &task.service_id);
+            let removed = owners.filter(|id| view.get::<Service>(id).is_none());
+            return self.removed_services.extend(removed.cloned());
+        }
+        let removed = view.changes_since::<Service>(before).filter(|(_, new)| new.is_none());
+        self.removed_services.extend(removed.filter_map(|(old, _)| Some(old?.id.clone())));
+    }
+
+    fn track_nodes_with_containers(&mut self, before: &View) {
+        for (old, new) in self.view.changes_since::<Node>(before) {
+            if let Some(node) = old {
+                self.nodes_with_containers.remove(&node.id);
+            }
+            let hosts = new.filter(|node| !node.container_attachments.is_empty());
+            self.nodes_with_containers.extend(hosts.map(|node| node.id.clone()));
+        }
+    }
+
+    /// Returns the IDs of nodes with attached containers. The node ID serves as the service ID of these containers.
+    pub(super) fn nodes_with_containers(&self) -> impl Iterator<Item = String> + use<> {
+        self.nodes_with_containers.clone().into_iter()
+    }
+
+    /// Returns the IDs of removed services that still have running tasks.
+    pub(super) fn removed_services(&mut self) -> Vec<String> {
+        let view = &self.view;
+        // Include tasks on unreachable nodes, which may recover before the tasks are orphaned.
+        let live = |id: &String| view.tasks_by_service(id).any(|task| !task.is_terminal());
+        self.removed_services.retain(live);
+        self.removed_services.iter().cloned().collect()
+    }
+
+    fn invalidate(&mut self, service_id: &str) {
+        self.by_service.remove(service_id);
+    }
+
+    /// Returns the per-network endpoints of a service, or of a node's attached containers.
+    pub(super) fn get(&mut self, service_id: &str) -> Arc<[EndpointAssignment]> {
+        if let Some(cached) = self.by_service.get(service_id) {
+            return Arc::clone(cached);
+        }
+        let endpoints = match find_service(&self.view, service_id) {
+            Some(service) => service_endpoints(&self.view, &service),
+            None if self.nodes_with_containers.contains(service_id) => {
+                attachments::node_endpoints(&self.view, service_id)
+            }
+            None => return Arc::default(),
+        };
+        let endpoints: Arc<[EndpointAssignment]> = endpoints.into();
+        self.by_service.insert(service_id.to_owned(), Arc::clone(&endpoints));
+        endpoints
+    }
+}
+
+/// Returns the service. A removed service is reconstructed from its latest routable task, so that names and addresses
+/// keep working until its tasks have stopped.
+fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>> {
+    if let Some(service) = view.get::<Service>(service_id) {
+        return Some(Cow::Borrowed(service));
+    }
+    let latest = view.tasks_by_service(service_id).filter(|task| is_routable(view, task)).last()?;
+    let endpoint = latest.endpoint.clone().map(|mut endpoint| {
+        // The ports may already belong to another service.
+        endpoint.ports.clear();
+        endpoint
+    });
+    let spec = ServiceSpec {
+        annotations: latest.service_annotations.clone(),
+        task: latest.spec.as_deref().cloned(),
+        endpoint: endpoint.as_ref().and_then(|endpoint| endpoint.spec.clone()),
+        ..ServiceSpec::default()
+    };
+    let id = service_id.to_owned();
+    let is_scoped = view.tasks_by_service(service_id).any(|task| task.dns_scoped);
+    let dns_scope = is_scoped.then(DnsScope::default);
+    Some(Cow::Owned(Service { id, spec: Some(spec), endpoint, dns_scope, ..Service::default() }))
+}
+
+pub fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignment> {
+    let mut backends: BTreeMap<String, Vec<Backend>> = BTreeMap::new();
+    for (network_id, backend) in
+        view.tasks_by_service(&service.id).flat_map(|task| task_backends(view, task))
+    {
+        backends.entry(network_id.to_owned()).or_default().push(backend);
+    }
+    if view.tasks_by_service(&service.id).any(has_static_address) {
+        backends.values_mut().for_each(|backends| remove_superseded(view, backends));
+    }
+    // Sort so that changes in store order do not produce spurious updates.
+    backends.values_mut().for_each(|b| b.sort_by(|a, b| a.task_id.cmp(&b.task_id)));
+    let mut networks = service_networks(view, service);
+    networks.extend(backends.keys().cloned());
+    networks
+        .into_iter()
+        .map(|id| build_endpoint(view, service, backends.remove(&id).unwrap_or_default(), id))
+        .collect()
+}
+
+pub(super) fn has_static_address(task: &Task) -> bool {
+    task.spec.as_deref().is_some_and(|spec| spec.has_static_address())
+}
+
+/// Keeps one backend per address. The predecessor of a task with a static address can reappear along with its node.
+fn remove_superseded(view: &View, backends: &mut Vec<Backend>) {
+    let rank = |b: &Backend| view.get::<Task>(&b.task_id).map(|t| (t.should_run(), t.state()));
+    backends.sort_by_key(|backend| std::cmp::Reverse(rank(backend)));
+    let mut seen = BTreeSet::new();
+    backends.retain_mut(|backend| {
+        if !backend.static_ipv6.is_empty() && !seen.insert(backend.static_ipv6.clone()) {
+            backend.static_ipv6.clear();
+        }
+        seen.insert(backend.address.clone())
+    });
+}
+
+fn build_endpoint(
+    view: &View,
+    service: &Service,
+    backends: Vec<Backend>,
+    network_id: String,
+) -> EndpointAssignment {
+    let state = service.endpoint.as_ref();
+    let virtual_ips = state.map_or(&[][..], |e| &e.virtual_ips);
+    let vip = virtual_ips.iter().find(|v| v.network_id == network_id);
+    // A node would reject the ingress ports of all services if one had target port 0.
+    let ports = state.map_or(&[][..], |e| &e.ports).iter().filter(|p| p.target != 0);
+    let on_ingress = is_ingress(view, &network_id);
+    let endpoint_spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
+    let annotations = service.spec.as_ref().and_then(|s| s.annotations.as_ref());
+    let task_spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
+    let configs = task_spec.map_or(&[][..], |t| &t.networks);
+    EndpointAssignment {
+        id: format!("{}/{network_id}", service.id),
+        service_id: service.id.clone(),
+        service_name: service.spec_name().to_owned(),
+        virtual_ip: vip.map_or_else(String::new, |v| v.address.clone()),
+        aliases: configs
+            .iter()
+            .filter(|c| c.target == network_id)
+            .flat_map(|c| c.aliases.iter().cloned())
+            .collect(),
+        backends,
+        ports: ports
+            .clone()
+            .filter(|p| on_ingress && p.mode() == PublishMode::Ingress)
+            .cloned()
+            .collect(),
+        declared_ports: ports.filter(|_| !on_ingress).cloned().collect(),
+        lb_policy: endpoint_spec.lb_policy,
+        idle_timeout: endpoint_spec.idle_timeout,
+        dns_scoped: service.dns_scope.is_some(),
+        exported_names: exported_names(service, &network_id),
+        network_id,
+        pending_delete: view.get::<Service>(&service.id).is_none(),
+        stack: stack::namespace(annotations).to_owned(),
+    }
+}
+
+/// Returns the names of a scoped service that other stacks can resolve on a network.
+fn exported_names(service: &Service, network_id: &str) -> Vec<String> {
+    let Some(scope) = &service.dns_scope else { return Vec::new() };
+    let granted = scope.granted.iter().filter(|granted| granted.network_id == network_id);
+    scope.owned.iter().chain(granted.map(|granted| &granted.name)).cloned().collect()
+}
+
+/// Returns the task's backend on each network where it is reachable.
+fn task_backends<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'a str, Backend)> {
+    let attached = task.networks.iter().filter(|a| !a.address.is_empty() && !a.detaching);
+    // A static address belongs to the previous task until this one is allowed to start.
+    let is_waiting = task.desired_state() == TaskState::Ready && has_static_address(task);
+    let reachable = attached.filter(move |_| !is_waiting && is_routable(view, task));
+    reachable.map(|a| (a.network_id.as_str(), backend(view, task, a)))
+}
+
+fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend {
+    // Only the HTTP proxy can limit and measure the requests that a canary task receives.
+    let ready = !task.canary && is_ready(view, task);
+    let starting = !task.canary && is_starting(view, task);
+    let names =
+        container_dns_names(view, task).into_iter().chain(attachment.aliases.iter().cloned());
+    let config = task.spec.as_deref().and_then(|s| s.static_attachment(&attachment.network_id));
+    Backend {
+        static_ipv6: config.map(|config| config.ipv6_address.clone()).unwrap_or_default(),
+        task_id: task.id.clone(),
+        task_name: task.full_name(),
+        address: attachment.address.clone(),
+        node_id: task.node_id.clone(),
+        names: if has_container(view, task) { names.collect() } else { Vec::new() },
+        ready,
+        starting,
+        ..Backend::default()
+    }
+}
+
+/// Returns the container's additional DNS names: its short ID and the hostname from the spec. The hostname reported by
+/// the node is ignored, because it would let the node claim any name on the network.
+fn container_dns_names(view: &View, task: &Task) -> Vec<String> {
+    let container = task.status.as_ref().and_then(|s| s.container.as_ref());
+    let Some(container) = container else { return Vec::new() };
+    let mut names =
+        vec![short_id(&container.container_id).to_owned(), expanded_hostname(view, task)];
+    names.retain(|name| !name.is_empty());
+    names
+}
+
+/// Returns the short form of a container ID, or an empty string if `text` is not a full ID. Names such as `db` and
+/// `cafe` are also hexadecimal.
+fn short_id(text: &str) -> &str {
+    let is_id = text.len() == CONTAINER_ID_LEN && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if is_id { id::short(text) } else { "" }
+}
+
+/// Returns the spec's hostname with templates expanded as on the node, or an empty string if it is unset.
+fn expanded_hostname(view: &View, task: &Task) -> String {
+    let configured = task.spec.as_ref().and_then(|s| s.container.as_ref());
+    let configured = configured.map_or("", |container| container.hostname.as_str());
+    if !configured.contains("{{") {
+        return configured.to_owned();
+    }
+    let service = task.service_annotations.clone().unwrap_or_default();
+    let node = view.get::<Node>(&task.node_id);
+    let platform = node.and_then(|n| n.description.as_ref()?.platform.clone()).unwrap_or_default();
+    let context = template::Context {
+        service_id: task.service_id.clone(),
+        service_name: service.name,
+        service_labels: service.labels,
+        task_id: task.id.clone(),
+        task_name: task.full_name(),
+        task_slot: if task.slot == 0 { task.node_id.clone() } else { task.slot.to_string() },
+        node_id: task.node_id.clone(),
+        node_hostname: node.map_or_else(String::new, |node| node.trusted_name().to_owned()),
+        os: platform.os,
+        architecture: platform.architecture,
+    };
+    let hostname = template::Expander::new(&context).expand_name(configured).ok();
+    // The node rejects the task if the result is invalid.
+    hostname
+        .filter(|hostname| swarm_api::name::validate_container_hostname(hostname).is_ok())
+        .unwrap_or_default()
+}
+
+/// Returns whether the task is assigned and not terminal, so its address is valid. A task that is being shut down on a
+/// down node is not routable, so that clients fail immediately instead of timing out.
+pub(super) fn is_routable(view: &View, task: &Task) -> bool {
+    (TaskState::Assigned..=TaskState::Running).contains(&task.state())
+        && !(task.desired_state() >= TaskState::Shutdown && is_node_down(view, task))
+}
+
+fn is_node_down(view: &View, task: &Task) -> bool {
+    view.get::<Node>(&task.node_id).is_none_or(Node::is_down)
+}
+
+/// Returns whether the task accepts requests. A task being stopped becomes unready first, and its agent stops it
+/// afterwards. Tasks of a removed service remain ready while running, because they have no replacement and other
+/// stopping tasks may still need them.
+pub(super) fn is_ready(view: &View, task: &Task) -> bool {
+    let is_stopping = || task.desired_state() >= TaskState::Shutdown;
+    task.state() == TaskState::Running
+        && !(is_stopping() && view.get::<Service>(&task.service_id).is_some())
+        && task.status.as_ref().is_none_or(|status| !status.stopping)
+        && !is_node_down(view, task)
+}
+
+/// Returns whether the task has a container. Includes stopping tasks, so that their names still resolve.
+fn has_container(view: &View, task: &Task) -> bool {
+    (TaskState::Starting..=TaskState::Running).contains(&task.state()) && !is_node_down(view, task)
+}
+
+/// Returns whether the container has started and run its hooks, but is not yet healthy or listening. Clustered
+/// applications use this state for peer discovery.
+pub(super) fn is_starting(view: &View, task: &Task) -> bool {
+    task.state() == TaskState::Starting
+        && task.status.as_ref().is_none_or(|status| !status.post_start_pending)
+        && task.desired_state() < TaskState::Shutdown
+        && !is_node_down(view, task)
+}
+
+/// Returns the networks on which the service is registered, with or without tasks.
+pub(super) fn service_networks(view: &View, service: &Service) -> BTreeSet<String> {
+    let spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
+    let targets = spec.map_or(&[][..], |t| &t.networks).iter().map(|c| &c.target);
+    let targets = targets.filter(|id| {
+        view.get_including_deleted::<Network>(id)
+            .is_some_and(|n| !n.subnet.is_empty() || n.is_configured_per_node())
+    });
+    let virtual_ips = service.endpoint.as_ref().map_or(&[][..], |e| &e.virtual_ips);
+    let mut networks: BTreeSet<String> =
+        targets.chain(virtual_ips.iter().map(|v| &v.network_id)).cloned().collect();
+    let ports = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+    if ports.iter().any(|p| p.mode() == PublishMode::Ingress) {
+        networks.extend(ingress_network(view).map(|n| n.id.clone()));
+    }
+    networks
+}
+
+pub(super) fn ingress_network(view: &View) -> Option<&Network> {
+    view.all::<Network>().find(|n| n.is_ingress())
+}
+
+fn is_ingress(view: &View, network_id: &str) -> bool {
+    view.get::<Network>(network_id).is_some_and(Network::is_ingress)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_id_requires_full_container_id() {
+        assert_eq!(short_id(&"c0ffee".repeat(11)[..64]), "c0ffeec0ffee");
+        assert_eq!(["db", "cafe", ""].map(short_id), [""; 3]);
+    }
+}

@@ -1,0 +1,135 @@
+//! Assignments of the HTTP proxy. They are identical for all nodes that run it, so they are computed once and updated from
+//! the difference between two views.
+
+mod service;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::assignment::Item;
+use swarm_api::{Assignment, HttpServiceAssignment, Network, Node, Secret, Service, Task};
+use swarm_raft_store::View;
+
+use self::service::Resolver;
+pub use self::service::backends;
+use super::assignments::{AssignmentKey, Scope, to_assignment};
+use super::endpoint::ingress_network;
+use crate::http_settings::{cluster_settings, is_proxy_node};
+
+/// Changes to the assignments that the sessions have not been notified of.
+#[derive(Debug, Default)]
+pub(super) struct HttpChanges {
+    /// Whether the settings changed, the first route was added or the last one was removed.
+    pub(super) all: bool,
+    /// IDs of the services whose assignment was added, changed or removed.
+    pub(super) services: BTreeSet<String>,
+}
+
+/// The proxy's assignments for one view.
+#[derive(Debug, Default)]
+pub(super) struct HttpCache {
+    view: View,
+    /// Assignments of the routed services and of their forward authentication targets.
+    services: BTreeMap<String, HttpServiceAssignment>,
+    /// IDs of the services whose routes refer to a secret or another service.
+    referrers: BTreeSet<String>,
+    changes: HttpChanges,
+}
+
+impl HttpCache {
+    /// Advances to `view`, which must not be older than the previous one.
+    pub(super) fn advance(&mut self, view: &View) {
+        if self.view.ptr_eq(view) {
+            return;
+        }
+        let before = std::mem::replace(&mut self.view, view.clone());
+        let was_empty = self.services.is_empty();
+        let resolver = Resolver::new(view);
+        for id in self.outdated_services(&before) {
+            let service = view.get::<Service>(&id).filter(|service| service.is_proxied());
+            self.update(id, service.map(|service| resolver.assignment(service)));
+        }
+        let settings_differ = cluster_settings(&before) != cluster_settings(view);
+        let is_empty = self.services.is_empty();
+        self.changes.all |= was_empty != is_empty || (settings_differ && !is_empty);
+    }
+
+    /// Returns the changes since the previous call.
+    pub(super) fn take_changes(&mut self) -> HttpChanges {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// Adds the node's assignments within `scope`.
+    pub(super) fn add_assignments(
+        &self,
+        node_id: &str,
+        scope: &Scope,
+        assignments: &mut BTreeMap<AssignmentKey, Assignment>,
+    ) {
+        let node = || self.view.get::<Node>(node_id);
+        if self.services.is_empty() || !node().is_some_and(|node| is_proxy_node(&self.view, node)) {
+            return;
+        }
+        let entry = |service: &HttpServiceAssignment| {
+            let key = AssignmentKey::HttpService(service.service_id.clone());
+            (key, to_assignment(Item::HttpService(service.clone())))
+        };
+        super::certificates::add_assignments(&self.view, scope, assignments);
+        if scope.covers(&AssignmentKey::HttpSettings) {
+            let settings = cluster_settings(&self.view).cloned().unwrap_or_default();
+            let settings = to_assignment(Item::HttpSettings(settings));
+            assignments.insert(AssignmentKey::HttpSettings, settings);
+            assignments.extend(self.services.values().map(entry));
+        } else {
+            let changed = scope.services.iter().filter_map(|id| self.services.get(id));
+            assignments.extend(changed.map(entry));
+        }
+    }
+
+    /// Returns the IDs of the services whose assignment may differ from that in `before`.
+    fn outdated_services(&self, before: &View) -> BTreeSet<String> {
+        let view = &self.view;
+        let mut outdated = BTreeSet::new();
+        let mut references_may_differ = false;
+        for (old, new) in view.changes_since::<Service>(before) {
+            outdated.extend(old.or(new).map(|service| service.id.clone()));
+            references_may_differ |= service::reference_may_differ(old, new);
+        }
+        if self.services.is_empty() {
+            return outdated;
+        }
+        if references_may_differ || view.changes_since::<Secret>(before).next().is_some() {
+            outdated.extend(self.referrers.iter().cloned());
+        }
+        let ingress_id = |view: &View| ingress_network(view).map(|network| network.id.clone());
+        if view.changes_since::<Network>(before).next().is_some()
+            && ingress_id(view) != ingress_id(before)
+        {
+            outdated.extend(self.services.keys().cloned());
+        }
+        let changed_tasks = view.changes_since::<Task>(before).filter_map(|(old, new)| old.or(new));
+        let changed_nodes = view
+            .changes_since::<Node>(before)
+            .filter(|(old, new)| old.is_none_or(Node::is_down) != new.is_none_or(Node::is_down))
+            .filter_map(|(old, new)| old.or(new));
+        let tasks = changed_tasks.chain(changed_nodes.flat_map(|n| view.tasks_by_node(&n.id)));
+        let owners = tasks.map(|task| &task.service_id);
+        outdated.extend(owners.filter(|id| self.services.contains_key(*id)).cloned());
+        outdated
+    }
+
+    /// Stores or removes the assignment of a service.
+    fn update(&mut self, id: String, new: Option<HttpServiceAssignment>) {
+        if self.services.get(&id) == new.as_ref() {
+            return;
+        }
+        match new.as_ref().is_some_and(service::has_references) {
+            true => self.referrers.insert(id.clone()),
+            false => self.referrers.remove(&id),
+        };
+        self.changes.services.insert(id.clone());
+        match new {
+            Some(new) => self.services.insert(id, new),
+            None => self.services.remove(&id),
+        };
+    }
+}

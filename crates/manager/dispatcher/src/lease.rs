@@ -1,0 +1,33 @@
+//! Singleton leases, which bound how long a node may run singletons after its last heartbeat. Heartbeat responses renew
+//! the lease, and the orchestrator waits for it to expire before starting the singleton on another node.
+
+use std::time::Duration;
+
+use swarm_access::managers::Managers;
+use swarm_api::{Task, TaskState};
+use swarm_orchestrator::lease::{LEASE_DURATION, is_singleton};
+use swarm_raft_store::View;
+
+/// Maximum heartbeat period for a lease holder. Two responses can be lost before the lease expires.
+pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Returns whether the node has singleton tasks.
+pub(crate) fn is_needed(view: &View, node_id: &str) -> bool {
+    view.tasks_by_node(node_id).any(needs_lease)
+}
+
+/// Grants a lease in response to a heartbeat. Returns `None` if a quorum does not confirm leadership, because another
+/// leader may have marked the node down.
+pub(crate) async fn grant(managers: &Managers, node_id: &str) -> Option<Duration> {
+    match managers.read_barrier().await {
+        Ok(()) => Some(LEASE_DURATION),
+        Err(error) => {
+            tracing::warn!(node = node_id, %error, "failed to renew singleton lease");
+            None
+        }
+    }
+}
+
+fn needs_lease(task: &Task) -> bool {
+    is_singleton(task) && (TaskState::Assigned..=TaskState::Running).contains(&task.state())
+}

@@ -1,0 +1,387 @@
+//! The dispatcher, which serves the agents on all nodes. Agents open sessions, send heartbeats, receive assignments and
+//! report task status.
+//!
+//! The dispatcher performs no scheduling: it distributes the decisions of the orchestrator and records status reports.
+//! Sessions last for one leadership term. Agents that cannot reach a manager keep running their current assignments.
+//! Callers are identified by their certificates.
+#![forbid(unsafe_code)]
+
+mod affected;
+mod assignment_set;
+mod assignments;
+mod certificates;
+mod challenges;
+mod drain;
+mod endpoint;
+mod feed;
+mod http;
+mod http_settings;
+mod lease;
+mod liveness;
+pub mod logs;
+mod pacing;
+mod peer_list;
+mod progress;
+mod register;
+mod session;
+mod status;
+mod stream;
+mod task_batch;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+pub mod traffic;
+pub mod usage;
+mod validate_node;
+mod volume;
+mod wake;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prost_types::Timestamp;
+use swarm_access::authorize::{calling_node, is_removed};
+use swarm_access::error::ApiError;
+use swarm_access::managers::Managers;
+use swarm_api::time::{to_nanos, to_proto};
+use swarm_api::{
+    AssignmentsMessage, AssignmentsRequest, AwaitDrainedRequest, AwaitDrainedResponse,
+    HeartbeatRequest, HeartbeatResponse, NetworksAppliedRequest, NetworksAppliedResponse,
+    RejectedStatus, SessionMessage, SessionRequest, Task, TaskStatusUpdate,
+    UpdateTaskStatusRequest, UpdateTaskStatusResponse, WakeServiceRequest, WakeServiceResponse,
+    dispatcher_server,
+};
+use swarm_controller::clock::Clock;
+use swarm_raft_store::{Store, StoreError, Subscription};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::{Request, Response, Status};
+
+use self::peer_list::PeerList;
+use crate::traffic::{TrafficRecords, TrafficReport};
+use crate::usage::UsageRecords;
+use endpoint::EndpointCache;
+use register::Heartbeat;
+use session::{Session, Sessions};
+use status::Report;
+
+pub use self::http::backends as http_backends;
+pub use assignments::AssignmentKey;
+pub use endpoint::service_endpoints;
+pub use stream::node_assignments;
+
+/// Error message for a stale session, which causes the agent to register again.
+const SESSION_INVALID: &str = "session invalid";
+
+/// Maximum wait for other nodes to stop routing traffic to a task. Agents time out earlier, so this limit only matters
+/// for calls whose agent has disconnected.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// Maximum number of concurrent registrations. Each reads all nodes under the store's transaction lock, so thousands at
+/// once would occupy the runtime for longer than the commit timeout, and all of them would fail and retry.
+const MAX_CONCURRENT_REGISTRATIONS: usize = 128;
+
+/// Error that stops the dispatcher.
+#[derive(Debug, thiserror::Error)]
+pub enum DispatchError {
+    /// This manager lost leadership or its store failed.
+    #[error("dispatch: {0}")]
+    Store(#[source] StoreError),
+    /// The dispatcher was started twice.
+    #[error("dispatcher is already running")]
+    AlreadyRunning,
+}
+
+/// Dispatcher service for one leadership term. Cheap to clone.
+#[derive(Clone)]
+pub struct Dispatcher {
+    shared: Arc<Shared>,
+    reports: mpsc::Sender<Report>,
+    receivers: Arc<Mutex<Option<Receivers>>>,
+}
+
+/// Receivers consumed by [`Dispatcher::run`].
+struct Receivers {
+    events: Subscription,
+    reports: mpsc::Receiver<Report>,
+}
+
+struct Shared {
+    store: Store,
+    managers: Managers,
+    usage: UsageRecords,
+    traffic: TrafficRecords,
+    clock: Clock,
+    /// Canceled when this manager's leadership term is over.
+    leadership_lost: CancellationToken,
+    sessions: Sessions,
+    /// One permit per running registration. Never closed.
+    registrations: Semaphore,
+    report_memory: status::ReportMemory,
+    streams: TaskTracker,
+    /// Serializes assignment computation across nodes. If thousands of agents connect to a new leader simultaneously,
+    /// computing their assignments in parallel would starve Raft heartbeats, and this manager would lose leadership.
+    cache: tokio::sync::Mutex<AssignmentCache>,
+    /// Separate from `cache`, because the feed must not queue behind the sessions. Views are read while it is locked.
+    http: Mutex<http::HttpCache>,
+}
+
+/// Assignment data shared by all nodes.
+#[derive(Debug, Default)]
+struct AssignmentCache {
+    endpoints: EndpointCache,
+    peers: PeerList,
+}
+
+impl Dispatcher {
+    /// Creates a dispatcher that stops when `leadership_lost` is canceled. [`Self::run`] must be running to serve requests.
+    pub fn new(store: Store, leadership_lost: CancellationToken) -> Dispatcher {
+        Self::with_managers(store, Managers::Standalone, Clock::system(), leadership_lost)
+    }
+
+    /// Like [`Self::new`], but with the given manager group and clock.
+    pub fn with_managers(
+        store: Store,
+        managers: Managers,
+        clock: Clock,
+        leadership_lost: CancellationToken,
+    ) -> Dispatcher {
+        let (sender, reports) = mpsc::channel(status::REPORT_QUEUE_CAPACITY);
+        let receivers = Receivers { events: store.subscribe(), reports };
+        let (sessions, streams) = (Sessions::default(), TaskTracker::new());
+        let usage = UsageRecords::default();
+        let shared = Shared {
+            store,
+            managers,
+            usage,
+            traffic: TrafficRecords::default(),
+            clock,
+            leadership_lost,
+            sessions,
+            registrations: Semaphore::new(MAX_CONCURRENT_REGISTRATIONS),
+            report_memory: status::ReportMemory::default(),
+            streams,
+            cache: tokio::sync::Mutex::default(),
+            http: Mutex::default(),
+        };
+        let shared = Arc::new(shared);
+        let receivers = Arc::new(Mutex::new(Some(receivers)));
+        Dispatcher { shared, reports: sender, receivers }
+    }
+
+    /// Serves sessions and writes status reports until the term is over or the store fails permanently. All streams are
+    /// closed on return.
+    pub async fn run(self) -> Result<(), DispatchError> {
+        let receivers = self.receivers.lock().take();
+        let Receivers { events, mut reports } = receivers.ok_or(DispatchError::AlreadyRunning)?;
+        let shared = &self.shared;
+        let result = tokio::select! {
+            () = shared.leadership_lost.cancelled() => Ok(()),
+            result = liveness::detect_down_nodes(shared) => result,
+            result = status::write_reports(shared, &mut reports) => result,
+            () = feed::forward_store_events(shared, events) => Ok(()),
+        };
+        shared.sessions.all().iter().for_each(|s| s.closed.cancel());
+        shared.streams.close();
+        shared.streams.wait().await;
+        result
+    }
+
+    /// Returns the resource usage reported by nodes.
+    pub fn usage(&self) -> UsageRecords {
+        self.shared.usage.clone()
+    }
+
+    /// Returns the HTTP traffic reported by nodes.
+    pub fn traffic(&self) -> TrafficRecords {
+        self.shared.traffic.clone()
+    }
+
+    /// Waits until the reachable HTTP proxies serve the stored ACME challenges. Returns whether at least one does.
+    pub async fn publish_challenges(&self) -> bool {
+        challenges::publish_challenges(&self.shared).await
+    }
+
+    fn find_session<T>(
+        &self,
+        request: &Request<T>,
+        session_id: &str,
+    ) -> Result<Arc<Session>, Status> {
+        let node_id = calling_node(request)?;
+        let session = self.shared.sessions.find(&node_id, session_id);
+        session.ok_or_else(|| Status::unavailable(SESSION_INVALID))
+    }
+
+    /// Removes updates for tasks assigned to other nodes and returns them as rejections.
+    fn reject_foreign_updates(
+        &self,
+        node_id: &str,
+        updates: &mut Vec<TaskStatusUpdate>,
+    ) -> Vec<RejectedStatus> {
+        let view = self.shared.store.view();
+        let foreign = updates.extract_if(.., |update| {
+            view.get::<Task>(&update.task_id).is_some_and(|task| task.node_id != *node_id)
+        });
+        let reject = |TaskStatusUpdate { task_id, .. }| {
+            let reason = format!("task {task_id} is not assigned to node {node_id}");
+            RejectedStatus { task_id, reason }
+        };
+        foreign.map(reject).collect()
+    }
+}
+
+impl dispatcher_server::Dispatcher for Dispatcher {
+    type SessionStream = ReceiverStream<Result<SessionMessage, Status>>;
+    type AssignmentsStream = ReceiverStream<Result<AssignmentsMessage, Status>>;
+
+    async fn session(
+        &self,
+        request: Request<SessionRequest>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let node_id = calling_node(&request)?;
+        let shared = &self.shared;
+        // Acquired before the session opens, so that its deadline does not run during the wait.
+        let _permit = shared.registrations.acquire().await;
+        if is_removed(&shared.store.view(), &node_id) {
+            return Err(ApiError::NodeRemoved(node_id).into());
+        }
+        let remote = request.remote_addr().map(|addr| addr.ip());
+        let description = request.into_inner().description;
+        let heartbeat_timeout = liveness::heartbeat_timeout(&shared.store.view());
+        // Open the session first; otherwise the node could be marked down right after registering as ready.
+        let session =
+            shared.sessions.open(&node_id, remote, &shared.leadership_lost, heartbeat_timeout);
+        let registered = register::register(shared, &session, description.as_ref()).await;
+        if let Err(error) = registered {
+            shared.sessions.close(&session);
+            return Err(error.into());
+        }
+        session.reset_deadline(heartbeat_timeout);
+        let (sender, receiver) = mpsc::channel(stream::BUFFER_SIZE);
+        shared.streams.spawn(stream::stream_session(Arc::clone(shared), session, sender));
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+
+    async fn heartbeat(
+        &self,
+        request: Request<HeartbeatRequest>,
+    ) -> Result<Response<HeartbeatResponse>, Status> {
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
+        let view = self.shared.store.view();
+        session.reset_deadline(liveness::heartbeat_timeout(&view));
+        register::ensure_ready(&self.shared, &session).await?;
+        let request = request.into_inner();
+        let now = self.shared.clock.now_nanos();
+        if let Some(usage) = request.usage {
+            self.shared.usage.add_report(&view, &session.node_id, now, usage, request.tasks);
+        }
+        let mut period = liveness::heartbeat_period(&view);
+        let (node_id, session_id) = (&session.node_id, &session.id);
+        let traffic = TrafficReport { node_id, session_id, period, entries: &request.http_traffic };
+        self.shared.traffic.add_report(&view, &traffic);
+        let skew_ms = |sent: Timestamp| to_nanos(&sent).saturating_sub(now) / 1_000_000;
+        let heartbeat = Heartbeat {
+            description: request.description,
+            tls: request.tls,
+            tunnel_keys: request.tunnel_keys,
+            skew_ms: request.sent_at.map(skew_ms),
+            disk: request.disk,
+        };
+        match register::record_heartbeat(&self.shared, &session, &heartbeat).await {
+            // The heartbeat is still valid; the node resends its description later.
+            Err(ApiError::Store(StoreError::InsufficientSpace(error))) => {
+                tracing::debug!(%error, "failed to record node description; will retry");
+            }
+            result => result?,
+        }
+        let mut lease = None;
+        let needed = || lease::is_needed(&self.shared.store.view(), &session.node_id);
+        if session.needs_lease(needed) {
+            period = period.min(lease::RENEW_INTERVAL);
+            lease = lease::grant(&self.shared.managers, &session.node_id).await;
+        }
+        let lease = lease.map(to_proto);
+        let (period, usage_period) = (to_proto(period), to_proto(usage::sample_interval(&view)));
+        let (period, usage_period) = (Some(period), Some(usage_period));
+        Ok(Response::new(HeartbeatResponse { period, lease, usage_period }))
+    }
+
+    async fn update_task_status(
+        &self,
+        request: Request<UpdateTaskStatusRequest>,
+    ) -> Result<Response<UpdateTaskStatusResponse>, Status> {
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
+        let node_id = session.node_id.clone();
+        let mut updates = request.into_inner().updates;
+        let mut rejected = self.reject_foreign_updates(&node_id, &mut updates);
+        let (reply, write_result) = oneshot::channel();
+        let memory = self.shared.report_memory.reserve(&updates).await;
+        let report = Report { node_id, updates, _memory: memory, reply };
+        let term_expired =
+            || Status::from(ApiError::Unavailable("the leader's term is over".into()));
+        self.reports.send(report).await.map_err(|_| term_expired())?;
+        let write_error = |error: StoreError| match error {
+            // The report itself is valid, so the node must retry it instead of dropping it.
+            StoreError::InsufficientSpace(_) | StoreError::Rejected(_) => {
+                Status::aborted(error.to_string())
+            }
+            error => ApiError::Store(error).into(),
+        };
+        rejected.extend(write_result.await.map_err(|_| term_expired())?.map_err(write_error)?);
+        Ok(Response::new(UpdateTaskStatusResponse { rejected }))
+    }
+
+    async fn assignments(
+        &self,
+        request: Request<AssignmentsRequest>,
+    ) -> Result<Response<Self::AssignmentsStream>, Status> {
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
+        let (sender, receiver) = mpsc::channel(stream::BUFFER_SIZE);
+        let shared = &self.shared;
+        let cancel_token = session.replace_stream();
+        let stream = stream::stream_assignments(Arc::clone(shared), session, sender);
+        shared.streams.spawn(cancel_token.run_until_cancelled_owned(stream));
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+
+    async fn networks_applied(
+        &self,
+        request: Request<NetworksAppliedRequest>,
+    ) -> Result<Response<NetworksAppliedResponse>, Status> {
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
+        let request = request.into_inner();
+        // Recorded first, so that a drain that waits for the version observes the tasks.
+        session.record_draining(request.draining_task_ids);
+        session.record_applied(request.version);
+        Ok(Response::new(NetworksAppliedResponse {}))
+    }
+
+    async fn wake_service(
+        &self,
+        request: Request<WakeServiceRequest>,
+    ) -> Result<Response<WakeServiceResponse>, Status> {
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
+        wake::wake_service(&self.shared, &session, &request.get_ref().service_id).await?;
+        Ok(Response::new(WakeServiceResponse {}))
+    }
+
+    async fn await_drained(
+        &self,
+        request: Request<AwaitDrainedRequest>,
+    ) -> Result<Response<AwaitDrainedResponse>, Status> {
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
+        let drained = drain::wait_drained(&self.shared, &session.node_id, request.get_ref());
+        let has_requests = tokio::select! {
+            has_requests = drained => has_requests,
+            () = session.closed.cancelled() => return Err(Status::unavailable(SESSION_INVALID)),
+            () = tokio::time::sleep(DRAIN_TIMEOUT) => {
+                return Err(Status::deadline_exceeded("timed out waiting to drain the task"));
+            }
+        };
+        Ok(Response::new(AwaitDrainedResponse { has_requests }))
+    }
+}

@@ -1,0 +1,342 @@
+//! Node registration, heartbeat updates and session messages.
+
+use ipnet::Ipv4Net;
+use swarm_access::error::ApiError;
+use swarm_api::sanitize::{escape_single_line, truncate_middle};
+use swarm_api::time::to_proto;
+use swarm_api::{
+    DiskPressure, ManagerPeer, Node, NodeDescription, NodeRole, NodeState, NodeTlsInfo,
+    SessionMessage, TunnelKey,
+};
+use swarm_identity::ca::{issuing_digest, trusted_roots};
+use swarm_identity::hostname;
+use swarm_raft_store::{Transaction, View};
+
+use super::Shared;
+use super::liveness::{heartbeat_period, set_state};
+use super::session::Session;
+use super::validate_node;
+use super::validate_node::AddressConflict;
+
+/// Stores the node's description and marks it ready. Skips the write if unchanged, so reconnecting to a new leader
+/// causes no commits. A node with an address conflict is marked down and receives an error.
+pub(super) async fn register(
+    shared: &Shared,
+    session: &Session,
+    description: Option<&NodeDescription>,
+) -> Result<(), ApiError> {
+    description.map_or(Ok(()), validate_node::check)?;
+    let now = shared.clock.now_nanos();
+    let commit = shared.store.transact(now, |tx| {
+        let Some(node) = tx.view().get::<Node>(&session.node_id).cloned() else {
+            let message = format!("node {} is not in the cluster", session.node_id);
+            return Err(ApiError::Denied(message));
+        };
+        if let Some(description) = description {
+            let (view, keys) = (tx.view(), &description.tunnel_keys);
+            validate_node::check_key_ownership(view, &node, keys, session.remote_addr)?;
+        }
+        let conflict = description.and_then(|description| {
+            AddressConflict::find(tx.view(), &node, description, session.remote_addr, now)
+        });
+        let Some(conflict) = conflict else {
+            accept_registration(tx, &node, session, description, now)?;
+            return Ok(Registration::Accepted);
+        };
+        if !owns_address(shared, session, &conflict) {
+            let reason = conflict.rejection_message();
+            let mut rejected = node.clone();
+            set_state(&mut rejected, NodeState::NodeDown, &reason, now);
+            if rejected != node {
+                tx.update(rejected)?;
+            }
+            return Ok(Registration::Rejected(reason));
+        }
+        if let Some(mut other) = tx.view().get::<Node>(&conflict.node_id).cloned() {
+            set_state(&mut other, NodeState::NodeDown, &conflict.eviction_message(&node), now);
+            tx.update(other)?;
+        }
+        accept_registration(tx, &node, session, description, now)?;
+        Ok(Registration::Replaced(conflict.node_id))
+    });
+    match commit.await? {
+        Registration::Accepted => Ok(()),
+        Registration::Rejected(reason) => Err(ApiError::Conflict(reason)),
+        Registration::Replaced(other) => {
+            if let Some(session) = shared.sessions.get(&other) {
+                shared.sessions.close(&session);
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Outcome of a registration.
+enum Registration {
+    Accepted,
+    /// Another node owns one of the addresses.
+    Rejected(String),
+    /// Accepted after evicting the given node, which had wrongly claimed one of the addresses.
+    Replaced(String),
+}
+
+/// Returns whether the registering node wins an address conflict. The node that connects from the address wins.
+/// Otherwise the existing node wins, unless it is disconnected and its host has rejoined as the new node.
+fn owns_address(shared: &Shared, session: &Session, conflict: &AddressConflict) -> bool {
+    let other_remote =
+        shared.sessions.get(&conflict.node_id).and_then(|other| other.active_remote_addr());
+    let has_rejoined = conflict.is_same_host && other_remote.is_none();
+    has_rejoined
+        || conflict.matches_source_ip(session.remote_addr)
+            && !conflict.matches_source_ip(other_remote)
+}
+
+/// Stores the node's description, hostname claim and address, and marks it ready.
+fn accept_registration(
+    tx: &mut Transaction,
+    node: &Node,
+    session: &Session,
+    description: Option<&NodeDescription>,
+    now: i64,
+) -> Result<(), ApiError> {
+    let mut updated = node.clone();
+    if let Some(description) = description {
+        updated.description = Some(sanitize_description(description, node));
+    }
+    let previous_owner = hostname::claim(tx.view(), node, &mut updated, session.remote_addr);
+    let data_path_addr = updated.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
+    let remote = session.remote_addr.map(|addr| addr.to_string()).unwrap_or_default();
+    let addr = if data_path_addr.is_empty() { remote } else { data_path_addr.to_owned() };
+    set_state(&mut updated, NodeState::NodeReady, "", now);
+    updated.status.get_or_insert_default().addr = addr;
+    if updated == *node {
+        return Ok(());
+    }
+    let is_renamed = updated.hostname() != node.hostname();
+    tx.update(updated)?;
+    previous_owner.into_iter().try_for_each(|node| tx.update(node))?;
+    if is_renamed {
+        hostname::release(tx, node)?;
+    }
+    Ok(())
+}
+
+/// Marks a node ready again after a heartbeat. Performs no write if it is already ready.
+pub(super) async fn ensure_ready(shared: &Shared, session: &Session) -> Result<(), ApiError> {
+    let unready_node = |view: &View| {
+        let node = view.get::<Node>(&session.node_id)?;
+        (!node.is_ready()).then(|| node.clone())
+    };
+    if unready_node(&shared.store.view()).is_none() {
+        return Ok(());
+    }
+    let now = shared.clock.now_nanos();
+    shared
+        .store
+        .transact(now, |tx| {
+            let Some(mut node) = unready_node(tx.view()) else { return Ok(()) };
+            if shared.sessions.find(&session.node_id, &session.id).is_some() {
+                set_state(&mut node, NodeState::NodeReady, "", now);
+                tx.update(node)?;
+            }
+            Ok(())
+        })
+        .await
+}
+
+/// Node state reported in a heartbeat.
+pub(super) struct Heartbeat {
+    /// Omitted if unchanged.
+    pub(super) description: Option<NodeDescription>,
+    pub(super) tls: Option<NodeTlsInfo>,
+    /// Empty if unchanged.
+    pub(super) tunnel_keys: Vec<TunnelKey>,
+    /// Offset of the node's clock from the leader's in milliseconds; positive if ahead.
+    pub(super) skew_ms: Option<i64>,
+    /// Omitted if unchanged.
+    pub(super) disk: Option<DiskPressure>,
+}
+
+/// Maximum number of host routes stored per node. Nodes apply the same limit.
+const MAX_HOST_ROUTES: usize = 256;
+/// Maximum number of client addresses and ports stored per node.
+const MAX_CLIENT_ADDRS: usize = 16;
+/// Maximum number of host process ports stored per node.
+const MAX_HOST_PORTS: usize = 256;
+/// Maximum length of the error of a node's HTTP proxy, in bytes.
+const MAX_PROXY_ERROR_LEN: usize = 400;
+/// Minimum prefix length of a host route. Wider routes would leave no address space for networks.
+const MIN_ROUTE_PREFIX_LEN: u8 = 8;
+
+/// Truncates lists and drops invalid routes. A newly started daemon has not loaded its keys yet, so the stored keys are
+/// preserved to prevent another node from claiming them.
+fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescription {
+    let mut sanitized =
+        NodeDescription { host_routes: sanitize_routes(&reported.host_routes), ..reported.clone() };
+    sanitized.client_addrs.truncate(MAX_CLIENT_ADDRS);
+    sanitized.client_ports.truncate(MAX_CLIENT_ADDRS);
+    sanitized.host_ports.truncate(MAX_HOST_PORTS);
+    sanitized.host_udp_ports.truncate(MAX_HOST_PORTS);
+    sanitized.cdi_devices.retain(|name| swarm_api::host_access::is_cdi_name(name));
+    sanitized.cdi_devices.truncate(swarm_api::gpu::MAX_NODE_DEVICES);
+    swarm_api::firewall::sanitize(&mut sanitized.firewall_blocks);
+    sanitized.http_proxy_error = escape_single_line(&reported.http_proxy_error).into_owned();
+    truncate_middle(&mut sanitized.http_proxy_error, MAX_PROXY_ERROR_LEN);
+    if let Some(stored) = node.description.as_ref().filter(|_| reported.tunnel_keys.is_empty()) {
+        sanitized.tunnel_keys.clone_from(&stored.tunnel_keys);
+    }
+    sanitized
+}
+
+/// Returns the valid host routes in canonical form.
+fn sanitize_routes(reported: &[String]) -> Vec<String> {
+    let parsed =
+        reported.iter().take(MAX_HOST_ROUTES).filter_map(|text| text.parse::<Ipv4Net>().ok());
+    let valid = parsed.filter(|route| route.prefix_len() >= MIN_ROUTE_PREFIX_LEN);
+    valid.map(|route| route.trunc().to_string()).collect()
+}
+
+/// Minimum recorded clock skew in milliseconds. Smaller values may be network latency.
+const MIN_SKEW_MS: i64 = 2_000;
+/// Minimum change in milliseconds before the recorded skew is updated.
+const SKEW_STEP_MS: u64 = 1_000;
+
+/// Stores changes reported in a heartbeat, such as hostname, resources, certificates, keys or clock skew. Writes are
+/// limited to one per second per session.
+pub(super) async fn record_heartbeat(
+    shared: &Shared,
+    session: &Session,
+    heartbeat: &Heartbeat,
+) -> Result<(), ApiError> {
+    let view = shared.store.view();
+    if let Some(node) = view.get::<Node>(&session.node_id) {
+        let description_keys = heartbeat.description.as_ref().map_or(&[][..], |d| &d.tunnel_keys);
+        for keys in [description_keys, &heartbeat.tunnel_keys[..]] {
+            validate_node::check_key_ownership(&view, node, keys, session.remote_addr)?;
+        }
+    }
+    if apply_heartbeat(&view, session, heartbeat).is_none() || !session.try_reserve_write() {
+        return Ok(());
+    }
+    shared
+        .store
+        .transact(shared.clock.now_nanos(), |tx| {
+            let Some(updated) = apply_heartbeat(tx.view(), session, heartbeat) else {
+                return Ok(());
+            };
+            let stored = tx.view().get::<Node>(&session.node_id).cloned();
+            let renamed = stored.filter(|stored| stored.hostname() != updated.hostname());
+            tx.update(updated)?;
+            if let Some(stored) = renamed {
+                hostname::release(tx, &stored)?;
+            }
+            Ok(())
+        })
+        .await
+}
+
+/// Returns the node with the heartbeat's changes applied, or `None` if the node is unchanged or was removed.
+fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Option<Node> {
+    let node = view.get::<Node>(&session.node_id)?;
+    let mut updated = node.clone();
+    if let Some(description) =
+        heartbeat.description.as_ref().filter(|d| validate_node::check(d).is_ok())
+    {
+        // Addresses are validated, and can change, only at registration.
+        let NodeDescription { data_path_addr, listen_addr, tls, .. } =
+            updated.description.take().unwrap_or_default();
+        updated.description = Some(NodeDescription {
+            data_path_addr,
+            listen_addr,
+            tls,
+            ..sanitize_description(description, node)
+        });
+        hostname::claim(view, node, &mut updated, None);
+    }
+    if let Some(tls) =
+        heartbeat.tls.as_ref().filter(|tls| validate_node::is_within_size_limit(*tls))
+    {
+        updated.description.get_or_insert_default().tls = Some(tls.clone());
+    }
+    if !heartbeat.tunnel_keys.is_empty() {
+        updated.description.get_or_insert_default().tunnel_keys.clone_from(&heartbeat.tunnel_keys);
+    }
+    let stored = updated.status.as_ref().map_or(0, |s| s.clock_skew_ms);
+    if let Some(skew) = heartbeat.skew_ms.and_then(|skew| skew_update(stored, skew)) {
+        updated.status.get_or_insert_default().clock_skew_ms = skew;
+    }
+    // Available space changes constantly, so the node reports it only when relevant.
+    if let Some(disk) =
+        heartbeat.disk.as_ref().filter(|disk| validate_node::is_within_size_limit(*disk))
+    {
+        let stored = &mut updated.status.get_or_insert_default().disk;
+        if stored.clone().unwrap_or_default() != *disk {
+            *stored = Some(disk.clone());
+        }
+    }
+    (updated != *node).then_some(updated)
+}
+
+/// Returns the skew to store, or `None` if it does not differ significantly from `stored`.
+fn skew_update(stored: i64, skew: i64) -> Option<i64> {
+    let skew = if skew.abs() < MIN_SKEW_MS { 0 } else { skew };
+    let same =
+        if skew == 0 { stored == 0 } else { stored != 0 && stored.abs_diff(skew) < SKEW_STEP_MS };
+    (!same).then_some(skew)
+}
+
+/// Builds the session message. Returns `None` if the node was removed.
+pub(super) fn session_message(
+    view: &View,
+    managers: Vec<ManagerPeer>,
+    session: &Session,
+) -> Option<SessionMessage> {
+    let node = view.get::<Node>(&session.node_id)?;
+    let cluster = view.cluster();
+    let root = cluster.and_then(|c| c.root_ca.as_ref());
+    let mut registry = cluster.and_then(|c| c.registry.clone());
+    if let Some(registry) = registry.as_mut().filter(|_| node.role() != NodeRole::Manager) {
+        // These credentials allow push and delete. Workers pull through the managers instead.
+        registry.auth = None;
+    }
+    let spec = cluster.and_then(|c| c.spec.as_ref());
+    Some(SessionMessage {
+        session_id: session.id.clone(),
+        node: Some(node.clone()),
+        managers,
+        root_ca_pem: root.map(trusted_roots).unwrap_or_default(),
+        issuer: root.map(issuing_digest).unwrap_or_default(),
+        data_path_port: cluster.map_or(0, |c| c.data_path_port),
+        heartbeat_period: Some(to_proto(heartbeat_period(view))),
+        api_clients: cluster.map(|c| c.api_clients.clone()).unwrap_or_default(),
+        registry,
+        registry_caches: cluster.map(|c| c.registry_caches.clone()).unwrap_or_default(),
+        default_log_driver: spec.and_then(|spec| spec.default_log_driver.clone()),
+        log_export: spec.and_then(|spec| spec.log_export.clone()),
+        trust_policy: cluster.and_then(swarm_api::Cluster::node_trust_policy),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sanitizes_host_routes() {
+        let reported = ["10.0.32.5/24", "0.0.0.0/0", "nonsense", "fd00::/64"].map(str::to_owned);
+        assert_eq!(sanitize_routes(&reported), ["10.0.32.0/24"]);
+        let many: Vec<String> =
+            (0..=255).flat_map(|n| [format!("10.{n}.0.0/24"), format!("11.{n}.0.0/24")]).collect();
+        assert_eq!(sanitize_routes(&many).len(), MAX_HOST_ROUTES);
+    }
+
+    #[test]
+    fn records_only_significant_clock_skew_changes() {
+        assert_eq!(skew_update(0, 1_900), None);
+        assert_eq!(skew_update(0, -2_500), Some(-2_500));
+        assert_eq!(skew_update(-2_500, -3_000), None);
+        assert_eq!(skew_update(-2_500, -3_500), Some(-3_500));
+        assert_eq!(skew_update(-2_500, 100), Some(0));
+        assert_eq!(skew_update(i64::MIN, i64::MAX), Some(i64::MAX));
+    }
+}

@@ -1,0 +1,131 @@
+//! Task status reports from agents. Reports are batched briefly, written in as few transactions as their size allows,
+//! and acknowledged after commit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use prost::Message;
+use swarm_api::{RejectedStatus, TaskStatusUpdate};
+use swarm_orchestrator::task_status::record_task_statuses;
+use swarm_raft_store::StoreError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use super::{DispatchError, Shared};
+
+/// Minimum interval between batches, so that one commit covers a burst. A report to an idle leader is written at once.
+const BATCH_INTERVAL: Duration = Duration::from_millis(5);
+/// Maximum number of updates per batch.
+const MAX_BATCH_UPDATES: usize = 20_000;
+/// Capacity of the report queue. Agents wait when it is full. A batch that contains the reports of all nodes updates
+/// adjacent tasks, and therefore copies far fewer pages of the store per task.
+pub(super) const REPORT_QUEUE_CAPACITY: usize = 8192;
+
+/// Maximum total size of the queued reports in bytes.
+const MAX_QUEUED_BYTES: u32 = 64 << 20;
+
+/// Limits the memory of queued reports, which remain queued if their request is canceled.
+pub(super) struct ReportMemory(Arc<Semaphore>);
+
+impl Default for ReportMemory {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_QUEUED_BYTES as usize)))
+    }
+}
+
+impl ReportMemory {
+    /// Waits until `updates` fit, or until the queue is empty if they exceed the limit.
+    pub(super) async fn reserve(
+        &self,
+        updates: &[TaskStatusUpdate],
+    ) -> Option<OwnedSemaphorePermit> {
+        let bytes = size_of_val(updates) + updates.iter().map(Message::encoded_len).sum::<usize>();
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(MAX_QUEUED_BYTES);
+        // The semaphore is never closed.
+        Arc::clone(&self.0).acquire_many_owned(bytes).await.ok()
+    }
+}
+
+/// Status updates from one agent request.
+pub(super) struct Report {
+    pub(super) node_id: String,
+    pub(super) updates: Vec<TaskStatusUpdate>,
+    pub(super) _memory: Option<OwnedSemaphorePermit>,
+    /// Receives the rejected updates after the report is committed.
+    pub(super) reply: oneshot::Sender<Result<Vec<RejectedStatus>, StoreError>>,
+}
+
+/// Writes queued reports until the queue closes or this manager loses leadership.
+pub(super) async fn write_reports(
+    shared: &Shared,
+    reports: &mut mpsc::Receiver<Report>,
+) -> Result<(), DispatchError> {
+    let mut next_batch_at = Instant::now();
+    while let Some(first) = reports.recv().await {
+        let batch = collect_batch(first, reports, next_batch_at).await;
+        let result = write_batch(shared, &batch).await;
+        next_batch_at = Instant::now() + BATCH_INTERVAL;
+        for report in batch {
+            let is_in_report = |rejected: &&RejectedStatus| {
+                report.updates.iter().any(|update| update.task_id == rejected.task_id)
+            };
+            let response =
+                result.as_ref().map(|rejected| rejected.iter().filter(is_in_report).cloned());
+            // An agent that has stopped waiting will resend its report.
+            let _ = report.reply.send(response.map(Iterator::collect).map_err(StoreError::clone));
+        }
+        if let Err(error) = result
+            && error.is_leadership_lost()
+        {
+            return Err(DispatchError::Store(error));
+        }
+    }
+    Ok(())
+}
+
+async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RejectedStatus>, StoreError> {
+    let updates = batch.iter().flat_map(|r| r.updates.iter().map(|u| (r.node_id.as_str(), u)));
+    let mut updates: Vec<_> = updates.collect();
+    // Adjacent tasks share pages of the store, on every manager. The sort is stable, so a task's updates remain in order.
+    updates.sort_by(|(_, a), (_, b)| a.task_id.cmp(&b.task_id));
+    record_task_statuses(&shared.store, &shared.clock, &updates).await
+}
+
+/// Collects the queued reports and those that arrive before `deadline`, until the batch is full.
+async fn collect_batch(
+    first: Report,
+    reports: &mut mpsc::Receiver<Report>,
+    deadline: Instant,
+) -> Vec<Report> {
+    let mut count = first.updates.len();
+    let mut batch = vec![first];
+    while count < MAX_BATCH_UPDATES {
+        let mut next = reports.try_recv().ok();
+        if next.is_none() && Instant::now() < deadline {
+            next = timeout_at(deadline, reports.recv()).await.ok().flatten();
+        }
+        let Some(report) = next else { break };
+        // An empty report also counts, so that the batch is bounded.
+        count += report.updates.len().max(1);
+        batch.push(report);
+    }
+    batch
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn large_report_waits_until_earlier_ones_are_written() {
+        let task_id = "x".repeat(MAX_QUEUED_BYTES as usize / 2);
+        let updates = [TaskStatusUpdate { task_id, status: None }];
+        let memory = ReportMemory::default();
+        let first = memory.reserve(&updates).now_or_never().unwrap();
+        assert!(memory.reserve(&updates).now_or_never().is_none());
+        drop(first);
+        assert!(memory.reserve(&updates).now_or_never().is_some());
+    }
+}

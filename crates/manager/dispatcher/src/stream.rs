@@ -1,0 +1,193 @@
+//! The session and assignments streams. Each runs in a separate task that reads the latest view when a change affects
+//! the node, so a slow agent receives fewer messages and does not delay other agents.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::MutexGuard;
+use swarm_access::error::ApiError;
+use swarm_api::{Assignment, AssignmentsMessage, NodeState, SessionMessage};
+use swarm_raft_store::View;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::assignment_set::AssignmentSet;
+use super::assignments::{AssignmentKey, Scope, assignments_in_scope};
+use super::endpoint::EndpointCache;
+use super::http::HttpCache;
+use super::liveness::{RESTART_GRACE, heartbeat_period, update_states};
+use super::register::session_message;
+use super::session::Session;
+use super::{AssignmentCache, SESSION_INVALID, Shared};
+
+/// Number of messages buffered per agent. A larger buffer would only hold stale messages.
+pub(super) const BUFFER_SIZE: usize = 4;
+
+/// Sends the session message initially and on every change, until the session closes or the agent disconnects.
+pub(super) async fn stream_session(
+    shared: Arc<Shared>,
+    session: Arc<Session>,
+    sender: mpsc::Sender<Result<SessionMessage, Status>>,
+) {
+    let mut last_sent = None;
+    loop {
+        let (view, managers) = {
+            let AssignmentCache { peers, .. } = &mut *shared.cache.lock().await;
+            let view = shared.store.view();
+            peers.advance(&view);
+            (view, peers.managers())
+        };
+        let Some(next) = session_message(&view, managers, &session) else {
+            shared.sessions.close(&session);
+            let error = ApiError::NodeRemoved(session.node_id.clone());
+            return send_final_error(&sender, error.into());
+        };
+        if last_sent.as_ref() != Some(&next) {
+            last_sent = Some(next.clone());
+            match send_unless_closed(&session, &sender, next).await {
+                SendOutcome::Sent => {}
+                SendOutcome::Disconnected => return handle_disconnect(&shared, &session).await,
+                SendOutcome::SessionClosed => {
+                    return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
+                }
+            }
+        }
+        tokio::select! {
+            () = session.message_changed.notified() => {}
+            () = session.closed.cancelled() => {
+                return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
+            }
+            () = sender.closed() => return handle_disconnect(&shared, &session).await,
+        }
+    }
+}
+
+/// Outcome of sending a message.
+#[derive(Debug, PartialEq)]
+enum SendOutcome {
+    Sent,
+    Disconnected,
+    SessionClosed,
+}
+
+/// Sends a message, waiting for buffer space. Returns early if the session closes, so a stuck agent cannot block it.
+async fn send_unless_closed<T>(
+    session: &Session,
+    sender: &mpsc::Sender<Result<T, Status>>,
+    message: T,
+) -> SendOutcome {
+    tokio::select! {
+        result = sender.send(Ok(message)) => match result {
+            Ok(()) => SendOutcome::Sent,
+            Err(_) => SendOutcome::Disconnected,
+        },
+        () = session.closed.cancelled() => SendOutcome::SessionClosed,
+    }
+}
+
+/// Sends a final error if the buffer has space. The stream closes either way.
+fn send_final_error<T>(sender: &mpsc::Sender<Result<T, Status>>, status: Status) {
+    let _ = sender.try_send(Err(status));
+}
+
+/// Handles an agent closing its stream. The node is marked disconnected unless it reconnects within one heartbeat
+/// period, and down only after its session deadline.
+async fn handle_disconnect(shared: &Shared, session: &Session) {
+    session.mark_disconnected(RESTART_GRACE);
+    tokio::select! {
+        () = session.closed.cancelled() => return,
+        () = tokio::time::sleep(heartbeat_period(&shared.store.view())) => {}
+    }
+    let node_ids = [session.node_id.clone()];
+    let is_current = |node_id: &str| shared.sessions.find(node_id, &session.id).is_some();
+    let (state, reason) = (NodeState::NodeDisconnected, "session closed by the node");
+    if let Err(error) = update_states(shared, &node_ids, state, reason, is_current).await {
+        tracing::debug!(%error, "failed to mark node as disconnected");
+    }
+}
+
+/// Sends the complete assignment set, then incremental updates, until the session closes or the agent disconnects.
+pub(super) async fn stream_assignments(
+    shared: Arc<Shared>,
+    session: Arc<Session>,
+    sender: mpsc::Sender<Result<AssignmentsMessage, Status>>,
+) {
+    let mut assignment_set = AssignmentSet::new(session.version(), &session.node_id);
+    let first = complete_message(&shared, &session, &mut assignment_set).await;
+    if send_unless_closed(&session, &sender, first).await != SendOutcome::Sent {
+        return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
+    }
+    loop {
+        tokio::select! {
+            () = session.assignments_changed.notified() => {}
+            () = session.closed.cancelled() => {
+                return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
+            }
+            () = sender.closed() => return,
+        }
+        for message in incremental_messages(&shared, &session, &mut assignment_set).await {
+            if send_unless_closed(&session, &sender, message).await != SendOutcome::Sent {
+                return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
+            }
+        }
+    }
+}
+
+/// Builds the first message of an assignments stream, which contains the node's complete set.
+async fn complete_message(
+    shared: &Shared,
+    session: &Session,
+    assignment_set: &mut AssignmentSet,
+) -> AssignmentsMessage {
+    let AssignmentCache { endpoints, peers } = &mut *shared.cache.lock().await;
+    // Clear the pending changes first; the view below includes them.
+    let (_, change_seq) = session.take_pending();
+    let view = shared.store.view();
+    peers.advance(&view);
+    let mut all = assignments_in_scope(&view, endpoints, &session.node_id, &Scope::all());
+    latest_http(shared).add_assignments(&session.node_id, &Scope::all(), &mut all);
+    let first = assignment_set.complete_message(all, peers);
+    session.record_sent(assignment_set.version(), change_seq);
+    first
+}
+
+/// Builds the messages for the changes that are pending for the session.
+async fn incremental_messages(
+    shared: &Shared,
+    session: &Session,
+    assignment_set: &mut AssignmentSet,
+) -> Vec<AssignmentsMessage> {
+    let AssignmentCache { endpoints, peers } = &mut *shared.cache.lock().await;
+    let (mut scope, change_seq) = session.take_pending();
+    if scope.is_empty() {
+        return Vec::new();
+    }
+    let view = shared.store.view();
+    peers.advance(&view);
+    let mut desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
+    // If the node joined or left a network, its endpoints and peer addresses change too, so recompute all assignments.
+    if scope.node_assignments && !scope.all && assignment_set.networks_differ(&desired) {
+        scope = Scope::all();
+        desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
+    }
+    latest_http(shared).add_assignments(&session.node_id, &scope, &mut desired);
+    let messages = assignment_set.incremental_messages(&scope, desired, peers);
+    session.record_sent(assignment_set.version(), change_seq);
+    messages
+}
+
+/// Locks the assignments of the HTTP proxy and advances them to the latest view.
+pub(super) fn latest_http(shared: &Shared) -> MutexGuard<'_, HttpCache> {
+    let mut http = shared.http.lock();
+    http.advance(&shared.store.view());
+    http
+}
+
+/// Returns all assignments of the node.
+pub fn node_assignments(view: &View, node_id: &str) -> BTreeMap<AssignmentKey, Assignment> {
+    let (mut http, scope) = (HttpCache::default(), Scope::all());
+    let mut all = assignments_in_scope(view, &mut EndpointCache::default(), node_id, &scope);
+    http.advance(view);
+    http.add_assignments(node_id, &scope, &mut all);
+    all
+}

@@ -1,0 +1,33 @@
+//! Dispatcher tests using a standalone store and paused time.
+
+use std::time::{Duration, SystemTime};
+
+use swarm_api::dispatcher_server::Dispatcher as Service;
+use swarm_api::{
+    AssignmentsRequest, HeartbeatRequest, Node, NodeDescription, NodeState, SessionRequest, Task,
+    TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest,
+};
+use swarm_ca::Caller;
+use swarm_orchestrator::testing::World;
+use swarm_raft_store::Store;
+use tokio_stream::StreamExt;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::{Code, Request};
+
+use super::*;
+use crate::testing::*;
+
+mod assignment_set;
+mod draining;
+mod pacing;
+mod routes;
+mod sessions;
+mod static_addresses;
+mod status_reports;
+mod streaming;
+mod volumes;
+mod waking;
+
+fn node_state(world: &World, node: &str) -> NodeState {
+    world.get_node(node).status.unwrap().state()
+}

@@ -1,0 +1,238 @@
+//! Computation of node assignments from a view.
+
+use prost::bytes::Bytes;
+use swarm_api::assignment::Item;
+use swarm_api::{
+    Config, ConfigReference, EndpointAssignment, PeerAssignment, Secret, SecretReference,
+    SecretSpec, ServiceSpec,
+};
+use swarm_orchestrator::testing::{on_network, publish_port, task_template};
+
+use super::*;
+use crate::assignments::{Scope, assignments_in_scope};
+use crate::endpoint::EndpointCache;
+use crate::peer_list::PeerList;
+
+fn create_secret(world: &World, id: &str) {
+    let spec = Some(SecretSpec { data: id.as_bytes().to_vec(), ..Default::default() });
+    world.create(Secret { id: id.into(), spec, ..Default::default() });
+}
+
+fn add_secret_and_config(spec: &mut ServiceSpec, secret: &str) {
+    let container = task_template(spec).container.as_mut().unwrap();
+    container.secrets.push(SecretReference { secret_id: secret.into(), ..Default::default() });
+    container.configs.push(ConfigReference { config_id: "conf".into(), ..Default::default() });
+}
+
+fn endpoint(world: &World, node: &str, key: (&str, &str)) -> Option<EndpointAssignment> {
+    let key = AssignmentKey::Endpoint(key.0.into(), key.1.into());
+    match node_assignments(&world.store.view(), node).remove(&key)?.item? {
+        Item::Endpoint(endpoint) => Some(endpoint),
+        _ => None,
+    }
+}
+
+fn assignment_keys(world: &World, node: &str) -> Vec<AssignmentKey> {
+    node_assignments(&world.store.view(), node).into_keys().collect()
+}
+
+fn peers_in(shared_changes: Bytes) -> Vec<PeerAssignment> {
+    let message =
+        AssignmentsMessage { shared_changes, ..Default::default() }.merge_shared_changes().unwrap();
+    let items = message.changes.into_iter().filter_map(|change| change.assignment?.item);
+    items.filter_map(|item| if let Item::Peer(peer) = item { Some(peer) } else { None }).collect()
+}
+
+/// Runs `web` on node `a` in network `app`, with a secret and a published port. Node `b` is idle.
+fn world_with_web_service() -> World {
+    let mut world = World::new(&["a"]);
+    world.create_network("app", |_| {});
+    world.create_network("other", |_| {});
+    create_secret(&world, "mine");
+    create_secret(&world, "foreign");
+    world.create(Config { id: "conf".into(), ..Default::default() });
+    world.create_service("web", 1, |s| {
+        on_network(s, "app");
+        task_template(s).networks[0].aliases = vec!["www".into()];
+        publish_port(s, 80, 8080);
+        add_secret_and_config(s, "mine");
+    });
+    world.converge();
+    world.add_node("b");
+    world.run_passes();
+    world
+}
+
+#[test]
+fn node_receives_only_its_tasks_and_dependencies() {
+    let world = world_with_web_service();
+    let owned = |id: &str| id.to_owned();
+    assert_eq!(
+        assignment_keys(&world, "a"),
+        [
+            AssignmentKey::Secret(owned("mine")),
+            AssignmentKey::Config(owned("conf")),
+            AssignmentKey::Network(owned("app")),
+            AssignmentKey::Network(owned("ingress")),
+            AssignmentKey::Endpoint(owned("web"), owned("app")),
+            AssignmentKey::Endpoint(owned("web"), owned("ingress")),
+            AssignmentKey::Task(owned("t0001")),
+        ]
+    );
+    assert_eq!(
+        assignment_keys(&world, "b"),
+        [
+            AssignmentKey::Network(owned("ingress")),
+            AssignmentKey::Endpoint(owned("web"), owned("ingress"))
+        ]
+    );
+}
+
+#[test]
+fn endpoint_lists_addresses_and_ready_backends() {
+    let world = world_with_web_service();
+    let app = endpoint(&world, "a", ("web", "app")).unwrap();
+    assert_eq!((app.id.as_str(), app.service_name.as_str()), ("web/app", "web"));
+    assert_eq!(app.virtual_ip, "10.0.1.254");
+    assert_eq!(app.aliases, ["www"]);
+    assert!(app.ports.is_empty(), "ports belong to the ingress network");
+    let backend = &app.backends[0];
+    assert_eq!(backend.task_name, "web.1.t0001");
+    assert!(backend.ready && !backend.address.is_empty() && backend.node_id == "a");
+    let ingress = endpoint(&world, "b", ("web", "ingress")).unwrap();
+    assert_eq!(ingress.ports[0].published, 8080);
+}
+
+#[test]
+fn stopping_or_down_task_is_not_ready() {
+    let world = world_with_web_service();
+    let ready = |w: &World| endpoint(w, "b", ("web", "ingress")).unwrap().backends[0].ready;
+    assert!(ready(&world));
+    world.set_node_state("a", NodeState::NodeDown);
+    assert!(!ready(&world));
+    world.set_node_state("a", NodeState::NodeReady);
+    world.edit::<Task>("t0001", |t| t.set_desired_state(TaskState::Shutdown));
+    assert!(!ready(&world), "task should be routable for existing connections but not ready");
+    world.report_state("t0001", TaskState::Shutdown);
+    assert!(endpoint(&world, "b", ("web", "ingress")).unwrap().backends.is_empty());
+}
+
+#[test]
+fn removed_service_remains_until_tasks_stop() {
+    let mut world = world_with_web_service();
+    let web_endpoint = |world: &World, node: &str, network| endpoint(world, node, ("web", network));
+    let before = web_endpoint(&world, "a", "app").unwrap();
+    world.remove::<swarm_api::Service>("web");
+    world.run_passes();
+    let after = web_endpoint(&world, "a", "app").unwrap();
+    assert!(
+        after.pending_delete && after.backends[0].ready,
+        "other stopping tasks should still reach it"
+    );
+    assert_eq!(after.backends[0].address, before.backends[0].address);
+    assert_eq!((after.virtual_ip, after.aliases), (before.virtual_ip, before.aliases));
+    let published = web_endpoint(&world, "b", "ingress").unwrap();
+    assert!(published.ports.is_empty(), "ports should be released for other services");
+    world.report_state("t0001", TaskState::Shutdown);
+    assert_eq!(web_endpoint(&world, "a", "app"), None);
+}
+
+#[test]
+fn cached_endpoints_match_fresh_after_service_removal() {
+    let mut world = world_with_web_service();
+    let mut endpoints = EndpointCache::default();
+    assignments_in_scope(&world.store.view(), &mut endpoints, "a", &Scope::all());
+    world.remove::<swarm_api::Service>("web");
+    let mut assert_consistent = |world: &World| {
+        let view = world.store.view();
+        let cached = assignments_in_scope(&view, &mut endpoints, "a", &Scope::all());
+        assert_eq!(cached, node_assignments(&view, "a"));
+    };
+    world.run_passes();
+    assert_consistent(&world);
+    world.report_state("t0001", TaskState::Shutdown);
+    assert_consistent(&world);
+    world.run_passes();
+    assert_consistent(&world);
+}
+
+#[test]
+fn abandoned_task_on_down_node_is_unroutable() {
+    let world = world_with_web_service();
+    let has_backend =
+        |world: &World| !endpoint(world, "b", ("web", "ingress")).unwrap().backends.is_empty();
+    world.set_node_state("a", NodeState::NodeDown);
+    assert!(has_backend(&world), "task should remain until it is replaced");
+    world.edit::<Task>("t0001", |t| t.set_desired_state(TaskState::Shutdown));
+    assert!(!has_backend(&world));
+    world.set_node_state("a", NodeState::NodeReady);
+    assert!(has_backend(&world), "task on a recovered node should be drained normally");
+}
+
+#[test]
+fn terminal_task_remains_assigned_without_secrets() {
+    let world = world_with_web_service();
+    world.report_state("t0001", TaskState::Complete);
+    let keys = assignment_keys(&world, "a");
+    assert!(keys.contains(&AssignmentKey::Task("t0001".into())));
+    assert!(!keys.iter().any(|k| matches!(k, AssignmentKey::Secret(_) | AssignmentKey::Config(_))));
+}
+
+#[test]
+fn peer_list_sends_full_set_then_changes() {
+    let mut world = world_with_web_service();
+    let mut peers = PeerList::default();
+    peers.advance(&world.store.view());
+    let all = peers_in(peers.changes_since(0));
+    let networks = |peer: &PeerAssignment| -> Vec<String> {
+        peer.attachments.iter().map(|a| a.network_id.clone()).collect()
+    };
+    assert_eq!(networks(&all[0]), ["app", "ingress"]);
+    assert_eq!(
+        all.iter().map(|p| (p.id.as_str(), p.ready)).collect::<Vec<_>>(),
+        [("a", true), ("b", true)]
+    );
+    let last = peers.last_change();
+    world.set_node_state("b", NodeState::NodeDown);
+    world.converge();
+    peers.advance(&world.store.view());
+    let changes = peers_in(peers.changes_since(last));
+    assert_eq!(
+        changes.iter().map(|p| (p.id.as_str(), p.ready)).collect::<Vec<_>>(),
+        [("b", false)]
+    );
+    assert!(peers.changed_since("b", last) && !peers.changed_since("a", last));
+    assert!(peers.changes_since(peers.last_change()).is_empty());
+}
+
+#[test]
+fn endpoints_are_cached_until_changed() {
+    let mut world = world_with_web_service();
+    world.create_service("lonely", 1, |_| {});
+    world.converge();
+    let mut endpoints = EndpointCache::default();
+    let mut lookup = |world: &World| {
+        endpoints.advance(&world.store.view());
+        endpoints.get("web")
+    };
+    let first = lookup(&world);
+    assert_eq!(first.len(), 2);
+    assert!(Arc::ptr_eq(&first, &lookup(&world)));
+    let other_task = world.store.view().tasks_by_service("lonely").next().unwrap().id.clone();
+    world.report_state(&other_task, TaskState::Complete);
+    assert!(
+        Arc::ptr_eq(&first, &lookup(&world)),
+        "another service should not invalidate the cache"
+    );
+    world.set_node_state("b", NodeState::NodeDown);
+    assert!(
+        Arc::ptr_eq(&first, &lookup(&world)),
+        "a node without its tasks should not invalidate the cache"
+    );
+    world.set_node_state("a", NodeState::NodeDown);
+    assert!(!lookup(&world)[0].backends[0].ready);
+    world.remove::<swarm_api::Service>("web");
+    assert!(lookup(&world)[0].pending_delete);
+    world.report_state("t0001", TaskState::Shutdown);
+    assert!(lookup(&world).is_empty());
+}

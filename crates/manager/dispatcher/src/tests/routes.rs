@@ -1,0 +1,127 @@
+//! The assignments of the HTTP proxy reach only the nodes that run it, and follow the objects that they refer to.
+
+use std::collections::BTreeSet;
+
+use swarm_api::assignment::Item;
+use swarm_api::{
+    Certificate, Cluster, HttpBasicAuth, HttpMiddleware, HttpRoute, HttpServiceAssignment,
+    IssuedCertificate, Secret, SecretSpec,
+};
+use swarm_orchestrator::testing::{annotations, task_template};
+
+use super::*;
+use crate::assignments::Scope;
+use crate::http::HttpCache;
+
+/// Advances `cache`, and returns the assignment of `web` for a node.
+fn assigned(cache: &mut HttpCache, world: &World, node: &str) -> Option<HttpServiceAssignment> {
+    cache.advance(&world.store.view());
+    let mut all = std::collections::BTreeMap::new();
+    cache.add_assignments(node, &Scope::all(), &mut all);
+    let service = all.remove(&AssignmentKey::HttpService("web".into()));
+    assert_eq!(all.contains_key(&AssignmentKey::HttpSettings), service.is_some());
+    match service?.item {
+        Some(Item::HttpService(service)) => Some(service),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn only_selected_nodes_receive_routes_and_only_while_one_exists() {
+    let (world, mut cache) = (World::new(&["edge", "other"]), HttpCache::default());
+    world.create_service("web", 1, |_| {});
+    assert_eq!(assigned(&mut cache, &world, "edge"), None);
+    world.update_service("web", |spec| spec.routes = vec![HttpRoute::default()]);
+    assert!(assigned(&mut cache, &world, "other").is_some());
+    assert!(cache.take_changes().all);
+    let cluster_id = world.store.view().cluster().unwrap().id.clone();
+    world.edit::<Cluster>(&cluster_id, |cluster| {
+        let settings = cluster.spec.get_or_insert_default().http.get_or_insert_default();
+        settings.constraints = vec!["node.id==edge".into()];
+    });
+    assert_eq!(assigned(&mut cache, &world, "other"), None);
+    assert!(assigned(&mut cache, &world, "edge").is_some());
+    assert!(cache.take_changes().all);
+    world.update_service("web", |spec| spec.routes.clear());
+    assert_eq!(assigned(&mut cache, &world, "edge"), None);
+    assert!(cache.take_changes().all);
+}
+
+#[test]
+fn only_changed_certificates_are_recomputed() {
+    let (world, mut cache) = (World::new(&["a"]), HttpCache::default());
+    world.create_service("web", 1, |spec| spec.routes = vec![HttpRoute::default()]);
+    for id in ["changed", "other"] {
+        let (annotations, current) = (annotations(id), Some(IssuedCertificate::default()));
+        world.create(Certificate { id: id.into(), annotations, current, ..Default::default() });
+    }
+    cache.advance(&world.store.view());
+    let scope = Scope { certificates: ["changed".to_owned()].into(), ..Scope::default() };
+    let mut desired = std::collections::BTreeMap::new();
+    cache.add_assignments("a", &scope, &mut desired);
+    assert_eq!(Vec::from_iter(desired.into_keys()), [AssignmentKey::Certificate("changed".into())]);
+    assert!(scope.covers(&AssignmentKey::Challenge("changed".into())));
+    assert!(!scope.covers(&AssignmentKey::Certificate("other".into())), "it would be removed");
+}
+
+#[test]
+fn backends_exclude_stopping_tasks_and_nodes_that_are_down() {
+    let (mut world, mut cache) = (World::new(&["a", "b", "c"]), HttpCache::default());
+    world.create_service("web", 3, |spec| spec.routes = vec![HttpRoute::default()]);
+    world.converge();
+    let mut backend_count = || assigned(&mut cache, &world, "a").unwrap().backends.len();
+    assert_eq!(backend_count(), 3);
+    let task = world.tasks("web").into_iter().find(|task| task.node_id == "a").unwrap();
+    world.edit::<Task>(&task.id, |task| task.set_desired_state(TaskState::Shutdown));
+    assert_eq!(backend_count(), 2);
+    world.set_node_state("b", NodeState::NodeDown);
+    assert_eq!(backend_count(), 1);
+}
+
+#[test]
+fn users_follow_their_secret() {
+    let (world, mut cache) = (World::new(&["a"]), HttpCache::default());
+    let basic_auth = Some(HttpBasicAuth { secret: "users".into(), ..HttpBasicAuth::default() });
+    let middleware = Some(HttpMiddleware { basic_auth, ..HttpMiddleware::default() });
+    let route = HttpRoute { middleware, ..HttpRoute::default() };
+    world.create_service("web", 1, |spec| spec.routes = vec![route.clone()]);
+    let users = |cache: &mut HttpCache| {
+        let route = assigned(cache, &world, "a").unwrap().routes.remove(0);
+        route.middleware.unwrap().basic_auth.unwrap().users
+    };
+    assert!(users(&mut cache).is_empty());
+    cache.take_changes();
+    let data = b"# comment\nalice:hash\n".to_vec();
+    let spec = Some(SecretSpec { annotations: annotations("users"), data, ..Default::default() });
+    world.create(Secret { id: "secret".into(), spec, ..Secret::default() });
+    assert_eq!(users(&mut cache), ["alice:hash"]);
+    assert_eq!(cache.take_changes().services, BTreeSet::from(["web".to_owned()]));
+    world.remove::<Secret>("secret");
+    assert!(users(&mut cache).is_empty());
+}
+
+#[test]
+fn replaced_tasks_keep_the_previous_port_of_a_route() {
+    let overrides = |old: [u32; 2], new: [u32; 2], image: &str| {
+        let routes = |ports: [u32; 2]| -> Vec<HttpRoute> {
+            let route = |(host, port): (&str, u32)| HttpRoute {
+                host: host.into(),
+                port,
+                ..HttpRoute::default()
+            };
+            ["a.test", "b.test"].into_iter().zip(ports).map(route).collect()
+        };
+        let mut world = World::new(&["a"]);
+        world.create_service("web", 1, |spec| spec.routes = routes(old));
+        world.converge();
+        world.update_service("web", |spec| {
+            spec.routes = routes(new);
+            task_template(spec).container.as_mut().unwrap().image = image.into();
+        });
+        let mut service = assigned(&mut HttpCache::default(), &world, "a").unwrap();
+        Vec::from_iter(service.backends.remove(0).port_overrides)
+    };
+    assert_eq!(overrides([80, 81], [90, 81], "app:2"), [(90, 80)]);
+    assert!(overrides([80, 81], [90, 81], "app:1").is_empty(), "the task is not replaced");
+    assert!(overrides([80, 81], [90, 90], "app:2").is_empty(), "the routes had different ports");
+}

@@ -1,0 +1,292 @@
+//! The assignments stream: incremental updates must add up to the complete set and reach only affected nodes.
+
+use std::collections::BTreeMap;
+
+use futures::FutureExt;
+use proptest::prelude::*;
+use swarm_api::assignment::Item;
+use swarm_api::assignment_change::Action;
+use swarm_api::assignments_message::Type;
+use swarm_api::{Assignment, HttpRoute, PeerAssignment, UpdateConfig};
+use swarm_orchestrator::testing::events::{Event, NODES, apply_event, config_with_cases, event};
+use swarm_orchestrator::testing::{on_network, publish_port, set_update_config};
+use swarm_raft_store::View;
+
+use super::*;
+use crate::affected::Affected;
+use crate::assignment_set::AssignmentSet;
+use crate::assignments::{Scope, assignments_in_scope};
+use crate::http::HttpCache;
+use crate::peer_list::PeerList;
+
+fn assignment_key(assignment: &Assignment) -> AssignmentKey {
+    match assignment.item.as_ref().unwrap() {
+        Item::Secret(s) => AssignmentKey::Secret(s.id.clone()),
+        Item::Config(c) => AssignmentKey::Config(c.id.clone()),
+        Item::RegistryAuth(a) => AssignmentKey::RegistryAuth(a.service_id.clone()),
+        Item::Tunnel(_) => AssignmentKey::Tunnel,
+        Item::Network(n) => AssignmentKey::Network(n.id.clone()),
+        Item::Peer(p) => panic!("{} has no key", p.id),
+        Item::Endpoint(e) => AssignmentKey::Endpoint(e.service_id.clone(), e.network_id.clone()),
+        Item::Volume(v) => AssignmentKey::Volume(v.volume_id().to_owned()),
+        Item::Task(t) => AssignmentKey::Task(t.id.clone()),
+        Item::HttpSettings(_) => AssignmentKey::HttpSettings,
+        Item::HttpService(s) => AssignmentKey::HttpService(s.service_id.clone()),
+        Item::Certificate(c) => AssignmentKey::Certificate(c.id.clone()),
+        Item::Challenge(c) => AssignmentKey::Challenge(c.id.clone()),
+    }
+}
+
+/// Agent-side assignment table that verifies the version chain.
+#[derive(Default)]
+struct AssignmentTable {
+    version: u64,
+    items: BTreeMap<AssignmentKey, Assignment>,
+    peers: BTreeMap<String, PeerAssignment>,
+}
+
+impl AssignmentTable {
+    fn apply(&mut self, message: AssignmentsMessage) {
+        if message.r#type() == Type::Complete {
+            self.items.clear();
+            self.peers.clear();
+        } else {
+            assert_eq!(message.applies_to, self.version);
+        }
+        self.version = message.results_in;
+        for change in message.merge_shared_changes().unwrap().changes {
+            let action = change.action();
+            let assignment = change.assignment.unwrap();
+            if let Some(Item::Peer(peer)) = assignment.item {
+                match action {
+                    Action::Update => self.peers.insert(peer.id.clone(), peer),
+                    Action::Remove => self.peers.remove(&peer.id),
+                };
+                continue;
+            }
+            let key = assignment_key(&assignment);
+            match action {
+                Action::Update => self.items.insert(key, assignment),
+                Action::Remove => {
+                    Some(self.items.remove(&key).expect("removed assignment should exist"))
+                }
+            };
+        }
+    }
+
+    /// Builds the table of a node that has just received the complete set.
+    fn from_complete_set(view: &View, node: &str) -> AssignmentTable {
+        let (mut table, mut peers) = (AssignmentTable::default(), PeerList::default());
+        peers.advance(view);
+        table.apply(
+            AssignmentSet::new(0, node).complete_message(node_assignments(view, node), &mut peers),
+        );
+        assert!(!table.peers.contains_key(node), "node should not be its own peer");
+        table
+    }
+
+    /// Strips agent-reported and manager-only fields.
+    fn normalize(
+        items: &BTreeMap<AssignmentKey, Assignment>,
+    ) -> BTreeMap<AssignmentKey, Assignment> {
+        let mut items = items.clone();
+        for item in items.values_mut() {
+            if let Some(Item::Task(task)) = &mut item.item {
+                (task.meta, task.status) = (None, None);
+                (task.start_after, task.running_since) = (None, None);
+                (task.spec_version, task.restart_count, task.consecutive_failures) = (0, 0, 0);
+            }
+        }
+        items
+    }
+}
+
+async fn next_message(
+    stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>,
+) -> AssignmentsMessage {
+    let message = tokio::time::timeout(Duration::from_secs(1), stream.next()).await;
+    message.expect("message should arrive").unwrap().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn sends_complete_set_then_incremental_updates() {
+    let mut world = World::new(&["a", "b"]);
+    world.run_passes();
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
+    let mut stream = leader.assignments(&agent).await;
+    let mut table = AssignmentTable::default();
+    let complete = next_message(&mut stream).await;
+    assert_eq!(complete.r#type(), Type::Complete);
+    table.apply(complete);
+    world.create_network("app", |_| {});
+    world.create_service("web", 2, |s| on_network(s, "app"));
+    world.run_passes();
+    let change = next_message(&mut stream).await;
+    assert_eq!((change.r#type(), change.applies_to), (Type::Incremental, 1));
+    let last = change.changes.last().unwrap().assignment.clone().unwrap();
+    assert!(
+        matches!(assignment_key(&last), AssignmentKey::Task(_)),
+        "task should follow its dependencies"
+    );
+    table.apply(change);
+    let expected = node_assignments(&world.store.view(), "a");
+    assert_eq!(AssignmentTable::normalize(&table.items), AssignmentTable::normalize(&expected));
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_reports_are_not_echoed_to_agent() {
+    let mut world = World::new(&["a"]);
+    world.create_service("web", 1, |_| {});
+    world.run_passes();
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
+    let mut stream = leader.assignments(&agent).await;
+    next_message(&mut stream).await;
+    leader.report_states(&agent, &[("t0001", TaskState::Running)]).await.unwrap();
+    sleep_secs(0.5).await;
+    assert!(stream.next().now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_receives_no_updates_for_unrelated_networks() {
+    let mut world = World::new(&["a"]);
+    world.create_network("app", |_| {});
+    world.create_service("web", 1, |s| on_network(s, "app"));
+    world.run_passes();
+    world.add_node("b");
+    world.run_passes();
+    let leader = start_dispatcher(&world.store);
+    let (a, b) = (leader.open_session("a").await, leader.open_session("b").await);
+    let (mut stream_a, mut stream_b) = (leader.assignments(&a).await, leader.assignments(&b).await);
+    next_message(&mut stream_a).await;
+    next_message(&mut stream_b).await;
+    leader.report_states(&a, &[("t0001", TaskState::Running)]).await.unwrap();
+    let changes = next_message(&mut stream_a).await.changes;
+    assert_eq!(changes.len(), 1, "only the backend readiness should change");
+    sleep_secs(0.5).await;
+    assert!(stream_b.next().now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_agent_converges_with_fewer_messages() {
+    let mut world = World::new(&["a"]);
+    world.create_network("app", |_| {});
+    world.run_passes();
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
+    let mut stream = leader.assignments(&agent).await;
+    for i in 0..40 {
+        world.create_service(&format!("web{i}"), 1, |s| on_network(s, "app"));
+        world.run_passes();
+        sleep_secs(0.01).await;
+    }
+    let mut table = AssignmentTable::default();
+    let mut messages = 0;
+    while let Ok(Some(message)) =
+        tokio::time::timeout(Duration::from_millis(100), stream.next()).await
+    {
+        table.apply(message.unwrap());
+        messages += 1;
+    }
+    assert!(messages < 20, "{messages} messages");
+    let expected = node_assignments(&world.store.view(), "a");
+    assert_eq!(AssignmentTable::normalize(&table.items), AssignmentTable::normalize(&expected));
+}
+
+/// Simulates the assignments streams of all nodes: applies each store commit to the nodes' tables, as the dispatcher does.
+struct SimulatedAgents {
+    events: Subscription,
+    cache: AssignmentCache,
+    http: HttpCache,
+    nodes: BTreeMap<&'static str, (AssignmentSet, AssignmentTable)>,
+}
+
+impl SimulatedAgents {
+    fn new(world: &World) -> SimulatedAgents {
+        let (mut nodes, mut cache) = (BTreeMap::new(), AssignmentCache::default());
+        cache.peers.advance(&world.store.view());
+        for node in NODES {
+            let (mut assignment_set, mut table) =
+                (AssignmentSet::new(0, node), AssignmentTable::default());
+            let all = node_assignments(&world.store.view(), node);
+            table.apply(assignment_set.complete_message(all, &mut cache.peers));
+            nodes.insert(node, (assignment_set, table));
+        }
+        SimulatedAgents {
+            events: world.store.subscribe(),
+            cache,
+            http: HttpCache::default(),
+            nodes,
+        }
+    }
+
+    /// Sends the pending changes to each node and checks that its table equals its complete set.
+    fn sync_and_verify(&mut self, world: &World) {
+        let view = world.store.view();
+        let mut affected = Affected::default();
+        while let Some(commit) = self.events.next().now_or_never() {
+            commit.unwrap().changes.iter().for_each(|change| affected.record(&view, change));
+        }
+        let AssignmentCache { endpoints, peers } = &mut self.cache;
+        peers.advance(&view);
+        self.http.advance(&view);
+        affected.http = self.http.take_changes();
+        for (node, (assignment_set, table)) in &mut self.nodes {
+            let mut scope = affected.scope_for(&view, node);
+            let is_notified =
+                affected.nodes().is_none_or(|nodes| nodes.iter().any(|id| id == node));
+            assert!(is_notified || scope.is_empty(), "{node} was not notified of {scope:?}");
+            let mut desired = assignments_in_scope(&view, endpoints, node, &scope);
+            if scope.node_assignments && !scope.all && assignment_set.networks_differ(&desired) {
+                scope = Scope::all();
+                desired = assignments_in_scope(&view, endpoints, node, &scope);
+            }
+            self.http.add_assignments(node, &scope, &mut desired);
+            let messages = assignment_set.incremental_messages(&scope, desired, peers);
+            messages.into_iter().for_each(|m| table.apply(m));
+            let all = node_assignments(&view, node);
+            assert_eq!(
+                AssignmentTable::normalize(&table.items),
+                AssignmentTable::normalize(&all),
+                "{node}"
+            );
+            assert_eq!(
+                table.peers,
+                AssignmentTable::from_complete_set(&view, node).peers,
+                "{node}"
+            );
+            let mut cached = assignments_in_scope(&view, endpoints, node, &Scope::all());
+            self.http.add_assignments(node, &Scope::all(), &mut cached);
+            assert_eq!(cached, all, "{node}: cached endpoints should match");
+        }
+    }
+}
+
+fn random_events() -> impl Strategy<Value = Vec<Event>> {
+    prop::collection::vec(event(), 1..60)
+}
+
+proptest! {
+    #![proptest_config(config_with_cases(32))]
+    #[test]
+    fn incremental_updates_match_complete_set(events in random_events(), is_routed: bool) {
+        let mut world = World::new(&NODES);
+        world.create_network("app", |_| {});
+        world.create_service("web", 3, |s| {
+            on_network(s, "app");
+            publish_port(s, 80, 0);
+            s.routes.extend(is_routed.then(HttpRoute::default));
+            set_update_config(s, UpdateConfig { order: 1, parallelism: 1, ..Default::default() });
+        });
+        let mut agents = SimulatedAgents::new(&world);
+        for event in &events {
+            apply_event(&mut world, event);
+            agents.sync_and_verify(&world);
+        }
+        world.remove::<swarm_api::Service>("web");
+        agents.sync_and_verify(&world);
+        world.advance_secs(100);
+        agents.sync_and_verify(&world);
+    }
+}

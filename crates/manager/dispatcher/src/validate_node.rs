@@ -1,0 +1,303 @@
+//! Validates node descriptions: size, numeric ranges, and conflicts with other nodes' addresses. Container traffic is
+//! sent to the address that a node reports, so a false address could hijack another node's traffic.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use prost::Message;
+use swarm_access::error::ApiError;
+use swarm_api::time::to_nanos;
+use swarm_api::{Node, NodeDescription, Resources, TunnelKey, name};
+use swarm_raft_store::View;
+
+/// Maximum encoded size of a description in bytes, mostly labels and resources. Every manager stores all descriptions.
+const MAX_DESCRIPTION_BYTES: usize = 64 << 10;
+/// Time for which an unreachable node keeps its addresses. Long enough for a host to reboot.
+const ADDRESS_RETENTION: Duration = Duration::from_secs(15 * 60);
+/// Maximum encoded size in bytes of a heartbeat field, such as root CA digests or disk status.
+const MAX_HEARTBEAT_FIELD_BYTES: usize = 4 << 10;
+/// Maximum number of WireGuard keys per node. Covers the current, previous and next keys during rotation.
+const MAX_TUNNEL_KEYS: usize = 4;
+/// Size of a WireGuard key in bytes.
+const TUNNEL_KEY_BYTES: usize = 32;
+/// Maximum length of an OS or architecture name, in bytes.
+const MAX_PLATFORM_LEN: usize = 32;
+/// Upper bound for CPU capacity. This and the following bounds exceed any real host and keep cluster-wide sums from overflowing.
+const MAX_NANO_CPUS: i64 = 1_000_000 * 1_000_000_000;
+const MAX_MEMORY_BYTES: i64 = 1 << 50;
+const MAX_RESOURCE_COUNT: i64 = 1_000_000_000;
+
+/// Rejects a malformed or implausible node description.
+pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
+    let bytes = description.encoded_len();
+    if bytes > MAX_DESCRIPTION_BYTES {
+        return Err(ApiError::Invalid(format!(
+            "node description is {bytes} bytes, the limit is {MAX_DESCRIPTION_BYTES}"
+        )));
+    }
+    name::validate_node_hostname(&description.hostname)
+        .map_err(|e| ApiError::Invalid(e.to_string()))?;
+    check_keys(&description.tunnel_keys)?;
+    if !description
+        .platform
+        .iter()
+        .flat_map(|p| [&p.os, &p.architecture])
+        .all(|w| is_platform_name(w))
+    {
+        return Err(ApiError::Invalid(format!(
+            "invalid platform: OS and architecture must each be at most {MAX_PLATFORM_LEN} \
+             letters, digits or underscores"
+        )));
+    }
+    let addr = &description.data_path_addr;
+    if !addr.is_empty() && !addr.parse().is_ok_and(is_unicast) {
+        let message =
+            format!("invalid data-path address {addr:?}: expected a unicast IPv4 address");
+        return Err(ApiError::Invalid(message));
+    }
+    let addr = &description.listen_addr;
+    if !addr.is_empty() && !is_canonical_addr(addr) {
+        return Err(ApiError::Invalid(format!(
+            "invalid advertise address {addr:?}: expected ADDRESS:PORT"
+        )));
+    }
+    if description.resources.as_ref().is_none_or(are_resources_in_range) {
+        Ok(())
+    } else {
+        Err(ApiError::Invalid("node resources are out of range".into()))
+    }
+}
+
+/// Returns whether `text` is a valid OS or architecture name. Dots are not allowed, because hostname templates can put
+/// these names into DNS names.
+fn is_platform_name(text: &str) -> bool {
+    text.len() <= MAX_PLATFORM_LEN && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
+}
+
+/// Returns whether `addr` is a unicast address. Tunnels support only IPv4; a node with any other address would prevent
+/// its peers from setting up their shared networks.
+fn is_unicast(addr: Ipv4Addr) -> bool {
+    !addr.is_unspecified() && !addr.is_multicast() && !addr.is_broadcast()
+}
+
+/// Returns whether the address is in canonical form, which conflict detection relies on.
+fn is_canonical_addr(text: &str) -> bool {
+    let canonical = |addr: SocketAddr| {
+        SocketAddr::new(addr.ip().to_canonical(), addr.port()).to_string() == text
+    };
+    text.parse().is_ok_and(canonical)
+}
+
+fn are_resources_in_range(resources: &Resources) -> bool {
+    let is_valid_count = |count: i64| (0..=MAX_RESOURCE_COUNT).contains(&count);
+    (0..=MAX_NANO_CPUS).contains(&resources.nano_cpus)
+        && (0..=MAX_MEMORY_BYTES).contains(&resources.memory_bytes)
+        && resources.generic.iter().all(|resource| is_valid_count(resource.count))
+}
+
+/// Returns whether the node changed state recently enough to keep its addresses reserved.
+fn retains_addresses(node: &Node, now: i64) -> bool {
+    let since = node.status.as_ref().and_then(|status| status.since.as_ref());
+    let retention = i64::try_from(ADDRESS_RETENTION.as_nanos()).unwrap_or(i64::MAX);
+    since.is_some_and(|since| to_nanos(since).saturating_add(retention) > now)
+}
+
+/// Returns whether a heartbeat field is within the size limit.
+pub(super) fn is_within_size_limit(field: &impl Message) -> bool {
+    field.encoded_len() <= MAX_HEARTBEAT_FIELD_BYTES
+}
+
+/// Rejects too many or malformed WireGuard keys. Every other node receives them and keeps state for each.
+fn check_keys(keys: &[TunnelKey]) -> Result<(), ApiError> {
+    if keys.len() <= MAX_TUNNEL_KEYS
+        && keys.iter().all(|key| key.public_key.len() == TUNNEL_KEY_BYTES)
+    {
+        return Ok(());
+    }
+    Err(ApiError::Invalid(format!(
+        "invalid WireGuard keys: a node has at most {MAX_TUNNEL_KEYS}, of {TUNNEL_KEY_BYTES} \
+         bytes each"
+    )))
+}
+
+/// Rejects keys announced by another node, which would redirect that node's encrypted traffic. A host that rejoins from
+/// the same address may reuse its previous keys.
+pub(super) fn check_key_ownership(
+    view: &View,
+    node: &Node,
+    keys: &[TunnelKey],
+    remote_ip: Option<IpAddr>,
+) -> Result<(), ApiError> {
+    check_keys(keys)?;
+    let has_key = |owner: &Node, key: &TunnelKey| {
+        let announced = owner.description.as_ref().map_or(&[][..], |d| &d.tunnel_keys);
+        announced.iter().any(|announced| announced.public_key == key.public_key)
+    };
+    // Scan all nodes only if there are new keys.
+    let new_keys: Vec<&TunnelKey> = keys.iter().filter(|key| !has_key(node, key)).collect();
+    if new_keys.is_empty() {
+        return Ok(());
+    }
+    let is_previous_identity =
+        |other: &Node| !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip));
+    let mut candidates =
+        view.all::<Node>().filter(|other| other.id != node.id && !is_previous_identity(other));
+    match candidates.find(|other| new_keys.iter().any(|key| has_key(other, key))) {
+        None => Ok(()),
+        Some(other) => Err(ApiError::Conflict(format!(
+            "WireGuard key is already used by node {} ({})",
+            other.hostname(),
+            other.id
+        ))),
+    }
+}
+
+/// A conflict between the registering node and another node that already uses one of its addresses.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct AddressConflict {
+    /// ID of the other node.
+    pub(super) node_id: String,
+    hostname: String,
+    /// Address kind (`data-path` or `advertise`) and the address.
+    address: (&'static str, String),
+    /// Whether the other node is currently not ready.
+    is_not_ready: bool,
+    /// Whether the registering node connects from the other node's host.
+    pub(super) is_same_host: bool,
+}
+
+impl AddressConflict {
+    /// Finds a node that already has an address in `description`. `node` is the registering node and `remote_ip` its
+    /// source address.
+    pub(super) fn find(
+        view: &View,
+        node: &Node,
+        description: &NodeDescription,
+        remote_ip: Option<IpAddr>,
+        now: i64,
+    ) -> Option<Self> {
+        let addrs = |d: &NodeDescription| [d.data_path_addr.clone(), d.listen_addr.clone()];
+        let is_unchanged = node.description.as_ref().map(addrs) == Some(addrs(description));
+        // Skip addresses that were already validated, because thousands of nodes may reconnect to a new leader simultaneously.
+        if node.is_ready() && is_unchanged {
+            return None;
+        }
+        let candidates = view.all::<Node>().filter(|other| other.id != node.id);
+        let (ready, not_ready): (Vec<&Node>, Vec<&Node>) = candidates.partition(|n| n.is_ready());
+        let mut not_ready =
+            not_ready.into_iter().filter(|n| !is_unchanged && retains_addresses(n, now));
+        let conflict = |other: &Node| Self::with_node(other, description, remote_ip);
+        ready.into_iter().find_map(conflict).or_else(|| not_ready.find_map(conflict))
+    }
+
+    /// Returns the conflict with `other`, if it uses an address in `description`.
+    fn with_node(
+        other: &Node,
+        description: &NodeDescription,
+        remote_ip: Option<IpAddr>,
+    ) -> Option<Self> {
+        let existing = other.description.as_ref()?;
+        let same = |a: &str, b: &str| !a.is_empty() && a == b;
+        let address = if same(&existing.data_path_addr, &description.data_path_addr) {
+            ("data-path", description.data_path_addr.clone())
+        } else if same(&existing.listen_addr, &description.listen_addr) {
+            ("advertise", description.listen_addr.clone())
+        } else {
+            return None;
+        };
+        Some(Self {
+            node_id: other.id.clone(),
+            hostname: other.hostname().to_owned(),
+            address,
+            is_not_ready: !other.is_ready(),
+            is_same_host: remote_ip.is_some_and(|ip| other.has_address(ip)),
+        })
+    }
+
+    /// Returns whether the conflicting address is `remote_ip`.
+    pub(super) fn matches_source_ip(&self, remote_ip: Option<IpAddr>) -> bool {
+        let (_, addr) = &self.address;
+        let ip = addr.parse().ok().or_else(|| addr.rsplit_once(':')?.0.parse().ok());
+        ip.is_some() && ip == remote_ip
+    }
+
+    /// Formats the conflict message. `hostname` and `id` identify the owner of the address.
+    fn describe(&self, hostname: &str, id: &str) -> String {
+        let (kind, addr) = &self.address;
+        format!(
+            "{kind} address {addr} is already used by node {hostname} ({id}): specify a unique \
+             address with --{kind}-addr"
+        )
+    }
+
+    /// Returns the reason for rejecting the registering node.
+    pub(super) fn rejection_message(&self) -> String {
+        let message = self.describe(&self.hostname, &self.node_id);
+        if self.is_not_ready {
+            format!("{message}, or remove that node if it is permanently down")
+        } else {
+            message
+        }
+    }
+
+    /// Returns the reason for evicting the other node.
+    pub(super) fn eviction_message(&self, owner: &Node) -> String {
+        self.describe(owner.hostname(), &owner.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::GenericResource;
+
+    use super::*;
+
+    #[test]
+    fn rejects_invalid_node_descriptions() {
+        let valid = NodeDescription { hostname: "w1".into(), ..NodeDescription::default() };
+        check(&valid).unwrap();
+        let error_for = |change: fn(&mut NodeDescription)| {
+            let mut description = valid.clone();
+            change(&mut description);
+            check(&description).unwrap_err().to_string()
+        };
+        let hostname = error_for(|d| d.hostname = "w".repeat(20_000));
+        assert!(hostname.contains("at most 253") && hostname.len() < 300, "{hostname}");
+        assert!(error_for(|d| d.hostname = "w1\x1b[2J".into()).contains("w1\\u{1b}[2J"));
+        assert!(error_for(|d| d.hostname = "w".repeat(200_000)).contains("the limit is 65536"));
+        assert!(
+            error_for(|d| d.data_path_addr = "0.0.0.0".into())
+                .contains("invalid data-path address")
+        );
+        assert!(
+            error_for(|d| d.data_path_addr = "there".into()).contains("invalid data-path address")
+        );
+        assert!(
+            error_for(|d| d.data_path_addr = "fe80::1".into())
+                .contains("expected a unicast IPv4 address")
+        );
+        for other in ["w1:2377", "10.0.0.1:02377", "[::ffff:10.0.0.1]:2377"] {
+            let description = NodeDescription { listen_addr: other.into(), ..valid.clone() };
+            assert!(
+                check(&description).unwrap_err().to_string().ends_with("expected ADDRESS:PORT")
+            );
+        }
+        for resources in [
+            Resources { nano_cpus: i64::MAX, ..Resources::default() },
+            Resources { memory_bytes: -1, ..Resources::default() },
+            Resources {
+                generic: vec![GenericResource { count: i64::MAX, ..GenericResource::default() }],
+                ..Resources::default()
+            },
+        ] {
+            assert!(!are_resources_in_range(&resources), "{resources:?}");
+        }
+    }
+
+    #[test]
+    fn limits_key_count_and_length() {
+        let key = |length| TunnelKey { public_key: vec![0; length], epoch: 1 };
+        assert!(check_keys(&[key(32), key(32)]).is_ok());
+        assert!(check_keys(&[key(31)]).is_err() && check_keys(&vec![key(32); 100]).is_err());
+    }
+}

@@ -1,0 +1,41 @@
+//! Lookup of backup targets and their repositories.
+
+use swarm_access::error::ApiError;
+use swarm_api::{BackupCredentials, BackupRepository, BackupTarget};
+use swarm_raft_store::View;
+
+/// Returns the credentials of a target, with the password from which those of its repositories are derived.
+pub fn stored_credentials<'v>(
+    view: &'v View,
+    name: &str,
+) -> Result<&'v BackupCredentials, ApiError> {
+    let keys = view.cluster().ok_or_else(ApiError::initializing)?.keys.as_ref();
+    let missing = || ApiError::Internal(format!("backup target {name} has no credentials"));
+    keys.and_then(|keys| keys.backup_credentials.get(name)).ok_or_else(missing)
+}
+
+/// Returns the repository at `path` within a target, with the password derived for it. Fails if the target does not exist.
+pub fn repository(view: &View, target: &str, path: &str) -> Result<BackupRepository, ApiError> {
+    let BackupTarget { url, region, ca_pem, .. } = find(view, target)?.clone();
+    let stored = stored_credentials(view, target)?;
+    let password = swarm_ca::repository_password(&stored.password, path);
+    let credentials = Some(BackupCredentials { password, ..stored.clone() });
+    Ok(BackupRepository { url, path: path.to_owned(), region, ca_pem, credentials })
+}
+
+/// Returns the target with this name.
+pub fn find<'v>(view: &'v View, name: &str) -> Result<&'v BackupTarget, ApiError> {
+    let targets = &view.cluster().ok_or_else(ApiError::initializing)?.backup_targets;
+    targets.iter().find(|target| target.name == name).ok_or_else(|| {
+        ApiError::NotFound(format!("backup target {name} not found: {}", describe_choices(targets)))
+    })
+}
+
+/// Lists the targets for an error message, or explains how to create one.
+pub fn describe_choices(targets: &[BackupTarget]) -> String {
+    if targets.is_empty() {
+        return "an admin can create one with 'swarmctl backup-target create'".into();
+    }
+    let names: Vec<&str> = targets.iter().map(|target| target.name.as_str()).collect();
+    format!("expected one of {}", names.join(", "))
+}

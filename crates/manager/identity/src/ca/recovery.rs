@@ -1,0 +1,68 @@
+//! Replaces the expired certificate of a member node that proves possession of its key. Only the latest certificate
+//! recorded for the node is accepted, because backups may contain older keys.
+//!
+//! Every manager serves this from its local view, because managers cannot elect a leader if all of their certificates
+//! have expired. A lagging manager may issue a certificate to a recently removed node; the other managers still reject
+//! that node.
+
+use swarm_access::authorize::is_removed;
+use swarm_access::error::ApiError;
+use swarm_api::*;
+use swarm_ca::check_recovery;
+use tonic::{Request, Response, Status};
+
+use super::{IssuedCertificate, NodeCa, issue_for_member, trusted_roots};
+
+impl NodeCa {
+    /// Verifies the proof of key possession and issues a new certificate to the node.
+    pub(super) fn recover(
+        &self,
+        request: &RecoverCertificateRequest,
+    ) -> Result<IssuedCertificate, ApiError> {
+        let now = self.clock.now();
+        let view = self.store.view();
+        let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
+        let root_ca = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
+        let claim = check_recovery(
+            &request.certificate_pem,
+            &request.csr_der,
+            &request.signature,
+            &trusted_roots(root_ca),
+            &cluster.id,
+        );
+        let claim = claim.map_err(|error| {
+            self.record_failure(
+                now,
+                ApiError::Denied(format!("cannot recover certificate: {error}")),
+            )
+        })?;
+        let node_id = claim.node_id;
+        if is_removed(&view, &node_id) {
+            return Err(ApiError::NodeRemoved(node_id));
+        }
+        let tls =
+            view.get::<Node>(&node_id).and_then(|node| node.description.as_ref()?.tls.as_ref());
+        if tls.is_some_and(|tls| claim.not_before < tls.not_before) {
+            let message = format!(
+                "cannot recover certificate: node {node_id} was issued a newer certificate; if \
+                 it was lost, join the node again"
+            );
+            return Err(self.record_failure(now, ApiError::Denied(message)));
+        }
+        let issued = issue_for_member(&view, cluster, &node_id, &request.csr_der, now)?;
+        tracing::info!(node = node_id, "replaced an expired certificate");
+        Ok(issued)
+    }
+}
+
+/// Certificate recovery service. Requests are not forwarded to the leader.
+pub struct RecoveryService(pub std::sync::Arc<NodeCa>);
+
+impl node_recovery_server::NodeRecovery for RecoveryService {
+    async fn recover_certificate(
+        &self,
+        request: Request<RecoverCertificateRequest>,
+    ) -> Result<Response<RenewCertificateResponse>, Status> {
+        Ok(Response::new(self.0.recover(request.get_ref())?))
+    }
+}

@@ -1,0 +1,107 @@
+//! Hostname conflict resolution. Cloned machines often share a hostname, and a compromised node could claim another
+//! node's hostname to obtain the tasks and secrets pinned to that node.
+//!
+//! The first node owns a hostname until it is removed; ownership then passes to the next node that joined with that
+//! hostname. A host that leaves and rejoins regains its hostname immediately, because it connects from the same address.
+//! A node that is renamed after joining can never claim the hostname of an existing or removed node.
+
+use std::net::IpAddr;
+
+use swarm_api::{Node, name};
+use swarm_raft_store::{StoreError, Transaction, View};
+
+/// Claims the hostname of `updated`, or sets its conflict flag if the hostname is unavailable. `stored` is the node's
+/// previous state and `remote_ip` is its source address.
+///
+/// Returns the nodes that the same host registered earlier. They lose the hostname, and the caller must store them.
+pub fn claim(
+    view: &View,
+    stored: &Node,
+    updated: &mut Node,
+    remote_ip: Option<IpAddr>,
+) -> Vec<Node> {
+    let hostname = updated.hostname().to_owned();
+    let has_registered = stored.description.as_ref().is_some_and(|d| d.platform.is_some());
+    if has_registered && stored.hostname() == hostname {
+        return Vec::new();
+    }
+    let is_previous_identity =
+        |other: &&Node| !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip));
+    let (previous_identities, conflicting): (Vec<&Node>, Vec<&Node>) =
+        other_owners(view, &updated.id, &hostname).partition(is_previous_identity);
+    let has_conflict = !conflicting.is_empty()
+        || !is_join_hostname(updated, &hostname) && belonged_to_removed_node(view, &hostname)
+        || is_confusable(view, updated);
+    updated.status.get_or_insert_default().hostname_conflict = has_conflict;
+    if has_conflict {
+        return Vec::new();
+    }
+    let mut previous_identities: Vec<Node> = previous_identities.into_iter().cloned().collect();
+    previous_identities
+        .iter_mut()
+        .for_each(|node| node.status.get_or_insert_default().hostname_conflict = true);
+    previous_identities
+}
+
+/// Transfers the hostname of a removed or renamed `node` to the oldest node that joined with the same hostname.
+pub fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreError> {
+    let hostname = node.hostname();
+    if node.has_hostname_conflict() || other_owners(tx.view(), &node.id, hostname).next().is_some()
+    {
+        return Ok(());
+    }
+    let is_candidate = |other: &&Node| {
+        other.id != node.id
+            && hostnames_match(other.hostname(), hostname)
+            && is_join_hostname(other, hostname)
+    };
+    let created_index = |other: &&Node| other.meta.as_ref().map_or(0, |meta| meta.created_index);
+    let Some(mut next_owner) =
+        tx.view().all::<Node>().filter(is_candidate).min_by_key(created_index).cloned()
+    else {
+        return Ok(());
+    };
+    next_owner.status.get_or_insert_default().hostname_conflict = false;
+    tx.update(next_owner)
+}
+
+/// Returns the other nodes that own `hostname`. There is at most one.
+fn other_owners<'v>(
+    view: &'v View,
+    node_id: &str,
+    hostname: &str,
+) -> impl Iterator<Item = &'v Node> {
+    view.all::<Node>().filter(move |other| {
+        other.id != node_id
+            && !other.has_hostname_conflict()
+            && hostnames_match(other.hostname(), hostname)
+    })
+}
+
+/// Returns whether the hostname could be mistaken for another node's: it has trailing whitespace or dots, contains
+/// invisible characters, or is another node's ID.
+fn is_confusable(view: &View, node: &Node) -> bool {
+    let hostname = node.hostname();
+    let is_valid = name::validate_container_hostname(hostname).is_ok() && !hostname.ends_with('.');
+    let is_id = view.get::<Node>(&hostname.to_ascii_lowercase()).is_some_and(|n| n.id != node.id);
+    // Users abbreviate IDs, and a hostname takes precedence over an ID prefix, so a node could rename itself to capture
+    // another node's short ID. The join hostname is exempt because it may match a prefix by chance.
+    let has_id_prefix = |other: &Node| other.id != node.id && other.id.starts_with(hostname);
+    let is_id_prefix = node.is_renamed() && view.all::<Node>().any(has_id_prefix);
+    !hostname.is_empty() && (!is_valid || is_id || is_id_prefix)
+}
+
+/// Returns whether the node joined with `hostname`. An empty join hostname matches any hostname.
+fn is_join_hostname(node: &Node, hostname: &str) -> bool {
+    node.join_hostname.is_empty() || hostnames_match(&node.join_hostname, hostname)
+}
+
+fn belonged_to_removed_node(view: &View, hostname: &str) -> bool {
+    let removed = view.cluster().map_or(&[][..], |cluster| &cluster.removed_nodes);
+    removed.iter().any(|node| hostnames_match(&node.hostname, hostname))
+}
+
+/// Compares hostnames case-insensitively, as placement constraints do.
+fn hostnames_match(a: &str, b: &str) -> bool {
+    a.eq_ignore_ascii_case(b)
+}

@@ -1,0 +1,169 @@
+//! Search for free subnets. A subnet is free if it overlaps no allocated or requested subnet and no host route on any
+//! node. Containers could not reach destinations shadowed by their own subnet.
+
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use swarm_api::subnet::is_catch_all;
+use swarm_api::{Network, Node};
+
+use super::address_pool::host_addresses;
+use crate::pass::Pass;
+
+/// Maximum number of routes listed in a warning.
+const MAX_LISTED_ROUTES: usize = 3;
+
+/// Address ranges that no new subnet may overlap.
+pub(crate) struct UsedRanges {
+    subnets: Vec<Ipv4Net>,
+    /// Routes that cover an entire private range, such as a VPN route. Excluding them would leave no subnets. Instead,
+    /// allocation starts from the top of the pool, where real hosts are least likely to be.
+    catch_all_routes: Vec<Ipv4Net>,
+}
+
+impl UsedRanges {
+    /// Collects the subnets of all networks, the node addresses and the host routes.
+    pub fn new(pass: &Pass<'_>) -> Self {
+        let routes = pass.all_nodes().flat_map(host_routes);
+        let (catch_all_routes, routes): (Vec<_>, Vec<_>) = routes.partition(is_catch_all);
+        Self { subnets: claimed_ranges(pass).chain(routes).collect(), catch_all_routes }
+    }
+
+    /// Like [`Self::new`], but allows subnets that overlap host routes and allocates them from the top of `pools`.
+    /// Needed if a VPN covers the pools with a few smaller routes.
+    pub fn ignoring_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) -> Self {
+        Self { subnets: claimed_ranges(pass).collect(), catch_all_routes: pools.to_vec() }
+    }
+
+    /// Returns the pool's lowest free subnet with the given prefix length, or the highest if a catch-all route covers the pool.
+    pub fn find_free(&self, pool: Ipv4Net, prefix_len: u8) -> Option<Ipv4Net> {
+        let prefix_len = prefix_len.max(pool.prefix_len());
+        let (index_ranges, count) =
+            (used_index_ranges(pool, prefix_len, &self.subnets), subnet_count(pool, prefix_len));
+        let index = if self.catch_all_routes.iter().any(|route| route.contains(&pool)) {
+            highest_free_index(&index_ranges, count)?
+        } else {
+            lowest_free_index(&index_ranges, count)?
+        };
+        let address = u64::from(pool.network().to_bits()) + (index << (32 - prefix_len));
+        Ipv4Net::new(Ipv4Addr::from_bits(u32::try_from(address).ok()?), prefix_len).ok()
+    }
+
+    /// Returns the number of free subnets with the given prefix length.
+    pub fn count_free(&self, pool: Ipv4Net, prefix_len: u8) -> u64 {
+        let index_ranges = used_index_ranges(pool, prefix_len, &self.subnets);
+        subnet_count(pool, prefix_len)
+            - index_ranges.iter().map(|(first, last)| last - first + 1).sum::<u64>()
+    }
+}
+
+/// Returns the allocated and requested subnets of all networks, and the node addresses.
+fn claimed_ranges(pass: &Pass<'_>) -> impl Iterator<Item = Ipv4Net> {
+    // A requested subnet is reserved even before it is allocated.
+    let networks = pass.networks_with_removed().flat_map(Network::claimed_subnets);
+    networks.chain(host_addresses(pass).map(Ipv4Net::from))
+}
+
+/// Returns the number of subnets with the given prefix length in `pool`.
+pub(crate) fn subnet_count(pool: Ipv4Net, prefix_len: u8) -> u64 {
+    1 << (prefix_len - pool.prefix_len())
+}
+
+/// Returns the host routes and local subnets reported by the node.
+pub fn host_routes(node: &Node) -> impl Iterator<Item = Ipv4Net> {
+    let routes = node.description.iter().flat_map(|description| &description.host_routes);
+    routes.filter_map(|text| text.parse().ok())
+}
+
+/// Lists the host routes that overlap the pools, such as `10.9.0.0/17 by node w1`.
+pub(crate) fn describe_overlapping_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) -> String {
+    let is_conflict = |route: &Ipv4Net| {
+        let overlaps = |pool: &Ipv4Net| pool.contains(route) || route.contains(pool);
+        !is_catch_all(route) && pools.iter().any(overlaps)
+    };
+    let describe = |node: &Node| -> Vec<String> {
+        let routes = host_routes(node).filter(is_conflict);
+        routes.map(|route| format!("{route} by node {}", node.hostname())).collect()
+    };
+    let all: Vec<String> = pass.all_nodes().flat_map(describe).collect();
+    let listed = all[..all.len().min(MAX_LISTED_ROUTES)].join(", ");
+    match all.len().saturating_sub(MAX_LISTED_ROUTES) {
+        0 => listed,
+        count => format!("{listed} and {count} more"),
+    }
+}
+
+/// Returns the used subnets of `pool` as sorted, merged, inclusive ranges of zero-based indexes.
+fn used_index_ranges(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u64, u64)> {
+    let index = |address: Ipv4Addr| {
+        u64::from(address.to_bits() - pool.network().to_bits()) >> (32 - prefix_len)
+    };
+    let overlapping = used.iter().filter_map(|net| {
+        if pool.contains(net) {
+            Some((index(net.network()), index(net.broadcast())))
+        } else {
+            net.contains(&pool).then(|| (0, index(pool.broadcast())))
+        }
+    });
+    let mut overlapping: Vec<(u64, u64)> = overlapping.collect();
+    overlapping.sort_unstable();
+    let mut index_ranges: Vec<(u64, u64)> = Vec::new();
+    for (first, last) in overlapping {
+        match index_ranges.last_mut() {
+            Some(run) if first <= run.1 + 1 => run.1 = run.1.max(last),
+            _ => index_ranges.push((first, last)),
+        }
+    }
+    index_ranges
+}
+
+fn lowest_free_index(index_ranges: &[(u64, u64)], count: u64) -> Option<u64> {
+    // Adjacent ranges were merged, so the index after a range is always free.
+    let next =
+        index_ranges.first().filter(|(first, _)| *first == 0).map_or(0, |(_, last)| last + 1);
+    (next < count).then_some(next)
+}
+
+fn highest_free_index(index_ranges: &[(u64, u64)], count: u64) -> Option<u64> {
+    let end = index_ranges
+        .last()
+        .filter(|(_, last)| last + 1 == count)
+        .map_or(count, |(first, _)| *first);
+    end.checked_sub(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn net(text: &str) -> Ipv4Net {
+        text.parse().unwrap()
+    }
+
+    fn used(subnets: &[&str], catch_alls: &[&str]) -> UsedRanges {
+        let nets = |texts: &[&str]| texts.iter().map(|text| net(text)).collect();
+        UsedRanges { subnets: nets(subnets), catch_all_routes: nets(catch_alls) }
+    }
+
+    #[test]
+    fn counts_each_overlapped_subnet_once() {
+        let count_free = |subnets: &[&str]| used(subnets, &[]).count_free(net("10.9.0.0/16"), 20);
+        assert_eq!(count_free(&[]), 16);
+        assert_eq!(count_free(&["10.9.0.0/20", "10.9.1.0/24", "10.9.16.7/32"]), 14);
+        assert_eq!(count_free(&["10.9.0.0/18", "10.9.32.0/20", "192.168.0.0/24"]), 12);
+        assert_eq!(count_free(&["10.0.0.0/8"]), 0);
+    }
+
+    #[test]
+    fn allocates_lowest_or_highest_with_catch_all_route() {
+        let all = ["10.0.0.0/24", "10.0.1.128/25", "10.0.3.0/24", "10.255.255.7/32"];
+        let first = |used: &UsedRanges, prefix_len| used.find_free(net("10.0.0.0/8"), prefix_len);
+        let few = used(&all, &[]);
+        assert_eq!(first(&few, 24), Some(net("10.0.2.0/24")));
+        assert_eq!(first(&few, 23), Some(net("10.0.4.0/23")));
+        assert_eq!(first(&few, 4), None, "subnet cannot be larger than the pool");
+        let vpn = used(&all, &["10.0.0.0/8"]);
+        assert_eq!(first(&vpn, 24), Some(net("10.255.254.0/24")));
+        assert_eq!(first(&used(&["10.0.0.0/9", "10.128.0.0/9"], &[]), 24), None);
+    }
+}

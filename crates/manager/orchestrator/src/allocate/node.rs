@@ -1,0 +1,74 @@
+//! Node attachments. A node has an address in the ingress network and in every network used by its tasks or attached containers.
+
+use std::collections::BTreeSet;
+
+use swarm_api::{Driver, Network, NodeAttachment, Task};
+
+use super::pool::IpPools;
+use crate::pass::Pass;
+use crate::slot::ingress_network;
+
+/// Allocates the node's missing attachments and releases unused ones. Failures are retried by the next pass over the
+/// node; dependent tasks report their own errors.
+pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, node_id: &str) {
+    let Some(node) = pass.node(node_id) else { return };
+    let mut needed: BTreeSet<String> = pass
+        .tasks_of_node(node_id)
+        .filter(|t| !t.is_terminal())
+        .flat_map(|t| t.networks.iter().map(|a| a.network_id.clone()))
+        .chain(node.container_attachments.iter().map(|container| container.network_id.clone()))
+        .filter(|id| {
+            pass.network(id).is_some() || pass.view.get_including_deleted::<Network>(id).is_some()
+        })
+        .collect();
+    // The first node is created before the ingress network has a subnet.
+    needed.extend(ingress_network(pass).filter(|n| !n.subnet.is_empty()).map(|n| n.id.clone()));
+    let attached: BTreeSet<String> =
+        node.attachments.iter().map(|a| a.network_id.clone()).collect();
+    if needed == attached {
+        return;
+    }
+    let mut node = node.clone();
+    node.attachments.retain(|a| needed.contains(&a.network_id));
+    pass.put_node(node);
+    for network_id in needed.difference(&attached) {
+        let pools = pools.get_or_insert_with(|| IpPools::new(pass));
+        if let Err(reason) = add_node_attachment(pass, pools, node_id, network_id) {
+            tracing::warn!(node_id, network_id, reason, "failed to allocate node address");
+        }
+    }
+}
+
+/// Returns whether the task's node is missing an attachment to one of the task's networks.
+pub(crate) fn needs_node_attachment(pass: &Pass<'_>, task: &Task) -> bool {
+    let Some(node) = pass.node(&task.node_id) else { return false };
+    let is_attached = |id: &String| node.attachments.iter().any(|a| a.network_id == *id);
+    !task.is_terminal() && task.networks.iter().any(|a| !is_attached(&a.network_id))
+}
+
+/// Returns the node's address in a network.
+pub(crate) fn node_address<'d>(
+    pass: &'d Pass<'_>,
+    node_id: &str,
+    network_id: &str,
+) -> Option<&'d str> {
+    let attachments = &pass.node(node_id)?.attachments;
+    attachments.iter().find(|a| a.network_id == network_id).map(|a| a.address.as_str())
+}
+
+/// Attaches the node to a network and allocates an address if the driver requires one.
+pub(crate) fn add_node_attachment(
+    pass: &mut Pass<'_>,
+    pools: &mut IpPools,
+    node_id: &str,
+    network_id: &str,
+) -> Result<(), String> {
+    let Some(mut node) = pass.node(node_id).cloned() else { return Ok(()) };
+    let address = match pass.network(network_id).map(|network| network.driver()) {
+        Some(Driver::Bridge | Driver::Macvlan | Driver::Ipvlan) => String::new(),
+        _ => pools.allocate(pass, network_id)?,
+    };
+    node.attachments.push(NodeAttachment { network_id: network_id.to_owned(), address });
+    pass.put_node(node);
+    Ok(())
+}

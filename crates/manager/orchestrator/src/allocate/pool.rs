@@ -1,0 +1,324 @@
+//! Per-network IP allocation within one pass. Task and node addresses are allocated upward from the bottom of the range,
+//! and virtual IPs downward from the top.
+
+use std::collections::{BTreeMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use ipnet::Ipv4Net;
+use swarm_api::{IpamConfig, Network, Node, Service, Task, subnet};
+
+use super::address_pool::host_addresses;
+use super::subnet::{can_expand, expand_network, no_subnet_message};
+use crate::pass::Pass;
+use crate::pass::addresses::{AddressIndex, AddressRefs, adjust_count};
+
+/// Address pools by network ID, built lazily.
+pub(crate) struct IpPools {
+    addresses: AddressIndex,
+    pools: BTreeMap<String, Option<IpPool>>,
+}
+
+/// Allocation state of one network.
+pub(crate) struct IpPool {
+    network_name: String,
+    /// Whether the network gets an additional subnet when it is exhausted.
+    auto_expands: bool,
+    subnets: Vec<Ipv4Net>,
+    ranges: Vec<RangeInclusive<u32>>,
+    /// Gateways and other reserved addresses, which are never allocated.
+    reserved: HashSet<u32>,
+    /// Addresses in use or recently released. Released addresses are reused last, because DNS records and connections
+    /// may still refer to them.
+    usage: Arc<AddressRefs>,
+    /// Number of addresses already scanned from the bottom and from the top of the ranges.
+    scanned_from_bottom: u64,
+    scanned_from_top: u64,
+}
+
+impl IpPools {
+    /// Creates the pools from the cached address index and the pending changes of `pass`.
+    pub(crate) fn new(pass: &Pass<'_>) -> IpPools {
+        let mut addresses = pass.cache.addresses().clone();
+        for (id, task) in &pass.tasks {
+            addresses.replace(pass.view.get::<Task>(id), task.as_deref());
+        }
+        for (id, node) in &pass.nodes {
+            addresses.replace(pass.view.get::<Node>(id), Some(node));
+        }
+        for (id, service) in &pass.services {
+            addresses.replace(pass.view.get::<Service>(id), Some(service));
+        }
+        IpPools { addresses, pools: BTreeMap::new() }
+    }
+
+    /// Returns whether the network has no allocated addresses.
+    pub(crate) fn is_unused(&self, network_id: &str) -> bool {
+        self.addresses.get(network_id).in_use.is_empty()
+    }
+
+    /// Allocates an address for a task or node.
+    pub(crate) fn allocate(
+        &mut self,
+        pass: &mut Pass<'_>,
+        network_id: &str,
+    ) -> Result<String, String> {
+        self.allocate_with(pass, network_id, IpPool::next_from_bottom)
+    }
+
+    /// Allocates a virtual IP for a service.
+    pub(crate) fn allocate_vip(
+        &mut self,
+        pass: &mut Pass<'_>,
+        network_id: &str,
+    ) -> Result<String, String> {
+        self.allocate_with(pass, network_id, IpPool::next_from_top)
+    }
+
+    /// Allocates a specific address. Fails if it is outside the network's subnets or already in use.
+    pub(crate) fn claim(
+        &mut self,
+        pass: &Pass<'_>,
+        network_id: &str,
+        address: &str,
+    ) -> Result<(), String> {
+        let name = || pass.network(network_id).map_or(network_id, |n| network_name(n)).to_owned();
+        let Some(pool) = self.get(pass, network_id) else {
+            return Err(no_subnet_message(pass, &name()));
+        };
+        let in_subnet = |requested: &Ipv4Addr| {
+            let is_host =
+                |net: &Ipv4Net| *requested != net.network() && *requested != net.broadcast();
+            pool.subnets.iter().any(|subnet| subnet.contains(requested) && is_host(subnet))
+        };
+        let Some(requested) = address.parse::<Ipv4Addr>().ok().filter(in_subnet).map(u32::from)
+        else {
+            return Err(format!("address {address} is not in any subnet of network {}", name()));
+        };
+        if pool.is_used(requested) {
+            return Err(format!("address {address} of network {} is already in use", name()));
+        }
+        adjust_count(&mut Arc::make_mut(&mut pool.usage).in_use, requested, 1);
+        Ok(())
+    }
+
+    /// Returns the number of objects that hold or reserve an address. Gateways and excluded addresses count as held.
+    pub(crate) fn count_users(
+        &mut self,
+        pass: &Pass<'_>,
+        network_id: &str,
+        address: IpAddr,
+    ) -> Result<usize, String> {
+        let name = || pass.network(network_id).map_or(network_id, |n| network_name(n)).to_owned();
+        let Some(pool) = self.get(pass, network_id) else {
+            return Err(no_subnet_message(pass, &name()));
+        };
+        let (count, is_excluded) = match address {
+            IpAddr::V4(ip) => {
+                (pool.usage.in_use.get(&ip.to_bits()), pool.reserved.contains(&ip.to_bits()))
+            }
+            IpAddr::V6(ip) => (pool.usage.static_ipv6.get(&ip), false),
+        };
+        Ok(count.map_or(0, |count| *count as usize) + usize::from(is_excluded))
+    }
+
+    /// Records another user of an address whose users have been counted.
+    pub(crate) fn add_user(&mut self, network_id: &str, address: IpAddr) {
+        let Some(Some(pool)) = self.pools.get_mut(network_id) else { return };
+        let usage = Arc::make_mut(&mut pool.usage);
+        match address {
+            IpAddr::V4(ip) => adjust_count(&mut usage.in_use, ip.to_bits(), 1),
+            IpAddr::V6(ip) => adjust_count(&mut usage.static_ipv6, ip, 1),
+        }
+    }
+
+    /// Releases an address that was allocated in this pass or is no longer needed.
+    pub(crate) fn release(&mut self, network_id: &str, address: &str) {
+        if let Some(Some(pool)) = self.pools.get_mut(network_id)
+            && let Ok(address) = address.parse::<Ipv4Addr>().map(u32::from)
+        {
+            let usage = Arc::make_mut(&mut pool.usage);
+            adjust_count(&mut usage.in_use, address, -1);
+            adjust_count(&mut usage.released, address, 1);
+        }
+    }
+
+    /// Returns whether the network has no free addresses.
+    pub(crate) fn is_full(&mut self, pass: &Pass<'_>, network_id: &str) -> bool {
+        self.get(pass, network_id).is_some_and(|pool| pool.free_count() == 0)
+    }
+
+    /// Returns the network's pool, or `None` if it has no subnet yet.
+    pub(crate) fn get(&mut self, pass: &Pass<'_>, network_id: &str) -> Option<&mut IpPool> {
+        let pool = self.pools.entry(network_id.to_owned());
+        let pool = pool.or_insert_with(|| {
+            let network = pass.network(network_id)?;
+            let mut pool = IpPool::new(network, self.addresses.get(network_id))?;
+            if network.driver().is_lan() {
+                // The nodes' own addresses can be inside the subnet of a LAN and must not be allocated.
+                pool.reserved.extend(host_addresses(pass).map(u32::from));
+            }
+            Some(pool)
+        });
+        pool.as_mut()
+    }
+
+    /// Allocates the address returned by `select_address`, expanding an exhausted network if possible.
+    fn allocate_with(
+        &mut self,
+        pass: &mut Pass<'_>,
+        network_id: &str,
+        select_address: fn(&mut IpPool) -> Option<u32>,
+    ) -> Result<String, String> {
+        let name = || pass.network(network_id).map_or(network_id, |n| network_name(n)).to_owned();
+        let Some(pool) = self.get(pass, network_id) else {
+            return Err(no_subnet_message(pass, &name()));
+        };
+        let address = match select_address(pool) {
+            Some(address) => Some(address),
+            None => expand_network(pass, network_id).and_then(|subnet| {
+                pool.add_subnet(subnet);
+                select_address(pool)
+            }),
+        };
+        let address = address.ok_or_else(|| pool.exhausted_message())?;
+        adjust_count(&mut Arc::make_mut(&mut pool.usage).in_use, address, 1);
+        Ok(Ipv4Addr::from(address).to_string())
+    }
+}
+
+impl IpPool {
+    fn new(network: &Network, usage: Arc<AddressRefs>) -> Option<IpPool> {
+        let subnets = network.subnets();
+        if subnets.is_empty() {
+            return None;
+        }
+        let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
+        let ranges: Vec<_> = subnets.iter().map(|subnet| allocatable_range(subnet, ipam)).collect();
+        Some(IpPool {
+            network_name: network_name(network).to_owned(),
+            auto_expands: can_expand(network),
+            subnets,
+            ranges,
+            reserved: reserved_addresses(network, ipam),
+            usage,
+            scanned_from_bottom: 0,
+            scanned_from_top: 0,
+        })
+    }
+
+    /// Adds a subnet to the pool.
+    fn add_subnet(&mut self, subnet: Ipv4Net) {
+        self.subnets.push(subnet);
+        self.ranges.push(allocatable_range(&subnet, &[]));
+        // Restart the downward scan from the new upper bound.
+        self.scanned_from_top = 0;
+    }
+
+    fn is_used(&self, address: u32) -> bool {
+        self.reserved.contains(&address) || self.usage.in_use.contains_key(&address)
+    }
+
+    /// Returns whether the address is neither in use nor recently released.
+    fn is_fresh(&self, address: u32) -> bool {
+        !self.is_used(address) && !self.usage.released.contains_key(&address)
+    }
+
+    /// Returns whether the network gets an additional subnet when it is exhausted.
+    pub(crate) fn auto_expands(&self) -> bool {
+        self.auto_expands
+    }
+
+    /// Returns the total number of allocatable addresses.
+    pub(crate) fn size(&self) -> u64 {
+        self.ranges.iter().map(range_len).sum()
+    }
+
+    /// Returns the number of free addresses.
+    pub(crate) fn free_count(&self) -> u64 {
+        let live = self.usage.in_use.keys().filter(|address| !self.reserved.contains(address));
+        let inside = |address: &&u32| self.ranges.iter().any(|range| range.contains(address));
+        self.size().saturating_sub(self.reserved.iter().chain(live).filter(inside).count() as u64)
+    }
+
+    /// Returns the lowest fresh address or, if none is left, the lowest recently released one.
+    fn next_from_bottom(&mut self) -> Option<u32> {
+        while let Some(address) = self.address_at(self.scanned_from_bottom) {
+            self.scanned_from_bottom += 1;
+            if self.is_fresh(address) {
+                return Some(address);
+            }
+        }
+        self.ranges.iter().cloned().flatten().find(|a| !self.is_used(*a))
+    }
+
+    /// Returns the highest fresh address or, if none is left, the highest recently released one.
+    fn next_from_top(&mut self) -> Option<u32> {
+        let size = self.size();
+        while self.scanned_from_top < size {
+            self.scanned_from_top += 1;
+            let address = self.address_at(size - self.scanned_from_top)?;
+            if self.is_fresh(address) {
+                return Some(address);
+            }
+        }
+        self.ranges.iter().rev().flat_map(|r| r.clone().rev()).find(|a| !self.is_used(*a))
+    }
+
+    /// Returns the address at `position` across all ranges.
+    fn address_at(&self, mut position: u64) -> Option<u32> {
+        for range in &self.ranges {
+            if position < range_len(range) {
+                return u32::try_from(u64::from(*range.start()) + position).ok();
+            }
+            position -= range_len(range);
+        }
+        None
+    }
+
+    fn exhausted_message(&self) -> String {
+        let subnets: Vec<String> = self.subnets.iter().map(ToString::to_string).collect();
+        let (name, size) = (&self.network_name, self.size());
+        let detail =
+            if self.auto_expands { ", and no free subnet is available for expansion" } else { "" };
+        format!(
+            "no free address in network {name} ({}, {} of {size} in use){detail}: expand it \
+             with 'swarmctl network update --add-subnet CIDR {name}', or remove services or \
+             tasks from it",
+            subnets.join(", "),
+            size - self.free_count()
+        )
+    }
+}
+
+/// Returns the allocatable range of a subnet: its host addresses, restricted to the requested IP range if any.
+fn allocatable_range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u32> {
+    let requested = ipam.iter().find(|c| c.subnet.parse() == Ok(*subnet));
+    let bounds = requested.and_then(|c| c.ip_range.parse::<Ipv4Net>().ok()).unwrap_or(*subnet);
+    let first = u32::from(subnet.network()).saturating_add(1).max(bounds.network().into());
+    let last = u32::from(subnet.broadcast()).saturating_sub(1).min(bounds.broadcast().into());
+    first..=last
+}
+
+/// Returns the gateways and reserved addresses. An IPv6 address reserves the IPv4 address embedded in it.
+fn reserved_addresses(network: &Network, ipam: &[IpamConfig]) -> HashSet<u32> {
+    let gateways = [&network.gateway, &network.gateway6];
+    let reserved = ipam.iter().flat_map(|config| config.reserved.values());
+    let all = gateways.into_iter().chain(reserved).filter_map(|text| text.parse::<IpAddr>().ok());
+    all.filter_map(|address| match address {
+        IpAddr::V4(address) => Some(address.to_bits()),
+        IpAddr::V6(address) => {
+            Some(subnet::embedded_ipv4(network.ipv6_subnet()?, address)?.to_bits())
+        }
+    })
+    .collect()
+}
+
+fn range_len(range: &RangeInclusive<u32>) -> u64 {
+    (u64::from(*range.end()) + 1).saturating_sub(u64::from(*range.start()))
+}
+
+fn network_name(network: &Network) -> &str {
+    swarm_api::object::Stored::name(network)
+}

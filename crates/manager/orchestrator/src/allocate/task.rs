@@ -1,0 +1,119 @@
+//! Address allocation for scheduled tasks.
+
+use swarm_api::{NetworkAttachment, Service, Task, name};
+
+use super::node::{add_node_attachment, node_address};
+use super::pool::IpPools;
+use super::static_address;
+use crate::pass::Pass;
+use crate::slot::ingress_network;
+
+/// Allocates an address in each of the task's networks and attaches its node where necessary. On failure, the task's
+/// addresses are released.
+pub(crate) fn attach_task(
+    pass: &mut Pass<'_>,
+    pools: &mut IpPools,
+    service: &Service,
+    task: &Task,
+    node_id: &str,
+) -> Result<Vec<NetworkAttachment>, String> {
+    let mut attachments = task_attachments(pass, service, task)?;
+    static_address::check_available(pass, pools, service, task)?;
+    let mut error = None;
+    for attachment in &mut attachments {
+        let network_id = attachment.network_id.as_str();
+        let config = task.spec.as_deref().and_then(|spec| spec.static_attachment(network_id));
+        let allocated = match config.and_then(|config| config.static_ipv4()) {
+            Some(address) => ensure_node_attached(pass, pools, node_id, network_id).map(|()| {
+                pools.add_user(network_id, address.into());
+                address.to_string()
+            }),
+            None => allocate_address(pass, pools, node_id, network_id),
+        };
+        match allocated {
+            Ok(address) => attachment.address = address,
+            Err(reason) => {
+                error = Some(reason);
+                break;
+            }
+        }
+    }
+    let Some(reason) = error else {
+        for config in task.spec.iter().flat_map(|spec| &spec.networks) {
+            config
+                .static_ipv6()
+                .into_iter()
+                .for_each(|ip| pools.add_user(&config.target, ip.into()));
+        }
+        return Ok(attachments);
+    };
+    attachments.iter().for_each(|a| pools.release(&a.network_id, &a.address));
+    Err(reason)
+}
+
+/// Allocates an address in a network, attaching the node first if necessary.
+pub(crate) fn allocate_address(
+    pass: &mut Pass<'_>,
+    pools: &mut IpPools,
+    node_id: &str,
+    network_id: &str,
+) -> Result<String, String> {
+    ensure_node_attached(pass, pools, node_id, network_id)?;
+    // The node allocates the address and reports it with the task's status.
+    if pass.network(network_id).is_some_and(|network| network.is_configured_per_node()) {
+        return Ok(String::new());
+    }
+    pools.allocate(pass, network_id)
+}
+
+/// Like [`allocate_address`], but allocates a specific address.
+pub(crate) fn claim_address(
+    pass: &mut Pass<'_>,
+    pools: &mut IpPools,
+    node_id: &str,
+    (network_id, address): (&str, &str),
+) -> Result<String, String> {
+    pools.claim(pass, network_id, address)?;
+    if let Err(reason) = ensure_node_attached(pass, pools, node_id, network_id) {
+        pools.release(network_id, address);
+        return Err(reason);
+    }
+    Ok(address.to_owned())
+}
+
+fn ensure_node_attached(
+    pass: &mut Pass<'_>,
+    pools: &mut IpPools,
+    node_id: &str,
+    network_id: &str,
+) -> Result<(), String> {
+    if node_address(pass, node_id, network_id).is_some() {
+        return Ok(());
+    }
+    add_node_attachment(pass, pools, node_id, network_id)
+}
+
+/// Returns the task's network attachments, without addresses.
+fn task_attachments(
+    pass: &Pass<'_>,
+    service: &Service,
+    task: &Task,
+) -> Result<Vec<NetworkAttachment>, String> {
+    let mut attachments: Vec<NetworkAttachment> = Vec::new();
+    let configs = task.spec.as_ref().map_or(&[][..], |s| &s.networks);
+    for config in configs.iter().filter(|c| !name::is_predefined_network(&c.target)) {
+        if pass.network(&config.target).is_none() {
+            return Err(format!("network {} no longer exists", config.target));
+        }
+        let network_id = config.target.clone();
+        attachments.push(NetworkAttachment { network_id, ..NetworkAttachment::default() });
+    }
+    if service.needs_ingress_network()
+        && let Some(network) = ingress_network(pass)
+        && attachments.iter().all(|a| a.network_id != network.id)
+    {
+        let network_id = network.id.clone();
+        attachments.push(NetworkAttachment { network_id, ..NetworkAttachment::default() });
+    }
+    Ok(attachments)
+}

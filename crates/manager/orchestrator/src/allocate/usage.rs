@@ -1,0 +1,106 @@
+//! Address and subnet usage reports for users, computed with the allocator's own logic.
+
+use ipnet::Ipv4Net;
+use swarm_api::object::Stored;
+use swarm_api::{Driver, GetAddressUsageResponse, Network, NetworkUsage, PoolUsage, Service};
+use swarm_raft_store::View;
+
+use super::address_pool::ipv4_pools;
+use super::free_subnet::{UsedRanges, subnet_count};
+use super::ipv6;
+use super::pool::IpPools;
+use super::service::service_networks;
+use super::subnet::can_expand;
+use crate::pass::Pass;
+use crate::pass::cache::PassCache;
+
+/// A service with a hypothetical replica count.
+pub type ScaleProjection<'a> = (&'a Service, u64);
+
+/// Returns the usage of all networks and pools, including the maximum additional demand of `projection`.
+pub fn address_usage(
+    view: &View,
+    projection: Option<ScaleProjection<'_>>,
+) -> GetAddressUsageResponse {
+    let mut no_ids = String::new;
+    let cache = PassCache::new(view);
+    let pass = Pass::new(&cache, 0, &mut no_ids);
+    let mut pools = IpPools::new(&pass);
+    let mut networks: Vec<NetworkUsage> =
+        pass.all_networks().map(|network| network_usage(&pass, &mut pools, network)).collect();
+    networks.sort_by(|a, b| a.name.cmp(&b.name));
+    if let Some(projection) = projection {
+        add_projection(&pass, projection, &mut networks);
+    }
+    GetAddressUsageResponse { networks, pools: pool_usages(&pass) }
+}
+
+fn network_usage(pass: &Pass<'_>, pools: &mut IpPools, network: &Network) -> NetworkUsage {
+    let in_network = |id: &str, address: &str| id == network.id && !address.is_empty();
+    let services = pass.all_services().flat_map(|s| &s.endpoint).flat_map(|e| &e.virtual_ips);
+    let services = services.filter(|v| in_network(&v.network_id, &v.address)).count() as u64;
+    let nodes = pass.all_nodes().flat_map(|n| &n.attachments);
+    let nodes = nodes.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
+    let tasks = pass.all_tasks().filter(|t| !t.is_terminal()).flat_map(|t| &t.networks);
+    let tasks = tasks.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
+    let containers = pass.all_nodes().flat_map(|n| &n.container_attachments);
+    let tasks = tasks + containers.filter(|g| in_network(&g.network_id, &g.address)).count() as u64;
+    let pool = pools.get(pass, &network.id);
+    let (size, free) = pool.map_or((0, 0), |pool| (pool.size(), pool.free_count()));
+    let mut subnets: Vec<String> = network.subnets().iter().map(ToString::to_string).collect();
+    subnets.extend(network.ipv6_subnet().map(|net| net.to_string()));
+    NetworkUsage {
+        network_id: network.id.clone(),
+        name: network.name().to_owned(),
+        subnets,
+        size,
+        services,
+        nodes,
+        tasks,
+        reserved: (size - free).saturating_sub(services + nodes + tasks),
+        free,
+        auto_expand: can_expand(network),
+        ..NetworkUsage::default()
+    }
+}
+
+/// Adds one address per additional task and one per node that would be newly attached to the network.
+fn add_projection(
+    pass: &Pass<'_>,
+    (service, replicas): ScaleProjection<'_>,
+    networks: &mut [NetworkUsage],
+) {
+    let Some(current_replicas) = service.replicas() else { return };
+    let additional_replicas = replicas.saturating_sub(current_replicas);
+    for id in service_networks(pass, service).unwrap_or_default() {
+        let Some(usage) = networks.iter_mut().find(|u| u.network_id == id) else { continue };
+        let is_overlay = pass.network(&id).is_some_and(|n| n.driver() == Driver::Overlay);
+        let new_nodes = pass.all_nodes().filter(|node| {
+            is_overlay && node.is_available() && node.attachments.iter().all(|a| a.network_id != id)
+        });
+        usage.additional_tasks = additional_replicas;
+        usage.additional_nodes = additional_replicas.min(new_nodes.count() as u64);
+    }
+}
+
+fn pool_usages(pass: &Pass<'_>) -> Vec<PoolUsage> {
+    let (pools, default_prefix_len) = ipv4_pools(pass);
+    let used = UsedRanges::new(pass);
+    let pool_usage = |pool: &Ipv4Net| {
+        let prefix_len = default_prefix_len.max(pool.prefix_len());
+        let (subnets, free) = (subnet_count(*pool, prefix_len), used.count_free(*pool, prefix_len));
+        PoolUsage { pool: pool.to_string(), prefix_length: prefix_len.into(), subnets, free }
+    };
+    let mut all: Vec<PoolUsage> = pools.iter().map(pool_usage).collect();
+    let pool = ipv6::ipv6_pool(pass);
+    let used =
+        pass.all_networks().filter_map(ipv6::claimed_subnet).filter(|net| pool.contains(net));
+    let subnets = ipv6::subnet_count(pool);
+    all.push(PoolUsage {
+        pool: pool.to_string(),
+        prefix_length: ipv6::PREFIX_LEN.into(),
+        subnets,
+        free: subnets.saturating_sub(used.count() as u64),
+    });
+    all
+}

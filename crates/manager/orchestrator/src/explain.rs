@@ -1,0 +1,69 @@
+//! Placement diagnostics: evaluates the scheduler's filters for a task on every node.
+
+use swarm_api::{Service, Task, TaskSpec, Volume};
+use swarm_raft_store::View;
+use swarm_scheduler::NodeFit;
+
+use super::pass::Pass;
+use super::pass::cache::PassCache;
+use super::schedule::volume_affinity::has_writable_volumes;
+use super::schedule::{network_drivers, scheduler_view, task_group};
+use super::slot::bound_copy::next_copy;
+use super::slot::replicas;
+use super::volume::binding::managed_claims;
+use super::volume::site::{Site, describe, find_site};
+
+/// Evaluates every node for `task` as if it were not assigned yet or, if `task` is `None`, for a new task of the
+/// service. The result is sorted with the best node first.
+pub fn explain(view: &View, service: &Service, task: Option<&Task>, now: i64) -> Vec<NodeFit> {
+    let mut no_ids = String::new;
+    let cache = PassCache::new(view);
+    let pass = Pass::new(&cache, now, &mut no_ids);
+    let mut cluster = scheduler_view(&pass);
+    if let Some(task) = task {
+        cluster.release_task(&task.node_id, &task.id);
+    }
+    let (drivers, tasks) = (network_drivers(&pass), task.into_iter().collect::<Vec<_>>());
+    let Some(group) = task_group(service, &tasks, &drivers) else { return Vec::new() };
+    // Without a task, evaluate the only slot of the service, or the slot that scaling up would add.
+    let next_slot = if replicas(service) > 1 { replicas(service).saturating_add(1) } else { 1 };
+    let claims = managed_claims(&pass, service, group.spec, task.map_or(next_slot, |t| t.slot));
+    let mut fits = swarm_scheduler::explain(&cluster, &group, now);
+    if !claims.is_empty() {
+        let volumes: Vec<&Volume> =
+            claims.iter().filter_map(|c| pass.volume_by_name(&c.name)).collect();
+        restrict_to_site(&pass, group.spec, &volumes, &mut fits);
+    } else if let Some(preferred) = task.and_then(volume_node) {
+        fits.sort_by_key(|v| (v.rank == 0, v.node_id != preferred, v.rank));
+        let eligible = fits.iter_mut().filter(|v| v.rank > 0);
+        eligible.zip(1..).for_each(|(fit, rank)| fit.rank = rank);
+        fits.iter_mut().for_each(|fit| fit.has_volumes = fit.node_id == preferred);
+    }
+    fits
+}
+
+/// Excludes the nodes on which the task cannot use its managed volumes.
+fn restrict_to_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume], fits: &mut [NodeFit]) {
+    let site = find_site(pass, spec, volumes);
+    for fit in fits.iter_mut() {
+        fit.has_volumes = volumes.iter().any(|volume| next_copy(volume).0 == fit.node_id);
+        let failure = match &site {
+            Site::Anywhere | Site::AnotherNode(_) => continue,
+            Site::Node(node_id) if *node_id == fit.node_id => {
+                fit.rank = fit.rank.min(1);
+                continue;
+            }
+            Site::Node(_) => describe(pass, volumes),
+            Site::Unavailable(reason) => reason.clone(),
+        };
+        fit.failed_filters.push(failure);
+        fit.rank = 0;
+    }
+    fits.sort_by_key(|fit| (fit.rank == 0, fit.rank, !fit.has_volumes));
+}
+
+/// Returns the node that holds the task's writable volumes, which is preferred for the slot's next task.
+fn volume_node(task: &Task) -> Option<&str> {
+    let has_volumes = task.spec.as_ref().is_some_and(|spec| has_writable_volumes(spec));
+    Some(task.node_id.as_str()).filter(|node_id| has_volumes && !node_id.is_empty())
+}

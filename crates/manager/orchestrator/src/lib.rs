@@ -1,0 +1,141 @@
+//! The reconciler. Each pass computes changes from one store snapshot and commits them in one transaction.
+//!
+//! A pass is a pure function of the view and the current time, with four stages:
+//!
+//! 1. `volume` advances the operations of managed volumes and stops the tasks that they affect.
+//! 2. `orchestrate` determines each service's tasks: it creates and restarts tasks, advances updates and prunes history.
+//! 3. `allocate` assigns subnets to networks, virtual IPs and ports to services, and addresses to tasks and nodes.
+//! 4. `schedule` assigns tasks to nodes and binds them to their volumes.
+//!
+//! The stages operate on a `Pass`, which overlays pending changes on the view, and group a service's tasks by `slot`.
+//! They never call agents; the dispatcher delivers the committed changes. [`run`] repeats passes on the leader as the store
+//! changes.
+#![forbid(unsafe_code)]
+
+mod allocate;
+pub mod budget;
+mod connect;
+pub mod cron;
+mod explain;
+pub mod http_port;
+pub mod job;
+pub mod lease;
+mod orchestrate;
+mod pass;
+pub mod rebalance;
+pub mod revision;
+mod runner;
+pub mod scale;
+mod schedule;
+mod simulate;
+mod slot;
+pub mod task_status;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+pub mod volume;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::Service;
+use swarm_raft_store::View;
+
+pub use allocate::{address_usage, holds_address, host_routes};
+pub use connect::NetworkConnector;
+pub use explain::explain;
+pub use orchestrate::global::should_have_task;
+pub use pass::plan::Plan;
+pub use rebalance::{Relocation, plan_relocations, relocate};
+pub use runner::{ReconcileError, run, run_with_clock};
+pub use simulate::simulate;
+pub use slot::up_to_date::meets_constraints;
+
+use orchestrate::depends_on;
+use orchestrate::settled::is_settled;
+use pass::Pass;
+use pass::cache::PassCache;
+use pass::scope::Scope;
+
+/// Runs a pass over the entire view. `now_ns` is the timestamp of the plan's transaction, in nanoseconds since the
+/// epoch. `new_task_id` generates task IDs.
+pub fn compute_plan(view: &View, now_ns: i64, new_task_id: &mut impl FnMut() -> String) -> Plan {
+    compute_scoped_plan(&PassCache::new(view), now_ns, new_task_id, &Scope::full())
+}
+
+/// Runs a pass over `scope`, using the view of `cache`.
+fn compute_scoped_plan(
+    cache: &PassCache,
+    now: i64,
+    new_task_id: &mut dyn FnMut() -> String,
+    scope: &Scope,
+) -> Plan {
+    let view = cache.view();
+    let mut owned_pass = Pass::new(cache, now, new_task_id);
+    let pass = &mut owned_pass;
+    if scope.full || scope.allocate_networks {
+        allocate::allocate_networks(pass);
+    }
+    let mut services = scope.services(view);
+    let mut nodes = scope.nodes(view);
+    for node_id in scope.nodes_to_enforce(view) {
+        orchestrate::enforce::evict_ineligible_tasks(pass, &node_id, &mut services);
+    }
+    let volume_wakeup_times = volume::reconcile_volumes(pass, scope.volumes(view), &mut services);
+    let (wakeup_times, postponed_services) = orchestrate_all(pass, services);
+    let mut pools = None;
+    let waiting_services =
+        schedule::schedule_pending(pass, &mut pools, wakeup_times.keys().cloned());
+    let unattached =
+        pass.tasks.values().flatten().filter(|task| allocate::needs_node_attachment(pass, task));
+    nodes.extend(unattached.map(|task| task.node_id.clone()));
+    nodes.iter().for_each(|node_id| allocate::attach_node(pass, &mut pools, node_id));
+    if scope.full || scope.allocate_networks || !nodes.is_empty() {
+        allocate::release_networks(pass);
+    }
+    let reconciled = || wakeup_times.keys().filter_map(|id| pass.service(id));
+    let is_blocked = |s: &&Service| {
+        depends_on::is_blocked(s) || (waiting_services.contains(&s.id) && joins_services(s))
+    };
+    let blocked_services = reconciled().filter(is_blocked).map(|s| s.id.clone()).collect();
+    let settled_services =
+        reconciled().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
+    Plan {
+        wakeup_times,
+        volume_wakeup_times,
+        waiting_services,
+        blocked_services,
+        settled_services,
+        postponed_services,
+        ..Plan::from_pass(owned_pass)
+    }
+}
+
+/// Orchestrates services in priority order. Returns each service's wake-up time and the services postponed because the
+/// plan was full.
+fn orchestrate_all(
+    pass: &mut Pass<'_>,
+    services: BTreeSet<String>,
+) -> (BTreeMap<String, Option<i64>>, BTreeSet<String>) {
+    let mut services: Vec<String> = services.into_iter().collect();
+    // The sort is stable, so services with equal priority remain in ID order.
+    services.sort_by_key(|id| Reverse(pass.service(id).map(Service::priority)));
+    let mut wakeup_times = BTreeMap::new();
+    let mut services = services.into_iter();
+    while pass.remaining_capacity() > 0
+        && let Some(id) = services.next()
+    {
+        let wakeup_time = orchestrate::orchestrate(pass, &id).earliest();
+        volume::adopt::adopt_assigned_tasks(pass, &id);
+        wakeup_times.insert(id, wakeup_time);
+    }
+    (wakeup_times, services.collect())
+}
+
+/// Returns whether the service's tasks can only be placed with the tasks of other services.
+fn joins_services(service: &Service) -> bool {
+    let container = service.task_spec().and_then(|task| task.container.as_ref());
+    let access = container.and_then(|container| container.host_access.as_ref());
+    access.is_some_and(|access| !access.joined_services().is_empty())
+}

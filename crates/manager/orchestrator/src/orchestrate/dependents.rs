@@ -1,0 +1,110 @@
+//! Restarts the services that depend on an updated service with `restart` (ADR 73).
+//!
+//! A restart is a forced update, so it waits for the dependencies and follows the update policy like any other. All direct
+//! and indirect dependents are marked in one pass, and a restart never causes further ones, so there are no loops.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::object::Stored;
+use swarm_api::{RunState, Service, Task, TaskState, UpdateState};
+
+use crate::job;
+use crate::pass::Pass;
+use crate::slot::up_to_date::matches_spec;
+
+/// Restarts the dependents of the service once per spec version, when that version starts to replace its tasks.
+pub(crate) fn restart_if_replaced(pass: &mut Pass<'_>, service_id: &str) {
+    let Some(service) = pass.service(service_id) else { return };
+    let version = Some(service.spec_version);
+    if service.dependents_restarted_version == version || !is_replacing_tasks(pass, service) {
+        return;
+    }
+    let service = Service { dependents_restarted_version: version, ..service.clone() };
+    let restarted: Vec<Service> = find_dependents(pass, &service)
+        .into_iter()
+        .filter(|dependent| has_started_current_spec(pass, dependent))
+        .map(|dependent| force_update(dependent.clone(), service.spec_name(), pass.now))
+        .collect();
+    restarted.into_iter().chain([service]).for_each(|service| pass.put_service(service));
+}
+
+/// Returns whether the service is in an update that only restarts it for a dependency.
+pub(crate) fn is_dependency_restart(service: &Service) -> bool {
+    service.dependency_restart_version == Some(service.spec_version)
+}
+
+/// Returns whether a task of the current update has been allowed to start. An update that fails earlier, such as on a
+/// missing image, leaves the old tasks running and restarts nothing.
+fn is_replacing_tasks(pass: &Pass<'_>, service: &Service) -> bool {
+    if service.is_job() {
+        let run = service.latest_run().filter(|run| run.state() == RunState::Active);
+        return run.is_some_and(|run| run.iteration > 1)
+            && service.schedule().is_none()
+            && service.spec_version != service.previous_spec_version;
+    }
+    let Some(status) = service.update_status.as_ref().filter(|_| service.is_updating()) else {
+        return false;
+    };
+    pass.tasks_of_service(&service.id).any(|task| {
+        task.spec_version == service.spec_version
+            && pass.creation_order(task) > status.started_index
+            && task.desired_state() == TaskState::Running
+            && !task.canary
+    })
+}
+
+/// Returns the services that `root` restarts, directly or through other services.
+fn find_dependents<'p>(pass: &'p Pass<'_>, root: &Service) -> Vec<&'p Service> {
+    let mut by_dependency: BTreeMap<&str, Vec<&Service>> = BTreeMap::new();
+    for service in pass.all_services().filter(|service| can_restart(service)) {
+        let dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
+        for dependency in dependencies.filter(|dependency| dependency.restart) {
+            by_dependency.entry(&dependency.service).or_default().push(service);
+        }
+    }
+    let mut visited = BTreeSet::from([root.id.as_str()]);
+    let mut queue = by_dependency.remove(root.spec_name()).unwrap_or_default();
+    let mut dependents = Vec::new();
+    while let Some(service) = queue.pop() {
+        if visited.insert(&service.id) {
+            queue.extend(by_dependency.remove(service.spec_name()).unwrap_or_default());
+            dependents.push(service);
+        }
+    }
+    dependents
+}
+
+/// A cron job waits for its schedule. Restarting a paused update would roll out the spec that has failed.
+fn can_restart(service: &Service) -> bool {
+    service.schedule().is_none()
+        && service.replicas() != Some(0)
+        && (!service.is_update_paused() || is_dependency_restart(service))
+}
+
+/// Returns whether the service has a task that no pending update is going to replace. If not, as after a deployment that
+/// changed the service together with its dependency, a restart would be redundant.
+fn has_started_current_spec(pass: &Pass<'_>, service: &Service) -> bool {
+    let is_current = |task: &Task| match service.is_job() {
+        true => service.is_current_task(task),
+        false => task.should_run() && matches_spec(pass, service, task),
+    };
+    let mut tasks = pass.tasks_of_service(&service.id);
+    tasks.any(|task| task.state() >= TaskState::Assigned && is_current(task))
+}
+
+/// Replaces the tasks like `service update --force`, but keeps the previous spec, which remains the target of a rollback.
+fn force_update(mut service: Service, dependency: &str, now: i64) -> Service {
+    let has_own_update =
+        service.update_state() == UpdateState::Updating && !is_dependency_restart(&service);
+    if let Some(task) = service.spec.as_mut().and_then(|spec| spec.task.as_mut()) {
+        task.force_update = task.force_update.wrapping_add(1);
+    }
+    service.spec_version = service.version();
+    service.dependents_restarted_version = Some(service.spec_version);
+    service.dependency_restart_version = (!has_own_update).then_some(service.spec_version);
+    service.update_status = None;
+    if service.is_job() {
+        job::start_run(&mut service, now, &format!("{dependency} was updated"));
+    }
+    service
+}

@@ -1,0 +1,128 @@
+//! Service dependencies. Tasks wait for the dependency conditions on initial start and before an update replaces
+//! existing tasks. Restarts do not wait. The wait for a dependency that only orders startup is bounded (ADR 62).
+
+use swarm_api::object::Stored;
+use swarm_api::service_spec::Mode;
+use swarm_api::time::{nanos, to_nanos};
+use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskState, defaults};
+
+use crate::pass::Pass;
+use crate::pass::wake::WakeupTime;
+use crate::slot::node_condition::is_node_lost;
+use crate::slot::up_to_date::matches_spec;
+
+/// Records that the service's dependencies are met, if they are.
+pub(crate) fn mark_if_met(pass: &mut Pass<'_>, service: &Service) {
+    if is_blocked(service) && first_unmet(pass, service).is_none() {
+        let dependencies_met_version = Some(service.spec_version);
+        pass.put_service(Service { dependencies_met_version, ..service.clone() });
+    }
+}
+
+/// Returns whether the current spec version has dependencies that have not been marked as met.
+pub(crate) fn is_blocked(service: &Service) -> bool {
+    let has_dependencies = service.spec.as_ref().is_some_and(|s| !s.depends_on.is_empty());
+    has_dependencies && service.dependencies_met_version != Some(service.spec_version)
+}
+
+/// Returns a status message for the first unmet dependency, if any.
+pub(crate) fn wait_reason(pass: &Pass<'_>, service: &Service) -> Option<String> {
+    if is_blocked(service) { first_unmet(pass, service) } else { None }
+}
+
+/// Requests a pass at the time when the service stops waiting for the dependencies that only order its startup.
+pub(crate) fn request_wakeup(pass: &Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
+    if let Some(deadline) = ordering_deadline(pass, service).filter(|time| *time > pass.now) {
+        wakeup.request_at(deadline);
+    }
+}
+
+/// Returns the end of the bounded wait, which begins with the update or with the first task of the current spec. Both
+/// times are stored, so a new leader continues the wait.
+fn ordering_deadline(pass: &Pass<'_>, service: &Service) -> Option<i64> {
+    if !is_blocked(service) || !dependencies(service).iter().any(|d| d.ordering_only) {
+        return None;
+    }
+    let update = service.update_status.as_ref().filter(|_| service.is_updating());
+    let update_start = update.and_then(|status| status.started_at.as_ref()).map(to_nanos);
+    let tasks = pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
+    let start = tasks.map(|task| pass.created_at(task)).chain(update_start).min()?;
+    Some(start.saturating_add(nanos(defaults::DEPENDENCY_WAIT)))
+}
+
+fn dependencies(service: &Service) -> &[Dependency] {
+    service.spec.as_ref().map_or(&[], |spec| &spec.depends_on)
+}
+
+fn first_unmet(pass: &Pass<'_>, service: &Service) -> Option<String> {
+    let has_timed_out = ordering_deadline(pass, service).is_some_and(|time| time <= pass.now);
+    let mut awaited = dependencies(service).iter().filter(|d| !(d.ordering_only && has_timed_out));
+    awaited.find_map(|dependency| unmet_reason(pass, dependency))
+}
+
+fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
+    let name = &dependency.service;
+    let Some(stored) = pass.view.by_name::<Service>(name) else {
+        return Some(format!("waiting for service {name} to be created"));
+    };
+    let service = pass.service(stored.id()).unwrap_or(stored);
+    if dependency.ordering_only && !is_expected_to_start(service) {
+        return None;
+    }
+    // A sleeping service is available: it starts when its route receives a request.
+    if service.is_sleeping() && dependency.condition() != DependencyCondition::ServiceCompleted {
+        return None;
+    }
+    // Until the promotion, the name of the service resolves only to the stable version.
+    if service.canary.is_some() {
+        return Some(format!("waiting for the canary release of {name}"));
+    }
+    if dependency.restart && has_outdated_tasks(pass, service) {
+        return Some(format!("waiting for {name} to be updated"));
+    }
+    let tasks = || pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
+    match dependency.condition() {
+        DependencyCondition::ServiceStarted => {
+            let started = |t: &Task| {
+                (TaskState::Starting..=TaskState::Complete).contains(&t.state())
+                    && t.status.as_ref().is_none_or(|status| !status.post_start_pending)
+            };
+            (!tasks().any(started)).then(|| format!("waiting for {name} to start"))
+        }
+        // A task with a health check reaches `Running` only when it is healthy.
+        DependencyCondition::ServiceHealthy => {
+            let healthy = |t: &Task| t.state() == TaskState::Running && t.should_run();
+            (!tasks().any(healthy)).then(|| format!("waiting for {name} to be healthy"))
+        }
+        DependencyCondition::ServiceCompleted => match service.latest_run().map(|r| r.state()) {
+            Some(RunState::Complete) => None,
+            Some(RunState::Failed) => {
+                Some(format!("waiting for {name} to complete; its last run failed"))
+            }
+            None if tasks().any(|t| t.state() == TaskState::Complete) => None,
+            _ => Some(format!("waiting for {name} to complete")),
+        },
+    }
+}
+
+/// Returns whether an update is still going to replace tasks of the service, which a dependent would then lose again.
+fn has_outdated_tasks(pass: &Pass<'_>, service: &Service) -> bool {
+    let is_outdated = |task: &Task| {
+        task.should_run() && !is_node_lost(pass, task) && !matches_spec(pass, service, task)
+    };
+    !service.is_job()
+        && !service.is_update_paused()
+        && pass.tasks_of_service(&service.id).any(is_outdated)
+}
+
+/// Returns whether the service starts a task without being scaled up or triggered by its schedule.
+fn is_expected_to_start(service: &Service) -> bool {
+    let mode = service.spec.as_ref().and_then(|spec| spec.mode);
+    !matches!(mode, Some(Mode::Replicated(mode)) if mode.replicas == 0)
+        && service.schedule().is_none()
+}
+
+/// Returns whether the task has the service's current spec version.
+fn has_current_spec(service: &Service, task: &Task) -> bool {
+    task.spec_version == service.spec_version
+}

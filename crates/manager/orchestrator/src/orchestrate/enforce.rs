@@ -1,0 +1,77 @@
+//! Constraint enforcer. Evicts tasks from a node that no longer satisfies their requirements because its labels, role or
+//! resources changed. The restart logic then replaces them. Host ports and platforms are not checked, because they
+//! cannot change while a task runs.
+
+use std::collections::BTreeSet;
+
+use swarm_api::{Node, Service, Task, TaskState, TerminationReason};
+use swarm_scheduler::NodeResources;
+
+use crate::pass::Pass;
+use crate::slot::Slot;
+use crate::slot::up_to_date::{matches_spec, meets_constraints};
+
+/// Status message of an evicted task.
+const REASON: &str = "assigned node no longer meets constraints";
+
+/// Rejects the node's ineligible tasks and adds their service IDs to `services`.
+pub(crate) fn evict_ineligible_tasks(
+    pass: &mut Pass<'_>,
+    node_id: &str,
+    services: &mut BTreeSet<String>,
+) {
+    let Some(node) = pass.node(node_id) else { return };
+    if !node.is_available() {
+        return;
+    }
+    // Tasks that the node has not admitted yet do not use its resources.
+    let live = pass.tasks_of_node(node_id).filter(|t| t.occupies_node() && t.should_run());
+    let mut live: Vec<&Task> = live.collect();
+    live.sort_by_key(|t| (pass.creation_order(t), &t.id));
+    // Older tasks have priority for resources.
+    let mut available =
+        node.description.as_ref().and_then(|d| d.resources.as_ref()).map(NodeResources::new);
+    let mut fits = |t: &Task| available.as_mut().is_none_or(|available| available.try_reserve(t));
+    let evicted: Vec<(String, String, bool)> = live
+        .into_iter()
+        .filter(|t| {
+            !satisfies_constraints(pass, node, t) || !(shares_reservation(pass, t) || fits(t))
+        })
+        .map(|t| {
+            let has_data = !t.volumes.is_empty() && t.state() == TaskState::Running;
+            (t.id.clone(), t.service_id.clone(), has_data && !satisfies_constraints(pass, node, t))
+        })
+        .collect();
+    for (task_id, service_id, must_move_volumes) in evicted {
+        services.insert(service_id);
+        if must_move_volumes {
+            // As in a drain, the task keeps running while its volumes are copied.
+            pass.edit_task(&task_id, |task| REASON.clone_into(&mut task.eviction_reason));
+            continue;
+        }
+        pass.set_observed_state(&task_id, TaskState::Rejected, REASON);
+        pass.edit_task(&task_id, |task| {
+            task.status.get_or_insert_default().set_termination_reason(TerminationReason::Evicted);
+        });
+    }
+}
+
+/// Returns whether the task reuses the reservation of its predecessor in the same slot and on the same node.
+fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
+    let is_predecessor = |t: &Task| {
+        t.id != task.id
+            && t.node_id == task.node_id
+            && t.occupies_node()
+            && Slot::for_task(t) == Slot::for_task(task)
+    };
+    task.desired_state() == TaskState::Ready
+        && pass.tasks_of_service(&task.service_id).any(is_predecessor)
+}
+
+/// Returns whether the node satisfies the task's placement constraints. An outdated task is checked against its own spec
+/// instead of the service's, so that a constraint change moves tasks through a rolling update.
+fn satisfies_constraints(pass: &Pass<'_>, node: &Node, task: &Task) -> bool {
+    let service = pass.service(&task.service_id).filter(|s| matches_spec(pass, s, task));
+    let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());
+    spec.is_none_or(|spec| meets_constraints(node, spec))
+}

@@ -1,0 +1,55 @@
+//! Global services: one task on each eligible node.
+
+use std::collections::BTreeMap;
+
+use swarm_api::{Node, NodeAvailability, Service, TaskSpec, TaskState};
+
+use crate::pass::Pass;
+use crate::slot::new_task::{create_task, with_must_wait};
+use crate::slot::restart_policy::is_occupied;
+use crate::slot::up_to_date::meets_constraints;
+use crate::slot::{Slot, tasks_by_slot};
+
+/// Creates missing tasks and stops tasks on nodes that are no longer eligible.
+pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
+    let eligible = eligible_nodes(pass, service);
+    let by_slot = tasks_by_slot(pass, &service.id);
+    let mut to_stop = Vec::new();
+    for (slot, tasks) in &by_slot {
+        let desired = match pass.node(&slot.node_id) {
+            // Leave the task unchanged: it may still be running when the node reconnects.
+            Some(node) if node.is_down() => continue,
+            Some(_) if eligible.contains_key(&slot.node_id) => continue,
+            Some(_) => TaskState::Shutdown,
+            None => TaskState::Remove,
+        };
+        to_stop.extend(tasks.iter().map(|t| (t.id.clone(), desired)));
+    }
+    let vacant = |slot: &Slot| by_slot.get(slot).is_none_or(|tasks| !is_occupied(tasks));
+    let available = eligible.iter().filter(|(_, is_available)| **is_available);
+    let to_create: Vec<(Slot, bool)> = available
+        .map(|(id, _)| Slot { node_id: id.clone(), ..Slot::default() })
+        .filter(vacant)
+        .map(|slot| with_must_wait(pass, &by_slot, slot))
+        .collect();
+    drop(by_slot);
+    for (id, desired) in to_stop {
+        pass.raise_desired_state(&id, desired);
+    }
+    for (slot, delayed) in to_create {
+        create_task(pass, service, &slot, delayed);
+    }
+}
+
+/// Returns the nodes eligible for a global service, and whether each currently accepts new tasks.
+pub(crate) fn eligible_nodes(pass: &Pass<'_>, service: &Service) -> BTreeMap<String, bool> {
+    let Some(spec) = service.task_spec() else { return BTreeMap::new() };
+    let fits =
+        |n: &&Node| meets_constraints(n, spec) && n.availability() != NodeAvailability::Drain;
+    pass.all_nodes().filter(fits).map(|n| (n.id.clone(), n.is_available())).collect()
+}
+
+/// Returns whether the node should run a task of a global service with this spec, regardless of the state of its last task.
+pub fn should_have_task(node: &Node, spec: &TaskSpec) -> bool {
+    node.is_available() && meets_constraints(node, spec)
+}

@@ -1,0 +1,208 @@
+//! Job orchestration. A job runs once per spec change or on a schedule, and each run has its own slots. This step starts
+//! due runs, fills their slots and records their completion. Failed tasks are handled by the restart step.
+
+use std::collections::BTreeSet;
+
+use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::{
+    Concurrency, JobRun, JobStatus, ReplicatedJobMode, RunState, Service, Task, TaskState,
+    service_spec,
+};
+
+use super::global::eligible_nodes;
+use crate::cron::CronSchedule;
+use crate::job;
+use crate::pass::Pass;
+use crate::pass::wake::WakeupTime;
+use crate::slot::new_task::{create_task, with_must_wait};
+use crate::slot::node_condition::{NodeCondition, may_be_running, stop_timeout};
+use crate::slot::restart_policy::is_occupied;
+use crate::slot::{Slot, tasks_by_slot};
+
+/// Delay in nanoseconds after which a scheduled run is reported as late.
+const LATE_THRESHOLD_NANOS: i64 = 60 * 1_000_000_000;
+
+/// Advances the job's runs.
+pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
+    let mut service = service.clone();
+    start_due_run(pass.now, &mut service, wakeup);
+    let mut runs = std::mem::take(&mut service.job_status.get_or_insert_default().runs);
+    let is_cron_job = service.schedule().is_some();
+    let may_create_tasks = |run: &JobRun| match run.state() {
+        RunState::Active => true,
+        // The newest run of a job without a cron schedule also creates tasks for nodes that join later.
+        RunState::Complete | RunState::Failed => !is_cron_job,
+        RunState::Replaced => false,
+    };
+    let can_start = stop_obsolete_runs(pass, &service, &runs, wakeup);
+    for run in runs.iter_mut().filter(|run| may_create_tasks(run)) {
+        if can_start {
+            advance_run(pass, &service, run);
+        }
+    }
+    service.job_status.get_or_insert_default().runs = runs;
+    job::prune_history(&mut service);
+    pass.put_service(service);
+}
+
+/// Starts a scheduled run if one is due. Missed occurrences are coalesced into a single run.
+fn start_due_run(now: i64, service: &mut Service, wakeup: &mut WakeupTime) {
+    let Some(schedule) = service.schedule().cloned() else { return };
+    // The control API rejects invalid schedules.
+    let Ok(cron) = CronSchedule::parse(&schedule) else { return };
+    let status: &mut JobStatus = service.job_status.get_or_insert_default();
+    let due = status.next_run_at.as_ref().map(to_nanos);
+    if let Some(time) = due.filter(|time| *time > now) {
+        return wakeup.request_at(time);
+    }
+    let next = cron.next_after(now);
+    status.next_run_at = next.map(from_nanos);
+    next.into_iter().for_each(|time| wakeup.request_at(time));
+    let Some(due) = due else { return };
+    let count = cron.count_occurrences(due, now);
+    let active = status.runs.iter_mut().rev().find(|run| run.state() == RunState::Active);
+    match active.filter(|_| schedule.concurrency() == Concurrency::Forbid) {
+        Some(run) => run.skipped += count,
+        None => job::start_run(service, now, &late_message(&cron, due, now, count)),
+    }
+}
+
+fn late_message(cron: &CronSchedule, due: i64, now: i64, count: u64) -> String {
+    let since = cron.format_time(due);
+    match count {
+        0 | 1 if now - due < LATE_THRESHOLD_NANOS => String::new(),
+        0 | 1 => format!("was due at {since}, when there was no leader"),
+        _ => format!("was due {count} times since {since}, when there was no leader; running once"),
+    }
+}
+
+/// Shuts down the tasks of replaced runs and removes the tasks of pruned runs. Returns whether new tasks can start,
+/// which requires these tasks to have stopped so that the job never runs twice concurrently.
+fn stop_obsolete_runs(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    runs: &[JobRun],
+    wakeup: &mut WakeupTime,
+) -> bool {
+    let run_state = |task: &Task| {
+        runs.iter().find(|run| run.iteration == task.job_iteration).map(JobRun::state)
+    };
+    let mut to_stop = Vec::new();
+    let mut stopped_by = None;
+    let started_at = runs.last().and_then(|run| run.started_at.as_ref()).map_or(0, to_nanos);
+    for task in pass.tasks_of_service(&service.id) {
+        let desired = match run_state(task) {
+            None => TaskState::Remove,
+            Some(RunState::Replaced) if !task.is_completed_job_task() => TaskState::Shutdown,
+            Some(_) => continue,
+        };
+        if may_be_running(pass, task) {
+            stopped_by = stopped_by.max(Some(started_at.saturating_add(stop_timeout(task))));
+        }
+        to_stop.push((task.id.clone(), desired));
+    }
+    to_stop.iter().for_each(|(id, desired)| pass.raise_desired_state(id, *desired));
+    let blocked_until = stopped_by.filter(|time| *time > pass.now);
+    blocked_until.into_iter().for_each(|time| wakeup.request_at(time));
+    blocked_until.is_none()
+}
+
+/// Slot counts of one run.
+#[derive(Default)]
+struct RunProgress {
+    /// Slots that do not need a new task.
+    occupied: BTreeSet<Slot>,
+    /// Number of slots with an unfinished task.
+    active_count: u64,
+    /// Number of slots with a successfully completed task.
+    completed_count: u64,
+    /// Failure reason of a slot that will not be retried.
+    failure: Option<String>,
+}
+
+impl RunProgress {
+    fn new(pass: &Pass<'_>, service: &Service, run: &JobRun) -> RunProgress {
+        let mut progress = RunProgress::default();
+        for (slot, tasks) in tasks_by_slot(pass, &service.id) {
+            if slot.job_iteration != run.iteration || !is_occupied(&tasks) {
+                continue;
+            }
+            let is_live = |t: &&&Task| {
+                t.should_run()
+                    && !t.is_terminal()
+                    && NodeCondition::for_task(pass, t) != NodeCondition::Down
+            };
+            if tasks.iter().any(|t| t.is_completed_job_task()) {
+                progress.completed_count += 1;
+            } else if tasks.iter().any(|t| is_live(&t)) {
+                progress.active_count += 1;
+            } else if let Some(last) = tasks.last() {
+                progress.failure = Some(failure_reason(pass, last));
+            }
+            progress.occupied.insert(slot);
+        }
+        progress
+    }
+}
+
+fn failure_reason(pass: &Pass<'_>, task: &Task) -> String {
+    let name = task.slot_name();
+    if !task.is_terminal() {
+        let host = pass.node(&task.node_id).map_or(task.node_id.as_str(), |n| n.hostname());
+        return format!("{name}: node {host} went down before the task finished");
+    }
+    let status = task.status.clone().unwrap_or_default();
+    let reason = if status.err.is_empty() { status.message } else { status.err };
+    format!("{name}: {reason}")
+}
+
+/// Fills the run's vacant slots up to the concurrency limit, and finishes the run when no work remains.
+fn advance_run(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
+    let progress = RunProgress::new(pass, service, run);
+    let vacant: Vec<Slot> = match service.spec.as_ref().and_then(|s| s.mode.as_ref()) {
+        Some(service_spec::Mode::ReplicatedJob(mode)) => {
+            vacant_slots(*mode, run.iteration, &progress)
+        }
+        _ => eligible_nodes(pass, service)
+            .into_iter()
+            .filter(|(_, is_available)| *is_available)
+            .map(|(node_id, _)| Slot { job_iteration: run.iteration, node_id, ..Slot::default() })
+            .filter(|slot| !progress.occupied.contains(slot))
+            .collect(),
+    };
+    let by_slot = tasks_by_slot(pass, &service.id);
+    let to_create: Vec<(Slot, bool)> =
+        vacant.into_iter().map(|slot| with_must_wait(pass, &by_slot, slot)).collect();
+    drop(by_slot);
+    for (slot, delayed) in &to_create {
+        create_task(pass, service, slot, *delayed);
+    }
+    if progress.active_count > 0 || !to_create.is_empty() {
+        if run.state() != RunState::Active {
+            run.set_state(RunState::Active);
+            run.finished_at = None;
+        }
+        return;
+    }
+    let (state, message) = match progress.failure {
+        None => (RunState::Complete, run.message.clone()),
+        Some(reason) => {
+            let (done, total) = (progress.completed_count, progress.occupied.len());
+            (RunState::Failed, format!("{done} of {total} tasks completed; {reason}"))
+        }
+    };
+    if run.state() != state {
+        job::finish_run(run, pass.now, state, message);
+    }
+}
+
+/// Returns the lowest-numbered vacant slots, up to the concurrency limit.
+fn vacant_slots(mode: ReplicatedJobMode, job_iteration: u64, progress: &RunProgress) -> Vec<Slot> {
+    let capacity = usize::try_from(mode.max_concurrent.saturating_sub(progress.active_count))
+        .unwrap_or(usize::MAX);
+    (1..=mode.total_completions)
+        .map(|number| Slot { job_iteration, number, ..Slot::default() })
+        .filter(|slot| !progress.occupied.contains(slot))
+        .take(capacity)
+        .collect()
+}

@@ -1,0 +1,113 @@
+//! Fast path for settled services, which have exactly one up-to-date task on a healthy node in each slot. A pass would
+//! not change them, and this check is much cheaper than a full pass. Most services are settled most of the time.
+//!
+//! Normal task progress (prepared, starting, running) leaves a service settled, so a million tasks starting together do
+//! not trigger a pass for each status report. See `runner`.
+
+use swarm_api::{Service, Task, TaskState};
+
+use super::depends_on;
+use crate::pass::Pass;
+use crate::slot::node_condition::NodeCondition;
+use crate::slot::replicas;
+use crate::slot::up_to_date::matches_spec;
+
+/// Returns whether the service needs no orchestration until a change other than normal task progress. Its tasks may
+/// still be waiting to be scheduled.
+pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
+    if service.is_updating()
+        || service.canary.is_some()
+        || service.is_global()
+        || service.is_job()
+        || depends_on::is_blocked(service)
+    {
+        return false;
+    }
+    let mut slots = Vec::new();
+    for task in pass.tasks_of_service(&service.id) {
+        if !is_stable(pass, service, task) {
+            return false;
+        }
+        slots.push(task.slot);
+    }
+    let count = slots.len();
+    slots.sort_unstable();
+    slots.dedup();
+    slots.len() == count && count as u64 == replicas(service)
+}
+
+/// Returns whether the task is desired to run, has the current spec and is on a healthy node.
+fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    task.desired_state() == TaskState::Running
+        && !task.is_terminal()
+        && !task.canary
+        && task.spec_version == service.spec_version
+        && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
+        && matches_spec(pass, service, task)
+}
+
+/// Returns whether the change is only normal progress toward the running state.
+pub(crate) fn is_normal_progress(old: &Task, new: &Task) -> bool {
+    let is_awaiting = |task: &Task| task.status.as_ref().is_some_and(|s| s.awaiting_volumes);
+    old.occupies_node()
+        && new.occupies_node()
+        && is_awaiting(old) == is_awaiting(new)
+        && eq_ignoring_status(old, new)
+}
+
+/// Compares all fields except the node-reported status. The destructuring is exhaustive so that new fields cannot be missed.
+fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
+    let Task {
+        status: _,
+        start_after: _,
+        running_since: _,
+        meta: _,
+        id,
+        spec,
+        spec_version,
+        service_id,
+        slot,
+        node_id,
+        service_annotations,
+        desired_state,
+        networks,
+        endpoint,
+        job_iteration,
+        restart_count,
+        consecutive_failures,
+        assigned_generic_resources,
+        eviction_reason,
+        stop_first_reason,
+        userns,
+        docker_socket,
+        dns_scoped,
+        image_access,
+        mount_image_access,
+        volumes,
+        depends_on,
+        route_ports,
+        wakeable,
+        canary,
+    } = new;
+    *id == old.id
+        && *desired_state == old.desired_state
+        && *node_id == old.node_id
+        && *service_id == old.service_id
+        && (*spec_version, *slot, *job_iteration) == (old.spec_version, old.slot, old.job_iteration)
+        && (*restart_count, *consecutive_failures) == (old.restart_count, old.consecutive_failures)
+        && *eviction_reason == old.eviction_reason
+        && *image_access == old.image_access
+        && *mount_image_access == old.mount_image_access
+        && *stop_first_reason == old.stop_first_reason
+        && (*userns, *docker_socket) == (old.userns, old.docker_socket)
+        && *dns_scoped == old.dns_scoped
+        && *volumes == old.volumes
+        && *depends_on == old.depends_on
+        && (route_ports, *wakeable) == (&old.route_ports, old.wakeable)
+        && *canary == old.canary
+        && *networks == old.networks
+        && *endpoint == old.endpoint
+        && *assigned_generic_resources == old.assigned_generic_resources
+        && *service_annotations == old.service_annotations
+        && *spec == old.spec
+}

@@ -1,0 +1,284 @@
+//! Rolling updates and rollbacks. Outdated slots are replaced in batches.
+//!
+//! All state is in the store: the service's update status, its current and previous specs, and the task timestamps. A
+//! new leader therefore resumes an update where the previous leader stopped.
+
+pub(super) mod canary;
+mod outcome;
+mod routes;
+mod slot;
+mod status;
+
+use std::time::Duration;
+
+use swarm_api::port::conflicts_on_host;
+use swarm_api::time::{nanos, to_nanos, to_std_or};
+use swarm_api::{PublishMode, Service, Task, TaskState, UpdateConfig, UpdateState, defaults};
+
+use self::slot::{SlotUpdate, slot_updates};
+use self::status::{mark_started, set_progress_message};
+use super::depends_on;
+use crate::allocate::has_obsolete_address;
+use crate::pass::Pass;
+use crate::pass::wake::WakeupTime;
+use crate::slot::new_task::{create_with_state, retry_replacement};
+use crate::slot::node_condition::NodeCondition;
+use crate::slot::serving::{AvailabilityGuard, SlotAvailability, task_availability};
+use crate::slot::up_to_date::matches_spec;
+use crate::slot::{is_prepared, is_stop_first, self_terminated, status_time};
+
+/// Update progress of a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SlotPhase {
+    /// The slot's update has not started or is complete.
+    Idle,
+    /// The new task is waiting for a node.
+    Pending,
+    /// In progress until the new task changes state.
+    InProgress,
+    /// The slot counts as in progress until the update delay ends at the given time, in nanoseconds since the epoch.
+    DelayedUntil(i64),
+}
+
+impl SlotPhase {
+    fn is_in_progress(self) -> bool {
+        matches!(self, SlotPhase::InProgress | SlotPhase::DelayedUntil(_))
+    }
+}
+
+/// A service's update or rollback, with the configuration that applies to it.
+struct RollingUpdate<'s> {
+    service: &'s Service,
+    config: UpdateConfig,
+    started_at: i64,
+    rolling_back: bool,
+}
+
+/// Sets the current spec version on tasks that already match the current spec, so that they are reported as up to date.
+pub(crate) fn adopt_matching_tasks(pass: &mut Pass<'_>, service: &Service) {
+    let has_old_version = |t: &&Task| t.should_run() && t.spec_version != service.spec_version;
+    let adopted: Vec<String> = pass
+        .tasks_of_service(&service.id)
+        .filter(has_old_version)
+        .filter(|t| matches_spec(pass, service, t))
+        .map(|t| t.id.clone())
+        .collect();
+    for id in adopted {
+        pass.edit_task(&id, |t| {
+            t.spec_version = service.spec_version;
+            t.restart_count = 0;
+        });
+    }
+}
+
+/// Advances the service's update.
+pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
+    match service.update_state() {
+        // The regular tasks are replaced only after the promotion.
+        _ if service.canary.is_some() => return,
+        UpdateState::UpdatePaused | UpdateState::RollbackPaused => return,
+        UpdateState::Updating | UpdateState::RollbackStarted => {}
+        UpdateState::UpdateNone | UpdateState::UpdateCompleted | UpdateState::RollbackCompleted => {
+            // Fast path: all tasks are up to date.
+            if pass.tasks_of_service(&service.id).all(|t| matches_spec(pass, service, t))
+                || !slot_updates(pass, service, pass.view.version())
+                    .iter()
+                    .any(|s| s.needs_update || !s.old_tasks.is_empty())
+            {
+                return;
+            }
+            mark_started(pass, service);
+        }
+    }
+    let Some(service) = pass.service(&service.id).cloned() else { return };
+    let wait_reason = depends_on::wait_reason(pass, &service);
+    set_progress_message(pass, &service, wait_reason.as_deref());
+    if wait_reason.is_some() {
+        return;
+    }
+    let Some(service) = pass.service(&service.id).cloned() else { return };
+    let update = RollingUpdate::new(&service, pass.now);
+    if let Some(last_serving) = update.advance(pass, wakeup) {
+        let reason = format!(
+            "{last_serving} is the only task serving requests and will be replaced when another \
+             task is running"
+        );
+        set_progress_message(pass, &service, Some(&reason));
+    }
+}
+
+/// Returns the number of additional slots in which a new task can start while the old one is running. This limit is
+/// needed because many pending tasks may be scheduled simultaneously.
+pub(crate) fn start_first_capacity(pass: &Pass<'_>, service: &Service) -> usize {
+    let Some(status) = service.update_status.as_ref() else { return usize::MAX };
+    if !matches!(status.state(), UpdateState::Updating | UpdateState::RollbackStarted) {
+        return usize::MAX;
+    }
+    let update = RollingUpdate::new(service, pass.now);
+    let has_started = |slot: &SlotUpdate| match update.phase(pass, slot) {
+        SlotPhase::DelayedUntil(_) => true,
+        // A slot without an old task, such as a newly added slot, replaces no task.
+        SlotPhase::InProgress => {
+            // A new task that was stopped by a node failure or drain has not started the slot's update.
+            let is_started = |t: &Task| t.should_run() && t.desired_state() > TaskState::Ready;
+            !slot.old_tasks.is_empty() && slot.created_tasks.iter().any(is_started)
+        }
+        SlotPhase::Idle | SlotPhase::Pending => false,
+    };
+    let slots = slot_updates(pass, service, status.started_index);
+    update.parallelism().saturating_sub(slots.iter().filter(|slot| has_started(slot)).count())
+}
+
+impl<'s> RollingUpdate<'s> {
+    fn new(service: &'s Service, now: i64) -> RollingUpdate<'s> {
+        let status = service.update_status.as_ref();
+        let rolling_back = status.is_some_and(|s| s.state() == UpdateState::RollbackStarted);
+        let parallelism = defaults::UPDATE_PARALLELISM;
+        let config = service.update_config().copied();
+        let config = config.unwrap_or(UpdateConfig { parallelism, ..Default::default() });
+        let started_at = status.and_then(|s| s.started_at.as_ref()).map_or(now, to_nanos);
+        RollingUpdate { service, config, started_at, rolling_back }
+    }
+
+    fn parallelism(&self) -> usize {
+        match self.config.parallelism {
+            0 => usize::MAX,
+            n => usize::try_from(n).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// Advances the update. Returns the name of the last serving task if it blocks progress.
+    fn advance(&self, pass: &mut Pass<'_>, wakeup: &mut WakeupTime) -> Option<String> {
+        let started_index = self.service.update_status.as_ref().map_or(0, |s| s.started_index);
+        let slots = slot_updates(pass, self.service, started_index);
+        if let Some(failed) = self.check_failure_ratio(&slots) {
+            self.roll_back_or_pause(pass, &failed);
+            return None;
+        }
+        let phases: Vec<SlotPhase> = slots.iter().map(|slot| self.phase(pass, slot)).collect();
+        for phase in &phases {
+            if let SlotPhase::DelayedUntil(time) = phase {
+                wakeup.request_at(*time);
+            }
+        }
+        let remaining_parallelism = |matches: &dyn Fn(&SlotUpdate, SlotPhase) -> bool| {
+            let count =
+                slots.iter().zip(&phases).filter(|(slot, phase)| matches(slot, **phase)).count();
+            self.parallelism().saturating_sub(count)
+        };
+        let stop_first_capacity = remaining_parallelism(&|slot, phase| {
+            slot.old_tasks.is_empty() && phase.is_in_progress()
+        });
+        let last_serving =
+            self.stop_replaced_tasks(pass, slots.iter().zip(&phases), stop_first_capacity);
+        let (abandoned, mut dirty): (Vec<&SlotUpdate>, Vec<&SlotUpdate>) =
+            slots.iter().filter(|s| s.needs_update).partition(|s| s.is_abandoned());
+        // Update slots with earlier failures last, so that they do not block the rest. Among equals, update non-running
+        // slots first.
+        let failures =
+            |s: &SlotUpdate| s.created_tasks.iter().filter(|t| self_terminated(t)).count();
+        let is_running =
+            |s: &SlotUpdate| s.old_tasks.iter().any(|t| t.state() == TaskState::Running);
+        dirty.sort_by_key(|s| (failures(s), is_running(s)));
+        for slot in dirty.iter().take(remaining_parallelism(&|_, phase| phase.is_in_progress())) {
+            self.start_slot_update(pass, slot, wakeup);
+        }
+        let is_done = |(slot, phase): (&SlotUpdate, &SlotPhase)| {
+            // The delay separates batches, so only the monitor period follows the last one.
+            matches!(phase, SlotPhase::Idle | SlotPhase::DelayedUntil(_))
+                && (slot.old_tasks.is_empty() || slot.is_abandoned())
+        };
+        if dirty.is_empty() && slots.iter().zip(&phases).all(is_done) {
+            match abandoned.iter().flat_map(|slot| &slot.created_tasks).next_back() {
+                Some(failed) => self.pause(pass, &failed.slot_name()),
+                None => self.finish(pass, &slots, wakeup),
+            }
+        }
+        last_serving
+    }
+
+    /// Stops old tasks once their replacement is running or, for stop-first slots, prepared. At most
+    /// `stop_first_capacity` stop-first slots are stopped. Returns the name of the last serving task if it blocks
+    /// progress.
+    fn stop_replaced_tasks<'p>(
+        &self,
+        pass: &mut Pass<'_>,
+        slots: impl Iterator<Item = (&'p SlotUpdate, &'p SlotPhase)>,
+        mut stop_first_capacity: usize,
+    ) -> Option<String> {
+        let mut availability =
+            AvailabilityGuard::for_service(pass, self.service, Some(&self.config));
+        let mut last_serving = None;
+        for (slot, phase) in slots.filter(|(slot, _)| !slot.old_tasks.is_empty()) {
+            let is_running = slot.new_tasks.iter().any(|t| t.state() == TaskState::Running);
+            let is_ready = |t: &Task| is_prepared(pass, t) && is_stop_first(self.service, t);
+            // Avoid a deadlock when two services swap host ports or addresses and each waits for the other's old task.
+            let is_obsolete =
+                |t: &Task| self.has_obsolete_host_port(t) || has_obsolete_address(self.service, t);
+            let frees_ports =
+                *phase == SlotPhase::Pending && slot.old_tasks.iter().any(is_obsolete);
+            let should_stop_first =
+                (frees_ports || slot.new_tasks.iter().any(is_ready)) && stop_first_capacity > 0;
+            if !is_running && should_stop_first && !availability.try_stop(&slot.slot) {
+                last_serving = last_serving.or_else(|| slot.old_tasks.last().map(Task::slot_name));
+            } else if is_running || should_stop_first {
+                stop_first_capacity = stop_first_capacity.saturating_sub(usize::from(!is_running));
+                slot.old_tasks
+                    .iter()
+                    .for_each(|t| pass.raise_desired_state(&t.id, TaskState::Shutdown));
+            }
+        }
+        last_serving
+    }
+
+    /// Returns whether the task holds a host port that the service no longer publishes.
+    fn has_obsolete_host_port(&self, task: &Task) -> bool {
+        let desired = self.service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+        let ports = task.endpoint.iter().flat_map(|e| &e.ports);
+        let mut host_ports = ports.filter(|p| p.mode() == PublishMode::Host && p.published != 0);
+        host_ports.any(|port| !desired.iter().any(|other| conflicts_on_host(port, other)))
+    }
+
+    /// Returns the slot's update progress.
+    fn phase(&self, pass: &Pass<'_>, slot: &SlotUpdate) -> SlotPhase {
+        // Skip tasks stopped for external reasons, such as a node failure. They do not indicate whether the new spec works.
+        let was_stopped = |t: &&Task| !t.should_run() && !self_terminated(t);
+        let Some(first) = slot.created_tasks.iter().find(|t| !was_stopped(t)) else {
+            return SlotPhase::Idle;
+        };
+        let is_replacement = slot.created_tasks.first().is_some_and(|t| t.id != first.id);
+        let delay_starts_at = match first.state() {
+            TaskState::Running => running_since(first),
+            state if state > TaskState::Running => status_time(first),
+            // After a node failure, the replacement may be unschedulable. It must not block other slots.
+            _ if is_replacement && task_availability(pass, first) != SlotAvailability::Starting => {
+                return SlotPhase::Idle;
+            }
+            _ if !matches!(NodeCondition::for_task(pass, first), NodeCondition::Healthy) => {
+                return SlotPhase::Idle;
+            }
+            // An unschedulable task does not block other slots either, as long as the old task keeps running.
+            TaskState::Pending if !slot.old_tasks.is_empty() => return SlotPhase::Pending,
+            _ => return SlotPhase::InProgress,
+        };
+        let until = delay_starts_at
+            .saturating_add(nanos(to_std_or(self.config.delay.as_ref(), Duration::ZERO)));
+        if until > pass.now { SlotPhase::DelayedUntil(until) } else { SlotPhase::Idle }
+    }
+
+    /// Creates the slot's new task. The old task keeps running until the new one is prepared, so a missing image or
+    /// command causes no downtime.
+    fn start_slot_update(&self, pass: &mut Pass<'_>, slot: &SlotUpdate, wakeup: &mut WakeupTime) {
+        match slot.created_tasks.iter().rfind(|t| self_terminated(t)) {
+            Some(failed) => retry_replacement(pass, self.service, failed, TaskState::Ready, wakeup),
+            None => {
+                create_with_state(pass, self.service, &slot.slot, TaskState::Ready);
+            }
+        }
+    }
+}
+
+/// Returns the time at which the task entered the running state.
+fn running_since(task: &Task) -> i64 {
+    task.running_since.as_ref().map_or_else(|| status_time(task), to_nanos)
+}

@@ -1,0 +1,100 @@
+//! The tasks of a canary release.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::{Service, Task, TaskState};
+
+use crate::pass::Pass;
+use crate::slot::new_task::create_task;
+use crate::slot::serving::{SlotAvailability, task_availability};
+use crate::slot::up_to_date::matches_spec;
+use crate::slot::{Slot, replicas, self_terminated};
+
+/// Returns the service's regular tasks, except those of removed slots.
+fn regular_tasks<'p>(pass: &'p Pass<'_>, service: &'p Service) -> impl Iterator<Item = &'p Task> {
+    let tasks = pass.tasks_of_service(&service.id);
+    tasks.filter(|task| !task.canary && task.desired_state() < TaskState::Remove)
+}
+
+/// Returns the canary tasks of the current version, including terminated ones.
+fn canary_tasks<'p>(pass: &'p Pass<'_>, service: &'p Service) -> impl Iterator<Item = &'p Task> {
+    let tasks = pass.tasks_of_service(&service.id);
+    tasks.filter(|task| task.canary && task.spec_version == service.spec_version)
+}
+
+fn is_serving(pass: &Pass<'_>, task: &Task) -> bool {
+    task.should_run() && task_availability(pass, task) == SlotAvailability::Serving
+}
+
+/// Returns whether there is a version to compare with. A service that has just been scaled up may have no tasks yet, but one
+/// whose tasks cannot run has nothing to lose, and the update is probably the fix.
+pub fn has_stable_version(pass: &Pass<'_>, service: &Service) -> bool {
+    let is_usable = |task: &Task| {
+        task.should_run()
+            && !matches_spec(pass, service, task)
+            && task_availability(pass, task) != SlotAvailability::Vacant
+    };
+    regular_tasks(pass, service).next().is_none() || regular_tasks(pass, service).any(is_usable)
+}
+
+/// Returns the number of canary tasks that accept requests.
+pub fn serving_count(pass: &Pass<'_>, service: &Service) -> u64 {
+    canary_tasks(pass, service).filter(|task| is_serving(pass, task)).count() as u64
+}
+
+/// Describes the last failure if more canary tasks have failed than the update tolerates. The steps extend the monitor period.
+pub fn excessive_failure(pass: &Pass<'_>, service: &Service) -> Option<String> {
+    let failed: Vec<&Task> = canary_tasks(pass, service).filter(|t| self_terminated(t)).collect();
+    let last = failed.iter().max_by_key(|task| pass.creation_order(task))?;
+    let tolerated = service.update_config().map_or(0.0, |config| config.max_failure_ratio);
+    let ratio = failed.len() as f32 / replicas(service).max(1) as f32;
+    (ratio > tolerated).then(|| last.describe_failure())
+}
+
+/// Handles the canary tasks that are not part of a release in progress. The running tasks of a promoted version become regular
+/// tasks, and all others stop. Their history is kept for as long as the regular slot with the same number exists.
+pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
+    let is_obsolete = |task: &&Task| {
+        task.canary && (service.canary.is_none() || !matches_spec(pass, service, task))
+    };
+    let obsolete: Vec<Task> =
+        pass.tasks_of_service(&service.id).filter(is_obsolete).cloned().collect();
+    if obsolete.is_empty() {
+        return;
+    }
+    let regular_slots: BTreeSet<u64> = regular_tasks(pass, service).map(|task| task.slot).collect();
+    for task in obsolete {
+        if is_serving(pass, &task) && matches_spec(pass, service, &task) {
+            pass.edit_task(&task.id, |task| task.canary = false);
+        } else if regular_slots.contains(&task.slot) {
+            pass.raise_desired_state(&task.id, TaskState::Shutdown);
+        } else {
+            pass.raise_desired_state(&task.id, TaskState::Remove);
+        }
+    }
+}
+
+/// Adds or removes canary slots until there are `target`. They get the numbers of regular slots, which they later replace.
+pub fn scale(pass: &mut Pass<'_>, service: &Service, target: u64) {
+    let target = usize::try_from(target).unwrap_or(usize::MAX);
+    let regular: BTreeSet<u64> = regular_tasks(pass, service).map(|task| task.slot).collect();
+    let mut occupied: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+    // A failed task occupies its slot until the restart policy replaces it.
+    let holds_slot = |task: &&Task| {
+        task.should_run() || (self_terminated(task) && task.desired_state() < TaskState::Remove)
+    };
+    for task in canary_tasks(pass, service).filter(holds_slot) {
+        occupied.entry(task.slot).or_default().push(task.id.clone());
+    }
+    let mut ranked: Vec<(&u64, &Vec<String>)> = occupied.iter().collect();
+    ranked.sort_by_key(|(number, _)| !regular.contains(*number));
+    for id in ranked.into_iter().skip(target).flat_map(|(_, ids)| ids) {
+        pass.raise_desired_state(id, TaskState::Remove);
+    }
+    // The regular slots may be created later in this pass, with the lowest free numbers.
+    let numbers = regular.iter().copied().chain((1..).filter(|number| !regular.contains(number)));
+    let missing = target.saturating_sub(occupied.len()).min(pass.remaining_capacity().max(1));
+    for number in numbers.filter(|number| !occupied.contains_key(number)).take(missing) {
+        create_task(pass, service, &Slot { number, canary: true, ..Slot::default() }, false);
+    }
+}

@@ -1,0 +1,123 @@
+//! Update outcomes: completed, paused or rolled back.
+
+use std::time::Duration;
+
+use swarm_api::time::{from_nanos, nanos, to_nanos, to_std_or};
+use swarm_api::{FailureAction, Service, Task, TaskState, UpdateState, defaults};
+
+use super::slot::SlotUpdate;
+use super::status::{set_status, stop_first_suffix};
+use super::{RollingUpdate, running_since};
+use crate::orchestrate::{dependents, reference};
+use crate::pass::Pass;
+use crate::pass::wake::WakeupTime;
+use crate::revision;
+use crate::slot::{self_terminated, status_time};
+
+impl RollingUpdate<'_> {
+    /// Pauses the update when only slots that cannot be retried remain.
+    pub fn pause(&self, pass: &mut Pass<'_>, slot_name: &str) {
+        let (state, operation) = if self.rolling_back {
+            (UpdateState::RollbackPaused, "rollback")
+        } else {
+            (UpdateState::UpdatePaused, "update")
+        };
+        let message = format!(
+            "{operation} paused: the new task of {slot_name} failed and its restart policy allows \
+             no retry; the old task keeps running"
+        );
+        set_status(pass, self.service.clone(), state, &message);
+    }
+
+    /// Completes the update once the monitor period of the last new task has elapsed.
+    pub fn finish(&self, pass: &mut Pass<'_>, slots: &[SlotUpdate], wakeup: &mut WakeupTime) {
+        let running = slots.iter().flat_map(|s| &s.created_tasks).filter(|t| !t.is_terminal());
+        let last_started_at = running.map(running_since).max().unwrap_or(self.started_at);
+        let done_at = last_started_at.saturating_add(nanos(self.monitor_period()));
+        if done_at > pass.now {
+            return wakeup.request_at(done_at);
+        }
+        let (state, operation) = if self.rolling_back {
+            (UpdateState::RollbackCompleted, "rollback")
+        } else {
+            (UpdateState::UpdateCompleted, "update")
+        };
+        let message = format!("{operation} completed{}", stop_first_suffix(pass, self.service));
+        set_status(pass, self.service.clone(), state, &message);
+    }
+
+    fn monitor_period(&self) -> Duration {
+        to_std_or(self.config.monitor.as_ref(), defaults::UPDATE_MONITOR)
+    }
+
+    /// Returns the ID of a failed task if the update exceeded its maximum failure ratio.
+    pub fn check_failure_ratio(&self, slots: &[SlotUpdate]) -> Option<String> {
+        if !self.rolling_back && self.config.failure_action() == FailureAction::FailureContinue {
+            return None;
+        }
+        let failed: Vec<&Task> =
+            slots.iter().flat_map(|s| &s.created_tasks).filter(|t| self.is_failure(t)).collect();
+        let total =
+            slots.iter().filter(|s| s.needs_update || !s.created_tasks.is_empty()).count().max(1);
+        #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^24")]
+        let ratio = failed.len() as f32 / total as f32;
+        let too_many = ratio > self.config.max_failure_ratio;
+        failed.last().filter(|_| too_many).map(|t| t.id.clone())
+    }
+
+    /// Returns whether the task terminated unexpectedly, before running or within the monitor period.
+    fn is_failure(&self, task: &Task) -> bool {
+        let within_monitor = || match task.running_since.as_ref() {
+            None => true,
+            Some(started_at) => {
+                status_time(task).saturating_sub(to_nanos(started_at))
+                    <= nanos(self.monitor_period())
+            }
+        };
+        self_terminated(task) && (task.state() == TaskState::Rejected || within_monitor())
+    }
+
+    /// Handles the failure of task `task_id`: starts a rollback if configured and possible, and otherwise pauses the update.
+    pub fn roll_back_or_pause(&self, pass: &mut Pass<'_>, task_id: &str) {
+        let operation = if self.rolling_back { "rollback" } else { "update" };
+        let reason = format!("due to failure or early termination of task {task_id}");
+        let rolls_back = !self.rolling_back
+            && self.config.failure_action() == FailureAction::FailureRollback
+            && !dependents::is_dependency_restart(self.service);
+        let service = self.service.clone();
+        if rolls_back && service.previous_spec.is_some() {
+            return start_rollback(pass, service, &reason);
+        }
+        let state =
+            if self.rolling_back { UpdateState::RollbackPaused } else { UpdateState::UpdatePaused };
+        set_status(pass, service, state, &format!("{operation} paused {reason}"));
+    }
+}
+
+/// Restores the previous spec, or pauses the update if that spec refers to a removed object or violates the trust policy.
+pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
+    let Some(previous) = service.previous_spec.clone() else { return };
+    let obstacle = reference::find_missing(pass, &previous)
+        .or_else(|| reference::find_untrusted(pass, &service, &previous));
+    if let Some(obstacle) = obstacle {
+        let message = format!("update paused {reason}; cannot roll back: {obstacle}");
+        return set_status(pass, service, UpdateState::UpdatePaused, &message);
+    }
+    let failed = service.clone();
+    revision::roll_back_spec(&mut service, previous, from_nanos(pass.now));
+    if let Err(conflict) = super::routes::restore(pass, &failed, &mut service) {
+        let message = format!("update paused {reason}; cannot roll back: {conflict}");
+        return set_status(pass, failed, UpdateState::UpdatePaused, &message);
+    }
+    // Do not keep the failed spec as a rollback target.
+    service.previous_spec = None;
+    service.canary = None;
+    service.spec_version = std::mem::take(&mut service.previous_spec_version);
+    service.dependencies_met_version = Some(service.spec_version);
+    set_status(
+        pass,
+        service,
+        UpdateState::RollbackStarted,
+        &format!("update rolled back {reason}"),
+    );
+}

@@ -1,0 +1,69 @@
+//! User-visible update status of a service.
+
+use swarm_api::time::from_nanos;
+use swarm_api::{Service, UpdateOrder, UpdateState, UpdateStatus};
+
+use crate::pass::Pass;
+use crate::slot::exclusivity_reason;
+
+/// Marks the update as started.
+pub fn mark_started(pass: &mut Pass<'_>, service: &Service) {
+    let mut service = service.clone();
+    service.update_status = Some(next_status(pass, &service, UpdateState::Updating));
+    set_progress_message(pass, &service, None);
+}
+
+/// Updates the status message with the reason the update is waiting, if any.
+pub fn set_progress_message(pass: &mut Pass<'_>, service: &Service, wait_reason: Option<&str>) {
+    let suffix = wait_reason
+        .map_or_else(|| stop_first_suffix(pass, service), |reason| format!(": {reason}"));
+    let mut service = service.clone();
+    let Some(status) = service.update_status.as_mut() else { return };
+    if status.state() == UpdateState::Updating {
+        status.message = format!("update in progress{suffix}");
+        status.reason = if suffix.is_empty() { String::new() } else { status.message.clone() };
+        pass.put_service(service);
+    }
+}
+
+/// Returns a message suffix that explains why a start-first update fell back to stop-first, or an empty string. The
+/// earliest reason is used.
+pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
+    if service.update_config().is_none_or(|c| c.order() != UpdateOrder::StartFirst) {
+        return String::new();
+    }
+    let tasks = pass.tasks_of_service(&service.id);
+    let stop_first_task = tasks
+        .filter(|t| t.spec_version == service.spec_version && !t.stop_first_reason.is_empty())
+        .min_by_key(|t| (pass.creation_order(t), &t.id));
+    let reason =
+        exclusivity_reason(service).or(stop_first_task.map(|t| t.stop_first_reason.as_str()));
+    reason.map_or_else(String::new, |reason| format!(" (stop-first: {reason})"))
+}
+
+/// Sets the service's update state and message.
+pub fn set_status(pass: &mut Pass<'_>, mut service: Service, state: UpdateState, message: &str) {
+    let status = next_status(pass, &service, state);
+    let reason = match state {
+        UpdateState::UpdateCompleted => String::new(),
+        UpdateState::RollbackCompleted => status.reason,
+        _ => message.to_owned(),
+    };
+    service.update_status = Some(UpdateStatus { message: message.to_owned(), reason, ..status });
+    pass.put_service(service);
+}
+
+/// Returns the update status after a transition to `state`. The start time is reset only when an update or rollback starts.
+fn next_status(pass: &Pass<'_>, service: &Service, state: UpdateState) -> UpdateStatus {
+    let now = Some(from_nanos(pass.now));
+    let is_start = matches!(state, UpdateState::Updating | UpdateState::RollbackStarted);
+    let done = matches!(state, UpdateState::UpdateCompleted | UpdateState::RollbackCompleted);
+    let previous = service.update_status.clone().unwrap_or_default();
+    UpdateStatus {
+        state: state.into(),
+        started_at: if is_start { now } else { previous.started_at },
+        completed_at: if done { now } else { None },
+        started_index: if is_start { pass.view.version() } else { previous.started_index },
+        ..previous
+    }
+}

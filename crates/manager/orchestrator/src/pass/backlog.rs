@@ -1,0 +1,116 @@
+//! Backlog for full reconciliation, which is needed after a leader election or node change. Passes process it in
+//! batches, so that other writers and recent changes are not delayed.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use swarm_api::{Node, Service, Task};
+use swarm_raft_store::View;
+
+use super::scope::Scope;
+
+/// Average number of tasks per batch. Takes about 100 ms, which does not noticeably delay other writers.
+const TASKS_PER_BATCH: usize = 20_000;
+
+/// Service and node IDs to reconcile, consumed from the back.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    services: Vec<String>,
+    nodes: Vec<String>,
+    /// Number of remaining batches.
+    remaining_batches: usize,
+}
+
+impl Backlog {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.remaining_batches == 0
+    }
+
+    /// Reduces a full scope to its urgent parts and queues the rest. Networks are never deferred, because there are few
+    /// and other objects depend on them.
+    pub(crate) fn defer_full_scope(&mut self, scope: &mut Scope, view: &View) {
+        if scope.full || scope.allocate_networks {
+            // Any node may need to gain or release an address.
+            let nodes = view.all::<Node>().map(|n| n.id.as_str());
+            self.nodes = requeue(nodes.collect(), &self.nodes);
+            self.remaining_batches = view.count::<Task>() / TASKS_PER_BATCH + 1;
+        }
+        if !scope.full {
+            return;
+        }
+        self.services = requeue(service_ids(view), &self.services);
+        scope.full = false;
+        scope.allocate_networks = true;
+        scope.all_volumes = true;
+        scope.retry_waiting = true;
+        let changed = std::mem::take(&mut scope.changed_nodes);
+        for node_id in changed {
+            scope.services.extend(view.tasks_by_node(&node_id).map(|t| t.service_id.clone()));
+            scope.nodes_to_enforce.insert(node_id);
+        }
+        let global = view.all::<Service>().filter(|service| service.is_global());
+        scope.services.extend(global.map(|service| service.id.clone()));
+    }
+
+    /// Moves the next batch into `scope`.
+    pub(crate) fn take_batch(&mut self, scope: &mut Scope) {
+        if self.remaining_batches == 0 {
+            return;
+        }
+        let take_share = |all: &mut Vec<String>| {
+            all.split_off(all.len() - all.len().div_ceil(self.remaining_batches))
+        };
+        scope.services.extend(take_share(&mut self.services));
+        scope.nodes_to_enforce.extend(take_share(&mut self.nodes));
+        self.remaining_batches -= 1;
+    }
+}
+
+/// Returns `all` as a reversed queue in which the `pending` entries are consumed first. This prevents starvation when
+/// nodes change continuously.
+fn requeue(all: Vec<&str>, pending: &[String]) -> Vec<String> {
+    let pending: BTreeSet<&str> = pending.iter().map(String::as_str).collect();
+    let (carried_over, remaining): (Vec<&str>, Vec<&str>) =
+        all.into_iter().partition(|id| pending.contains(*id));
+    carried_over.into_iter().chain(remaining).rev().map(str::to_owned).collect()
+}
+
+/// Returns all service IDs, including deleted services that still have tasks, in priority order so that higher-priority
+/// services get scarce resources first.
+fn service_ids(view: &View) -> Vec<&str> {
+    let mut service_ids: BTreeSet<&str> = view.all::<Service>().map(|s| s.id.as_str()).collect();
+    service_ids.extend(view.first_task_per_service().map(|t| t.service_id.as_str()));
+    let mut service_ids: Vec<&str> = service_ids.into_iter().collect();
+    service_ids.sort_by_key(|id| Reverse(view.get::<Service>(id).map(Service::priority)));
+    service_ids
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::World;
+
+    #[test]
+    fn services_on_changed_node_bypass_backlog() {
+        let mut world = World::new(&["a"]);
+        world.create_service("web", 1, |_| {});
+        world.create_service("idle", 0, |_| {});
+        world.run_pass();
+        let changed_nodes = BTreeSet::from(["a".to_owned()]);
+        let mut scope = Scope { full: true, changed_nodes, ..Scope::default() };
+        let mut backlog = Backlog::default();
+        backlog.defer_full_scope(&mut scope, &world.store.view());
+        assert_eq!(scope.services, BTreeSet::from(["web".to_owned()]));
+        backlog.take_batch(&mut scope);
+        assert_eq!(scope.services.len(), 2);
+        assert!(backlog.is_empty());
+    }
+
+    #[test]
+    fn requeue_prioritizes_pending_entries() {
+        let pending = ["c".to_owned(), "b".to_owned()];
+        // The queue is consumed from the back.
+        assert_eq!(requeue(vec!["a", "b", "c", "d"], &pending), ["d", "a", "c", "b"]);
+        assert_eq!(requeue(vec!["a", "b"], &[]), ["b", "a"]);
+    }
+}

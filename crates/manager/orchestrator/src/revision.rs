@@ -1,0 +1,121 @@
+//! Service revision history. Every spec change other than scaling or a forced update creates a revision for rollback.
+
+use prost_types::Timestamp;
+use swarm_api::{Revision, Service, ServiceSpec};
+
+/// Maximum number of retained revisions, excluding the current spec.
+const MAX_REVISIONS: usize = 10;
+
+/// Replaces the service's spec. The old spec becomes the previous spec and, unless only the scale changed, a revision.
+pub fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
+    let Some(old) = service.spec.replace(spec.clone()) else { return };
+    if without_routine_changes(&old) != without_routine_changes(&spec) {
+        let number = current_number(service);
+        service.history.push(Revision { number, spec: Some(old.clone()), replaced_at: Some(now) });
+        let excess = service.history.len().saturating_sub(MAX_REVISIONS);
+        service.history.drain(..excess);
+    }
+    service.previous_spec = Some(old);
+}
+
+/// Like [`replace_spec`], for an earlier spec. An autoscaled service keeps its replica count, which matches the current load.
+pub fn roll_back_spec(service: &mut Service, mut spec: ServiceSpec, now: Timestamp) {
+    spec.keep_autoscaled_replicas(service);
+    replace_spec(service, spec, now);
+}
+
+/// Returns the revision number of the current spec.
+pub fn current_number(service: &Service) -> u64 {
+    service.history.last().map_or(1, |revision| revision.number + 1)
+}
+
+/// Returns the spec of revision `number` with the current replica count. The error lists the available revisions.
+pub fn restore_spec(service: &Service, number: u64) -> Result<ServiceSpec, String> {
+    let revision = service.history.iter().find(|revision| revision.number == number);
+    let Some(spec) = revision.and_then(|revision| revision.spec.as_ref()) else {
+        let numbers = service.history.iter().map(|revision| revision.number.to_string());
+        let numbers: Vec<String> = numbers.collect();
+        return Err(if numbers.is_empty() {
+            format!("has no version {number}: it has never been updated")
+        } else {
+            format!(
+                "cannot roll back to version {number}: current version is {}; available \
+                 versions: {}",
+                current_number(service),
+                numbers.join(", ")
+            )
+        });
+    };
+    let mode = service.spec.as_ref().and_then(|s| s.mode);
+    let mut restored = ServiceSpec { mode, ..spec.clone() };
+    restored.wake_if_needed(service);
+    Ok(restored)
+}
+
+/// Returns the spec without the fields that change routinely: the mode (replica count) and the force-update counter.
+fn without_routine_changes(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = ServiceSpec { mode: None, ..spec.clone() };
+    if let Some(task) = &mut spec.task {
+        task.force_update = 0;
+    }
+    spec
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{ContainerSpec, TaskSpec};
+    use swarm_api::{ReplicatedMode, service_spec::Mode};
+
+    use super::*;
+
+    fn spec_with(image: u64, replicas: u64) -> ServiceSpec {
+        let container = ContainerSpec { image: format!("app:{image}"), ..ContainerSpec::default() };
+        let task = TaskSpec { container: Some(container), ..TaskSpec::default() };
+        let mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
+        ServiceSpec { task: Some(task), mode, ..ServiceSpec::default() }
+    }
+
+    fn service_after(specs: impl Iterator<Item = ServiceSpec>) -> Service {
+        let mut service = Service { spec: Some(spec_with(0, 1)), ..Service::default() };
+        specs.for_each(|spec| replace_spec(&mut service, spec, Timestamp::default()));
+        service
+    }
+
+    #[test]
+    fn restores_revision_with_current_replica_count() {
+        let service =
+            service_after([spec_with(1, 1), spec_with(2, 1), spec_with(2, 5)].into_iter());
+        assert_eq!(current_number(&service), 3);
+        assert_eq!(restore_spec(&service, 1), Ok(spec_with(0, 5)));
+        assert_eq!(service.previous_spec, Some(spec_with(2, 1)));
+    }
+
+    #[test]
+    fn rollback_does_not_put_a_woken_service_to_sleep() {
+        let autoscale = Some(swarm_api::Autoscale { max: 5, ..Default::default() });
+        let spec = |image, replicas| ServiceSpec { autoscale, ..spec_with(image, replicas) };
+        let mut service = service_after([spec(2, 3)].into_iter());
+        roll_back_spec(&mut service, spec(1, 0), Timestamp::default());
+        assert_eq!(service.spec, Some(spec(1, 3)));
+    }
+
+    #[test]
+    fn revision_without_autoscaling_starts_a_sleeping_service() {
+        let autoscale = Some(swarm_api::Autoscale { max: 5, ..Default::default() });
+        let service = service_after([ServiceSpec { autoscale, ..spec_with(1, 0) }].into_iter());
+        assert_eq!(restore_spec(&service, 1), Ok(spec_with(0, 1)));
+    }
+
+    #[test]
+    fn prunes_oldest_revisions_and_lists_available() {
+        let service = service_after((1..=12).map(|image| spec_with(image, 1)));
+        assert_eq!(service.history.len(), MAX_REVISIONS);
+        let error = restore_spec(&service, 2).unwrap_err();
+        assert!(error.contains("current version is 13; available versions: 3, 4,"), "{error}");
+        assert!(
+            restore_spec(&service_after(std::iter::empty()), 1)
+                .unwrap_err()
+                .contains("never been updated")
+        );
+    }
+}

@@ -1,0 +1,65 @@
+//! Predecessor lookup for replacement tasks. A replacement is scheduled and prepared while the previous task in its slot
+//! is still running. The `scheduler` uses the predecessor to determine which resources become available when it stops.
+
+use std::collections::BTreeMap;
+
+use swarm_api::{Task, TaskState, UpdateOrder};
+use swarm_scheduler::{Predecessor, TaskGroup};
+
+use crate::allocate::IpPools;
+use crate::pass::Pass;
+use crate::slot::node_condition::NodeCondition;
+use crate::slot::{Slot, update_order};
+
+/// Sets the predecessor of each replacement task in the group.
+pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut TaskGroup<'d>) {
+    let is_replacement =
+        |id: &str| pass.task(id).is_some_and(|t| t.desired_state() == TaskState::Ready);
+    if !group.tasks.iter().any(|task| is_replacement(task.task_id)) {
+        return;
+    }
+    let Some(service) = pass.service(group.service_id) else { return };
+    let may_overlap = update_order(service, service.update_config()) == UpdateOrder::StartFirst;
+    let running = pass.tasks_of_service(group.service_id).filter(|t| is_active(pass, t));
+    let by_slot: BTreeMap<Slot, &Task> = running.map(|task| (Slot::for_task(task), task)).collect();
+    for candidate in group.tasks.iter_mut().filter(|task| is_replacement(task.task_id)) {
+        let Some(task) = pass.task(candidate.task_id) else { continue };
+        candidate.predecessor = by_slot.get(&Slot::for_task(task)).map(|old| Predecessor {
+            task_id: &old.id,
+            node_id: &old.node_id,
+            may_overlap,
+        });
+    }
+}
+
+/// Returns whether the task is active on a healthy node.
+fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
+    task.should_run()
+        && task.occupies_node()
+        && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
+}
+
+/// Stops the task's predecessor if it holds an address in an exhausted network, so that the task can use that address.
+/// Returns the task's pending message.
+pub(crate) fn reclaim_address(
+    pass: &mut Pass<'_>,
+    pools: &mut Option<IpPools>,
+    task: &Task,
+    reason: String,
+) -> String {
+    let Some(pools) = pools.as_mut().filter(|_| task.desired_state() == TaskState::Ready) else {
+        return reason;
+    };
+    let slot = Slot::for_task(task);
+    let predecessor = pass
+        .tasks_of_service(&task.service_id)
+        .filter(|t| t.id != task.id && Slot::for_task(t) == slot && is_active(pass, t))
+        .find(|t| t.networks.iter().any(|n| pools.is_full(pass, &n.network_id)))
+        .map(|t| t.id.clone());
+    let Some(predecessor) = predecessor else { return reason };
+    pass.raise_desired_state(&predecessor, TaskState::Shutdown);
+    pass.edit_task(&task.id, |t| {
+        "no free address for both tasks".clone_into(&mut t.stop_first_reason)
+    });
+    format!("waiting for the previous task's address: {reason}")
+}

@@ -1,0 +1,234 @@
+//! Scheduling of tasks with managed volumes. They are placed one at a time, because each placement can create a volume or
+//! start a move that constrains the next.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::object::Stored;
+use swarm_api::volume::claim::{self, Claim};
+use swarm_api::{Node, NodeAvailability, Service, Task, TaskSpec, TaskState, Volume};
+use swarm_scheduler::{ClusterView, Decision, Outcome, TaskGroup, explain, schedule};
+
+use super::{PendingTasks, apply_decision, predecessor, task_group};
+use crate::allocate::IpPools;
+use crate::pass::Pass;
+use crate::slot::bound_copy::next_copy;
+use crate::volume::automatic_move::VolumeGroup;
+use crate::volume::binding::{bind, ensure_volume, managed_claims};
+use crate::volume::site::{
+    Site, describe, fence_reason, find_site, pending_restart_node, resume_node,
+};
+use crate::volume::unmanaged;
+
+/// State shared by the placements of one pass.
+pub(super) struct StatefulScheduler<'s> {
+    pub(super) pools: &'s mut Option<IpPools>,
+    pub(super) cluster: &'s mut ClusterView,
+    pub(super) services: &'s BTreeMap<String, Service>,
+    pub(super) drivers: &'s BTreeMap<String, String>,
+}
+
+/// A scheduling outcome, and the move that it requires, with its cause.
+type Placement = (Outcome, Option<(VolumeGroup, String)>);
+
+impl StatefulScheduler<'_> {
+    /// Places or holds the tasks that depend on managed volumes, and removes them from `pending`. Returns the preemptions,
+    /// which keep their reservations until all other tasks have been placed.
+    pub(super) fn place_all(
+        &mut self,
+        pass: &mut Pass<'_>,
+        pending: &mut PendingTasks,
+    ) -> Vec<Decision> {
+        let services = self.services;
+        let mut queue: Vec<(&Service, Task)> = Vec::new();
+        for task in pending.values().flatten() {
+            let has_mounts = |spec: &TaskSpec| claim::named_mounts(spec).next().is_some();
+            if task.spec.as_deref().is_some_and(has_mounts) {
+                queue.extend(services.get(&task.service_id).map(|service| (service, task.clone())));
+            }
+        }
+        // Writers create the volumes to which readers are bound, and replacements keep the place of their predecessors.
+        queue.sort_by_cached_key(|(service, task)| {
+            let claims = task.spec.as_deref().map(|spec| claim::claims(service, spec, task.slot));
+            let is_writer = claims.iter().flatten().any(Claim::is_stateful);
+            (!is_writer, Reverse(service.priority()), task.desired_state() != TaskState::Ready)
+        });
+        let mut preemptions = Vec::new();
+        queue.retain(|(service, task)| self.place(pass, service, task, &mut preemptions));
+        let handled: BTreeSet<&str> = queue.iter().map(|(_, task)| task.id.as_str()).collect();
+        pending.retain(|_, tasks| {
+            tasks.retain(|task| !handled.contains(task.id.as_str()));
+            !tasks.is_empty()
+        });
+        preemptions
+    }
+
+    /// Places or holds one task. Returns `false` if it does not depend on a managed volume.
+    fn place(
+        &mut self,
+        pass: &mut Pass<'_>,
+        service: &Service,
+        task: &Task,
+        preemptions: &mut Vec<Decision>,
+    ) -> bool {
+        if let Some(reason) = fence_reason(pass, service, task) {
+            pass.set_observed_state(&task.id, TaskState::Pending, &reason);
+            return true;
+        }
+        let Some(spec) = task.spec.as_deref() else { return false };
+        let claims = managed_claims(pass, service, spec, task.slot);
+        if claims.is_empty() {
+            return false;
+        }
+        for claim in &claims {
+            if pass.volume_by_name(&claim.name).is_none()
+                && let Some(node) =
+                    unmanaged::data_node(pass, service, spec, task.slot, &claim.name)
+            {
+                let node_id = node.id.clone();
+                ensure_volume(pass, claim, &node_id);
+            }
+        }
+        let restart = self.schedule_restart(pass, service, task, &claims);
+        let is_restart = restart.is_some();
+        let placement = restart.or_else(|| self.decide(pass, service, task, &claims));
+        let Some((outcome, required_move)) = placement else { return false };
+        let decision = Decision { task_id: task.id.clone(), outcome };
+        if matches!(decision.outcome, Outcome::Preempt(_)) {
+            preemptions.push(decision);
+        } else if let Some(node_id) =
+            apply_decision(pass, self.pools, self.cluster, service, decision)
+        {
+            if let Some((group, cause)) = required_move {
+                let reason = format!("required by service {}: {cause}", service.name());
+                group.start_move(pass, &node_id, &reason);
+            }
+            claims.iter().for_each(|claim| bind_claim(pass, task, claim, &node_id, is_restart));
+        }
+        true
+    }
+
+    /// Schedules a task that restarts on the current copies during a move or restore. Returns `None` for any other task,
+    /// or if it does not fit on their node.
+    fn schedule_restart(
+        &mut self,
+        pass: &Pass<'_>,
+        service: &Service,
+        task: &Task,
+        claims: &[Claim<'_>],
+    ) -> Option<Placement> {
+        let volumes: Option<Vec<&Volume>> =
+            claims.iter().map(|c| pass.volume_by_name(&c.name)).collect();
+        let node_id = pending_restart_node(pass, task, &volumes?)?;
+        let group = task_group(service, &[task], self.drivers)?;
+        match self.schedule_on(pass, &group, Some(&node_id))? {
+            Outcome::Unschedulable(_) => None,
+            outcome => Some((outcome, None)),
+        }
+    }
+
+    fn decide(
+        &mut self,
+        pass: &Pass<'_>,
+        service: &Service,
+        task: &Task,
+        claims: &[Claim<'_>],
+    ) -> Option<Placement> {
+        let volumes: Vec<&Volume> =
+            claims.iter().filter_map(|c| pass.volume_by_name(&c.name)).collect();
+        let mut group = task_group(service, &[task], self.drivers)?;
+        predecessor::set_predecessors(pass, &mut group);
+        if let Some(node_id) = resume_node(pass, service, task, &volumes) {
+            let outcome = self.schedule_ignoring_availability(pass, &group, &node_id)?;
+            return Some((with_location(pass, &volumes, outcome), None));
+        }
+        let outcome = match find_site(pass, group.spec, &volumes) {
+            Site::Anywhere => self.schedule_on(pass, &group, None)?,
+            Site::Node(node_id) => {
+                with_location(pass, &volumes, self.schedule_on(pass, &group, Some(&node_id))?)
+            }
+            Site::Unavailable(reason) => Outcome::Unschedulable(reason),
+            Site::AnotherNode(cause) => {
+                return self.plan_move(pass, service, &group, &volumes, cause);
+            }
+        };
+        Some((outcome, None))
+    }
+
+    fn plan_move(
+        &mut self,
+        pass: &Pass<'_>,
+        service: &Service,
+        group: &TaskGroup<'_>,
+        volumes: &[&Volume],
+        cause: String,
+    ) -> Option<Placement> {
+        let connected = VolumeGroup::connected_to(pass, volumes);
+        if let Some(reason) = connected.wait_reason(pass) {
+            return Some((Outcome::Unschedulable(reason), None));
+        }
+        let fits = explain(self.cluster, group, pass.now);
+        let Some(node_id) = connected.destination(pass, service, &fits) else {
+            let name = volumes.first()?.name();
+            let reason = format!(
+                "volume {name} must move because {cause}, but no node is suitable for all of \
+                 its services"
+            );
+            return Some((Outcome::Unschedulable(reason), None));
+        };
+        Some((self.schedule_on(pass, group, Some(&node_id))?, Some((connected, cause))))
+    }
+
+    /// Schedules the group's only task on the node, or on any node if there is none.
+    fn schedule_on(
+        &mut self,
+        pass: &Pass<'_>,
+        group: &TaskGroup<'_>,
+        node_id: Option<&str>,
+    ) -> Option<Outcome> {
+        let mut group = group.clone();
+        group.tasks.iter_mut().for_each(|task| task.node_id = node_id);
+        schedule(self.cluster, &[group], pass.now).pop().map(|decision| decision.outcome)
+    }
+
+    fn schedule_ignoring_availability(
+        &mut self,
+        pass: &Pass<'_>,
+        group: &TaskGroup<'_>,
+        node_id: &str,
+    ) -> Option<Outcome> {
+        let stored = pass.view.get::<Node>(node_id)?;
+        let mut active = stored.clone();
+        active.spec.get_or_insert_default().set_availability(NodeAvailability::Active);
+        self.cluster.put_node(active);
+        let outcome = self.schedule_on(pass, group, Some(node_id));
+        self.cluster.put_node(stored.clone());
+        outcome
+    }
+}
+
+/// Adds the location of the volumes and the user's options to the reason that their node is unsuitable.
+fn with_location(pass: &Pass<'_>, volumes: &[&Volume], outcome: Outcome) -> Outcome {
+    let (Outcome::Unschedulable(reason), Some(volume)) = (&outcome, volumes.first()) else {
+        return outcome;
+    };
+    let mut message = format!("{}: {reason}", describe(pass, volumes));
+    if volumes.iter().all(|volume| volume.operation.is_none()) {
+        let name = volume.name();
+        message += &format!("; wait for the node, or run 'swarmctl volume move {name} NODE'");
+    }
+    Outcome::Unschedulable(message)
+}
+
+fn bind_claim(
+    pass: &mut Pass<'_>,
+    task: &Task,
+    claim: &Claim<'_>,
+    node_id: &str,
+    is_restart: bool,
+) {
+    ensure_volume(pass, claim, node_id);
+    let Some(volume) = pass.volume_by_name(&claim.name).cloned() else { return };
+    let generation = if is_restart { volume.generation } else { next_copy(&volume).1 };
+    bind(pass, task, volume, generation);
+}

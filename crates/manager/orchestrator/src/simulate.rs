@@ -1,0 +1,154 @@
+//! Simulates the effect of a change on the cluster. Runs the regular passes on a copy of the store, with agents that
+//! reach the desired state instantly and a clock that skips to the next wake-up time.
+
+pub(crate) mod volume;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use futures::FutureExt;
+use swarm_api::time::nanos;
+use swarm_api::{CanaryVerdict, Node, Service, Task, TaskState, TaskStatus, TaskStatusUpdate};
+use swarm_controller::clock::Clock;
+use swarm_raft_store::{Store, StoreError, Subscription, Transaction, View};
+use tokio_util::sync::CancellationToken;
+
+use super::runner::{ReconcileError, Runner};
+use crate::task_status::record_task_statuses;
+
+/// Maximum number of simulation steps. Sufficient for updating several hundred tasks one at a time.
+const MAX_STEPS: usize = 5000;
+/// Maximum simulated time. Sufficient for updates with delays of several minutes.
+const MAX_SIMULATED_TIME: Duration = Duration::from_secs(12 * 3600);
+/// Maximum real time for a simulation, which occupies a thread while the client waits.
+const MAX_REAL_TIME: Duration = Duration::from_secs(20);
+
+/// Simulates the cluster in `store` until it converges, a limit is reached or `cancel` fires. Returns whether it converged.
+pub async fn simulate(
+    store: &Store,
+    start: i64,
+    cancel: &CancellationToken,
+) -> Result<bool, ReconcileError> {
+    let time = Arc::new(AtomicI64::new(start));
+    let clock_time = Arc::clone(&time);
+    let clock = Clock::new(move || {
+        UNIX_EPOCH + Duration::from_nanos(clock_time.load(Ordering::Relaxed).unsigned_abs())
+    });
+    let end = start.saturating_add(nanos(MAX_SIMULATED_TIME));
+    let started = Instant::now();
+    let mut runner = Runner::new(store.clone(), clock.clone());
+    let mut events = store.subscribe();
+    let mut agents = SimulatedAgents { changed_task_ids: None, events: store.subscribe() };
+    for _ in 0..MAX_STEPS {
+        if started.elapsed() > MAX_REAL_TIME || cancel.is_cancelled() {
+            return Ok(false);
+        }
+        let now = time.load(Ordering::Relaxed);
+        if runner.collect_work(&mut events) {
+            runner.run_pass().await?;
+        } else if !agents.report(store, &clock).await.map_err(ReconcileError::Store)?
+            && !store.transact(now, pass_canary_steps).await.map_err(ReconcileError::Store)?
+        {
+            let view = store.view();
+            // Ignore cron jobs, which never converge.
+            let next_wake = |(id, wake_at): (&str, i64)| {
+                (!is_cron_job(&view, id) && wake_at <= end).then_some(wake_at)
+            };
+            match runner.wakeup_times().filter_map(next_wake).min() {
+                Some(wake_at) => time.store(wake_at.max(now.saturating_add(1)), Ordering::Relaxed),
+                None => return Ok(true),
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Passes the canary steps whose tasks are running, because a simulation has no traffic. Returns whether there was one.
+fn pass_canary_steps(tx: &mut Transaction) -> Result<bool, StoreError> {
+    let is_measuring = |service: &&Service| {
+        let Some((state, config)) = service.canary.as_ref().zip(service.canary_config()) else {
+            return false;
+        };
+        state.verdict.is_none()
+            && state.percent >= config.step_percent(state.step)
+            && !service.is_update_paused()
+    };
+    let services: Vec<Service> = tx.view().all::<Service>().filter(is_measuring).cloned().collect();
+    let has_passed = !services.is_empty();
+    for mut service in services {
+        service.canary.iter_mut().for_each(|state| state.set_verdict(CanaryVerdict::Pass));
+        tx.update(service)?;
+    }
+    Ok(has_passed)
+}
+
+fn is_cron_job(view: &View, service_id: &str) -> bool {
+    let spec = view.get::<Service>(service_id).and_then(|service| service.spec.as_ref());
+    spec.is_some_and(|spec| spec.schedule.is_some())
+}
+
+/// Simulated agents for all reachable nodes.
+struct SimulatedAgents {
+    /// IDs of tasks that may need a status report. `None` selects all tasks.
+    changed_task_ids: Option<Vec<String>>,
+    events: Subscription,
+}
+
+impl SimulatedAgents {
+    /// Reports tasks as having reached their desired state. Returns whether any status was reported.
+    async fn report(&mut self, store: &Store, clock: &Clock) -> Result<bool, StoreError> {
+        self.collect_changes();
+        let view = store.view();
+        let pending: Vec<String> = match self.changed_task_ids.take() {
+            Some(ids) => ids,
+            None => {
+                view.all::<Task>().filter(|t| t.occupies_node()).map(|t| t.id.clone()).collect()
+            }
+        };
+        let tasks = pending.iter().filter_map(|id| view.get::<Task>(id));
+        let updates: Vec<(&str, TaskStatusUpdate)> = tasks
+            .filter_map(|task| Some((task.node_id.as_str(), next_status(&view, task)?)))
+            .collect();
+        // A commit lets these tasks proceed without changing them.
+        let awaiting = pending.iter().filter(|id| {
+            view.get::<Task>(id).is_some_and(|task| volume::is_awaiting_volumes(&view, task))
+        });
+        self.changed_task_ids = Some(awaiting.cloned().collect());
+        let updates: Vec<_> = updates.iter().map(|(node_id, update)| (*node_id, update)).collect();
+        record_task_statuses(store, clock, &updates).await?;
+        let has_progress = store.transact(clock.now_nanos(), volume::report_operations).await?;
+        Ok(has_progress || !updates.is_empty())
+    }
+
+    fn collect_changes(&mut self) {
+        while let Some(event) = self.events.next().now_or_never() {
+            let Ok(commit) = event else {
+                self.events.resync();
+                self.changed_task_ids = None;
+                return;
+            };
+            let tasks = commit.changes.iter().filter_map(|change| change.object::<Task>());
+            if let Some(pending) = &mut self.changed_task_ids {
+                pending.extend(tasks.map(|task| task.id.clone()));
+            }
+        }
+    }
+}
+
+/// Returns the task's next status report, or `None` if there is no change or its node is down.
+fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
+    let reachable = view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down());
+    let awaiting_volumes = volume::is_awaiting_volumes(view, task);
+    let state = match task.desired_state() {
+        _ if awaiting_volumes => task.state().max(TaskState::Preparing),
+        desired if desired < TaskState::Running => TaskState::Ready,
+        desired if desired < TaskState::Shutdown => desired,
+        _ => TaskState::Shutdown,
+    };
+    let status = TaskStatus { state: state.into(), awaiting_volumes, ..TaskStatus::default() };
+    let was_awaiting = task.status.as_ref().is_some_and(|status| status.awaiting_volumes);
+    let has_changed = state > task.state() || awaiting_volumes && !was_awaiting;
+    let should_report = reachable && task.occupies_node() && has_changed;
+    should_report.then(|| TaskStatusUpdate { task_id: task.id.clone(), status: Some(status) })
+}

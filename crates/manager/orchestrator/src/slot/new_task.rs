@@ -1,0 +1,141 @@
+//! Task creation: new tasks from the service's template and replacements for existing tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::time::from_nanos;
+use swarm_api::{
+    DockerSocket, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, docker_socket, userns,
+};
+
+use super::node_condition::may_be_running;
+use super::restart_policy::{RestartCounts, restart_delay};
+use super::up_to_date::matches_spec;
+use super::{Slot, status_time, target_state};
+use crate::pass::Pass;
+use crate::pass::wake::WakeupTime;
+
+/// Creates a task in `slot`. If `must_wait` is set, its desired state is `Ready`, so that it waits for the slot's previous task.
+pub(crate) fn create_task(pass: &mut Pass<'_>, service: &Service, slot: &Slot, must_wait: bool) {
+    let desired = if must_wait { TaskState::Ready } else { target_state(service) };
+    create_with_state(pass, service, slot, desired);
+}
+
+/// Pairs `slot` with whether a new task must wait because a stopping task may still be running.
+pub(crate) fn with_must_wait(
+    pass: &Pass<'_>,
+    by_slot: &BTreeMap<Slot, Vec<&Task>>,
+    slot: Slot,
+) -> (Slot, bool) {
+    let may_still_run =
+        |tasks: &Vec<&Task>| tasks.iter().any(|t| !t.should_run() && may_be_running(pass, t));
+    let must_wait = by_slot.get(&slot).is_some_and(may_still_run);
+    (slot, must_wait)
+}
+
+/// Creates a task in `slot` with the given desired state and returns its ID.
+pub(crate) fn create_with_state(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    slot: &Slot,
+    desired: TaskState,
+) -> Option<String> {
+    let spec = pass.intern_spec(service.task_spec()?);
+    let (userns, docker_socket) = (resolve_userns(pass, &spec), resolve_docker_socket(pass, &spec));
+    let image = spec.container.as_ref().map_or("", |container| &container.image);
+    let image_access = service.image_access_for(image).into();
+    let mounted = spec.container.iter().flat_map(|container| container.mounted_images());
+    let restricted = mounted.filter_map(|image| service.image_access.get_key_value(image));
+    let mount_image_access = restricted.map(|(image, access)| (image.clone(), *access)).collect();
+    let id = pass.new_id();
+    let dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
+    let routes = swarm_api::route::effective_routes(service).iter();
+    let route_ports: BTreeSet<u32> = routes.map(|route| route.port).collect();
+    let timestamp = Some(from_nanos(pass.now));
+    let status = TaskStatus { timestamp, message: "created".into(), ..TaskStatus::default() };
+    pass.put_task(Task {
+        id: id.clone(),
+        spec: Some(spec),
+        spec_version: service.spec_version,
+        service_id: service.id.clone(),
+        slot: slot.number,
+        canary: slot.canary,
+        job_iteration: slot.job_iteration,
+        node_id: slot.node_id.clone(),
+        service_annotations: service.spec.as_ref().and_then(|s| s.annotations.clone()),
+        status: Some(status),
+        desired_state: desired.into(),
+        userns: userns.into(),
+        docker_socket: docker_socket.into(),
+        dns_scoped: service.dns_scope.is_some(),
+        image_access,
+        mount_image_access,
+        depends_on: dependencies.map(|dependency| dependency.service.clone()).collect(),
+        route_ports: route_ports.into_iter().collect(),
+        wakeable: service.is_wakeable(),
+        ..Task::default()
+    });
+    Some(id)
+}
+
+/// Retries a failed replacement after the restart policy's delay. The slot's old task keeps running in the meantime.
+pub(crate) fn retry_replacement(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    failed: &Task,
+    desired: TaskState,
+    wakeup: &mut WakeupTime,
+) {
+    let retry_at = status_time(failed).saturating_add(restart_delay(pass, failed));
+    if retry_at > pass.now {
+        wakeup.request_at(retry_at);
+    } else {
+        replace_task(pass, service, failed, desired, None);
+    }
+}
+
+/// Resolves the user namespace mode for a new task. Later changes to the cluster default affect only later tasks.
+fn resolve_userns(pass: &Pass<'_>, spec: &TaskSpec) -> Userns {
+    let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
+    userns::resolve(spec, cluster.map_or(Userns::Default, |spec| spec.default_userns()))
+}
+
+/// Resolves the Docker API access for a new task. It applies regardless of the task's mounts, because the socket can be
+/// reached through arbitrary paths.
+fn resolve_docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
+    let requested = spec.container.as_ref().map_or(DockerSocket::Default, |c| c.docker_socket());
+    let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
+    let default = cluster.map_or(DockerSocket::Default, |spec| spec.default_docker_socket());
+    docker_socket::resolve(requested, default)
+}
+
+/// Creates a replacement for `old` that starts no earlier than `start_after`. If `old` is outdated, the replacement
+/// keeps its spec, because only a rolling update moves a slot to a new spec.
+pub(crate) fn replace_task(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    old: &Task,
+    desired: TaskState,
+    start_after: Option<i64>,
+) {
+    let up_to_date = matches_spec(pass, service, old);
+    let counts = RestartCounts::for_replacement(pass, old);
+    let Some(id) = create_with_state(pass, service, &Slot::for_task(old), desired) else { return };
+    let inherited = old.spec.as_ref().filter(|_| !up_to_date);
+    let inherited =
+        inherited.map(|spec| (resolve_userns(pass, spec), resolve_docker_socket(pass, spec)));
+    pass.edit_task(&id, |task| {
+        task.start_after = start_after.map(from_nanos);
+        task.restart_count = counts.restarts;
+        task.consecutive_failures = counts.consecutive_failures;
+        if !up_to_date {
+            task.spec.clone_from(&old.spec);
+            task.spec_version = old.spec_version;
+            // Image access restrictions follow the image, which may differ from the current spec's image.
+            task.image_access = old.image_access;
+            task.mount_image_access.clone_from(&old.mount_image_access);
+            let (userns, docker_socket) = inherited.unwrap_or_default();
+            task.set_userns(userns);
+            task.set_docker_socket(docker_socket);
+        }
+    });
+}

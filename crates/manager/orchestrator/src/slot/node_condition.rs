@@ -1,0 +1,74 @@
+//! Effect of node state on a task, and the deadline until which a stopping task may still be running. Its replacement
+//! waits for that deadline.
+
+use std::time::Duration;
+
+use swarm_api::time::{nanos, to_nanos, to_std_or};
+use swarm_api::{Task, TaskState, defaults};
+
+use super::status_time;
+use crate::lease;
+use crate::pass::Pass;
+pub(crate) use crate::pass::cache::NodeCondition;
+
+/// Time beyond the stop grace period after which a replacement starts anyway, so that an unkillable container cannot
+/// block its slot indefinitely.
+const STOP_MARGIN: Duration = Duration::from_secs(60);
+
+impl NodeCondition {
+    pub(crate) fn for_task(pass: &Pass<'_>, task: &Task) -> NodeCondition {
+        if task.node_id.is_empty() {
+            return NodeCondition::Healthy;
+        }
+        match pass.cache.node_condition(&task.node_id) {
+            // The node is healthy, but the task is being evicted.
+            NodeCondition::Healthy if !task.eviction_reason.is_empty() => NodeCondition::Draining,
+            condition => condition,
+        }
+    }
+}
+
+/// Returns whether the task's node is down or removed.
+pub(crate) fn is_node_lost(pass: &Pass<'_>, task: &Task) -> bool {
+    matches!(NodeCondition::for_task(pass, task), NodeCondition::Down | NodeCondition::Removed)
+}
+
+/// Returns whether the task may still be running. A singleton on an unreachable node may run until its lease expires.
+pub(crate) fn may_be_running(pass: &Pass<'_>, task: &Task) -> bool {
+    task.occupies_node() && !is_node_lost(pass, task)
+        || lease_expiry(pass, task).is_some_and(|end| end > pass.now)
+}
+
+/// Returns the lease expiry of a singleton on an unreachable node, in nanoseconds since the epoch.
+pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<i64> {
+    if !lease::is_singleton(task) || task.node_id.is_empty() {
+        return None;
+    }
+    let last_contact = match pass.node(&task.node_id) {
+        _ if task.state() == TaskState::Orphaned => status_time(task),
+        _ if !task.occupies_node() => return None,
+        None => pass.now,
+        Some(node) if node.is_down() => {
+            let since = node.status.as_ref().and_then(|s| s.since.as_ref());
+            since.map_or(pass.now, to_nanos)
+        }
+        Some(_) => return None,
+    };
+    Some(last_contact.saturating_add(nanos(lease::LEASE_DURATION + lease::EXPIRY_MARGIN)))
+}
+
+/// Returns the time at which a replacement can start even though the stopping task `old` has not reported termination.
+pub(crate) fn stop_deadline(pass: &Pass<'_>, old: &Task) -> i64 {
+    match lease_expiry(pass, old) {
+        Some(end) => end,
+        None if lease::is_singleton(old) => i64::MAX,
+        None => pass.changed_at(old).saturating_add(stop_timeout(old)),
+    }
+}
+
+/// Returns the maximum time to wait for the task to stop, in nanoseconds.
+pub(crate) fn stop_timeout(task: &Task) -> i64 {
+    let configured = task.container().and_then(|container| container.stop_grace_period.as_ref());
+    let grace_period = to_std_or(configured, defaults::STOP_GRACE_PERIOD);
+    nanos(grace_period.saturating_add(STOP_MARGIN))
+}

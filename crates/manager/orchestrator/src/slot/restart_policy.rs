@@ -1,0 +1,137 @@
+//! Restart policy evaluation: whether and when a terminated task is replaced. Repeated failures back off exponentially.
+
+use std::borrow::Borrow;
+use std::time::Duration;
+
+use swarm_api::time::{nanos, to_nanos, to_std, to_std_or};
+use swarm_api::{RestartCondition, RestartPolicy, Task, TaskState, defaults, id};
+use swarm_throttle::Backoff;
+
+use super::node_condition::NodeCondition;
+use super::{exited_unexpectedly, self_terminated, status_time};
+use crate::pass::Pass;
+
+/// Minimum number of consecutive restarts that use the configured delay without backoff.
+const MIN_RESTARTS_BEFORE_BACKOFF: u32 = 2;
+/// Maximum number of times the delay is doubled.
+const MAX_DOUBLINGS: u32 = 6;
+/// Upper limit for backoff. A longer configured delay is used unchanged.
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// Jitter extends a backoff delay by at most `1 / JITTER_DIVISOR`.
+const JITTER_DIVISOR: u32 = 4;
+/// Number of distinct jitter values.
+const JITTER_STEPS: u64 = 256;
+/// Minimum run time that resets the consecutive failure count.
+const MIN_STABLE_RUN: Duration = Duration::from_secs(60);
+
+fn restart_policy(task: &Task) -> RestartPolicy {
+    task.spec.as_ref().and_then(|s| s.restart).unwrap_or_default()
+}
+
+/// Returns whether `task` should be replaced after terminating. `slot_tasks` contains all tasks of its slot.
+pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> bool {
+    let policy = restart_policy(task);
+    match policy.condition() {
+        RestartCondition::None => return false,
+        RestartCondition::OnFailure if task.state() == TaskState::Complete => return false,
+        RestartCondition::OnFailure | RestartCondition::Any => {}
+    }
+    if policy.max_attempts == 0 || !self_terminated(task) {
+        return true;
+    }
+    let window = policy.window.as_ref().map(to_std).filter(|window| !window.is_zero());
+    let Some(window) = window else { return u64::from(task.restart_count) < policy.max_attempts };
+    let since = status_time(task).saturating_sub(nanos(window));
+    let in_window = |t: &&Task| {
+        t.id != task.id
+            && t.spec_version == task.spec_version
+            && self_terminated(t)
+            && status_time(t) >= since
+    };
+    (slot_tasks.iter().map(Borrow::borrow).filter(in_window).count() as u64) < policy.max_attempts
+}
+
+/// Returns whether the slot needs no new task, because it has an active task or its last task must not be restarted.
+pub(crate) fn is_occupied(tasks: &[&Task]) -> bool {
+    if tasks.iter().any(|t| t.should_run()) {
+        return true;
+    }
+    let is_history = |t: &&&Task| t.desired_state() == TaskState::Shutdown;
+    let Some(last) = tasks.iter().rev().find(is_history) else { return false };
+    // After an unsuccessful volume move or restore, a task outlives the replacement that was created for it.
+    let outlived_last = |t: &Task| {
+        !last.volumes.is_empty()
+            && t.spec_version == last.spec_version
+            && self_terminated(t)
+            && status_time(t) > status_time(last)
+    };
+    let survivor = tasks.iter().rev().filter(is_history).find(|t| outlived_last(t));
+    !should_restart(last, tasks) || survivor.is_some_and(|task| !should_restart(task, tasks))
+}
+
+/// Counters that a task inherits from its predecessor.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RestartCounts {
+    /// Number of restarts with the same spec.
+    pub(crate) restarts: u32,
+    /// Number of consecutive failures.
+    pub(crate) consecutive_failures: u32,
+}
+
+impl RestartCounts {
+    /// Returns the counters for the replacement of `old`.
+    pub(crate) fn for_replacement(pass: &Pass<'_>, old: &Task) -> RestartCounts {
+        if !self_terminated(old) {
+            // A task that never ran does not reset the failure count.
+            let consecutive_failures =
+                if old.state() < TaskState::Running { old.consecutive_failures } else { 0 };
+            return RestartCounts { restarts: old.restart_count, consecutive_failures };
+        }
+        // A task that never ran failed during preparation, so measure from its planned start time.
+        let started_at = old.running_since.as_ref().or(old.start_after.as_ref());
+        let started_at = started_at.map_or_else(|| pass.created_at(old), to_nanos);
+        let run_time = status_time(old).saturating_sub(started_at);
+        let threshold = nanos(MIN_STABLE_RUN.max(base_delay(old) * 2));
+        let crashed = old.state() != TaskState::Complete && run_time < threshold;
+        RestartCounts {
+            restarts: old.restart_count.saturating_add(1),
+            consecutive_failures: if crashed {
+                old.consecutive_failures.saturating_add(1)
+            } else {
+                0
+            },
+        }
+    }
+}
+
+fn base_delay(task: &Task) -> Duration {
+    to_std_or(restart_policy(task).delay.as_ref(), defaults::RESTART_DELAY)
+}
+
+/// Returns the number of consecutive restarts without backoff. With a restart window, backoff must not apply before
+/// `max_attempts`; otherwise early attempts would leave the window and the limit would never be reached.
+fn restarts_before_backoff(policy: &RestartPolicy) -> u32 {
+    let has_window = policy.window.as_ref().is_some_and(|window| !to_std(window).is_zero());
+    let attempts = if has_window { policy.max_attempts } else { 0 };
+    u32::try_from(attempts).unwrap_or(u32::MAX).max(MIN_RESTARTS_BEFORE_BACKOFF)
+}
+
+/// Returns the delay before `task` is replaced, in nanoseconds. The delay is 0 if the manager stopped the task.
+/// Otherwise it is the policy's delay with exponential backoff and per-task jitter, so that tasks that failed together
+/// do not restart together.
+pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
+    if !exited_unexpectedly(task) || NodeCondition::for_task(pass, task) != NodeCondition::Healthy {
+        return 0;
+    }
+    let base = base_delay(task);
+    let failures = RestartCounts::for_replacement(pass, task).consecutive_failures;
+    let doublings =
+        failures.saturating_sub(restarts_before_backoff(&restart_policy(task))).min(MAX_DOUBLINGS);
+    let doubled = Backoff::new(base, MAX_BACKOFF.max(base)).delay(doublings + 1);
+    if doubled == base {
+        return nanos(base);
+    }
+    // The remainder is less than `JITTER_STEPS`, so it fits in a `u32`.
+    let jitter = (id::stable_hash(&task.id) % JITTER_STEPS) as u32;
+    nanos(doubled + doubled * jitter / (JITTER_STEPS as u32 * JITTER_DIVISOR))
+}

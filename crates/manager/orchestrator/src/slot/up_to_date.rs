@@ -1,0 +1,61 @@
+//! Checks whether a task matches its service's current spec.
+
+use swarm_api::constraint::Constraint;
+use swarm_api::{Node, Placement, PortConfig, Service, Task, TaskSpec};
+
+use super::ingress_network;
+use crate::pass::Pass;
+
+/// Returns whether recreating the task would have no effect. Replica counts, service labels and update settings are
+/// ignored, as are constraint changes that the task's node satisfies.
+pub(crate) fn matches_spec(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    let Some(current) = service.task_spec() else { return true };
+    endpoint_matches(pass, service, task)
+        && (task.spec_version == service.spec_version
+            || task.spec.as_ref().is_some_and(|old| same_spec(pass, old, current, task)))
+}
+
+fn same_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task: &Task) -> bool {
+    old == current || {
+        let node = pass.node(&task.node_id);
+        only_constraints_differ(old, current) && node.is_some_and(|n| meets_constraints(n, current))
+    }
+}
+
+fn only_constraints_differ(old: &TaskSpec, current: &TaskSpec) -> bool {
+    let without_constraints = |spec: &TaskSpec| {
+        let placement = spec.placement.clone().unwrap_or_default();
+        let placement = Some(Placement { constraints: Vec::new(), ..placement });
+        TaskSpec { placement, ..spec.clone() }
+    };
+    without_constraints(old) == without_constraints(current)
+}
+
+/// Returns whether the node satisfies all constraints in `spec`. An invalid constraint matches no node.
+pub fn meets_constraints(node: &Node, spec: &TaskSpec) -> bool {
+    let constraints = spec.placement.as_ref().map_or(&[][..], |p| &p.constraints);
+    constraints.iter().all(|text| Constraint::parse(text).is_ok_and(|c| c.matches(node)))
+}
+
+/// Compares the endpoint settings that affect the task: host-mode ports, PROXY protocol ports and the ingress network
+/// attachment. Other endpoint changes do not require a new task.
+fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    if !task.occupies_node() {
+        return true;
+    }
+    let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+    let missing_ingress = service.needs_ingress_network()
+        && ingress_network(pass)
+            .is_some_and(|n| task.networks.iter().all(|a| a.network_id != n.id));
+    task_level_ports(service.ports()) == task_level_ports(ports) && !missing_ingress
+}
+
+/// Returns the sorted protocol, target port, published port, host IP and PROXY flag of the ports that affect a task.
+fn task_level_ports(ports: &[PortConfig]) -> Vec<(i32, u32, u32, &str, bool)> {
+    let task_level = ports.iter().filter(|p| !p.is_ingress() || p.proxy);
+    let mut keys: Vec<_> = task_level
+        .map(|p| (p.protocol, p.target, p.published, p.host_ip.as_str(), p.proxy))
+        .collect();
+    keys.sort_unstable();
+    keys
+}

@@ -1,0 +1,162 @@
+//! Applies the task statuses that agents report. A report is untrusted: it can only advance a task
+//! of the reporting node. The dispatcher and dry runs share these rules.
+
+use std::net::Ipv4Addr;
+
+use prost::Message;
+use swarm_api::time::from_nanos;
+use swarm_api::volume::claim;
+use swarm_api::{
+    NetworkAttachment, RejectedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate,
+    TerminationReason, id, name,
+};
+use swarm_controller::clock::Clock;
+use swarm_raft_store::{Store, StoreError, Transaction};
+
+use crate::budget::CommitBudget;
+
+/// Maximum encoded size of a reported host port in bytes, including its address and name.
+const MAX_HOST_PORT_BYTES: usize = 256;
+/// Maximum encoded size of a container status in bytes, including its ID and hostname.
+const MAX_CONTAINER_STATUS_BYTES: usize = 512;
+
+/// Writes task status updates, each paired with the ID of the reporting node. The updates are split into commits by
+/// size, because each one rewrites the whole task.
+///
+/// Returns the updates that are too large for any commit; these do not block the rest.
+pub async fn record_task_statuses(
+    store: &Store,
+    clock: &Clock,
+    updates: &[(&str, &TaskStatusUpdate)],
+) -> Result<Vec<RejectedStatus>, StoreError> {
+    let (mut remaining, mut rejected) = (updates, Vec::new());
+    while let Some(first) = remaining.first() {
+        let now = clock.now_nanos();
+        let result = store.transact(now, |tx| write_partial_batch(tx, remaining, now)).await;
+        let processed = match result {
+            Ok(count) => count,
+            // Further updates are added only if they fit, so the first update alone must be too large.
+            Err(error @ StoreError::TooLarge { .. }) => {
+                let (task_id, reason) = (first.1.task_id.clone(), error.to_string());
+                rejected.push(RejectedStatus { task_id, reason });
+                1
+            }
+            Err(error) => return Err(error),
+        };
+        remaining = &remaining[processed..];
+    }
+    Ok(rejected)
+}
+
+/// Writes as many updates as fit in one commit, at least one, and returns the count.
+fn write_partial_batch(
+    tx: &mut Transaction,
+    updates: &[(&str, &TaskStatusUpdate)],
+    now: i64,
+) -> Result<usize, StoreError> {
+    let mut budget = CommitBudget::new();
+    for (index, (node_id, update)) in updates.iter().enumerate() {
+        let Some(task) = apply_update(tx, node_id, update, now) else { continue };
+        if !budget.try_reserve(task.encoded_len()) {
+            return Ok(index);
+        }
+        tx.update(task)?;
+    }
+    Ok(updates.len())
+}
+
+/// Returns the updated task, or `None` if the task no longer exists or the update is stale. Timestamps use the leader's
+/// clock, because delays are computed from them and agent clocks may differ.
+fn apply_update(
+    tx: &Transaction,
+    node_id: &str,
+    update: &TaskStatusUpdate,
+    now: i64,
+) -> Option<Task> {
+    let task = tx.view().get::<Task>(&update.task_id)?;
+    if task.node_id != *node_id {
+        return None;
+    }
+    let status = sanitize(task, update.status.as_ref()?);
+    if !should_store(task, &status) {
+        return None;
+    }
+    let mut task = task.clone();
+    let state_advances = status.state() > task.state();
+    let previous_timestamp = task.status.as_ref().and_then(|s| s.timestamp);
+    let timestamp = if state_advances { Some(from_nanos(now)) } else { previous_timestamp };
+    if state_advances && status.state() == TaskState::Running {
+        task.running_since = timestamp;
+    }
+    task.networks.retain(|attachment| !is_detached(attachment, &status));
+    // The managers leave an address empty only in a network that is configured per node.
+    for attachment in task.networks.iter_mut().filter(|attachment| attachment.address.is_empty()) {
+        let reported = status.allocated_addresses.get(&attachment.network_id);
+        attachment.address = reported.cloned().unwrap_or_default();
+    }
+    task.status = Some(TaskStatus { timestamp, ..status });
+    Some(task)
+}
+
+/// Sanitizes a reported status: truncates messages and limits ports, networks and volumes to the task's own.
+fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
+    let mut status = status.clone();
+    // A node may report only `NodeRestarted`, and only for a running task. Managers set the other termination reasons.
+    if status.termination_reason() != TerminationReason::NodeRestarted
+        || task.state() != TaskState::Running
+    {
+        status.set_termination_reason(TerminationReason::Unspecified);
+    }
+    status.truncate_messages();
+    status.host_ports.truncate(task.endpoint.as_ref().map_or(0, |endpoint| endpoint.ports.len()));
+    status.host_ports.retain(|port| port.encoded_len() <= MAX_HOST_PORT_BYTES);
+    if status.container.as_ref().is_some_and(|c| c.encoded_len() > MAX_CONTAINER_STATUS_BYTES) {
+        status.container = None;
+    }
+    let prefix = id::container_prefix(&task.id);
+    if let Some(container) = &mut status.container
+        && !container.container_id.starts_with(&prefix)
+    {
+        // The ID could be another task's, and would redirect `exec` and DNS lookups to this node.
+        container.container_id.clear();
+    }
+    status
+        .connected_networks
+        .retain(|id| task.networks.iter().any(|attachment| attachment.network_id == *id));
+    status.allocated_addresses.retain(|id, address| {
+        let is_unicast = |ip: Ipv4Addr| {
+            !(ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast())
+        };
+        let is_accepted = |attachment: &NetworkAttachment| {
+            attachment.network_id == *id
+                && (attachment.address.is_empty() || attachment.address == *address)
+        };
+        address.parse().is_ok_and(is_unicast) && task.networks.iter().any(is_accepted)
+    });
+    status.awaiting_volumes &= !task.volumes.is_empty() && status.state() < TaskState::Running;
+    let mount_count = task.spec.as_deref().map_or(0, |spec| claim::named_mounts(spec).count());
+    status.created_volumes.truncate(mount_count);
+    status.created_volumes.retain(|volume| name::validate_volume(volume).is_ok());
+    status
+}
+
+/// Returns whether the task has finished detaching from the network.
+fn is_detached(attachment: &NetworkAttachment, status: &TaskStatus) -> bool {
+    attachment.detaching && !status.connected_networks.contains(&attachment.network_id)
+}
+
+/// Returns whether `status` must be stored: it is valid for the task's current state, and it either differs from the
+/// stored status or completes a network detachment.
+fn should_store(task: &Task, status: &TaskStatus) -> bool {
+    let reportable = TaskState::Assigned..=TaskState::Rejected;
+    if !reportable.contains(&status.state()) || task.is_terminal() {
+        return false;
+    }
+    let is_unchanged = |previous: &TaskStatus| {
+        let timestamp = previous.timestamp;
+        previous.state == status.state && TaskStatus { timestamp, ..status.clone() } == *previous
+    };
+    let completes_detach = task.networks.iter().any(|attachment| is_detached(attachment, status));
+    status.state() >= task.state()
+        && (completes_detach || !task.status.as_ref().is_some_and(is_unchanged))
+}

@@ -1,0 +1,144 @@
+//! Tests for the reconciler loop, with paused time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use swarm_controller::clock::Clock;
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::run_with_clock;
+
+/// Returns a clock that follows Tokio's time.
+fn clock() -> Clock {
+    let start = tokio::time::Instant::now();
+    Clock::new(move || SystemTime::UNIX_EPOCH + Duration::from_secs(1000) + start.elapsed())
+}
+
+async fn wait_until(store: &Store, condition: impl Fn(&Store) -> bool) {
+    for _ in 0..10_000 {
+        if condition(store) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("timed out waiting for condition");
+}
+
+#[tokio::test(start_paused = true)]
+async fn assigns_task_in_commit_after_service_creation() {
+    let world = World::new(&["a"]);
+    let cancel = CancellationToken::new();
+    let _guard = cancel.clone().drop_guard();
+    let runner = tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
+    wait_until(&world.store, |s| !s.view().get::<Node>("a").unwrap().attachments.is_empty()).await;
+    let version = world.store.view().version();
+    let mut events = world.store.subscribe();
+    let service = Service {
+        id: "web".into(),
+        spec: Some(ServiceSpec { task: Some(TaskSpec::default()), ..Default::default() }),
+        ..Default::default()
+    };
+    let result = world.store.transact(0, |tx| tx.create(service.clone()));
+    result.await.unwrap();
+    events.next().await.unwrap();
+    let second = events.next().await.unwrap();
+    assert_eq!(second.version, version + 2);
+    let task = second.changes.iter().find_map(|c| c.object::<Task>().cloned()).unwrap();
+    assert_eq!(task.state(), TaskState::Assigned);
+    cancel.cancel();
+    runner.await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_timer_fires_without_commits() {
+    let world = World::new(&["a"]);
+    world.create_service("web", 1, |_| {});
+    let cancel = CancellationToken::new();
+    let _guard = cancel.clone().drop_guard();
+    tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
+    wait_until(&world.store, |s| s.view().count::<Task>() == 1).await;
+    let first = world.tasks("web").remove(0);
+    let start = tokio::time::Instant::now();
+    let result = world.store.transact(0, |tx| {
+        let mut task = tx.view().get::<Task>(&first.id).cloned().unwrap();
+        task.status.as_mut().unwrap().set_state(TaskState::Failed);
+        tx.update(task)
+    });
+    result.await.unwrap();
+    let is_restarted = |s: &Store| {
+        let view = s.view();
+        view.all::<Task>().any(|t| t.id != first.id && t.desired_state() == TaskState::Running)
+    };
+    wait_until(&world.store, is_restarted).await;
+    assert!((5000..5100).contains(&start.elapsed().as_millis()), "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_loop_neither_writes_nor_spins() {
+    let world = World::new(&["a"]);
+    world.create_service("web", 2, |_| {});
+    let reads = Arc::new(AtomicI64::new(0));
+    let counter = Arc::clone(&reads);
+    let clock = Clock::new(move || {
+        counter.fetch_add(1, Ordering::Relaxed);
+        SystemTime::UNIX_EPOCH
+    });
+    let cancel = CancellationToken::new();
+    let _guard = cancel.clone().drop_guard();
+    tokio::spawn(run_with_clock(world.store.clone(), clock, cancel.clone()));
+    wait_until(&world.store, |s| s.view().count::<Task>() == 2).await;
+    let version = world.store.view().version();
+    let before = reads.load(Ordering::Relaxed);
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    assert_eq!(world.store.view().version(), version);
+    assert!(reads.load(Ordering::Relaxed) - before <= 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pending_task_is_retried_after_no_op_pass() {
+    let world = World::new(&["a"]);
+    let config = |text: &str| swarm_api::IpamConfig { subnet: text.into(), ..Default::default() };
+    world.create_network("tiny", |spec| spec.ipam.push(config("192.168.9.0/29")));
+    world.create_service("web", 5, |spec| on_network(spec, "tiny"));
+    let cancel = CancellationToken::new();
+    let _guard = cancel.clone().drop_guard();
+    tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
+    let count = |s: &Store, state| {
+        let view = s.view();
+        view.all::<Task>().filter(|t| t.state() == state).count()
+    };
+    wait_until(&world.store, |s| count(s, TaskState::Pending) == 2).await;
+    let start_task = world.store.transact(0, |tx| {
+        let assigned = tx.view().all::<Task>().find(|t| t.state() == TaskState::Assigned);
+        let mut task = assigned.cloned().unwrap();
+        task.status.as_mut().unwrap().set_state(TaskState::Running);
+        tx.update(task)
+    });
+    start_task.await.unwrap();
+    // Let a pass run without writing any changes.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let expand = world.store.transact(0, |tx| {
+        let mut network = tx.view().get::<Network>("tiny").cloned().unwrap();
+        network.spec.as_mut().unwrap().ipam.push(config("10.77.0.0/24"));
+        tx.update(network)
+    });
+    expand.await.unwrap();
+    wait_until(&world.store, |s| count(s, TaskState::Pending) == 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_service_is_created_over_multiple_passes() {
+    let world = World::new(&["a", "b"]);
+    world.create_service("web", 11_000, |_| {});
+    let cancel = CancellationToken::new();
+    let _guard = cancel.clone().drop_guard();
+    tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
+    wait_until(&world.store, |s| s.view().count::<Task>() == 11_000).await;
+    let view = world.store.view();
+    let slots: BTreeSet<u64> = view.all::<Task>().map(|t| t.slot).collect();
+    assert_eq!(slots, (1..=11_000).collect());
+    assert!(view.all::<Task>().all(|t| t.state() == TaskState::Assigned));
+}

@@ -1,0 +1,121 @@
+//! Managed volumes. See ADR 55.
+//!
+//! - `operation` advances moves, backups, restores and verifications, and commits ownership.
+//! - `copies` reconciles a volume with the inventories of the nodes, and expires outdated copies.
+//! - `binding` determines the volumes that a task needs, and `adopt` binds tasks that are already assigned.
+//! - `unmanaged` finds data that exists before its volume does.
+//! - `site` determines where a task can run, and `automatic_move` moves its volumes if it cannot run there.
+//! - `retry` derives delays from the history of operations.
+//! - `replace` stops and replaces tasks on behalf of a volume.
+
+pub(crate) mod adopt;
+pub(crate) mod automatic_move;
+pub(crate) mod binding;
+mod copies;
+mod operation;
+mod replace;
+mod retry;
+pub(crate) mod site;
+pub(crate) mod unmanaged;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::object::Stored;
+use swarm_api::{Node, Volume, VolumeCondition, VolumeOperationKind, VolumePhase};
+use swarm_raft_store::View;
+
+use super::pass::Pass;
+use super::pass::wake::WakeupTime;
+
+/// Reconciles the volumes in `ids` and all volumes with an operation in progress. Adds the services whose tasks changed
+/// to `services`, and returns the wake-up time of each volume.
+pub(crate) fn reconcile_volumes(
+    pass: &mut Pass<'_>,
+    mut ids: BTreeSet<String>,
+    services: &mut BTreeSet<String>,
+) -> BTreeMap<String, Option<i64>> {
+    let deadlines = operation::advance_all(pass);
+    ids.extend(deadlines.keys().cloned());
+    let mut wakeup_times = BTreeMap::new();
+    for id in ids {
+        let mut wakeup: WakeupTime = deadlines.get(&id).copied().unwrap_or_default();
+        copies::reconcile(pass, &id, &mut wakeup);
+        replace::replace_stale_tasks(pass, &id);
+        if let Some(volume) = pass.volume(&id) {
+            let retry_at = retry::retry_time(volume, pass.now);
+            let times = retry_at.into_iter().chain(retry::resume_deadline(volume, pass.now));
+            times.for_each(|time| wakeup.request_at(time));
+        }
+        wakeup_times.insert(id, wakeup.earliest());
+    }
+    services.extend(pass.tasks.values().flatten().map(|task| task.service_id.clone()));
+    wakeup_times
+}
+
+/// Returns the reason that no task can use the volume, with the user's options, or `None` if the volume is available.
+pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
+    let name = volume.name();
+    let options =
+        format!("run 'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'");
+    if volume.node_id.is_empty() {
+        // A volume that exists only as the destination of a restore must not be replaced by an empty one.
+        let restore =
+            volume.history.iter().rfind(|op| op.kind() == VolumeOperationKind::Restore)?;
+        let is_unrestored =
+            restore.phase() != VolumePhase::Succeeded && restore.generation > volume.generation;
+        return is_unrestored.then(|| {
+            format!("volume {name} has no data because its restore did not complete: {options}")
+        });
+    }
+    let host = owner_hostname(view, volume);
+    match view.get::<Node>(&volume.node_id) {
+        None => Some(format!("volume {name} is on node {host}, which was removed: {options}")),
+        Some(_) if volume.condition() == VolumeCondition::Missing => {
+            Some(format!("volume {name} is missing from node {host}: {options}"))
+        }
+        Some(node) if node.is_down() => {
+            let remedy = match find_other_copy(view, volume) {
+                Some(other) => format!(
+                    "node {} reports a copy that is at least as recent; to use it, run \
+                     'swarmctl node rm --force {}'",
+                    other.hostname(),
+                    node.id
+                ),
+                None => format!("wait for the node, or {options}"),
+            };
+            Some(format!("volume {name} is on node {host}, which is down: {remedy}"))
+        }
+        Some(_) => None,
+    }
+}
+
+/// Returns another node that reports the current copy or a later one, such as the owner after it rejoined with a new ID.
+/// Reports are not trusted, so the copy is used only after the owner has been removed.
+fn find_other_copy<'v>(view: &'v View, volume: &Volume) -> Option<&'v Node> {
+    view.all::<Node>().filter(|node| node.id != volume.node_id).find(|node| {
+        // Inventories are sorted by name.
+        let index = node.volumes.binary_search_by(|local| local.name.as_str().cmp(volume.name()));
+        let local = index.ok().and_then(|index| node.volumes.get(index));
+        local.is_some_and(|l| l.volume_id == volume.id && l.generation >= volume.generation)
+    })
+}
+
+/// Returns the hostname of the node with the current copy, even if the node was removed.
+pub fn owner_hostname<'a>(view: &'a View, volume: &'a Volume) -> &'a str {
+    match view.get::<Node>(&volume.node_id) {
+        Some(node) => node.hostname(),
+        None if volume.hostname.is_empty() => &volume.node_id,
+        None => &volume.hostname,
+    }
+}
+
+/// Records `node_id` as the node with the current copy.
+fn set_owner(pass: &Pass<'_>, volume: &mut Volume, node_id: &str) {
+    node_id.clone_into(&mut volume.node_id);
+    hostname(pass, node_id).clone_into(&mut volume.hostname);
+}
+
+/// Returns the node's hostname, or its ID if it was removed.
+pub(crate) fn hostname<'d>(pass: &'d Pass<'_>, node_id: &'d str) -> &'d str {
+    pass.node(node_id).map_or(node_id, Node::hostname)
+}

@@ -1,0 +1,74 @@
+//! Tasks that become stateful after they were assigned, for example when their service is scaled down.
+
+use std::cmp::Reverse;
+
+use swarm_api::volume::claim::{self, Claim};
+use swarm_api::{Service, Task, VolumeCondition};
+
+use super::binding::{bind, ensure_volume, managed_claims};
+use super::unmanaged::data_node;
+use super::{hostname, replace};
+use crate::pass::Pass;
+use crate::slot::bound_copy::{is_live, next_copy};
+use crate::slot::was_prepared;
+
+/// Binds the service's assigned tasks that have become stateful, for example by scaling down. A task is restarted only if
+/// the volume's current copy is on another node, or if the volume was abandoned.
+pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &str) {
+    let Some(service) = pass.service(service_id) else { return };
+    if service.task_spec().is_none_or(|spec| claim::named_mounts(spec).next().is_none()) {
+        return;
+    }
+    let assigned = pass.tasks_of_service(service_id).filter(|t| is_live(t) && t.occupies_node());
+    let unbound = assigned.filter(|task| !unbound_claims(pass, service, task).is_empty());
+    let mut tasks: Vec<Task> = unbound.cloned().collect();
+    // The data of a task that has run takes precedence over the empty volume of its replacement.
+    tasks.sort_by_key(|task| (Reverse(task.state()), pass.creation_order(task)));
+    let service = service.clone();
+    for task in &tasks {
+        for claim in unbound_claims(pass, &service, task) {
+            adopt_claim(pass, &service, task, &claim);
+        }
+    }
+}
+
+fn unbound_claims<'t>(pass: &Pass<'_>, service: &Service, task: &'t Task) -> Vec<Claim<'t>> {
+    let has_node = pass.node(&task.node_id).is_some();
+    let Some(spec) = task.spec.as_deref().filter(|_| has_node) else { return Vec::new() };
+    let mut claims = managed_claims(pass, service, spec, task.slot);
+    claims.retain(|c| c.is_stateful() && task.volumes.iter().all(|binding| binding.name != c.name));
+    claims
+}
+
+fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Claim<'_>) {
+    let earlier = task.spec.as_deref().filter(|_| !was_prepared(task));
+    let earlier = earlier.and_then(|spec| data_node(pass, service, spec, task.slot, &claim.name));
+    let node_id = earlier.map_or(&task.node_id, |node| &node.id).clone();
+    ensure_volume(pass, claim, &node_id);
+    let Some(volume) = pass.volume_by_name(&claim.name).cloned() else { return };
+    if volume.condition() == VolumeCondition::New && volume.generation > 1 {
+        // The node replaces the data that the task has mounted with an empty copy.
+        replace::restart(pass, task, &format!("volume {} was abandoned", claim.name));
+    } else if volume.node_id == task.node_id {
+        let generation = volume.generation;
+        bind(pass, task, volume, generation);
+    } else {
+        let reason =
+            format!("volume {} is on node {}", claim.name, hostname(pass, next_copy(&volume).0));
+        replace::restart(pass, task, &reason);
+    }
+}
+
+/// Returns the order in which slots are kept when the service is scaled down; lower is kept first. Slots with their own
+/// volumes are kept by number, and otherwise the task on the node with the shared volume is kept.
+pub(crate) fn keep_order(pass: &Pass<'_>, service: &Service, slot: u64, node_id: &str) -> u64 {
+    let Some(spec) = service.task_spec() else { return 0 };
+    let claims = claim::claims(service, spec, slot);
+    let is_per_slot =
+        |c: &Claim<'_>| claim::volume_name(service, c.mount, 0).as_ref() != Some(&c.name);
+    if claims.iter().any(|claim| claim.is_stateful() && is_per_slot(claim)) {
+        return slot;
+    }
+    let mut volumes = claims.iter().filter_map(|claim| pass.volume_by_name(&claim.name));
+    u64::from(volumes.any(|volume| volume.node_id != node_id))
+}

@@ -1,0 +1,128 @@
+//! Moves that the managers start because a task cannot run on the node of its volumes.
+
+use std::collections::BTreeMap;
+
+use swarm_api::object::Stored;
+use swarm_api::time::from_nanos;
+use swarm_api::{
+    Node, Service, Task, TaskSpec, Volume, VolumeOperation, VolumeOperationKind, VolumePhase,
+};
+use swarm_scheduler::{NodeFit, matches_placement};
+
+use super::binding::sharing_services;
+use super::retry::{retry_time, unsuccessful_moves};
+use super::site::{move_cause, waiting_message};
+use super::{hostname, unavailable_reason};
+use crate::pass::Pass;
+use crate::slot::bound_copy::{bound_volumes, is_live, uses_staged_copy};
+use crate::slot::up_to_date::matches_spec;
+
+/// Volumes that must stay on one node because tasks share them.
+pub(crate) struct VolumeGroup(Vec<Volume>);
+
+impl VolumeGroup {
+    /// Returns `volumes` and all volumes connected to them through live tasks, excluding those without a copy.
+    pub(crate) fn connected_to(pass: &Pass<'_>, volumes: &[&Volume]) -> VolumeGroup {
+        let mut found: BTreeMap<&str, &Volume> = BTreeMap::new();
+        let mut queue = volumes.to_vec();
+        while let Some(volume) = queue.pop() {
+            if !volume.node_id.is_empty() && found.insert(&volume.id, volume).is_none() {
+                let tasks = pass.tasks_of_volume(&volume.id).filter(|task| is_live(task));
+                queue.extend(tasks.flat_map(|task| bound_volumes(pass, task)));
+            }
+        }
+        VolumeGroup(found.into_values().cloned().collect())
+    }
+
+    /// Returns the reason that a move cannot start yet.
+    pub(crate) fn wait_reason(&self, pass: &Pass<'_>) -> Option<String> {
+        self.0.iter().find_map(|volume| {
+            let operation = volume.operation.as_ref();
+            if let Some(op) = operation.filter(|op| op.kind() != VolumeOperationKind::Verify) {
+                return Some(waiting_message(volume, op));
+            }
+            let name = volume.name();
+            if pass.node(&volume.node_id).is_some_and(|node| !node.is_ready() && !node.is_down()) {
+                let host = hostname(pass, &volume.node_id);
+                return Some(format!("volume {name} is on node {host}, which is not ready"));
+            }
+            unavailable_reason(pass.view, volume).or_else(|| {
+                retry_time(volume, pass.now)?;
+                let last = unsuccessful_moves(volume).next()?;
+                let (host, error) = (hostname(pass, &last.node_id), &last.error);
+                Some(format!(
+                    "waiting to retry the move of volume {name}; the move to {host} ended: {error}"
+                ))
+            })
+        })
+    }
+
+    /// Selects the destination among the nodes that are eligible for a task of `service`. It must also suit the other
+    /// services of the volumes.
+    pub(crate) fn destination(
+        &self,
+        pass: &Pass<'_>,
+        service: &Service,
+        fits: &[NodeFit],
+    ) -> Option<String> {
+        let others = self.0.iter().flat_map(|volume| sharing_services(pass, volume));
+        let others = others.filter(|other| {
+            other.id != service.id && (other.replicas() != Some(0) || other.is_sleeping())
+        });
+        let specs: Vec<&TaskSpec> = others.filter_map(Service::task_spec).collect();
+        let eligible = fits.iter().filter(|fit| fit.rank > 0);
+        let nodes = eligible.filter_map(|fit| pass.node(&fit.node_id));
+        let suitable = nodes.filter(|node| specs.iter().all(|spec| matches_placement(node, spec)));
+        // Among equal nodes, the first is the scheduler's choice.
+        suitable.min_by_key(|node| self.cost(node)).map(|node| node.id.clone())
+    }
+
+    /// Ranks a destination by its failed moves, its unrelated volumes with the same names, and the data to copy.
+    fn cost(&self, node: &Node) -> (usize, usize, usize, u64) {
+        let moves = self.0.iter().flat_map(unsuccessful_moves);
+        let failures =
+            moves.filter(|op| op.node_id == node.id && op.phase() == VolumePhase::Failed);
+        let moving = || self.0.iter().filter(|volume| volume.node_id != node.id);
+        let conflicts = moving().filter(|volume| {
+            node.volumes
+                .iter()
+                .any(|local| local.name == volume.name() && local.volume_id != volume.id)
+        });
+        let bytes = moving().fold(0, |sum: u64, volume| sum.saturating_add(volume.size_bytes));
+        (failures.count(), conflicts.count(), usize::from(moving().count() == self.0.len()), bytes)
+    }
+
+    /// Starts moving the volumes that are not on the node yet, and cancels their verifications.
+    pub(crate) fn start_move(self, pass: &mut Pass<'_>, node_id: &str, reason: &str) {
+        let (id, now) = (pass.new_id(), Some(from_nanos(pass.now)));
+        for mut volume in self.0.into_iter().filter(|volume| volume.node_id != node_id) {
+            volume.end_operation(VolumePhase::Canceled, "the volume is being moved", pass.now);
+            volume.operation = Some(VolumeOperation {
+                id: id.clone(),
+                kind: VolumeOperationKind::Move.into(),
+                node_id: node_id.to_owned(),
+                generation: volume.allocate_generation(),
+                automatic: true,
+                reason: reason.to_owned(),
+                started_at: now,
+                phase_changed_at: now,
+                ..VolumeOperation::default()
+            });
+            pass.put_volume(volume);
+        }
+    }
+}
+
+/// Returns whether a task that waits for the move of `volumes` cannot run with their current copies.
+pub(super) fn is_needed(pass: &Pass<'_>, volumes: &[Volume]) -> bool {
+    let needs_move = |task: &Task| {
+        let service = pass.service(&task.service_id).filter(|s| matches_spec(pass, s, task));
+        let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());
+        let bound: Vec<&Volume> = bound_volumes(pass, task).collect();
+        spec.is_some_and(|spec| move_cause(pass, spec, &bound).is_some())
+    };
+    volumes.iter().any(|volume| {
+        let mut tasks = pass.tasks_of_volume(&volume.id);
+        tasks.any(|task| task.should_run() && uses_staged_copy(task, volume) && needs_move(task))
+    })
+}

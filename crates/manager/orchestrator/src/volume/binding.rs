@@ -1,0 +1,101 @@
+//! Bindings between tasks and volumes: the volumes that a task needs, and their creation.
+
+use swarm_api::object::Stored;
+use swarm_api::volume::claim::{self, Claim};
+use swarm_api::{Annotations, Node, Service, Task, TaskSpec, Volume, VolumeBinding};
+use swarm_scheduler::matches_placement;
+
+use super::{set_owner, unmanaged};
+use crate::pass::Pass;
+use crate::slot::bound_copy::replacing_operation;
+
+/// Maximum number of entries in `Volume.bound_services`.
+const MAX_BOUND_SERVICES: usize = 64;
+
+/// Returns the claims to which a task with `spec` must be bound. Each is stateful or names an existing volume.
+pub(crate) fn managed_claims<'s>(
+    pass: &Pass<'_>,
+    service: &Service,
+    spec: &'s TaskSpec,
+    slot: u64,
+) -> Vec<Claim<'s>> {
+    let mut claims = claim::claims(service, spec, slot);
+    claims.retain(|claim| match pass.volume_by_name(&claim.name) {
+        Some(volume) => claim.is_exclusive && !uses_separate_copy(pass, service, spec, volume),
+        None => claim.is_stateful() && unmanaged::can_manage(pass, spec, &claim.name),
+    });
+    // A volume can be mounted more than once. Keep a writable mount.
+    claims.sort_by(|a, b| (&a.name, a.mount.read_only).cmp(&(&b.name, b.mount.read_only)));
+    claims.dedup_by(|a, b| a.name == b.name);
+    claims
+}
+
+/// Returns whether the service uses an unmanaged volume of the same name, because it has never used `volume` and is
+/// restricted to other nodes.
+fn uses_separate_copy(
+    pass: &Pass<'_>,
+    service: &Service,
+    spec: &TaskSpec,
+    volume: &Volume,
+) -> bool {
+    let is_bound = volume.bound_services.iter().any(|name| name == service.name());
+    if is_bound || pass.node(&volume.node_id).is_some_and(|owner| matches_placement(owner, spec)) {
+        return false;
+    }
+    let others: Vec<&TaskSpec> =
+        sharing_services(pass, volume).filter_map(Service::task_spec).collect();
+    let suits_others = |node: &&Node| others.iter().all(|other| matches_placement(node, other));
+    let shared_nodes: Vec<&Node> = pass.all_nodes().filter(suits_others).collect();
+    let is_disjoint = !others.is_empty()
+        && !shared_nodes.is_empty()
+        && !shared_nodes.iter().any(|node| matches_placement(node, spec));
+    // The service keeps its own data when the volume's services or nodes are removed.
+    let is_pinned = spec.placement.as_ref().is_some_and(|p| !p.constraints.is_empty());
+    is_disjoint || is_pinned && unmanaged::has_unmanaged_data(pass, service, spec, volume.name())
+}
+
+/// Returns the services that have been bound to the volume and still mount it.
+pub(crate) fn sharing_services<'d>(
+    pass: &'d Pass<'_>,
+    volume: &'d Volume,
+) -> impl Iterator<Item = &'d Service> {
+    let stored = volume.bound_services.iter().filter_map(|name| pass.view.by_name::<Service>(name));
+    let services = stored.filter_map(|service| pass.service(&service.id));
+    services.filter(|service| claim::find_mount(service, volume.name()).is_some())
+}
+
+/// Creates the volume for `claim` on a node, or gives an abandoned volume that node. Other volumes are unchanged.
+pub(crate) fn ensure_volume(pass: &mut Pass<'_>, claim: &Claim<'_>, node_id: &str) {
+    let mut volume = match pass.volume_by_name(&claim.name).cloned() {
+        Some(volume) if !volume.node_id.is_empty() || replacing_operation(&volume).is_some() => {
+            return;
+        }
+        Some(volume) => volume,
+        None => {
+            let labels = claim.mount.volume_labels.clone();
+            let annotations = Some(Annotations { name: claim.name.clone(), labels });
+            Volume { id: pass.new_id(), annotations, ..Volume::default() }
+        }
+    };
+    if volume.generation == 0 {
+        volume.generation = volume.allocate_generation();
+    }
+    set_owner(pass, &mut volume, node_id);
+    pass.put_volume(volume);
+}
+
+/// Binds the task to `generation` of the volume, and records its service in the volume.
+pub(crate) fn bind(pass: &mut Pass<'_>, task: &Task, mut volume: Volume, generation: u64) {
+    pass.bind_task(&task.id, VolumeBinding { generation, ..volume.binding() });
+    let Some(name) = pass.service(&task.service_id).map(|s| s.name().to_owned()) else { return };
+    let names = &mut volume.bound_services;
+    if names.contains(&name) {
+        return;
+    }
+    if names.len() >= MAX_BOUND_SERVICES {
+        let removed = names.iter().position(|name| pass.view.by_name::<Service>(name).is_none());
+        names.remove(removed.unwrap_or(0));
+    }
+    names.push(name);
+    pass.put_volume(volume);
+}

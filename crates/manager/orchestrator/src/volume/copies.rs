@@ -1,0 +1,140 @@
+//! Copies of a volume: adoption of a current copy that reappears on another node, and expiry of outdated copies.
+
+use swarm_api::object::Stored;
+use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::volume::RETENTION_PERIOD;
+use swarm_api::{RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind};
+
+use super::binding::sharing_services;
+use super::{set_owner, unavailable_reason};
+use crate::meets_constraints;
+use crate::pass::Pass;
+use crate::pass::wake::WakeupTime;
+
+/// Number of entries in `Volume.retained` above which copies found in inventories are not added.
+const MAX_RETAINED_COPIES: usize = 64;
+/// Number of entries in `Volume.retained` above which the oldest expire early. It bounds the size of the object.
+const MAX_UNEXPIRED_COPIES: usize = 2 * MAX_RETAINED_COPIES;
+/// Maximum number of generations by which a reported copy may be ahead of the managers. A node must not be able to exhaust them.
+const MAX_GENERATION_GAP: u64 = 1 << 20;
+
+/// Reconciles the volume's copies with the nodes, and deletes a removed volume that has no copies left.
+pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &str, wakeup: &mut WakeupTime) {
+    let Some(mut volume) = pass.volume_including_deleted(volume_id).cloned() else { return };
+    volume.retained.retain(|copy| pass.node(&copy.node_id).is_some());
+    if volume.pending_delete && volume.involved_nodes().next().is_none() {
+        return pass.volumes.removed_ids.push(volume.id);
+    }
+    let reported: Vec<(&str, u64)> = (pass.local_volumes(volume.name()).into_iter())
+        .filter(|(_, local)| local.volume_id == volume.id)
+        .map(|(node, local)| (node.id.as_str(), local.generation))
+        .collect();
+    recover_current_copy(pass, &mut volume, &reported);
+    retain_outdated_copies(&mut volume, &reported, pass.now);
+    // An outdated copy may be the only data left while the current copy is unavailable.
+    if unavailable_reason(pass.view, &volume).is_none() {
+        expire_copies(&mut volume, pass.now, wakeup);
+    }
+    pass.put_volume(volume);
+}
+
+/// Replaces a lost current copy with a reported copy that is at least as recent. Such a copy exists after a node rejoins
+/// with a new ID, or after the cluster is recovered from a snapshot that predates a commit. Nodes report only committed
+/// copies, so a report takes precedence over a history in which the operation did not succeed.
+fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str, u64)]) {
+    let is_lost = match pass.node(&volume.node_id) {
+        Some(_) => volume.condition() == VolumeCondition::Missing,
+        None => unavailable_reason(pass.view, volume).is_some(),
+    };
+    if !is_lost || volume.operation.is_some() {
+        return;
+    }
+    // Reports cannot be verified, and the owner receives the password of the volume's backups.
+    let is_eligible = |node_id: &str| {
+        let mut specs = sharing_services(pass, volume).filter_map(Service::task_spec);
+        pass.node(node_id).is_some_and(|node| specs.all(|spec| meets_constraints(node, spec)))
+    };
+    let plausible = volume.generation
+        ..=volume.last_generation.max(volume.generation).saturating_add(MAX_GENERATION_GAP);
+    let candidates = reported.iter().filter(|(node_id, generation)| {
+        let is_lost_copy = *node_id == volume.node_id && *generation == volume.generation;
+        plausible.contains(generation) && !is_lost_copy && is_eligible(node_id)
+    });
+    let Some(&(node_id, generation)) = candidates.max_by_key(|(_, generation)| *generation) else {
+        return;
+    };
+    if pass.node(&volume.node_id).is_some() {
+        // The node may have retired the missing copy after the snapshot, and deletes it only if it is listed.
+        volume.retire_current_copy(pass.now);
+    }
+    set_owner(pass, volume, node_id);
+    volume.generation = generation;
+    volume.last_generation = volume.last_generation.max(generation);
+    volume.set_condition(VolumeCondition::Present);
+}
+
+/// Records reported copies of earlier generations, so that their nodes stop offering them to containers.
+fn retain_outdated_copies(volume: &mut Volume, reported: &[(&str, u64)], now: i64) {
+    for &(node_id, generation) in reported {
+        let is_known =
+            volume.retained.iter().any(|c| c.node_id == node_id && c.generation == generation);
+        if generation < volume.generation
+            && !is_known
+            && volume.retained.len() < MAX_RETAINED_COPIES
+        {
+            let expires_at = Some(from_nanos(now.saturating_add(nanos(RETENTION_PERIOD))));
+            let node_id = node_id.to_owned();
+            volume.retained.push(RetainedCopy { node_id, generation, expires_at, expired: false });
+        }
+    }
+}
+
+/// Expires the ancestors of the current copy that earlier moves left on its node, before another move retires that copy.
+/// A volume that moves back and forth therefore does not fill the disks. A restore or abandonment ends the lineage, so
+/// the copies before it are retained.
+pub(super) fn expire_superseded(volume: &mut Volume) {
+    // Generations are consecutive, and an abandonment is a gap in the history. A restore that the history lists as canceled
+    // may have been committed after the snapshot from which the cluster was recovered.
+    let mut oldest = volume.generation;
+    for operation in volume.history.iter().rev() {
+        if operation.generation == oldest && operation.kind() == VolumeOperationKind::Move {
+            oldest = oldest.saturating_sub(1);
+        }
+    }
+    for copy in &mut volume.retained {
+        copy.expired |= copy.node_id == volume.node_id && copy.generation >= oldest;
+    }
+}
+
+fn expire_copies(volume: &mut Volume, now: i64, wakeup: &mut WakeupTime) {
+    let unexpired = volume.retained.iter_mut().rev().filter(|copy| !copy.expired);
+    for (index, copy) in unexpired.enumerate() {
+        match copy.expires_at.as_ref().map(to_nanos) {
+            Some(time) if time > now && index < MAX_UNEXPIRED_COPIES => wakeup.request_at(time),
+            _ => copy.expired = true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{VolumeOperation, VolumePhase};
+
+    use super::*;
+
+    #[test]
+    fn copy_before_an_adopted_restore_is_retained() {
+        for (kind, is_expired) in
+            [(VolumeOperationKind::Move, true), (VolumeOperationKind::Restore, false)]
+        {
+            let mut volume = Volume { node_id: "a".into(), generation: 1, ..Volume::default() };
+            volume.operation =
+                Some(VolumeOperation { kind: kind.into(), generation: 2, ..Default::default() });
+            volume.end_operation(VolumePhase::Canceled, "", 0);
+            volume.retire_current_copy(0);
+            (volume.node_id, volume.generation) = ("a".into(), 2);
+            expire_superseded(&mut volume);
+            assert_eq!(volume.retained[0].expired, is_expired, "{kind:?}");
+        }
+    }
+}
