@@ -3,7 +3,7 @@
 use futures::executor::block_on;
 use serde_json::{Value, json};
 use swarm_access::managers::Managers;
-use swarm_api::control_server::Control as _;
+use swarm_api::services_server::Services as _;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, CreateServiceRequest, EndpointMode,
     EndpointSpec, FileTarget, Mount, Network, NetworkSpec, PortConfig, PublishMode, Resources,

@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 
 use futures::executor::block_on;
 use serde_json::{Value, json};
-use swarm_api::control_server::Control as _;
+use swarm_api::configs_server::Configs as _;
+use swarm_api::networks_server::Networks as _;
+use swarm_api::secrets_server::Secrets as _;
 use swarm_api::{
     ConfigSpec, CreateConfigRequest, CreateNetworkRequest, CreateSecretRequest, Mount, NetworkSpec,
     PortConfig, SecretSpec, ServiceSpec, name,

@@ -1,5 +1,6 @@
 //! Compiles `proto/` with a pure Rust compiler, so the build does not require `protoc`.
 
+mod rules;
 mod services;
 
 use std::error::Error;
@@ -8,54 +9,27 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-const PROTO_FILES: &[&str] = &[
-    "types.proto",
-    "http.proto",
-    "canary.proto",
-    "specs.proto",
-    "objects.proto",
-    "stack.proto",
-    "gitops.proto",
-    "status.proto",
-    "control.proto",
-    "dispatcher.proto",
-    "ca.proto",
-    "raft.proto",
-    "watch.proto",
-    "logs.proto",
-    "engine.proto",
-    "node.proto",
-    "audit.proto",
-    "audit_event.proto",
-    "usage.proto",
-    "notification.proto",
-    "problem.proto",
-    "certificate.proto",
-    "route.proto",
-    "volume.proto",
-    "volume_control.proto",
-    "trust.proto",
-    "signing.proto",
-    "admission.proto",
-    "scanner.proto",
-    "vulnerability.proto",
-    "registry.proto",
-    "registry_content.proto",
-];
-
 /// Protobuf type name substituted for `Task.spec`: a `TaskSpec` shared in memory by all tasks of a service.
 const SHARED_TASK_SPEC: &str = ".swarm.v1.SharedTaskSpec";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("../../proto");
     println!("cargo:rerun-if-changed={}", root.display());
-    let mut descriptors = protox::compile(PROTO_FILES, [root])?;
-    // The `rpc` module reads the method list from this file.
+    let mut compiler = protox::Compiler::new([root])?;
+    compiler.include_source_info(true).include_imports(true);
+    compiler.open_files(proto_files(&root.join("api"))?)?;
+    compiler.open_files(proto_files(&root.join("rpc"))?)?;
+    let pool = compiler.descriptor_pool();
+    let mut descriptors = compiler.file_descriptor_set();
+
+    // The `rpc` module includes these files.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    std::fs::write(out.join("methods.rs"), rules::method_table(&pool)?)?;
+
     use_shared_task_spec(&mut descriptors)?;
     prost_build::Config::new()
-        .service_generator(Box::new(services::Generator))
+        .service_generator(Box::new(services::Generator::new(pool)))
         .extern_path(SHARED_TASK_SPEC, "crate::cow_arc::CowArc<crate::TaskSpec>")
         // These messages contain secrets or keys; the `redact` module implements `Debug` for them.
         .skip_debug(
@@ -111,6 +85,19 @@ fn main() -> Result<(), Box<dyn Error>> {
         ])
         .compile_fds(descriptors)?;
     Ok(())
+}
+
+/// Returns the `.proto` files in `directory`, sorted so that the output is reproducible.
+fn proto_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "proto") {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
 }
 
 /// Changes `Task.spec` to a separate, wire-compatible type, because protobuf cannot express that a message is shared in memory.

@@ -1,25 +1,61 @@
 //! Generates a client, a trait and a server for each gRPC service, named as `tonic-build` would.
+//! The services of the control API share one client, `ControlClient`.
 //!
 //! The output of `tonic-build` is slow to compile for two reasons: it instantiates tonic's whole
 //! call path for each RPC, and its traits use `#[async_trait]` (ADR 104). These stubs only pass the
 //! path and the message types to the crate's `grpc` module, and services use plain `async fn`.
 
 use prost_build::{Comments, Method, Service, ServiceGenerator};
+use protox::prost_reflect::{DescriptorPool, ServiceDescriptor};
 
-pub struct Generator;
+use crate::rules;
 
-impl ServiceGenerator for Generator {
-    fn generate(&mut self, service: Service, output: &mut String) {
-        output.push_str(&client_module(&service));
-        output.push_str(&server_module(&service));
+pub struct Generator {
+    /// Descriptors with the custom options, which prost discards.
+    pool: DescriptorPool,
+    /// Client methods of the control API services that were generated so far.
+    control_methods: String,
+}
+
+impl Generator {
+    pub fn new(pool: DescriptorPool) -> Self {
+        Self { pool, control_methods: String::new() }
     }
 }
 
-fn client_module(service: &Service) -> String {
-    let name = &service.name;
+impl ServiceGenerator for Generator {
+    fn generate(&mut self, service: Service, output: &mut String) {
+        let methods: String = service.methods.iter().map(|m| client_method(&service, m)).collect();
+        let descriptor = self.pool.get_service_by_name(&full_name(&service));
+
+        if let Some(descriptor) = descriptor.filter(rules::is_control_api) {
+            self.control_methods.push_str(&methods);
+            let audit_flags = audit_module(&descriptor);
+            output.push_str(&server_module(&service, "Limits::CONTROL_API", &audit_flags));
+        } else {
+            output.push_str(&client_module(&service.name, &docs(&service.comments), &methods));
+            output.push_str(&server_module(&service, "Limits::default()", ""));
+        }
+    }
+
+    fn finalize_package(&mut self, _package: &str, output: &mut String) {
+        let docs = "/// Client of all services of the control API.";
+        output.push_str(&client_module("Control", docs, &self.control_methods));
+    }
+}
+
+/// Returns constants with which `control_service!` checks that each audited RPC names its object.
+fn audit_module(service: &ServiceDescriptor) -> String {
+    let mut constants = String::new();
+    for method in service.methods() {
+        let name = snake_case(method.name());
+        constants.push_str(&format!("pub const {name}: bool = {};", rules::is_audited(&method)));
+    }
+    format!("#[doc(hidden)] #[allow(non_upper_case_globals)] pub mod is_audited {{ {constants} }}")
+}
+
+fn client_module(name: &str, docs: &str, methods: &str) -> String {
     let module = snake_case(name);
-    let docs = docs(&service.comments);
-    let methods: String = service.methods.iter().map(|m| client_method(service, m)).collect();
 
     format!(
         "pub mod {module}_client {{
@@ -71,7 +107,7 @@ fn client_method(service: &Service, method: &Method) -> String {
     )
 }
 
-fn server_module(service: &Service) -> String {
+fn server_module(service: &Service, limits: &str, extra_items: &str) -> String {
     let name = &service.name;
     let full_name = full_name(service);
     let module = snake_case(name);
@@ -85,6 +121,8 @@ fn server_module(service: &Service) -> String {
             use std::task::{{Context, Poll}};
 
             use crate::grpc::server::{{self, HttpFuture, HttpRequest, HttpResponse, Limits}};
+
+            {extra_items}
 
             {docs}
             pub trait {name}: Send + Sync + 'static {{
@@ -103,10 +141,11 @@ fn server_module(service: &Service) -> String {
                 }}
 
                 pub fn from_arc(service: Arc<T>) -> Self {{
-                    Self {{ service, limits: Limits::default() }}
+                    Self {{ service, limits: {limits} }}
                 }}
 
-                /// Limits the size of a request message, in bytes. The default is 4 MiB.
+                /// Limits the size of a request message, in bytes. The default is 4 MiB, or 8 MiB
+                /// in the control API.
                 pub fn max_decoding_message_size(mut self, limit: usize) -> Self {{
                     self.limits.request = Some(limit);
                     self

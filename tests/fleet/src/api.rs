@@ -2,10 +2,20 @@
 #![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use swarm_access::managers::Managers;
-use swarm_api::control_server::ControlServer;
+use swarm_api::clusters_server::ClustersServer;
+use swarm_api::configs_server::ConfigsServer;
+use swarm_api::networks_server::NetworksServer;
+use swarm_api::nodes_server::NodesServer;
+use swarm_api::scheduling_server::SchedulingServer;
+use swarm_api::secrets_server::SecretsServer;
+use swarm_api::services_server::ServicesServer;
+use swarm_api::stacks_server::StacksServer;
+use swarm_api::tasks_server::TasksServer;
 use swarm_api::usage_server::UsageServer;
+use swarm_api::volumes_server::VolumesServer;
 use swarm_api::watch_server::WatchServer;
 use swarm_controller::clock::Clock;
 use swarm_manager::control::Control;
@@ -15,6 +25,7 @@ use swarm_raft_store::Replica;
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio_stream::wrappers::UnixListenerStream;
+use tonic::service::Routes;
 use tonic::transport::Server;
 
 /// Serves the control, watch and usage services on `socket` until dropped.
@@ -23,10 +34,26 @@ pub async fn serve(socket: PathBuf, replica: Replica, leader_state: watch::Recei
     let control = Control::new(store.clone(), managers.clone(), Clock::system());
     let connections = UnixListenerStream::new(UnixListener::bind(socket).unwrap());
     Server::builder()
-        .add_service(ControlServer::new(control))
+        .add_routes(control_routes(control))
         .add_service(WatchServer::new(WatchService::new(store, managers)))
         .add_service(UsageServer::new(UsageService { leader_state, clock: Clock::system() }))
         .serve_with_incoming(connections)
         .await
         .unwrap();
+}
+
+/// Returns the core services of the control API, without authorization.
+pub fn control_routes(control: Control) -> Routes {
+    let control = Arc::new(control);
+    Routes::default()
+        .add_service(ClustersServer::from_arc(control.clone()))
+        .add_service(NodesServer::from_arc(control.clone()))
+        .add_service(ServicesServer::from_arc(control.clone()))
+        .add_service(TasksServer::from_arc(control.clone()))
+        .add_service(SchedulingServer::from_arc(control.clone()))
+        .add_service(NetworksServer::from_arc(control.clone()))
+        .add_service(VolumesServer::from_arc(control.clone()))
+        .add_service(SecretsServer::from_arc(control.clone()))
+        .add_service(ConfigsServer::from_arc(control.clone()))
+        .add_service(StacksServer::from_arc(control))
 }

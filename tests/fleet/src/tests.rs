@@ -1,7 +1,6 @@
 //! Tests of the client cache against the real API, for clusters with too many tasks to cache.
 
 use swarm_access::managers::Managers;
-use swarm_api::control_server::ControlServer;
 use swarm_api::watch_server::WatchServer;
 use swarm_api::{Cluster, ClusterSpec, Task};
 use swarm_client::Client;
@@ -9,7 +8,6 @@ use swarm_client::cache::{Cache, Coverage, Focus, Selection, Subscription, TaskS
 use swarm_manager::control::Control;
 use swarm_manager::control::watch::WatchService;
 use swarm_raft_store::{StoreError, Transaction};
-use tonic::service::Routes;
 
 use super::*;
 
@@ -56,7 +54,7 @@ async fn cache_of_a_growing_cluster_keeps_only_the_tasks_in_focus() {
     create(&store, 1, 3, 3).await;
     let control = Control::new(store.clone(), Managers::Standalone, Clock::system());
     let watch = WatchServer::new(WatchService::new(store.clone(), Managers::Standalone));
-    let client = Client::in_process(Routes::new(ControlServer::new(control)).add_service(watch));
+    let client = Client::in_process(crate::api::control_routes(control).add_service(watch));
     let (focus, cache) = (Focus::default(), &mut Cache::default());
     let updates = &mut Subscription::with_focus(client.into(), Selection::Cluster, focus.clone());
     wait_until(updates, cache, |cache| cache.tasks.len() == 5).await;

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use rand::RngExt;
 use swarm_access::managers::Managers;
-use swarm_api::control_server::Control as _;
+use swarm_api::nodes_server::Nodes as _;
 use swarm_api::service_spec::Mode;
+use swarm_api::services_server::Services as _;
+use swarm_api::volumes_server::Volumes as _;
 use swarm_api::{
     Annotations, CancelVolumeOperationRequest, ContainerSpec, CreateServiceRequest, FailureAction,
     ListNodesRequest, ListServicesRequest, Mount, MoveVolumeRequest, Node, NodeAvailability,

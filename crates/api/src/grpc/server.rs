@@ -35,6 +35,11 @@ pub struct Limits {
     pub response: Option<usize>,
 }
 
+impl Limits {
+    /// Limits of the control API. A request fits several configs of 1,000 KiB.
+    pub const CONTROL_API: Self = Self { request: Some(8 << 20), response: None };
+}
+
 pub fn unary<S: Send + Sync + 'static>(
     limits: Limits,
     request: HttpRequest,

@@ -1,10 +1,10 @@
 //! RPC authorization. [`AuthService`] and the leader proxy authorize every request before it reaches a service, using
-//! the request path, the table in `rules` and the latest local view. Services do not repeat this check.
+//! the request path, the rule declared on the RPC and the latest local view. Services do not repeat this check.
 //!
 //! The caller is stored in the request extensions as [`swarm_ca::Caller`], by the TLS layer or, for forwarded requests,
 //! by the proxy. Object-level authorization for operators is handled in `control`.
 
-use swarm_api::{ApiClient, ClientRole, Node, NodeRole, Stack, gitops};
+use swarm_api::{ApiClient, Node, NodeRole, Stack, gitops};
 use swarm_ca::Caller;
 use swarm_raft_store::{Store, View};
 use tonic::body::Body;
@@ -15,54 +15,9 @@ use crate::error::ApiError;
 use swarm_controller::clock::Clock;
 
 mod guard;
-mod rules;
 
 pub use guard::AuthService;
-pub use rules::{Effect, effect, required_role};
-
-/// Role required to call an RPC.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum RequiredRole {
-    /// Any caller, even without a certificate.
-    Anyone,
-    /// Any cluster node, acting for itself.
-    Nodes,
-    /// Read access: root on a manager host, managers, and API clients with any role.
-    Viewers,
-    /// Deploy access: root on a manager host, managers, and operator or admin API clients.
-    Operators,
-    /// Full access: root on a manager host, managers, and admin API clients.
-    Admins,
-    /// Raft peers. A manager certificate is sufficient unless the node is recorded as demoted. A lagging follower may
-    /// still have its leader stored as a worker, and must accept that leader's messages to catch up.
-    RaftPeers,
-    /// Local root, for operations on this host.
-    LocalRoot,
-}
-
-impl RequiredRole {
-    /// Denies a client that does not have this role. `path` is used in the error message.
-    pub fn check_client(self, client: &ApiClient, path: &str) -> Result<(), Status> {
-        let role = client.role();
-        let (allowed_callers, is_allowed) = match self {
-            Self::Anyone | Self::Viewers => return Ok(()),
-            Self::Operators => ("operators and admins", role != ClientRole::Viewer),
-            Self::Admins => ("admins", role == ClientRole::Admin),
-            Self::LocalRoot => ("root on the local node", false),
-            Self::Nodes | Self::RaftPeers => ("nodes", false),
-        };
-        if is_allowed {
-            return Ok(());
-        }
-        let method = path.rsplit('/').next().unwrap_or_default();
-        let message = format!(
-            "client {} has the role {}: {method} is restricted to {allowed_callers}",
-            client.name,
-            role.as_str()
-        );
-        Err(Status::permission_denied(message))
-    }
-}
+pub use swarm_api::rpc::{Effect, RequiredRole, effect, required_role};
 
 /// Authorizes callers against the latest store view.
 #[derive(Clone)]

@@ -1,5 +1,6 @@
 //! Backup target handlers. The credentials are stored with the cluster keys, which responses never include.
 
+mod rpc;
 mod validate;
 
 use swarm_access::error::ApiError;

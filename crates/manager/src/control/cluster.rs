@@ -15,6 +15,7 @@ pub mod join_token;
 pub mod keys;
 mod log_settings;
 pub mod root_ca;
+mod rpc;
 
 /// Name of the singleton cluster object.
 pub const CLUSTER_NAME: &str = "default";

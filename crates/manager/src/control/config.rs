@@ -1,5 +1,7 @@
 //! Configs: non-sensitive files mounted into containers.
 
+mod rpc;
+
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;

@@ -35,7 +35,7 @@ use swarm_access::object_id;
 use swarm_controller::clock::Clock;
 
 /// Store handle and request metadata passed to each handler.
-pub(crate) struct ControlContext {
+pub struct ControlContext {
     pub(super) store: Store,
     pub(super) managers: Managers,
     pub(super) clock: Clock,
@@ -92,11 +92,7 @@ impl ControlContext {
     }
 
     /// Creates the context for one request to the RPC `rpc_name`, using the client's request ID.
-    pub(super) fn for_request<T>(
-        &self,
-        rpc_name: &str,
-        request: &Request<T>,
-    ) -> Result<Self, Status> {
+    pub fn for_request<T>(&self, rpc_name: &str, request: &Request<T>) -> Result<Self, Status> {
         let replica_read = request.extensions().get::<ReplicaRead>().cloned();
         let client = calling_client(&self.store.view(), request)?;
         let id = request.metadata().get(request_id::HEADER);

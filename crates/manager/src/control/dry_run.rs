@@ -16,6 +16,7 @@ use super::task::find::{hostname, is_live, service_or_task};
 
 mod apply;
 mod no_tasks;
+mod rpc;
 mod volume_note;
 
 use apply::{Affected, ApplyResult, apply, require_change};

@@ -2,6 +2,7 @@
 
 mod ipam;
 mod local;
+mod rpc;
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
 //! Node handlers: labels, availability, desired role and removal. `membership` reconciles the actual role.
 
+mod rpc;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Notification target handlers. The `notify` module fills and delivers the queues.
 
+mod rpc;
+
 use std::time::Duration;
 
 use swarm_access::error::ApiError;

@@ -6,6 +6,7 @@ pub(crate) mod controller;
 mod files;
 mod hosts;
 mod instance;
+mod rpc;
 mod service_spec;
 
 use swarm_access::error::ApiError;

@@ -3,6 +3,7 @@
 
 mod ports;
 mod references;
+mod rpc;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;

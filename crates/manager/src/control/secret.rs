@@ -1,5 +1,7 @@
 //! Secret handlers. Secret data is sent only to nodes with tasks that use it and never appears in responses.
 
+mod rpc;
+
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;

@@ -25,6 +25,7 @@ pub(super) mod declarative;
 pub(super) mod image_access;
 pub(super) mod ports;
 mod resolve;
+mod rpc;
 mod validate;
 pub(super) mod volume_warnings;
 pub(super) mod warnings;

@@ -19,6 +19,7 @@ mod query;
 mod remove;
 mod revision;
 mod rotate;
+mod rpc;
 mod state;
 mod sync_status;
 mod update_data;

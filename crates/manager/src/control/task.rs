@@ -2,6 +2,7 @@
 
 pub mod connect;
 pub mod find;
+mod rpc;
 
 use std::collections::BTreeSet;
 

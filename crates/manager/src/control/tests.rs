@@ -3,9 +3,12 @@ use std::time::{Duration, SystemTime};
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::stack;
+use swarm_api::*;
 use swarm_raft_store::{StoreError, Transaction};
+use tonic::{Request, Status};
 
 use super::*;
+use super::{notification, volume};
 
 mod api_clients;
 mod attachments;

@@ -2,6 +2,7 @@
 
 pub mod evidence;
 pub mod nodes;
+mod rpc;
 pub mod status;
 mod validate;
 

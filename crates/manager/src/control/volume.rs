@@ -11,4 +11,5 @@ pub(super) mod removal;
 pub(super) mod reported;
 pub(super) mod repository;
 pub(super) mod restore;
+mod rpc;
 pub(crate) mod users;

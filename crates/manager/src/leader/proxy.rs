@@ -16,7 +16,7 @@ use swarm_access::authorize::{Authorizer, RequiredRole};
 use swarm_access::error::ApiError;
 use swarm_access::error::root_cause;
 use swarm_access::managers::peers::{ChannelClass, PeerChannels};
-use swarm_access::managers::replica_read::{ReadKind, ReplicaReadGate};
+use swarm_access::managers::replica_read::{ReplicaReadGate, read_kind};
 use swarm_api::{ErrorReason, NodeRole, request_id};
 use swarm_ca::Caller;
 use swarm_raft_store::Member;
@@ -112,7 +112,7 @@ where
                 Err(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
             }
             LeaderState::Remote { leader, term_ended } => {
-                if let Some(read) = ReadKind::from_request(&request)
+                if let Some(read) = read_kind(&request)
                     && let Some(read) = self.replica_reads.admit(read, &leader).await
                 {
                     request.extensions_mut().insert(read);

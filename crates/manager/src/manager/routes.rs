@@ -7,23 +7,38 @@ use swarm_access::managers::Managers;
 use swarm_access::managers::replica_read::ReplicaReadGate;
 use swarm_api::attachments_server::AttachmentsServer;
 use swarm_api::audit_server::AuditServer;
-use swarm_api::control_server::ControlServer;
+use swarm_api::backups_server::BackupsServer;
+use swarm_api::clusters_server::ClustersServer;
+use swarm_api::configs_server::ConfigsServer;
 use swarm_api::diagnostics_server::DiagnosticsServer;
 use swarm_api::dispatcher_server::DispatcherServer;
 use swarm_api::engine_proxy_server::EngineProxyServer;
+use swarm_api::gitops_server::GitopsServer;
 use swarm_api::image_authorization_server::ImageAuthorizationServer;
+use swarm_api::ingress_server::IngressServer;
 use swarm_api::log_broker_server::LogBrokerServer;
 use swarm_api::logs_server::LogsServer;
+use swarm_api::networks_server::NetworksServer;
 use swarm_api::node_ca_server::NodeCaServer;
 use swarm_api::node_recovery_server::NodeRecoveryServer;
 use swarm_api::node_trust_server::NodeTrustServer;
 use swarm_api::node_volumes_server::NodeVolumesServer;
+use swarm_api::nodes_server::NodesServer;
+use swarm_api::notifications_server::NotificationsServer;
 use swarm_api::raft_membership_server::RaftMembershipServer;
 use swarm_api::raft_server::RaftServer;
+use swarm_api::registry_server::RegistryServer;
 use swarm_api::scanner_control_server::ScannerControlServer;
 use swarm_api::scanner_replica_server::ScannerReplicaServer;
+use swarm_api::scheduling_server::SchedulingServer;
+use swarm_api::secrets_server::SecretsServer;
+use swarm_api::services_server::ServicesServer;
 use swarm_api::snapshots_server::SnapshotsServer;
+use swarm_api::stacks_server::StacksServer;
+use swarm_api::tasks_server::TasksServer;
+use swarm_api::trust_server::TrustServer;
 use swarm_api::usage_server::UsageServer;
+use swarm_api::volumes_server::VolumesServer;
 use swarm_api::vulnerabilities_server::VulnerabilitiesServer;
 use swarm_api::watch_server::WatchServer;
 use swarm_identity::ca::{NodeCa, RecoveryService};
@@ -49,7 +64,7 @@ use crate::raft::service::{MAX_MESSAGE_SIZE, RaftService};
 use crate::scanner::ClusterScanner;
 use crate::vulnerability::VulnerabilityService;
 
-/// Maximum size of a client or agent request, in bytes. Fits a 1,000 KiB config or a batch of task statuses.
+/// Maximum size of an agent request, in bytes. Fits a batch of task statuses.
 const MAX_REQUEST_SIZE: usize = 8 << 20;
 
 /// Maximum size of a log message, in bytes. Nodes send less than 1 MiB at a time, and several messages may be buffered
@@ -65,6 +80,7 @@ pub fn routes(inner: &ManagerInner, scanner: Option<ClusterScanner>) -> Routes {
     let managers = Managers::Replicated(inner.replica.clone());
     let leader_state = &inner.leader_state;
 
+    let control = Arc::new(control(inner));
     let membership = MembershipService::new(store.clone(), managers.clone(), clock.clone());
     let audit = AuditService {
         store: store.clone(),
@@ -103,8 +119,23 @@ pub fn routes(inner: &ManagerInner, scanner: Option<ClusterScanner>) -> Routes {
         .add_service(AuthService::new(recovery, proxies.authorizer.clone()))
         .add_service(AuthService::new(engine_proxy, proxies.authorizer.clone()))
         .add_service(proxies.wrap(RaftMembershipServer::new(membership)))
-        .add_service(proxies.wrap(control_server(inner)))
-        .add_service(proxies.wrap(NodeTrustServer::new(control(inner))))
+        .add_service(proxies.wrap(ClustersServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(NodesServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(ServicesServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(TasksServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(SchedulingServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(NetworksServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(VolumesServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(SecretsServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(ConfigsServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(StacksServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(GitopsServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(IngressServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(BackupsServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(TrustServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(RegistryServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(NotificationsServer::from_arc(control.clone())))
+        .add_service(proxies.wrap(NodeTrustServer::from_arc(control)))
         .add_service(proxies.wrap(AuditServer::new(audit)))
         .add_service(proxies.wrap(NodeCaServer::from_arc(ca)))
         .add_service(proxies.wrap(WatchServer::new(watch)))
@@ -132,10 +163,6 @@ fn raft_server(inner: &ManagerInner) -> RaftServer<RaftService> {
     RaftServer::new(RaftService::new(inner.replica.clone()))
         .max_decoding_message_size(MAX_MESSAGE_SIZE)
         .max_encoding_message_size(MAX_MESSAGE_SIZE)
-}
-
-fn control_server(inner: &ManagerInner) -> ControlServer<Control> {
-    ControlServer::new(control(inner)).max_decoding_message_size(MAX_REQUEST_SIZE)
 }
 
 fn control(inner: &ManagerInner) -> Control {

@@ -265,7 +265,7 @@ impl NodeMetrics {
     }
 }
 
-/// Splits an RPC path such as `/swarm.v1.Control/GetNode` into `Control` and `GetNode`.
+/// Splits an RPC path such as `/swarm.v1.Nodes/GetNode` into `Nodes` and `GetNode`.
 fn split_rpc_path(path: &str) -> (&str, &str) {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
     (service.rsplit('.').next().unwrap_or(service), method)
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn splits_rpc_path_into_service_and_method() {
-        assert_eq!(split_rpc_path("/swarm.v1.Control/GetNode"), ("Control", "GetNode"));
+        assert_eq!(split_rpc_path("/swarm.v1.Nodes/GetNode"), ("Nodes", "GetNode"));
         assert_eq!(split_rpc_path("/unknown/unknown"), ("unknown", "unknown"));
     }
 }

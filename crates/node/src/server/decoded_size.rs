@@ -16,9 +16,6 @@ use tonic::body::Body;
 use tonic::codegen::http::Request;
 
 const PACKAGE: &str = ".swarm.v1";
-/// Services with potentially large requests. Each method takes one message named `METHODRequest`.
-const CHECKED_SERVICES: [&str; 8] =
-    ["Audit", "Control", "Dispatcher", "Attachments", "NodeVolumes", "Logs", "Usage", "Watch"];
 /// Length in bytes of the gRPC message prefix: a compression flag and a big-endian length.
 const PREFIX_LEN: usize = 5;
 /// Maximum nesting of messages.
@@ -94,10 +91,8 @@ fn value_size(descriptors: &Descriptors, field: &FieldDescriptorProto, depth: us
 
 /// Returns the request message fields for the RPC at `path`, or `None` if its service is not checked.
 fn request_fields(path: &str) -> Option<&'static HashMap<usize, FieldLayout>> {
-    let (service, method) = path.strip_prefix("/swarm.v1.")?.split_once('/')?;
-    CHECKED_SERVICES
-        .contains(&service)
-        .then(|| SCHEMA.get(&format!("{PACKAGE}.{method}Request")))?
+    let method = swarm_api::rpc::method(path).filter(|method| method.has_large_requests)?;
+    SCHEMA.get(method.request_type)
 }
 
 /// Estimates the decoded size of all repeated field elements in bytes. Returns `None` if the message is malformed.
@@ -184,7 +179,7 @@ mod tests {
     async fn send(body: Vec<u8>) -> Result<Vec<u8>, Code> {
         let budgets = Budgets::with_runtime(tokio::runtime::Handle::current());
         let account = budgets.account(Caller::new(Tier::Operator, "client ci"));
-        let request = Request::builder().uri("/swarm.v1.Control/BatchUpdateServices");
+        let request = Request::builder().uri("/swarm.v1.Services/BatchUpdateServices");
         let request = request.body(Body::new(Full::new(Bytes::from(body)))).unwrap();
         let (request, _) = reserve(&account, request).await.map_err(|status| status.code())?;
         Ok(read_message(request.into_body()).await.unwrap())
@@ -193,8 +188,8 @@ mod tests {
     #[test]
     fn all_checked_methods_have_descriptors() {
         for call in swarm_api::rpc::methods() {
-            let is_checked = CHECKED_SERVICES.contains(&call.service.as_str());
-            assert_eq!(request_fields(&call.path).is_some(), is_checked, "{}", call.path);
+            let is_checked = call.has_large_requests;
+            assert_eq!(request_fields(call.path).is_some(), is_checked, "{}", call.path);
         }
     }
 

@@ -1,17 +1,14 @@
 //! Request counts and latencies for the RPCs that this node receives from all callers.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, LazyLock};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tonic::Code;
 use tonic::codegen::http::{HeaderMap, Response};
 
-/// Paths of all defined RPCs. Other paths are aggregated because clients could create arbitrarily many.
-static PATHS: LazyLock<BTreeSet<String>> =
-    LazyLock::new(|| swarm_api::rpc::methods().into_iter().map(|call| call.path).collect());
-/// Placeholder for all undefined paths.
+/// Placeholder for all undefined paths, of which clients could create arbitrarily many.
 const UNKNOWN_PATH: &str = "/unknown/unknown";
 /// Header that carries the status if the RPC completes before its first response message.
 const STATUS_HEADER: &str = "grpc-status";
@@ -30,7 +27,7 @@ pub struct RpcMetrics(Arc<Mutex<BTreeMap<(&'static str, i32), RpcStats>>>);
 
 /// Returns the path under which a request is counted.
 pub fn normalize_path(path: &str) -> &'static str {
-    PATHS.get(path).map_or(UNKNOWN_PATH, String::as_str)
+    swarm_api::rpc::method(path).map_or(UNKNOWN_PATH, |method| method.path)
 }
 
 impl RpcMetrics {
@@ -62,13 +59,13 @@ mod tests {
 
     #[test]
     fn counts_by_status_and_aggregates_unknown_paths() {
-        let (metrics, path) = (RpcMetrics::default(), normalize_path("/swarm.v1.Control/GetNode"));
+        let (metrics, path) = (RpcMetrics::default(), normalize_path("/swarm.v1.Nodes/GetNode"));
         let second = Duration::from_secs(1);
         let not_found = Status::not_found("no such node").into_http::<Body>();
         metrics.record(path, &not_found, second);
         metrics.record(path, &not_found, second);
         metrics.record(path, &Response::new(()), second);
-        for undefined in ["/swarm.v1.Control/Nonsense", "/x"] {
+        for undefined in ["/swarm.v1.Clusters/Nonsense", "/x"] {
             metrics.record(normalize_path(undefined), &not_found, second);
         }
         let two_calls = RpcStats { count: 2, latency: second * 2 };

@@ -40,19 +40,19 @@ pub fn service(
 fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
     let state = cluster.state();
     match path {
-        "Control/GetCluster" => {
+        "Clusters/GetCluster" => {
             unary(GetClusterResponse { cluster: Some(state.cluster.clone()), caller: None })
         }
-        "Control/ListNodes" => unary(ListNodesResponse { nodes: state.nodes.clone() }),
-        "Control/ListNetworks" => unary(ListNetworksResponse::default()),
-        "Control/ListVolumes" => unary(ListVolumesResponse::default()),
-        "Control/ListTasks" => unary(ListTasksResponse { tasks: state.tasks.clone() }),
-        "Control/ListServices" => unary(ListServicesResponse {
+        "Nodes/ListNodes" => unary(ListNodesResponse { nodes: state.nodes.clone() }),
+        "Networks/ListNetworks" => unary(ListNetworksResponse::default()),
+        "Volumes/ListVolumes" => unary(ListVolumesResponse::default()),
+        "Tasks/ListTasks" => unary(ListTasksResponse { tasks: state.tasks.clone() }),
+        "Services/ListServices" => unary(ListServicesResponse {
             services: state.services.clone(),
             statuses: state.statuses(),
             ..ListServicesResponse::default()
         }),
-        "Control/GetService" => {
+        "Services/GetService" => {
             let reference = decode::<GetServiceRequest>(body).service;
             let service =
                 state.services.iter().find(|s| s.id == reference || s.spec_name() == reference);
@@ -63,7 +63,7 @@ fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
                 None => Status::not_found(format!("service {reference} not found")).into_http(),
             }
         }
-        "Control/UpdateService" => {
+        "Services/UpdateService" => {
             let request = decode::<UpdateServiceRequest>(body);
             drop(state);
             cluster.update_service(request);

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     fn begin(recorder: &Recorder, caller: Caller) -> (PendingEvent, ObjectName) {
-        let request = http::Request::post("/swarm.v1.Control/RemoveSecret").extension(caller);
+        let request = http::Request::post("/swarm.v1.Secrets/RemoveSecret").extension(caller);
         let mut request = request.body(()).unwrap();
         let event = recorder.begin(&mut request, AuditEvent::default(), 0);
         (event, request.extensions_mut().remove().unwrap())

@@ -94,9 +94,7 @@ fn every_rpc_has_rule_and_mutations_are_audited() {
     const DRY_RUN: &str = "TestTrustPolicy";
     let calls = swarm_api::rpc::methods();
     assert!(calls.iter().any(|rpc| rpc.path == "/swarm.v1.Images/CreateManifestList"));
-    for swarm_api::rpc::RpcMethod { path, .. } in calls {
-        let rule = required_role(&path).zip(effect(&path));
-        let (required, effect) = rule.unwrap_or_else(|| panic!("{path} has no rule"));
+    for &swarm_api::rpc::Method { path, role: required, effect, .. } in calls {
         let method = path.rsplit('/').next().unwrap();
         let is_plausible = match effect {
             Effect::Audited | Effect::AuditedBeforeCall => true,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use http::{HeaderValue, Request, Response};
 use swarm_api::ManagerStatus;
 use swarm_api::replica_read::{OPT_IN_HEADER, STORE_VERSION_HEADER};
+use swarm_api::rpc::ReadKind;
 use swarm_raft_store::{Member, Store};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -73,7 +74,7 @@ impl ReplicaReadGate {
     pub async fn admit(&self, kind: ReadKind, leader: &Member) -> Option<ReplicaRead> {
         timeout(CATCH_UP_TIMEOUT, self.wait_for_min_version()).await.ok()?;
         let statuses = match kind {
-            ReadKind::Nodes => {
+            ReadKind::ManagerStatuses => {
                 // Spawn a task, so that a throttled caller does not hold the lock that other callers need.
                 let (reads, leader) = (self.clone(), leader.clone());
                 let statuses = tokio::spawn(async move { reads.statuses(&leader).await });
@@ -115,49 +116,10 @@ impl ReplicaReadGate {
     }
 }
 
-/// Kind of objects read by an RPC.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadKind {
-    /// Nodes. Only the leader tracks manager reachability.
-    Nodes,
-    /// Objects that are fully contained in the store.
-    Objects,
-}
-
-impl ReadKind {
-    /// Classifies `request` if it is read-only and the client allows replica reads.
-    pub fn from_request<B>(request: &Request<B>) -> Option<Self> {
-        request
-            .headers()
-            .contains_key(OPT_IN_HEADER)
-            .then(|| Self::from_path(request.uri().path()))?
+/// Returns what `request` reads, if both its RPC and the client allow replica reads.
+pub fn read_kind<B>(request: &Request<B>) -> Option<ReadKind> {
+    if !request.headers().contains_key(OPT_IN_HEADER) {
+        return None;
     }
-
-    fn from_path(path: &str) -> Option<Self> {
-        match path.strip_prefix("/swarm.v1.")?.split_once('/')? {
-            // Only the leader has the measurements.
-            ("Control", "GetCanary") => None,
-            ("Control", "GetNode" | "ListNodes") => Some(Self::Nodes),
-            ("Control", method) if method.starts_with("Get") || method.starts_with("List") => {
-                Some(Self::Objects)
-            }
-            ("Watch", "Watch") => Some(Self::Objects),
-            _ => None,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn classifies_only_read_only_rpcs() {
-        assert_eq!(ReadKind::from_path("/swarm.v1.Control/ListServices"), Some(ReadKind::Objects));
-        assert_eq!(ReadKind::from_path("/swarm.v1.Watch/Watch"), Some(ReadKind::Objects));
-        assert_eq!(ReadKind::from_path("/swarm.v1.Control/GetNode"), Some(ReadKind::Nodes));
-        for path in ["/swarm.v1.Control/CreateService", "/swarm.v1.Logs/SubscribeLogs", "/x"] {
-            assert_eq!(ReadKind::from_path(path), None, "{path}");
-        }
-    }
+    swarm_api::rpc::method(request.uri().path())?.replica_read
 }

@@ -3,8 +3,8 @@
 use swarm_access::audit::Recorder;
 use swarm_access::managers::Managers;
 use swarm_api::audit_server::Audit as _;
-use swarm_api::control_server::Control as _;
 use swarm_api::dispatcher_server::Dispatcher as _;
+use swarm_api::services_server::Services as _;
 use swarm_api::{
     AuditEvent, ContainerAttachment, ContainerStatus, IpamConfig, Network, Node, NodeDescription,
     NodeRole, Platform, ReportAuditEventsRequest, SessionRequest, SyncAttachmentsRequest,

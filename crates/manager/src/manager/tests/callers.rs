@@ -130,21 +130,18 @@ async fn every_rpc_has_and_enforces_authorization_rule() {
     let rpcs = swarm_api::rpc::methods();
     assert!(rpcs.len() > 50);
     let mut failures = Vec::new();
-    for rpc in &rpcs {
-        let Some(required) = required_role(&rpc.path) else {
-            failures.push(format!("{} has no authorization rule", rpc.path));
-            continue;
-        };
+    for rpc in rpcs {
+        let required = rpc.role;
         for (kind, caller, satisfied_roles) in &callers {
-            let status = call(&routes, &rpc.path, caller).await;
-            if NODE_SERVICES.contains(&rpc.service.as_str()) {
+            let status = call(&routes, rpc.path, caller).await;
+            if NODE_SERVICES.contains(&rpc.service) {
                 let served = status.as_ref().is_none_or(|s| s.code() != Code::Unimplemented);
                 if served {
                     failures.push(format!("{} is served by a manager: {status:?}", rpc.path));
                 }
                 continue;
             }
-            let denied = denial_message(&rpc.path, status);
+            let denied = denial_message(rpc.path, status);
             if denied.is_none() != satisfied_roles.contains(&required) {
                 failures.push(format!(
                     "{} requires {required:?}, called by {kind}: {denied:?}",
@@ -160,10 +157,10 @@ async fn every_rpc_has_and_enforces_authorization_rule() {
 #[test]
 fn unknown_rpcs_have_no_authorization_rule() {
     for path in [
-        "/swarm.v1.Control/GetSecretData",
-        "/swarm.v1.Control/RemoveCluster2",
+        "/swarm.v1.Secrets/GetSecretData",
+        "/swarm.v1.Clusters/RemoveCluster2",
         "/swarm.v1.NodeCa/Sign",
-        "/swarm.v2.Control/GetCluster",
+        "/swarm.v2.Clusters/GetCluster",
         "/swarm.v1.Nothing/Get",
         "",
         "/",

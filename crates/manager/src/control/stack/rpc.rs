@@ -1,0 +1,29 @@
+//! Maps the RPCs of the `Stacks` service to their handlers and audited objects.
+
+use swarm_api::Stack;
+
+use crate::control::audit_resource::describe_new;
+use crate::control::{Control, stack, stack_quota};
+
+crate::control_service! {
+    impl stacks_server::Stacks for Control;
+
+    list_stack_quotas(ListStackQuotasRequest) -> ListStackQuotasResponse = stack_quota::list;
+    set_stack_quota(SetStackQuotaRequest) -> SetStackQuotaResponse = stack_quota::set,
+        audit |request, _| stack_quota::display_name(&request.stack);
+    remove_stack_quota(RemoveStackQuotaRequest) -> RemoveStackQuotaResponse = stack_quota::remove,
+        audit |request, _| stack_quota::display_name(&request.stack);
+    apply_stack(ApplyStackRequest) -> ApplyStackResponse = stack::apply,
+        audit |request, _|
+            describe_new::<Stack>(request.spec.as_ref().map(|spec| spec.name.as_str()));
+    upload_stack_files(UploadStackFilesRequest) -> UploadStackFilesResponse = stack::upload,
+        audit |request, _|
+            describe_new::<Stack>(request.spec.as_ref().map(|spec| spec.name.as_str()));
+    rollback_stack(RollbackStackRequest) -> RollbackStackResponse = stack::roll_back,
+        audit |request, _| format!("stack {}", request.stack);
+    remove_stack(RemoveStackRequest) -> RemoveStackResponse = stack::remove,
+        audit |request, _| format!("stack {}", request.stack);
+    list_stacks(ListStacksRequest) -> ListStacksResponse = stack::list;
+    get_stack(GetStackRequest) -> GetStackResponse = stack::get;
+    diff_stack(DiffStackRequest) -> DiffStackResponse = stack::compare;
+}

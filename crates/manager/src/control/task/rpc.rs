@@ -1,0 +1,14 @@
+//! Maps the RPCs of the `Tasks` service to their handlers and audited objects.
+
+use crate::control::{Control, task};
+
+crate::control_service! {
+    impl tasks_server::Tasks for Control;
+
+    list_tasks(ListTasksRequest) -> ListTasksResponse = task::list;
+    get_task(GetTaskRequest) -> GetTaskResponse = task::get;
+    connect_task(ConnectTaskRequest) -> ConnectTaskResponse = task::connect::connect,
+        audit |request, _| format!("task {}", request.task);
+    disconnect_task(DisconnectTaskRequest) -> DisconnectTaskResponse = task::connect::disconnect,
+        audit |request, _| format!("task {}", request.task);
+}

@@ -1,0 +1,19 @@
+//! Maps the RPCs of the `Volumes` service to their handlers and audited objects.
+
+use crate::control::audit_resource::describe_volume;
+use crate::control::{Control, volume};
+
+crate::control_service! {
+    impl volumes_server::Volumes for Control;
+
+    list_volumes(ListVolumesRequest) -> ListVolumesResponse = volume::list::list;
+    move_volume(MoveVolumeRequest) -> VolumeOperationResponse = volume::movement::start,
+        audit |request, view| describe_volume(view, &request.volume);
+    cancel_volume_operation(CancelVolumeOperationRequest) -> VolumeOperationResponse =
+        volume::operation::cancel,
+        audit |request, view| describe_volume(view, &request.volume);
+    abandon_volume(AbandonVolumeRequest) -> AbandonVolumeResponse = volume::abandon::abandon,
+        audit |request, view| describe_volume(view, &request.volume);
+    remove_volume(RemoveVolumeRequest) -> RemoveVolumeResponse = volume::removal::remove_volume,
+        audit |request, view| describe_volume(view, &request.volume);
+}
