@@ -19,7 +19,7 @@ impl StoreInvariant for NodeCapacity {
             let tasks: Vec<&Task> =
                 active.iter().copied().filter(|task| !awaits_predecessor(task, &active)).collect();
             let capacity = node.description.as_ref().and_then(|d| d.resources.as_ref());
-            let reserved: i64 = tasks.iter().map(|task| reserved_memory(task)).sum();
+            let reserved = required_memory(&active);
             if reserved > capacity.map_or(0, |r| r.memory_bytes) {
                 return Err(format!("node capacity: {} has reserved {reserved} bytes", node.id));
             }
@@ -37,6 +37,33 @@ impl StoreInvariant for NodeCapacity {
         }
         Ok(())
     }
+}
+
+/// Returns the memory that the active tasks of a node can need at the same time.
+///
+/// A stop-first replacement shares the reservation of its predecessor (ADR 22). This remains true
+/// if it is canceled, for example by a scale-down: it stays assigned until its node reports, but
+/// never starts.
+fn required_memory(tasks: &[&Task]) -> i64 {
+    #[derive(Default)]
+    struct SlotMemory {
+        /// Sum of the tasks that have started or may start.
+        running: i64,
+        /// Largest of the other tasks.
+        held_back: i64,
+    }
+
+    let mut slots: BTreeMap<(&str, u64), SlotMemory> = BTreeMap::new();
+    for task in tasks {
+        let slot = slots.entry((task.service_id.as_str(), task.slot)).or_default();
+        let may_start = matches!(task.desired_state(), TaskState::Running | TaskState::Complete);
+        if may_start || task.state() > TaskState::Ready {
+            slot.running += reserved_memory(task);
+        } else {
+            slot.held_back = slot.held_back.max(reserved_memory(task));
+        }
+    }
+    slots.values().map(|slot| slot.running.max(slot.held_back)).sum()
 }
 
 /// Returns whether the task is waiting for another task in the same slot on this node to stop.

@@ -88,14 +88,40 @@ fn detects_second_task_in_slot_unless_replacing() {
     check_all::<one_task_per_slot::OneTaskPerSlot>(&snapshots).unwrap();
 }
 
+/// Returns a running task with a memory reservation.
+fn reserving(id: &str, memory_bytes: i64) -> Task {
+    let reservations = Some(Resources { memory_bytes, ..Resources::default() });
+    let resources = Some(ResourceRequirements { reservations, ..Default::default() });
+    let spec = TaskSpec { resources, ..TaskSpec::default() };
+    Task { spec: Some(spec.into()), ..task(id, TaskState::Running) }
+}
+
+#[test]
+fn replacement_shares_a_reservation_unless_it_can_start() {
+    use TaskState::{Assigned, Ready, Remove, Running, Shutdown};
+
+    for (state, desired, slot, memory, fits) in [
+        (Assigned, Ready, 1, 60, true),
+        (Assigned, Remove, 1, 60, true),
+        (Ready, Shutdown, 1, 60, true),
+        (Assigned, Running, 1, 60, false),
+        (Running, Shutdown, 1, 60, false),
+        (Assigned, Remove, 2, 60, false),
+        (Assigned, Ready, 1, 101, false),
+    ] {
+        let mut second = Task { slot, ..reserving("b", memory) };
+        second.set_desired_state(desired);
+        second.status.get_or_insert_default().set_state(state);
+
+        let writes = vec![put_tasks(vec![reserving("a", 60), second])];
+        let snapshots = views_after(NodeAvailability::Active, writes);
+        let result = check_all::<node_capacity::NodeCapacity>(&snapshots);
+        assert_eq!(result.is_ok(), fits, "{state:?} {desired:?} {slot} {memory}");
+    }
+}
+
 #[test]
 fn detects_overcommitted_node() {
-    let reserving = |id: &str, memory_bytes| {
-        let reservations = Some(Resources { memory_bytes, ..Resources::default() });
-        let resources = Some(ResourceRequirements { reservations, ..Default::default() });
-        let spec = TaskSpec { resources, ..TaskSpec::default() };
-        Task { spec: Some(spec.into()), ..task(id, TaskState::Running) }
-    };
     let writes = vec![put_tasks(vec![reserving("a", 60)]), put_tasks(vec![reserving("b", 60)])];
     let snapshots = views_after(NodeAvailability::Active, writes);
     assert_violation::<node_capacity::NodeCapacity>(&snapshots, "node capacity");
