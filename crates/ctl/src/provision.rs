@@ -1,31 +1,46 @@
-//! Installs and removes swarmd on remote hosts over SSH (ADR 65).
-//!
-//! Each host has one SSH connection, on which a shell script runs as root and executes requests. The script reverts its
-//! changes unless it receives `commit`, so a failed host is left unchanged even if the connection is lost.
-//!
-//! - [`script`], [`session`]: the script, and the connection to it.
-//! - [`login`]: logs in and obtains root privileges.
-//! - [`facts`], [`preflight`]: the properties of a host, and the checks on them.
-//! - [`package`]: selects the package for a host.
-//! - [`host`]: the installation steps.
-//! - [`progress`]: a status line for each host.
+//! Options, prompts and progress output of the commands that use [`swarm_provision`].
 
-pub mod facts;
-pub mod host;
 pub mod login;
-pub mod package;
-pub mod preflight;
 pub mod progress;
-pub mod script;
-mod session;
 
+use std::path::PathBuf;
+
+use anyhow::{Context, Error, Result, anyhow};
+use clap::Args;
+use swarm_provision::{Host, Packages};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::EXIT_INTERRUPTED;
 use crate::output;
 
-/// Node label that records the SSH destination of the host, for `node rm --uninstall`.
-pub const DESTINATION_LABEL: &str = "swarm.ssh-destination";
+// The `--package` option.
+#[derive(Args, Debug, Default)]
+pub struct PackageFlags {
+    /// Package to install (deb, rpm or tar), or a release directory from which one is selected for each host (default:
+    /// the binaries or packages next to swarmctl)
+    #[arg(long, value_name = "FILE|DIR")]
+    pub package: Option<PathBuf>,
+}
+
+impl PackageFlags {
+    /// Lists the packages that the option refers to.
+    pub fn find(&self) -> Result<Packages> {
+        if let Some(path) = &self.package {
+            return Packages::find(path)
+                .with_context(|| format!("invalid --package {}", path.display()));
+        }
+
+        let executable = std::env::current_exe().context("failed to locate swarmctl")?;
+        let dir = executable.parent().context("failed to locate swarmctl")?;
+        Ok(Packages::from_installation(dir))
+    }
+}
+
+/// Reverts the changes and returns `error`, extended with the resulting state of the host.
+pub async fn revert(host: Host, error: Error) -> Error {
+    let outcome = host.revert().await;
+    anyhow!("{error:#} ({outcome})")
+}
 
 /// Returns a token that the first Ctrl-C cancels, so that the command can clean up. The second one exits immediately.
 pub fn cancel_on_interrupt() -> CancellationToken {

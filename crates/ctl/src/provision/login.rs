@@ -1,16 +1,14 @@
-//! Logs in to hosts and obtains root privileges, with sudo if necessary.
+//! Logs in to hosts with a sudo password from a file or the terminal.
 
 use std::cell::RefCell;
 use std::io::{IsTerminal, stderr, stdin};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use clap::Args;
 use futures::{StreamExt, stream};
 use swarm_client::ssh::Destination;
+use swarm_provision::Host;
 
-use super::host::Host;
-use super::script;
-use super::session::{Marker, Session};
 use crate::input::terminal::prompt_password;
 use crate::{input, output};
 
@@ -59,26 +57,7 @@ impl Login {
         if stderr().is_terminal() {
             output::diagnostic(format_args!("Connecting to {destination}"));
         }
-        let mut session = Session::open(destination)?;
-        let mut response = session.exchange(script::ELEVATE.as_bytes()).await?;
-        let needs_password = response.marker == Marker::Password;
-        if needs_password {
-            let password = self.password(destination)?;
-            response = session.exchange(format!("{password}\n").as_bytes()).await?;
-        }
-        match response.marker {
-            Marker::Ok => {}
-            Marker::Password => bail!("{NO_ROOT}: sudo rejected the password"),
-            _ if session.has_ssh_failed().await => {
-                return Err(session.error("failed to connect", &response.text));
-            }
-            _ => return Err(session.error(NO_ROOT, &response.text)),
-        }
-        let response = session.exchange(script::SERVER.as_bytes()).await?;
-        if response.marker != Marker::Ok {
-            return Err(session.error("failed to start the installation script", &response.text));
-        }
-        Ok(Host::new(destination.clone(), session, needs_password))
+        Host::connect(destination, || self.password(destination)).await
     }
 
     fn password(&self, destination: &Destination) -> Result<String> {

@@ -4,9 +4,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use swarm_api::size::format_decimal;
 use swarm_client::ssh::Destination;
+use swarm_provision::{Event, Facts};
 
-use crate::output::redraw::StatusLines;
+use crate::output::redraw::{StatusLines, bar};
+
+const BAR_WIDTH: usize = 20;
 
 /// Status lines of all hosts. Output errors are ignored, so that they cannot interrupt an installation.
 pub struct Progress {
@@ -46,10 +50,38 @@ impl Status<'_> {
         self.progress.redraw(&[]);
     }
 
-    /// Replaces the status only on a terminal, for updates that are too frequent for a log.
-    pub fn set_transient(&self, text: impl Display) {
-        if self.progress.display.borrow().is_terminal() {
+    /// Shows the progress of an installation.
+    pub fn report(&self, event: Event<'_>) {
+        match event {
+            Event::Inspecting => self.set("checking the host"),
+            Event::WaitingForLock => self.set("waiting for another installation to finish"),
+            Event::Uploading { package, sent, size } => self.show_upload(package, sent, size),
+            Event::Installing => self.set("installing the package"),
+            Event::AlreadyInstalled => {
+                self.print("swarmd is already installed and is not upgraded")
+            }
+            Event::StartingDaemon => self.set("starting swarmd"),
+        }
+    }
+
+    /// Only a terminal shows the bar, because its updates are too frequent for a log.
+    fn show_upload(&self, package: &str, sent: u64, size: u64) {
+        let text = format!("uploading {package} ({})", format_decimal(size));
+        if sent == 0 {
             self.set(text);
+        } else if self.progress.display.borrow().is_terminal() {
+            let percent = (sent * 100 / size) as usize;
+            self.set(format_args!("{text} {}", bar(BAR_WIDTH, percent, 100)));
+        }
+    }
+
+    /// Prints a warning if the daemon on the host does not start at boot.
+    pub fn warn_without_systemd(&self, facts: &Facts) {
+        if !facts.has_systemd && !facts.is_running {
+            self.print(
+                "warning: the host does not run systemd; configure its init system to start swarmd \
+                 at boot (current log: /var/log/swarmd.log)",
+            );
         }
     }
 

@@ -69,6 +69,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-node",
     "swarm-overlay-net",
     "swarm-plugin",
+    "swarm-provision",
     "swarm-proxy-protocol",
     "swarm-raft-store",
     "swarm-scan",

@@ -15,8 +15,8 @@ use swarm_client::ssh::Destination;
 use crate::client::Client;
 use crate::commands::cluster::{Availability, Role};
 use crate::error::join_errors;
+use crate::provision::PackageFlags;
 use crate::provision::login::{Login, LoginFlags};
-use crate::provision::package::{PackageFlags, Packages};
 use installer::{Installer, NodeOptions};
 
 /// Maximum number of hosts that are installed concurrently.
@@ -49,7 +49,7 @@ impl AddFlags {
     /// Adds each host. A failed host does not affect the others.
     pub async fn run(self, client: &Client) -> Result<()> {
         self.validate()?;
-        let packages = Packages::find(&self.package)?;
+        let packages = self.package.find()?;
         let options = NodeOptions {
             role: self.role,
             availability: self.availability,

@@ -7,19 +7,16 @@ use swarm_client::config::ConfigError;
 use swarm_client::config::context::Context;
 use swarm_client::config::store::ContextStore;
 use swarm_client::ssh::Destination;
+use swarm_provision::{DESTINATION_LABEL, Facts, Host, MANAGEMENT_PORT, Packages, Ports};
 
 use super::InitFlags;
 use crate::client::Client;
 use crate::client::target::DaemonTarget;
 use crate::commands::cluster::unlock_key;
 use crate::output;
-use crate::provision::facts::Facts;
-use crate::provision::host::{Host, warn_without_systemd};
 use crate::provision::login::{Login, LoginFlags};
-use crate::provision::package::{PackageFlags, Packages};
-use crate::provision::preflight::{MANAGEMENT_PORT, Ports};
 use crate::provision::progress::{Progress, Status};
-use crate::provision::{DESTINATION_LABEL, cancel_on_interrupt};
+use crate::provision::{PackageFlags, cancel_on_interrupt, revert};
 
 // Options of `init` for a remote host.
 #[derive(Args, Debug)]
@@ -60,7 +57,7 @@ struct Prepared {
 /// Creates the cluster on `destination` and makes its context the current one.
 pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
     flags.build_request()?;
-    let (packages, store) = (Packages::find(&flags.remote.package)?, ContextStore::open()?);
+    let (packages, store) = (flags.remote.package.find()?, ContextStore::open()?);
     let login = Login::new(&flags.remote.login).await?.connect(destination).await;
     let mut host = login.with_context(|| destination.to_string())?;
     let (cancel, progress) = (cancel_on_interrupt(), Progress::new());
@@ -69,10 +66,10 @@ pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
     let result = cancel.run_until_cancelled(steps).await;
     let prepared = match result.unwrap_or_else(|| Err(anyhow!("interrupted"))) {
         Ok(prepared) => prepared,
-        Err(error) => return Err(host.revert(error).await.context(destination.to_string())),
+        Err(error) => return Err(revert(host, error).await.context(destination.to_string())),
     };
     host.commit().await.with_context(|| destination.to_string())?;
-    warn_without_systemd(&prepared.facts, &status);
+    status.warn_without_systemd(&prepared.facts);
     drop(status);
     match store.add(&prepared.context) {
         Ok(()) | Err(ConfigError::AlreadyExists(_)) => store.set_current(&prepared.context.name)?,
@@ -88,7 +85,7 @@ async fn prepare(
     store: &ContextStore,
     status: &Status<'_>,
 ) -> Result<Prepared> {
-    let facts = host.inspect(status).await?;
+    let facts = host.inspect(|event| status.report(event)).await?;
     let context = new_context(&flags.remote, &facts, &host.destination, store)?;
     if host.needs_password && !flags.remote.grant_access {
         bail!(
@@ -100,12 +97,12 @@ async fn prepare(
         Some(membership) if membership.is_manager => host.begin().await?,
         Some(_) => bail!("the host is a worker of a cluster: run 'swarmctl leave' on it first"),
         None => {
-            host.install(&facts, packages, ports(flags)?, status).await?;
-            host.call("create the cluster", &["expect_membership"]).await?;
+            host.install(&facts, packages, ports(flags)?, |event| status.report(event)).await?;
+            host.expect_membership().await?;
         }
     }
     if flags.remote.grant_access && facts.uses_sudo {
-        host.call("add the sudo rule", &["grant_access"]).await?;
+        host.grant_access().await?;
     }
     // ssh may prompt again, which would garble a status line.
     status.clear();

@@ -2,9 +2,8 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-
-use crate::provision::package::Format;
-use crate::provision::script::{self, command_line};
+use swarm_provision::Format;
+use swarm_provision::script::{self, command_line};
 
 /// Path of the script on the new machine. It contains the token, so it is not on a disk.
 const SCRIPT_PATH: &str = "/run/swarmd-join.sh";

@@ -8,6 +8,9 @@ use swarm_api::{
     data_path,
 };
 use swarm_ca::JoinToken;
+use swarm_provision::{
+    DESTINATION_LABEL, Facts, Host, JoinOptions, MANAGEMENT_PORT, Membership, Packages, Ports,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::hostnames::Hostnames;
@@ -16,12 +19,8 @@ use crate::client::{Client, call};
 use crate::commands::cluster::{self, Availability, Role};
 use crate::commands::node::{find, role, update_spec};
 use crate::error::is_not_found;
-use crate::provision::DESTINATION_LABEL;
-use crate::provision::facts::{Facts, Membership};
-use crate::provision::host::{Host, warn_without_systemd};
-use crate::provision::package::Packages;
-use crate::provision::preflight::{MANAGEMENT_PORT, Ports};
 use crate::provision::progress::{Progress, Status};
+use crate::provision::revert;
 
 /// Lifetime of a host's token, which is created immediately before the host joins.
 const TOKEN_TTL: Duration = Duration::from_secs(600);
@@ -79,7 +78,7 @@ impl Installer {
             Ok(prepared) => prepared,
             Err(error) => {
                 status.set("failed; cleaning up");
-                let error = host.revert(error).await;
+                let error = revert(host, error).await;
                 return match self.remove_joined_node(token.as_ref()).await {
                     Ok(()) => Err(error),
                     Err(cause) => bail!("{error:#}; failed to remove the node: {cause:#}"),
@@ -87,7 +86,7 @@ impl Installer {
             }
         };
         host.commit().await?;
-        warn_without_systemd(&facts, &status);
+        status.warn_without_systemd(&facts);
         let is_promoted = self.options.role == Role::Manager && node.role() == NodeRole::Worker;
         if is_promoted {
             status.set("promoting the node");
@@ -108,12 +107,13 @@ impl Installer {
         token: &mut Option<JoinToken>,
         status: &Status<'_>,
     ) -> Result<(Node, Facts)> {
-        let facts = host.inspect(status).await?;
+        let facts = host.inspect(|event| status.report(event)).await?;
         let node_id = match &facts.membership {
             Some(membership) => self.check_member(membership).await?,
             None => {
                 self.hostnames.reserve(&facts.hostname, &host.destination)?;
-                host.install(&facts, &self.packages, self.ports, status).await?;
+                host.install(&facts, &self.packages, self.ports, |event| status.report(event))
+                    .await?;
                 status.set("joining the cluster");
                 let created = cluster::create_token(&self.client, Role::Worker, TOKEN_TTL, true);
                 let node_id = self.join(host, token.insert(created.await?)).await?;
@@ -155,14 +155,14 @@ impl Installer {
 
     /// Joins the host and returns its node ID, as recorded by the managers.
     async fn join(&self, host: &mut Host, token: &JoinToken) -> Result<String> {
-        let NodeOptions { advertise_addr, data_path_addr, .. } = &self.options;
-        let mut args = vec![token.to_string(), "--availability=pause".to_owned()];
-        args.extend(advertise_addr.iter().map(|addr| format!("--advertise-addr={addr}")));
-        args.extend(data_path_addr.iter().map(|addr| format!("--data-path-addr={addr}")));
-        args.extend(self.manager_addrs.iter().cloned());
-        let mut words = vec!["join_cluster"];
-        words.extend(args.iter().map(String::as_str));
-        host.call("join the cluster", &words).await?;
+        let options = JoinOptions {
+            token: &token.to_string(),
+            managers: &self.manager_addrs,
+            advertise_addr: self.options.advertise_addr.as_deref(),
+            data_path_addr: self.options.data_path_addr.as_deref(),
+        };
+        host.join(options).await?;
+
         let (root_ca, digest) = (cluster::get_cluster(&self.client).await?.root_ca, token.digest());
         let mut records = root_ca.into_iter().flat_map(|root| root.temporary_tokens);
         let record = records.find(|record| record.digest == digest && !record.used_by.is_empty());

@@ -10,14 +10,12 @@ use swarm_api::{
     VolumeCondition,
 };
 use swarm_client::ssh::Destination;
+use swarm_provision::{DESTINATION_LABEL, Facts, Host};
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
 use crate::commands::node::{drain, find, role, update_spec};
 use crate::output;
-use crate::provision::DESTINATION_LABEL;
-use crate::provision::facts::Facts;
-use crate::provision::host::Host;
 use crate::provision::login::Login;
 use crate::provision::progress::Progress;
 
@@ -61,28 +59,17 @@ impl Uninstaller<'_> {
         let nodes = call!(self.client, list_nodes, ListNodesRequest::default())?.nodes;
         let node = self.identify(&facts, &host.destination, named, &nodes).await?;
         if facts.is_installed {
-            host.call("uninstall swarmd", &["installation_format"]).await?;
-            let containers = host.call("list the containers", &["list_containers"]).await?;
+            host.check_removable().await?;
+            let has_containers = host.has_containers().await?;
             let message = "the host has standalone containers: remove them, or use --force";
-            ensure!(self.force || containers.is_empty(), message);
+            ensure!(self.force || !has_containers, message);
         }
         let is_last = nodes.len() == 1 && node.is_some();
         if let Some(node) = &node {
             self.release(host, node, is_last).await?;
         }
-        if facts.is_installed {
-            // Leaving releases the default network only if no container uses it.
-            host.call("remove the containers", &["remove_containers"]).await?;
-            host.call("remove the local networks", &["remove_local_networks"]).await?;
-        }
-        if facts.membership.is_some() {
-            host.call("leave the cluster", &["ctl", "leave", "--force"]).await?;
-        }
-        if facts.is_installed {
-            let notice = host.call("uninstall swarmd", &["uninstall"]).await?;
-            if !notice.is_empty() {
-                output::diagnostic(format_args!("{}: {notice}", host.destination));
-            }
+        if let Some(notice) = host.uninstall(&facts).await? {
+            output::diagnostic(format_args!("{}: {notice}", host.destination));
         }
         if let Some(node) = node.filter(|_| !is_last) {
             call!(self.client, remove_node, RemoveNodeRequest { node: node.id, force: true })?;
@@ -141,7 +128,7 @@ impl Uninstaller<'_> {
         }
         if node.role() == NodeRole::Manager || node.desired_role() == NodeRole::Manager {
             // Restarts the idle timeout of the script, which is too short for both a drain and a demotion.
-            host.call("demote the node", &["true"]).await?;
+            host.keep_alive().await?;
             role::change_and_wait(client, &node.id, NodeRole::Worker).await?;
         }
         Ok(())
@@ -167,12 +154,12 @@ impl Uninstaller<'_> {
 async fn inspect(host: &mut Host) -> Result<Facts> {
     let progress = Progress::new();
     let status = progress.status(&host.destination);
-    let facts = host.inspect(&status).await?;
+    let facts = host.inspect(|event| status.report(event)).await?;
     if !facts.is_installed || facts.is_running {
         return Ok(facts);
     }
-    host.call("start swarmd", &["start_daemon"]).await?;
-    host.facts().await
+    host.start_daemon().await?;
+    Ok(host.facts().await?)
 }
 
 /// Fails if the host reports the ID of `node` although `destination` belongs to another node. A compromised host could

@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
 use aws_lc_rs::digest::{Context, SHA256};
 use tempfile::TempPath;
+
+use crate::error::PackageError;
 
 /// File in a release directory that lists the checksums of the packages.
 const CHECKSUMS_FILE: &str = "SHA256SUMS";
@@ -58,29 +59,33 @@ pub struct PackageFile {
 
 impl PackageFile {
     /// Reads the file. Fails if its directory has a checksum list with another checksum for it.
-    pub(super) fn read(path: PathBuf, format: Format) -> Result<Self> {
+    pub(super) fn read(path: PathBuf, format: Format) -> Result<Self, PackageError> {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let package = Self::new(path, name, format, None)?;
         let list_path = package.path.with_file_name(CHECKSUMS_FILE);
         let list = match std::fs::read_to_string(&list_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(package),
-            list => list.with_context(|| format!("failed to read {}", list_path.display()))?,
+            list => list.map_err(PackageError::read(&list_path))?,
         };
         if listed_checksum(&list, &package.name).is_some_and(|sum| sum != package.sha256) {
-            bail!("{} does not match its checksum in {}", package.name, list_path.display());
+            return Err(PackageError::Checksum { name: package.name, list: list_path });
         }
         Ok(package)
     }
 
     /// Reads an archive of the local installation.
-    pub(super) fn from_archive(archive: TempPath) -> Result<Self> {
+    pub(super) fn from_archive(archive: TempPath) -> Result<Self, PackageError> {
         let name = "the local installation".to_owned();
         Self::new(archive.to_path_buf(), name, Format::Tar, Some(archive))
     }
 
-    fn new(path: PathBuf, name: String, format: Format, temp: Option<TempPath>) -> Result<Self> {
-        let (size, sha256) =
-            checksum(&path).with_context(|| format!("failed to read {}", path.display()))?;
+    fn new(
+        path: PathBuf,
+        name: String,
+        format: Format,
+        temp: Option<TempPath>,
+    ) -> Result<Self, PackageError> {
+        let (size, sha256) = checksum(&path).map_err(PackageError::read(&path))?;
         let is_compressed = path.extension().is_none_or(|extension| extension != "tar");
         let extracted = if is_compressed { size * COMPRESSION_RATIO } else { size };
         let required_space = size + 2 * extracted;

@@ -3,9 +3,10 @@
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use anyhow::{Context, Result};
 use tar::{Builder, Header};
 use tempfile::TempPath;
+
+use crate::error::PackageError;
 
 /// Top-level directory of the archive.
 const ROOT: &str = "swarm";
@@ -33,9 +34,8 @@ const FILES: &[(&str, u32, &str)] = &[
 ];
 
 /// Writes the archive for the binaries in `dir` to a temporary file. Performs blocking I/O.
-pub fn archive(dir: &Path) -> Result<TempPath> {
-    write_archive(dir)
-        .with_context(|| format!("failed to archive the binaries in {}", dir.display()))
+pub fn archive(dir: &Path) -> Result<TempPath, PackageError> {
+    write_archive(dir).map_err(|source| PackageError::Archive { dir: dir.to_owned(), source })
 }
 
 fn write_archive(dir: &Path) -> io::Result<TempPath> {
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn includes_every_systemd_unit() {
-        let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/systemd");
+        let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../deploy/systemd");
         for unit in units.read_dir().unwrap() {
             let path = format!("lib/systemd/system/{}", unit.unwrap().file_name().display());
             assert!(FILES.iter().any(|(name, ..)| *name == path), "{path} is missing");

@@ -1,15 +1,15 @@
 //! The POSIX shell scripts that run on a host, and the quoting of their arguments.
 
-use anyhow::{Result, ensure};
+use crate::error::{ProvisionError, Result};
 
 /// Obtains root privileges and starts a new shell on the same input.
-pub const ELEVATE: &str = include_str!("script/elevate.sh");
+pub(crate) const ELEVATE: &str = include_str!("script/elevate.sh");
 
 /// Functions that install swarmd, start it and join a cluster.
 pub const INSTALL: &str = include_str!("script/install.sh");
 
 /// The script that executes the requests of a session.
-pub const SERVER: &str = concat!(
+pub(crate) const SERVER: &str = concat!(
     include_str!("script/install.sh"),
     include_str!("script/facts.sh"),
     include_str!("script/remove.sh"),
@@ -19,8 +19,10 @@ pub const SERVER: &str = concat!(
 /// Formats a command and its arguments as one line of shell code.
 pub fn command_line(words: &[&str]) -> Result<String> {
     let has_control = words.iter().any(|word| word.contains(char::is_control));
-    ensure!(!has_control, "invalid argument: control characters are not allowed");
-    Ok(shlex::try_join(words.iter().copied())?)
+    if has_control {
+        return Err(ProvisionError::InvalidArgument);
+    }
+    shlex::try_join(words.iter().copied()).map_err(|_| ProvisionError::InvalidArgument)
 }
 
 #[cfg(test)]

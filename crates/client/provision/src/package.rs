@@ -5,24 +5,14 @@ mod installation;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
-use clap::Args;
 use tokio::sync::OnceCell;
 
-use super::facts::Facts;
+use crate::error::PackageError;
+use crate::facts::Facts;
 pub use file::{Format, PackageFile};
 
 /// Supported architectures: the kernel's name and Debian's name.
 const ARCHITECTURES: [[&str; 2]; 2] = [["x86_64", "amd64"], ["aarch64", "arm64"]];
-
-// The `--package` option.
-#[derive(Args, Debug, Default)]
-pub struct PackageFlags {
-    /// Package to install (deb, rpm or tar), or a release directory from which one is selected for each host (default:
-    /// the binaries or packages next to swarmctl)
-    #[arg(long, value_name = "FILE|DIR")]
-    pub package: Option<PathBuf>,
-}
 
 /// The packages to select from.
 pub struct Packages {
@@ -48,27 +38,22 @@ enum Source {
 }
 
 impl Packages {
-    /// Lists the packages that `flags` refers to.
-    pub fn find(flags: &PackageFlags) -> Result<Self> {
-        let Some(path) = &flags.package else { return Self::next_to_executable() };
-        let origin = path.display().to_string();
-        let metadata = path.metadata().with_context(|| format!("invalid --package {origin}"))?;
+    /// Lists the packages at `path`, which is a package or a release directory.
+    pub fn find(path: &Path) -> Result<Self, PackageError> {
+        let metadata = path.metadata().map_err(PackageError::read(path))?;
         let candidates = match metadata.is_dir() {
             true => list_directory(path)?,
-            false => Package::from_path(path.clone()).into_iter().collect(),
+            false => Package::from_path(path.to_owned()).into_iter().collect(),
         };
         if candidates.is_empty() {
-            bail!(
-                "invalid --package {origin}: expected a .deb, .rpm, .tar.gz or .tar package of \
-                 swarmd, or a directory that contains one"
-            );
+            return Err(PackageError::NotFound);
         }
-        Ok(Self { candidates, origin })
+        Ok(Self { candidates, origin: path.display().to_string() })
     }
 
-    fn next_to_executable() -> Result<Self> {
-        let executable = std::env::current_exe().context("failed to locate swarmctl")?;
-        let dir = executable.parent().context("failed to locate swarmctl")?;
+    /// Offers the binaries in `dir`, and the packages in it for other architectures. There may be
+    /// none, which suffices for hosts that already have swarmd.
+    pub fn from_installation(dir: &Path) -> Self {
         let mut candidates = list_directory(dir).unwrap_or_default();
         if dir.join("swarmd").is_file() {
             let architecture = Some(std::env::consts::ARCH);
@@ -77,22 +62,23 @@ impl Packages {
             let file = OnceCell::new();
             candidates.push(Package { source, format: Format::Tar, architecture, file });
         }
-        Ok(Self { candidates, origin: dir.display().to_string() })
+        Self { candidates, origin: dir.display().to_string() }
     }
 
     /// Returns the package for the host. The distribution's format takes precedence over an archive.
-    pub fn select(&self, facts: &Facts) -> Result<&Package> {
-        let (architecture, origin) = (facts.architecture.as_str(), &self.origin);
+    pub(crate) fn select(&self, facts: &Facts) -> Result<&Package, PackageError> {
+        let architecture = facts.architecture.as_str();
+        let origin = self.origin.clone();
         if !ARCHITECTURES.iter().any(|[name, _]| *name == architecture) {
-            bail!("the architecture {architecture} is not supported: expected x86_64 or aarch64");
+            return Err(PackageError::UnsupportedArchitecture(architecture.to_owned()));
         }
         let fits = |p: &&Package| p.architecture.is_none_or(|name| name == architecture);
         let matching: Vec<&Package> = self.candidates.iter().filter(fits).collect();
         if matching.is_empty() {
-            bail!(
-                "the host's architecture is {architecture}, but {origin} provides no package for \
-                 it: specify a package or a release directory with --package"
-            );
+            return Err(PackageError::WrongArchitecture {
+                architecture: architecture.to_owned(),
+                origin,
+            });
         }
         let formats =
             [(Format::Deb, facts.has_dpkg), (Format::Rpm, facts.has_rpm), (Format::Tar, true)];
@@ -101,10 +87,10 @@ impl Packages {
             match (packages.next(), packages.next()) {
                 (None, _) => {}
                 (Some(package), None) => return Ok(package),
-                _ => bail!("{origin} contains several versions: specify one with --package"),
+                _ => return Err(PackageError::Ambiguous { origin }),
             }
         }
-        bail!("the host's package manager cannot install {origin}: use the .tar.gz package")
+        Err(PackageError::WrongFormat { origin })
     }
 }
 
@@ -118,7 +104,7 @@ impl Package {
     }
 
     /// Returns the file with its checksum. The work is done once for all hosts.
-    pub async fn open(&self) -> Result<&PackageFile> {
+    pub async fn open(&self) -> Result<&PackageFile, PackageError> {
         let (source, format) = (self.source.clone(), self.format);
         let read = move || match source {
             Source::File(path) => PackageFile::read(path, format),
@@ -128,8 +114,8 @@ impl Package {
     }
 }
 
-fn list_directory(dir: &Path) -> Result<Vec<Package>> {
-    let entries = dir.read_dir().with_context(|| format!("failed to read {}", dir.display()))?;
+fn list_directory(dir: &Path) -> Result<Vec<Package>, PackageError> {
+    let entries = dir.read_dir().map_err(PackageError::read(dir))?;
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let packages = names.filter(|name| is_package_name(name));
     Ok(packages.filter_map(|name| Package::from_path(dir.join(name))).collect())
@@ -145,13 +131,13 @@ fn is_package_name(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn select(names: &[&str], architecture: &str, has_dpkg: bool) -> Result<PathBuf> {
+    fn select(names: &[&str], architecture: &str, has_dpkg: bool) -> Result<PathBuf, PackageError> {
         let dir = tempfile::tempdir().unwrap();
         names.iter().for_each(|name| std::fs::write(dir.path().join(name), "").unwrap());
-        let packages = Packages::find(&PackageFlags { package: Some(dir.path().into()) })?;
+        let packages = Packages::find(dir.path())?;
         let facts = Facts { architecture: architecture.into(), has_dpkg, ..Facts::default() };
         let Source::File(path) = &packages.select(&facts)?.source else { panic!("not a file") };
-        Ok(path.strip_prefix(dir.path())?.to_owned())
+        Ok(path.strip_prefix(dir.path()).unwrap().to_owned())
     }
 
     #[test]
@@ -172,6 +158,6 @@ mod tests {
         assert!(error(&names, "riscv64", true).contains("not supported"));
         assert!(error(&names[..1], "aarch64", true).contains("provides no package"));
         assert!(error(&[names[0], "swarmd_2_amd64.deb"], "x86_64", true).contains("several"));
-        assert!(error(&["notes.txt"], "x86_64", true).starts_with("invalid --package"));
+        assert!(error(&["notes.txt"], "x86_64", true).starts_with("expected a .deb"));
     }
 }

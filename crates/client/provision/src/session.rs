@@ -2,15 +2,16 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Error, Result, anyhow};
 use swarm_client::ssh::{Destination, EXIT_SSH_FAILED};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::time::timeout;
+
+use crate::error::{ProvisionError, Result};
 
 /// The first two options detect a dead connection. The others disable settings that are meant for interactive sessions.
 const SSH_OPTIONS: [&str; 5] = [
@@ -66,12 +67,13 @@ pub struct Session {
 
 impl Session {
     /// Starts `ssh`. The remote command is a single word, so that every login shell can run it.
-    pub fn open(destination: &Destination) -> Result<Self> {
-        let diagnostics = tempfile::tempfile().context("failed to create a temporary file")?;
+    pub fn open(destination: &Destination) -> io::Result<Self> {
+        let diagnostics = tempfile::tempfile()?;
         let mut command = destination.command(&SSH_OPTIONS, "sh");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(diagnostics.try_clone()?);
-        let mut ssh = command.kill_on_drop(true).spawn().context("failed to run ssh")?;
-        let output = ssh.stdout.take().context("failed to open the output of ssh")?;
+        let mut ssh = command.kill_on_drop(true).spawn()?;
+        let output =
+            ssh.stdout.take().ok_or_else(|| io::Error::other("its output is not a pipe"))?;
         Ok(Self { input: ssh.stdin.take(), output: BufReader::new(output), ssh, diagnostics })
     }
 
@@ -85,7 +87,7 @@ impl Session {
             self.receive().await
         };
         let result = timeout(RESPONSE_TIMEOUT, exchange).await;
-        result.map_err(|_| anyhow!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))
+        result.map_err(|_| ProvisionError::Timeout(RESPONSE_TIMEOUT))
     }
 
     /// Closes the input of the shell and returns its last response.
@@ -132,24 +134,13 @@ impl Session {
         }
     }
 
-    /// Returns an error that consists of `summary`, the last `output` of the shell, and the diagnostics of `ssh`.
-    pub fn error(&mut self, summary: &str, output: &str) -> Error {
+    /// Returns `output`, followed by the last diagnostics of `ssh`.
+    pub fn with_diagnostics(&mut self, output: &str) -> String {
         let length = self.diagnostics.metadata().map_or(0, |metadata| metadata.len());
         let mut bytes = Vec::new();
         let start = SeekFrom::Start(length.saturating_sub(DIAGNOSTICS_LENGTH));
         let _ = self.diagnostics.seek(start).and_then(|_| self.diagnostics.read_to_end(&mut bytes));
-        anyhow!(describe(summary, &format!("{output}\n{}", String::from_utf8_lossy(&bytes))))
-    }
-}
-
-/// Formats `summary` and the lines of `output` as one line.
-pub fn describe(summary: &str, output: &str) -> String {
-    let lines = output.lines().map(|line| line.trim().trim_start_matches("error: "));
-    let details: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
-    if details.is_empty() {
-        summary.to_owned()
-    } else {
-        format!("{summary}: {}", details.join("; "))
+        format!("{output}\n{}", String::from_utf8_lossy(&bytes))
     }
 }
 
@@ -173,11 +164,5 @@ mod tests {
         assert_eq!(parse_marker("Welcome!@@swarmctl:ok"), Some(Marker::Ok));
         assert_eq!(parse_marker("[sudo: @@swarmctl:password"), Some(Marker::Password));
         assert_eq!(parse_marker("cannot execute 'echo \"@@swarmctl:ok\"; exec sh'"), None);
-    }
-
-    #[test]
-    fn describes_output_on_one_line() {
-        assert_eq!(describe("failed", "a\r\n\nerror: b\n"), "failed: a; b");
-        assert_eq!(describe("failed", "\n"), "failed");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use anyhow::{Context, Result};
+use crate::error::{ProvisionError, Result};
 
 /// Properties of a host.
 #[derive(Debug, Default, Clone)]
@@ -50,16 +50,18 @@ pub struct Membership {
 
 impl Facts {
     /// Parses `KEY=VALUE` lines that were received at `now`. The last value of a key takes precedence.
-    pub fn parse(text: &str, now: SystemTime) -> Result<Self> {
+    pub(crate) fn parse(text: &str, now: SystemTime) -> Result<Self> {
         let values: BTreeMap<&str, &str> = text.lines().filter_map(|l| l.split_once('=')).collect();
         let flag = |key: &str| values.contains_key(key);
         let string = |key: &str| values.get(key).copied().unwrap_or_default().to_owned();
-        let number = |key: &str| {
-            string(key).parse::<u64>().with_context(|| format!("the host reported no valid {key}"))
+        let number = |key: &'static str| {
+            string(key).parse::<u64>().map_err(|_| ProvisionError::InvalidFact(key))
         };
         let ports = |key: &str| -> BTreeSet<u16> {
             string(key).split(' ').filter_map(|port| u16::from_str_radix(port, 16).ok()).collect()
         };
+        let host_time =
+            i64::try_from(number("time")?).map_err(|_| ProvisionError::InvalidFact("time"))?;
         let local_time = swarm_api::time::timestamp(now).seconds;
         let membership = Membership {
             cluster_id: string("cluster_id"),
@@ -75,7 +77,7 @@ impl Facts {
             udp_ports: ports("udp_ports"),
             free_install_space: number("free_install_kib")?.saturating_mul(1024),
             free_state_space: number("free_state_kib")?.saturating_mul(1024),
-            clock_offset: i64::try_from(number("time")?)?.saturating_sub(local_time),
+            clock_offset: host_time.saturating_sub(local_time),
             has_cgroups: flag("cgroups"),
             glibc: string("glibc"),
             has_libseccomp: flag("libseccomp"),
