@@ -139,8 +139,8 @@ fn apply_decision(
 ) -> Option<String> {
     let task = pass.task(&decision.task_id)?.clone();
     let stop_first_reason = match &decision.outcome {
-        Outcome::StopFirst { reason, .. } => reason.clone(),
-        _ => String::new(),
+        Outcome::StopFirst { reason, .. } => Some(reason.clone()),
+        _ => None,
     };
     let reason = match decision.outcome {
         Outcome::Unschedulable(reason) => reason,
@@ -151,7 +151,7 @@ fn apply_decision(
         }
         Outcome::Assigned(node_id) | Outcome::StopFirst { node_id, .. } => {
             let generic_resources = cluster.assigned_generic_resources(&node_id, &task.id).to_vec();
-            let assignment = (node_id.as_str(), generic_resources, stop_first_reason.as_str());
+            let assignment = (node_id.as_str(), generic_resources, stop_first_reason.as_deref());
             let Err(reason) = assign_to_node(pass, pools, service, &task, assignment) else {
                 return Some(node_id);
             };
@@ -212,7 +212,7 @@ fn assign_to_node(
     pools: &mut Option<IpPools>,
     service: &Service,
     task: &Task,
-    (node_id, generic_resources, stop_first_reason): (&str, Vec<GenericResource>, &str),
+    (node_id, generic_resources, stop_first_reason): (&str, Vec<GenericResource>, Option<&str>),
 ) -> Result<(), String> {
     let pools = pools.get_or_insert_with(|| IpPools::new(pass));
     let networks = attach_task(pass, pools, service, task, node_id)?;
@@ -221,10 +221,14 @@ fn assign_to_node(
     } else {
         "scheduler confirmed task can run on preassigned node"
     };
+
+    let is_stop_first = stop_first_reason.is_some();
+    let stop_first_reason = stop_first_reason.unwrap_or_default();
     pass.edit_task(&task.id, |t| {
         node_id.clone_into(&mut t.node_id);
         t.networks = networks;
         t.assigned_generic_resources = generic_resources;
+        t.scheduled_stop_first = is_stop_first;
         stop_first_reason.clone_into(&mut t.stop_first_reason);
         t.endpoint.clone_from(&service.endpoint);
     });

@@ -111,7 +111,9 @@ pub(crate) fn exclusivity_reason(service: &Service) -> Option<&'static str> {
 /// Returns whether the task starts only after its predecessor has stopped.
 pub(crate) fn is_stop_first(service: &Service, task: &Task) -> bool {
     let update_order = update_order(service, service.update_config());
-    update_order == UpdateOrder::StopFirst || !task.stop_first_reason.is_empty()
+    update_order == UpdateOrder::StopFirst
+        || task.scheduled_stop_first
+        || !task.stop_first_reason.is_empty()
 }
 
 /// Returns whether the task is ready to start and is waiting only for its predecessor.

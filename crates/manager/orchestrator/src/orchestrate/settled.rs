@@ -78,6 +78,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         assigned_generic_resources,
         eviction_reason,
         stop_first_reason,
+        scheduled_stop_first,
         userns,
         docker_socket,
         dns_scoped,
@@ -99,6 +100,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *image_access == old.image_access
         && *mount_image_access == old.mount_image_access
         && *stop_first_reason == old.stop_first_reason
+        && *scheduled_stop_first == old.scheduled_stop_first
         && (*userns, *docker_socket) == (old.userns, old.docker_socket)
         && *dns_scoped == old.dns_scoped
         && *volumes == old.volumes

@@ -89,6 +89,28 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
     }
 }
 
+#[test]
+fn change_to_start_first_does_not_overcommit_a_shared_reservation() {
+    let mut world = World::new(&["a"]);
+    set_memory(&world, 1000);
+    world.create_service("web", 1, |spec| {
+        reserve_memory(spec, 600);
+        set_update_config(spec, one_by_one());
+    });
+    world.converge();
+    world.set_image("web", "app:2");
+    world.run_passes();
+
+    let start_first = UpdateConfig { order: UpdateOrder::StartFirst.into(), ..one_by_one() };
+    world.update_service("web", |spec| set_update_config(spec, start_first));
+    world.run_passes();
+    let next = world.active_tasks("web").into_iter().find(|t| t.spec_version > 1).unwrap();
+    assert_eq!(next.desired_state(), TaskState::Ready);
+
+    world.advance_secs(60);
+    assert_eq!(active_images(&world), ["app:2"]);
+}
+
 /// A failure before the new task starts must not affect the running task.
 #[test]
 fn old_task_stops_only_after_replacement_is_ready() {
