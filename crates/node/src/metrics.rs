@@ -7,7 +7,6 @@
 mod cluster;
 mod events;
 mod http_proxy;
-mod metric;
 mod node;
 mod registry;
 mod server;
@@ -25,11 +24,11 @@ pub use self::server::check_token;
 
 use self::events::EventCounts;
 use self::http_proxy::ProxyMetrics;
-use self::metric::encode_text;
 use self::node::{NetworkMetrics, NodeMetrics, ProcessUsage};
 use self::server::MetricsServer;
 use crate::host::Host;
 use crate::membership::{Member, Membership};
+use swarm_metrics::encode_text;
 
 /// Collects metrics for a scrape.
 struct Exporter {

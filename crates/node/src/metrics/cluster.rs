@@ -10,8 +10,7 @@ use swarm_manager::control::metrics::{
     AdmissionMetrics, CertificateMetrics, FollowMetrics, Health, Metrics, ServiceMetrics,
     VolumeMetrics,
 };
-
-use super::metric::Metric;
+use swarm_metrics::Metric;
 
 /// Number of nano-CPUs in one CPU.
 const NANO_CPUS_PER_CPU: f64 = 1e9;

@@ -2,8 +2,7 @@
 
 use swarm_agent::http_proxy::{ProcessMetrics, Report, RouteMetrics};
 use swarm_api::latency;
-
-use super::metric::{Histogram, Metric};
+use swarm_metrics::{Histogram, Metric};
 
 /// Only every fourth latency bucket is exported, so that bounds grow by a factor of four and a route has few series.
 const BUCKET_STEP: usize = 4;
@@ -69,7 +68,7 @@ fn histogram(route: &RouteMetrics) -> Histogram {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::metric::encode_text;
+    use swarm_metrics::encode_text;
 
     #[test]
     fn exports_cumulative_buckets_per_route() {

@@ -7,10 +7,10 @@ use swarm_agent::usage::HostUsage;
 use swarm_api::NodeRole;
 use swarm_docker_types::node::role;
 use swarm_log_forwarder::DriverStats;
+use swarm_metrics::Metric;
 use tonic::Code;
 
 use super::http_proxy::ProxyMetrics;
-use super::metric::Metric;
 use crate::config::running::ReloadStats;
 use crate::server::rpc_metrics::RpcStats;
 

@@ -1,8 +1,7 @@
 //! Metrics of the cluster registry.
 
 use swarm_api::RegistryCollection;
-
-use super::metric::Metric;
+use swarm_metrics::Metric;
 
 /// Returns the metric for the expiry of the certificate, which has no sample without a registry.
 pub fn certificate_expiry(seconds: Option<i64>) -> Metric {

@@ -1,4 +1,7 @@
 //! Metric representation and OpenMetrics text encoding.
+//!
+//! There is no global registry: each component builds its metrics from its state for every scrape.
+#![forbid(unsafe_code)]
 
 use std::fmt;
 
@@ -89,7 +92,6 @@ impl Metric {
     }
 
     /// Returns the metric name as used in queries.
-    #[cfg(test)]
     pub fn name(&self) -> &'static str {
         self.name
     }
