@@ -40,6 +40,7 @@ impl Protocol for Request {
     type Response = Response;
     const BINARY: &'static str = "swarmd-dns";
     const STOP: Self = Self::Stop { now: true };
+    const PING: Self = Self::Status;
 
     fn error(response: &Response) -> Option<&str> {
         response.error.as_deref()

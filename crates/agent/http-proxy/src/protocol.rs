@@ -79,6 +79,7 @@ impl Protocol for Request {
     type Response = Response;
     const BINARY: &'static str = PROGRAM;
     const STOP: Self = Self::Stop;
+    const PING: Self = Self::Status;
 
     fn error(response: &Response) -> Option<&str> {
         response.error.as_deref()

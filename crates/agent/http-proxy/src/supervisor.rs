@@ -267,7 +267,9 @@ impl ProxySupervisor {
 
     fn report(&mut self, errors: Vec<String>) -> Report {
         let draining: Vec<_> = self.processes.iter_mut().map(Connection::draining_tasks).collect();
-        let is_drain_unknown = draining.iter().any(Result::is_err);
+        // A slow process to which the daemon could not reconnect is missing from `processes`.
+        let is_drain_unknown =
+            self.needs_discovery.load(Ordering::SeqCst) || draining.iter().any(Result::is_err);
         let draining_tasks = draining.into_iter().flatten().flatten().collect();
         Report {
             errors,

@@ -38,12 +38,6 @@ pub(super) fn find_processes(dir: &Path, supervisor: &Supervisor) -> io::Result<
     for path in socket_dir::list(dir)? {
         match supervisor.adopt(&path)?.map(Process::new) {
             Some(Ok(process)) => processes.push(process),
-            // The read timed out. A hung server must not keep the daemon from starting.
-            Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => {
-                tracing::warn!(socket = %path.display(), "killing unresponsive swarmd-dns");
-                Client::<Request>::connect(&path)?.kill()?;
-                socket_dir::remove(&path)?;
-            }
             Some(Err(error)) if !is_disconnected(&error) => {
                 let message = format!("failed to communicate with swarmd-dns: {error}");
                 return Err(io::Error::new(error.kind(), message));
@@ -79,7 +73,8 @@ impl Process {
         Ok(status.map_or(0, |status| status.query_count))
     }
 
-    pub fn is_responsive(&mut self) -> bool {
+    /// Returns whether the control connection still works.
+    pub fn is_connected(&mut self) -> bool {
         self.client.call(&Request::Status, &[]).is_ok()
     }
 

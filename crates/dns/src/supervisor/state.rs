@@ -150,9 +150,9 @@ impl SupervisorState {
         self.processes.iter_mut().map(Process::query_count).sum()
     }
 
-    /// Verifies that all servers are responsive and up to date.
+    /// Verifies that all servers are connected and up to date.
     pub fn check_health(&mut self) -> io::Result<HealthCheck> {
-        if !self.processes.iter_mut().all(Process::is_responsive) {
+        if !self.processes.iter_mut().all(Process::is_connected) {
             self.rediscover()?;
         }
         self.reconcile()?;
@@ -168,8 +168,9 @@ impl SupervisorState {
     /// Rediscovers the running servers and reloads their state. If a server has dropped a worker, the worker's sockets
     /// are marked as lost.
     fn rediscover(&mut self) -> io::Result<()> {
-        let previous = std::mem::take(&mut self.processes);
-        self.processes = find_processes(&self.dir, &self.supervisor)?;
+        // After a failure, a slow server must remain known, or a second one would be started.
+        let found = find_processes(&self.dir, &self.supervisor)?;
+        let previous = std::mem::replace(&mut self.processes, found);
         for old_process in &previous {
             let Some(new_process) = self
                 .processes

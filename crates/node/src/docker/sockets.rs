@@ -131,7 +131,7 @@ impl Sockets {
     /// Stops the socket keeper and removes the sockets.
     pub async fn remove(self) {
         let work = move || {
-            let result = KeeperClient::connect(&self.control_socket).and_then(Client::stop);
+            let result = KeeperClient::connect_checked(&self.control_socket).and_then(Client::stop);
             if let Err(error) = result {
                 tracing::warn!(%error, "failed to stop {KEEPER_BINARY}");
             }
@@ -152,7 +152,7 @@ fn take_over(
     control_socket: &Path,
     specs: Vec<SocketSpec>,
 ) -> (Option<KeeperClient>, Vec<(SocketSpec, Option<StdListener>)>) {
-    let mut previous_keeper = KeeperClient::connect(control_socket).ok();
+    let mut previous_keeper = KeeperClient::connect_checked(control_socket).ok();
     let inherited = specs.into_iter().map(|spec| {
         // A socket that cannot be retrieved is recreated.
         let inherited =

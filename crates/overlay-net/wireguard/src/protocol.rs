@@ -37,6 +37,7 @@ impl Protocol for Request {
     type Response = Status;
     const BINARY: &'static str = "swarmd-wireguard";
     const STOP: Self = Self::Stop;
+    const PING: Self = Self::Status;
 
     fn error(status: &Status) -> Option<&str> {
         status.error.as_deref()

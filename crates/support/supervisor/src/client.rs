@@ -11,14 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
-use rustix::net::sockopt::socket_peercred;
-use rustix::process::{Signal, kill_process};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::ipc::{receive_message, send_message};
+use crate::liveness::{self, CHECK_INTERVAL, Probe};
 
 /// Timeout for a process to start, respond or exit.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,6 +32,8 @@ pub trait Protocol: Serialize + Sized {
     const BINARY: &'static str;
     /// Request that makes the process exit immediately.
     const STOP: Self;
+    /// Request of the liveness check. It must have no side effects.
+    const PING: Self;
 
     /// Returns the error message if the process rejected the request.
     fn error(response: &Self::Response) -> Option<&str>;
@@ -43,7 +44,8 @@ pub trait Protocol: Serialize + Sized {
 pub struct Client<P> {
     stream: UnixStream,
     socket_path: PathBuf,
-    is_open: bool,
+    /// The error that ended the connection.
+    failure: Option<ErrorKind>,
     /// Set on drop, so that the resulting hangup is not reported as an exit.
     is_dropped: Arc<AtomicBool>,
     protocol: PhantomData<fn(P)>,
@@ -52,11 +54,25 @@ pub struct Client<P> {
 impl<P: Protocol> Client<P> {
     /// Connects to the control socket at `socket_path`.
     pub fn connect(socket_path: &Path) -> io::Result<Self> {
-        let stream = UnixStream::connect(socket_path)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
-        let (socket_path, is_dropped) = (socket_path.to_owned(), Arc::default());
-        Ok(Self { stream, socket_path, is_open: true, is_dropped, protocol: PhantomData })
+        Ok(Self {
+            stream: open_stream(socket_path)?,
+            socket_path: socket_path.to_owned(),
+            failure: None,
+            is_dropped: Arc::default(),
+            protocol: PhantomData,
+        })
+    }
+
+    /// Connects and waits until the process responds. A hung process is killed, and the error is then
+    /// one of [`is_disconnected`]. Fails with `TimedOut` if the host is too busy for a minute.
+    pub fn connect_checked(socket_path: &Path) -> io::Result<Self> {
+        let mut client = Self::connect(socket_path)?;
+        Self::probe()?.check(&mut client.stream)?;
+        Ok(client)
+    }
+
+    fn probe() -> io::Result<Probe> {
+        Ok(Probe { binary: P::BINARY, request: serde_json::to_value(P::PING)? })
     }
 
     /// Returns the path of the control socket.
@@ -66,7 +82,7 @@ impl<P: Protocol> Client<P> {
 
     /// Returns `false` if a request received no response or the process is known to have closed the connection.
     pub fn is_open(&self) -> bool {
-        self.is_open
+        self.failure.is_none()
     }
 
     /// Sends a request and waits for the response. Returns an error if the process rejects the request.
@@ -75,9 +91,14 @@ impl<P: Protocol> Client<P> {
         request: &P,
         fds: &[BorrowedFd<'_>],
     ) -> io::Result<(P::Response, Vec<OwnedFd>)> {
+        // After a timeout, the next response could be the late one to the earlier request.
+        if let Some(failure) = self.failure {
+            return Err(failure.into());
+        }
+
         let result = send_message(&mut self.stream, request, fds)
             .and_then(|()| receive_message::<P::Response>(&mut self.stream));
-        self.is_open &= result.is_ok();
+        self.failure = result.as_ref().err().map(io::Error::kind);
         let (response, fds) = result?;
         match P::error(&response) {
             Some(message) => Err(io::Error::other(message)),
@@ -105,25 +126,27 @@ impl<P: Protocol> Client<P> {
         Ok(())
     }
 
-    /// Kills a process that does not respond, and waits until it has closed its sockets.
+    /// Kills the process, and waits until it has closed its sockets.
     pub fn kill(self) -> io::Result<()> {
-        kill_process(socket_peercred(&self.stream)?.pid, Signal::KILL)?;
-        let timeout = Timespec { tv_sec: TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
-        let mut hangup = [PollFd::new(&self.stream, PollFlags::RDHUP)];
-        Ok(retry_on_intr(|| poll(&mut hangup, Some(&timeout))).map(drop)?)
+        liveness::kill(&self.stream)
     }
 
     /// Blocks until the process exits or closes the connection.
     pub fn wait_closed(&mut self) {
-        wait_for_hangup(&self.stream);
-        self.is_open = false;
+        // A failure is treated as a hangup, after which the daemon reconnects.
+        let _ = retry_on_intr(|| poll(&mut [PollFd::new(&self.stream, PollFlags::RDHUP)], None));
+        self.failure = Some(ErrorKind::BrokenPipe);
     }
 
-    /// Calls `on_close` on a background thread when the process exits or closes the connection.
+    /// Checks the liveness of the process on a background thread. Calls `on_close` when the process
+    /// exits, is killed or closes the connection.
     pub(crate) fn watch(&self, on_close: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let (stream, is_dropped) = (self.stream.try_clone()?, self.is_dropped.clone());
+        let socket_path = self.socket_path.clone();
+        let probe = Self::probe()?;
+
         let watch = move || {
-            wait_for_hangup(&stream);
+            check_until_hangup(&stream, &socket_path, &probe);
             if !is_dropped.load(Ordering::Relaxed) {
                 on_close();
             }
@@ -140,10 +163,28 @@ impl<P> Drop for Client<P> {
     }
 }
 
-/// Blocks until either side closes the connection. Does not consume responses.
-fn wait_for_hangup(stream: &UnixStream) {
+fn open_stream(socket_path: &Path) -> io::Result<UnixStream> {
+    let stream = UnixStream::connect(socket_path)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
+    Ok(stream)
+}
+
+/// Checks the process periodically, until either side closes `control`.
+fn check_until_hangup(control: &UnixStream, socket_path: &Path, probe: &Probe) {
+    // The checks have their own connection. It stays open, because a process at its limit of file
+    // descriptors could not accept another one and would appear to be hung.
+    let mut connection = None;
+
     // A failure is treated as a hangup, after which the daemon reconnects.
-    let _ = retry_on_intr(|| poll(&mut [PollFd::new(stream, PollFlags::RDHUP)], None));
+    while let Ok(false) = liveness::wait_for(control, PollFlags::RDHUP, CHECK_INTERVAL) {
+        let stream = connection.take().map_or_else(|| open_stream(socket_path), Ok);
+        match stream.and_then(|mut stream| probe.check(&mut stream).map(|()| stream)) {
+            Ok(stream) => connection = Some(stream),
+            Err(error) if is_disconnected(&error) => {}
+            Err(error) => tracing::warn!(%error, "failed to check {}", probe.binary),
+        }
+    }
 }
 
 /// Returns whether `error` indicates that the process is not running.

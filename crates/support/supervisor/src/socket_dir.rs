@@ -36,7 +36,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 
 /// Stops all processes with a control socket in `dir` and waits for them to exit.
 pub fn stop_all<P: Protocol>(dir: &Path) -> io::Result<()> {
-    list(dir)?.iter().try_for_each(|path| match Client::<P>::connect(path) {
+    list(dir)?.iter().try_for_each(|path| match Client::<P>::connect_checked(path) {
         Err(error) if is_disconnected(&error) => remove(path),
         client => client?.stop(),
     })

@@ -50,18 +50,31 @@ impl Supervisor {
         Ok(binary.map(BinaryId::from_path).transpose()?.unwrap_or_default())
     }
 
-    /// Connects to a running process. Returns `None` if no process listens at `socket_path`.
+    /// Connects to a running process. Returns `None` if no process listens at `socket_path`, or if
+    /// it was hung and has been killed.
     pub fn adopt<P: Protocol>(&self, socket_path: &Path) -> io::Result<Option<Client<P>>> {
-        let client = match Client::connect(socket_path) {
+        self.watch(Client::connect_checked(socket_path))
+    }
+
+    /// Starts the liveness checks of a process, if the attempt to connect has found one.
+    fn watch<P: Protocol>(
+        &self,
+        connected: io::Result<Client<P>>,
+    ) -> io::Result<Option<Client<P>>> {
+        let client = match connected {
             Ok(client) => client,
             Err(error) if is_disconnected(&error) => return Ok(None),
             Err(error) => {
                 return Err(with_context(&format!("failed to connect to {}", P::BINARY), &error));
             }
         };
-        if let Some(on_exit) = self.on_exit.clone() {
-            client.watch(move || on_exit())?;
-        }
+
+        let on_exit = self.on_exit.clone();
+        client.watch(move || {
+            if let Some(on_exit) = on_exit {
+                on_exit();
+            }
+        })?;
         Ok(Some(client))
     }
 
@@ -119,7 +132,7 @@ impl Supervisor {
     ) -> io::Result<Client<P>> {
         let (binary, deadline) = (P::BINARY, Instant::now() + TIMEOUT);
         loop {
-            if let Some(client) = self.adopt(socket_path)? {
+            if let Some(client) = self.watch(Client::connect(socket_path))? {
                 return Ok(client);
             }
             if let Some(status) = child.try_wait()? {

@@ -59,6 +59,37 @@ fn reports_exit_and_restarts_killed_process() {
 }
 
 #[test]
+fn hung_process_is_killed_without_a_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let (supervisor, pids) = keeper_supervisor();
+    let (sender, exits) = mpsc::channel();
+    let mut supervisor = supervisor.on_exit(move || _ = sender.send(()));
+    let client = supervisor.start::<Request>(&dir.path().join("control")).unwrap();
+
+    kill_process(pids.try_recv().unwrap(), Signal::STOP).unwrap();
+
+    if exits.recv_timeout(2 * TIMEOUT).is_err() {
+        client.kill().unwrap();
+        panic!("the stopped process was not killed");
+    }
+}
+
+#[test]
+fn new_daemon_replaces_hung_process() {
+    let dir = tempfile::tempdir().unwrap();
+    let control = dir.path().join("control");
+    let (mut supervisor, pids) = keeper_supervisor();
+    drop(supervisor.start::<Request>(&control).unwrap());
+    kill_process(pids.try_recv().unwrap(), Signal::STOP).unwrap();
+
+    let mut keeper = Instance::<Request>::new(supervisor, control);
+    keeper.client().unwrap().fetch(dir.path()).unwrap();
+    keeper.stop().unwrap();
+
+    assert_eq!(pids.try_iter().count(), 1);
+}
+
+#[test]
 fn reports_exit_during_startup() {
     let dir = tempfile::tempdir().unwrap();
     let mut supervisor = Supervisor::new(vec!["false".into()]);

@@ -13,9 +13,6 @@ use crate::client::Scheme;
 use crate::protocol::update::ConfigItems;
 use crate::protocol::{Request, Response, Status};
 
-/// Number of status requests that must time out before a process counts as hung. A busy one still serves its clients.
-const MAX_STATUS_ATTEMPTS: u32 = 3;
-
 /// Connection to a process, and the state that the process is known to have.
 pub(super) struct Connection {
     client: Client<Request>,
@@ -44,14 +41,14 @@ impl Connection {
         supervisor: &Supervisor,
         wake_socket: BorrowedFd<'_>,
     ) -> io::Result<Option<Self>> {
-        for attempt in 1..=MAX_STATUS_ATTEMPTS {
-            let Some(client) = supervisor.adopt(path)? else { break };
+        if let Some(client) = supervisor.adopt(path)? {
             match Self::new(client, wake_socket) {
                 Ok(connection) => return Ok(Some(connection)),
-                Err(error) if is_disconnected(&error) => break,
-                Err(_) if attempt < MAX_STATUS_ATTEMPTS => {}
+                Err(error) if is_disconnected(&error) => {}
+                // A timeout is no reason to kill a process that has just passed the liveness check.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error),
                 Err(error) => {
-                    tracing::warn!(%error, "killing unresponsive swarmd-proxy");
+                    tracing::warn!(%error, "killing incompatible swarmd-proxy");
                     Client::<Request>::connect(path)?.kill()?;
                 }
             }
@@ -87,10 +84,6 @@ impl Connection {
     pub fn draining_tasks(&mut self) -> io::Result<Vec<String>> {
         if !self.may_be_draining {
             return Ok(Vec::new());
-        }
-        if !self.is_open() {
-            // The next response could be the late one to an earlier request.
-            return Err(io::ErrorKind::NotConnected.into());
         }
         let tasks = self.call(&Request::Draining)?.draining_tasks;
         self.may_be_draining = !tasks.is_empty();

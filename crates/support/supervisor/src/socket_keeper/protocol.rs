@@ -19,12 +19,15 @@ pub enum Request {
     Store { path: PathBuf, file: FileId },
     /// Terminates the keeper because its sockets are no longer needed.
     Shutdown,
+    /// Requests an empty response.
+    Ping,
 }
 
 impl Protocol for Request {
     type Response = Response;
     const BINARY: &'static str = "swarmd-sockets";
     const STOP: Self = Self::Shutdown;
+    const PING: Self = Self::Ping;
 
     /// The keeper closes the connection instead of rejecting a request.
     fn error(_: &Response) -> Option<&str> {
