@@ -41,7 +41,9 @@ async fn main() {
     let client = Client::in_process(no_cluster);
     let plugins = Plugins::open(engine.clone(), dir.path(), dir.path(), cancel.clone()).await;
     let plugins = plugins.expect("failed to open plugins");
-    let api = Api::new(client.clone(), engine, containers, plugins, system_info, cancel.clone());
+    let git = swarm_git::GitClient::new(swarm_git::PROGRAM.into());
+    let api =
+        Api::new(client.clone(), engine, containers, plugins, git, system_info, cancel.clone());
     let server = ApiServer::new(api, Arc::new(move |_| client.clone()));
     let paths = (0..SOCKET_COUNT).map(|number| dir.path().join(number.to_string()));
     for path in paths {

@@ -12,6 +12,7 @@ use swarm_builder::buildkit::Buildkit;
 use swarm_client::{Client, Control};
 use swarm_docker_types::support::{Report, Section};
 use swarm_engine::{ContainerState, Engine};
+use swarm_git::GitClient;
 use swarm_plugin::Plugins;
 use swarm_standalone::Containers;
 use tokio::time::Instant;
@@ -105,6 +106,7 @@ impl Api {
         engine: Engine,
         containers: Containers,
         plugins: Plugins,
+        git: GitClient,
         system_info: SystemInfo,
         shutdown: CancellationToken,
     ) -> Self {
@@ -114,6 +116,7 @@ impl Api {
         let builder = Builder::new(
             engine.clone(),
             containers.clone(),
+            git,
             system_info.state_dir.join(BUILD_CACHE_DIR),
         );
         let image_events = events.clone();

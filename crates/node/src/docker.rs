@@ -68,6 +68,7 @@ impl DockerApi {
             host.engine.clone(),
             containers,
             plugins,
+            host.stack_helper.git().clone(),
             system_info,
             host.cancel.clone(),
         );

@@ -8,11 +8,10 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use swarm_client::build::{BuildOptions, ContextArchive, ContextSource};
 use swarm_client::image::ImageError;
+use swarm_git::limits::RESPONSE_TIMEOUT;
+use swarm_git::{Process, SourceError};
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit};
 
-use crate::error::SourceError;
-use crate::limits::RESPONSE_TIMEOUT;
-use crate::process::Process;
 use crate::protocol::ArchiveHeader;
 
 /// Source of the build contexts of a commit. Dropping it deletes the files.

@@ -6,25 +6,25 @@ use std::path::{Path, PathBuf};
 use swarm_client::build::{BuildOptions, BuildSecrets};
 use swarm_client::deploy::ServiceBuild;
 use swarm_compose::{ConfinedDirectory, FileAccess, PartialFiles, Source, Stack, StackBuild};
+use swarm_git::protocol::Channel;
+use swarm_git::{SourceError, limits};
 
-use crate::error::SourceError;
-use crate::limits;
-use crate::protocol::Channel;
+use crate::protocol::respond_stack;
 use crate::stack::{ConvertRequest, ConvertedStack, LoadOptions};
 
 /// Serves one [`ConvertRequest`] on the standard input and output, after limiting the resources of this process.
 pub fn serve() -> io::Result<()> {
-    limits::apply()?;
+    limits::apply(limits::MAX_CPU_SECONDS)?;
     let mut channel = Channel::open()?;
     let ConvertRequest { options, contents } = channel.read()?;
     let files = PartialFiles(contents.into_iter().collect());
     // The names of stored sources are relative to their project directory.
-    channel.respond_stack(&load(files, Some(PathBuf::new()), &options))
+    respond_stack(&mut channel, &load(files, Some(PathBuf::new()), &options))
 }
 
 /// Converts the Compose files in `dir`, which can only read files beneath it.
 pub fn load_directory(dir: &Path, options: &LoadOptions) -> Result<ConvertedStack, SourceError> {
-    load(ConfinedDirectory::open(dir).map_err(SourceError::invalid_stack)?, None, options)
+    load(ConfinedDirectory::open(dir).map_err(SourceError::invalid_content)?, None, options)
 }
 
 fn load(
@@ -40,7 +40,7 @@ fn load(
         project_directory,
         ..swarm_compose::LoadOptions::new(access)
     });
-    stack.map(|stack| from_stack(&stack)).map_err(SourceError::invalid_stack)
+    stack.map(|stack| from_stack(&stack)).map_err(SourceError::invalid_content)
 }
 
 /// Returns the input of the deployment pipeline for a loaded stack.

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use swarm_git::{Process, SourceError};
 use tokio::sync::Semaphore;
 
-use crate::error::SourceError;
-use crate::process::Process;
+use crate::protocol::request_stack;
 use crate::stack::{ConvertRequest, ConvertedStack};
 
 /// Maximum number of concurrent conversions, which bounds their total memory.
@@ -30,6 +30,7 @@ impl Converter {
     /// Converts the files. Dropping the future kills the subprocess.
     pub async fn convert(&self, request: &ConvertRequest) -> Result<ConvertedStack, SourceError> {
         let _slot = self.slots.acquire().await;
-        Process::spawn(&self.program, self.args, false)?.convert(request).await
+        let mut process = Process::spawn(&self.program, self.args)?;
+        request_stack(&mut process, request).await
     }
 }

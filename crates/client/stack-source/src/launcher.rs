@@ -2,24 +2,19 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use swarm_git::limits::{MAX_CHECKOUT_BYTES, RESPONSE_TIMEOUT};
+use swarm_git::{GitClient, Process, Repository, SourceError};
 use tokio::sync::Semaphore;
 
 use crate::checkout::Checkout;
 use crate::converter::Converter;
-use crate::error::{ErrorKind, SourceError};
-use crate::limits::{FETCH_TIMEOUT, MAX_CHECKOUT_BYTES, RESOLVE_TIMEOUT, RESPONSE_TIMEOUT};
-use crate::process::Process;
-use crate::protocol::{GitRequest, GitResponse, LoadRequest};
-use crate::repository::{Repository, is_commit_id};
+use crate::protocol::{LoadRequest, request_stack};
 use crate::stack::{ConvertedStack, LoadOptions};
 
-/// File name of the program, which is installed in the directory of `swarmd`.
-pub const PROGRAM: &str = "swarmd-stack";
-/// Maximum number of concurrent processes that resolve a ref or serve [`StackHelper::call`].
+/// Maximum number of concurrent processes that serve [`StackHelper::call`].
 const MAX_CONCURRENCY: usize = 32;
 /// Checkouts are held in memory. Together they may use this fraction of it, or the size of two checkouts if that is more.
 const MEMORY_DIVISOR: u64 = 4;
@@ -30,6 +25,7 @@ const MAX_CHECKOUT_MIB: u32 = (MAX_CHECKOUT_BYTES >> 20) as u32;
 pub struct StackHelper {
     program: PathBuf,
     converter: Converter,
+    git: GitClient,
     slots: Arc<Semaphore>,
     /// Memory for checkouts, in MiB.
     memory: Arc<Semaphore>,
@@ -42,6 +38,7 @@ impl StackHelper {
         let memory = (total / MEMORY_DIVISOR).max(2 * MAX_CHECKOUT_BYTES) >> 20;
         Self {
             converter: Converter::new(program.clone(), &["convert"]),
+            git: GitClient::new(program.clone()),
             program,
             slots: Arc::new(Semaphore::new(MAX_CONCURRENCY)),
             memory: Arc::new(Semaphore::new(memory as usize)),
@@ -53,21 +50,14 @@ impl StackHelper {
         &self.converter
     }
 
-    /// Returns the ID of the commit that the ref points to. Downloads no objects, and does not contact the server for a
-    /// commit ID.
-    ///
-    /// Including all child processes, a call takes about 25 ms of CPU time over HTTP, 30 ms over SSH, and 50 ms over HTTPS, where
-    /// `git` parses the system's certificates. At an interval of five minutes, 50 stacks therefore cost less than 1% of a core.
+    /// Returns the Git client, which uses the same program.
+    pub fn git(&self) -> &GitClient {
+        &self.git
+    }
+
+    /// Returns the ID of the commit that the ref points to. See [`GitClient::resolve`].
     pub async fn resolve(&self, repository: &Repository) -> Result<String, SourceError> {
-        repository.validate()?;
-        if is_commit_id(&repository.git_ref) {
-            return Ok(repository.git_ref.to_ascii_lowercase());
-        }
-        let _slot = self.slots.acquire().await;
-        let request = GitRequest { repository: repository.clone(), commit: None };
-        let mut process = Process::spawn(&self.program, &["resolve"], true)?;
-        let response = run_git(&mut process, &request, RESOLVE_TIMEOUT).await?;
-        Ok(response.commit)
+        self.git.resolve(repository).await
     }
 
     /// Fetches `commit`, a result of [`Self::resolve`], and converts its Compose files. Keep the checkout until the
@@ -78,17 +68,15 @@ impl StackHelper {
         commit: &str,
         options: &LoadOptions,
     ) -> Result<(ConvertedStack, Checkout), SourceError> {
-        repository.validate()?;
         let memory = self.memory.clone().acquire_many_owned(MAX_CHECKOUT_MIB).await;
         let mut memory = memory.map_err(|error| SourceError::internal("reserve memory", error))?;
-        let request =
-            GitRequest { repository: repository.clone(), commit: Some(commit.to_owned()) };
-        let mut process = Process::spawn(&self.program, &["checkout"], true)?;
-        let GitResponse { used_bytes, omitted, .. } =
-            run_git(&mut process, &request, FETCH_TIMEOUT).await?;
-        let stack = process.convert(&LoadRequest { options: options.clone(), omitted }).await?;
+
+        let (mut process, fetched) = self.git.check_out(repository, commit).await?;
+        let request = LoadRequest { options: options.clone(), omitted: fetched.omitted };
+        let stack = request_stack(&mut process, &request).await?;
+
         // Builds can take long, so retain only the memory that the files use.
-        let used = memory.split((used_bytes >> 20) as usize).unwrap_or(memory);
+        let used = memory.split((fetched.used_bytes >> 20) as usize).unwrap_or(memory);
         Ok((stack, Checkout::new(process, used)))
     }
 
@@ -102,21 +90,6 @@ impl StackHelper {
         T: DeserializeOwned + Send + 'static,
     {
         let _slot = self.slots.acquire().await;
-        Process::spawn(&self.program, &[subcommand], false)?.call(request, RESPONSE_TIMEOUT).await
-    }
-}
-
-async fn run_git(
-    process: &mut Process,
-    request: &GitRequest,
-    limit: Duration,
-) -> Result<GitResponse, SourceError> {
-    let response: Result<GitResponse, _> = process.call(request, limit).await;
-    let response = response.map_err(|SourceError { kind, message }| {
-        SourceError::new(kind, format!("failed to read {}: {message}", request.repository.url))
-    })?;
-    match is_commit_id(&response.commit) {
-        true => Ok(response),
-        false => Err(SourceError::new(ErrorKind::Internal, "git returned an invalid commit ID")),
+        Process::spawn(&self.program, &[subcommand])?.call(request, RESPONSE_TIMEOUT).await
     }
 }

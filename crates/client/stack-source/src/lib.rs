@@ -8,24 +8,19 @@
 //! - [`convert`]: the process's side of a conversion.
 //! - [`sops`]: the messages for age keys and SOPS files.
 //!
-//! Only the binary uses `swarm-confine`, so that `swarmctl` does not require libseccomp. The same applies to `swarm-sops`.
+//! Only the binary uses `swarm-git-sandbox`, so that `swarmctl` does not require libseccomp. The same applies to `swarm-sops`.
 #![forbid(unsafe_code)]
 
 mod checkout;
 pub mod convert;
 mod converter;
-mod error;
 mod launcher;
-pub mod limits;
-mod process;
 pub mod protocol;
-mod repository;
 pub mod sops;
 mod stack;
 
 pub use checkout::Checkout;
 pub use converter::Converter;
-pub use error::{ErrorKind, SourceError};
-pub use launcher::{PROGRAM, StackHelper};
-pub use repository::{Credentials, Repository, is_commit_id};
+pub use launcher::StackHelper;
 pub use stack::{ConvertRequest, ConvertedStack, LoadOptions};
+pub use swarm_git::{Credentials, ErrorKind, PROGRAM, Repository, SourceError};

@@ -1,64 +1,24 @@
-//! Messages between the daemon and `swarmd-stack`, on the standard input and output of the process. Each frame has a
-//! 32-bit length.
-//! A request is one JSON frame, and a response is a JSON frame with a `Result<T, SourceError>`.
+//! The messages about stacks between the daemon and `swarmd-stack`. [`swarm_git::protocol`] defines
+//! the frames.
 //!
 //! | Subcommand | Request | Response |
 //! |---|---|---|
 //! | `convert` | `ConvertRequest` | `ConvertedStack`, then a frame with the spec |
 //! | `age-key` | `()` | `sops::KeyPair` |
 //! | `decrypt` | `sops::DecryptRequest` | `sops::DecryptResponse` |
-//! | `resolve` | [`GitRequest`] | [`GitResponse`] |
-//! | `checkout` | [`GitRequest`] | [`GitResponse`] |
-//! | then | [`LoadRequest`] | `ConvertedStack`, then a frame with the spec |
+//! | `checkout`, after the Git request | [`LoadRequest`] | `ConvertedStack`, then a frame with the spec |
 //! | then repeatedly | `BuildOptions` | [`ArchiveHeader`], then frames with the archive, an empty frame, and `()` |
 
-use std::fs::File;
-use std::io::{self, Read, Write};
-use std::os::fd::AsFd;
-use std::path::PathBuf;
+use std::io;
 
 use prost::Message;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use swarm_api::StackSpec;
+use swarm_git::limits::RESPONSE_TIMEOUT;
+use swarm_git::protocol::{Channel, OmittedPath};
+use swarm_git::{Process, SourceError};
 
-use crate::error::SourceError;
-use crate::repository::Repository;
 use crate::stack::{ConvertedStack, LoadOptions};
-
-/// Maximum length of a frame, in bytes. Limits the total size of a stack's secrets and configs.
-pub const MAX_FRAME_LEN: usize = 64 << 20;
-
-/// A request that runs `git`.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct GitRequest {
-    pub repository: Repository,
-    /// The commit to check out. If `None`, the ref is resolved.
-    pub commit: Option<String>,
-}
-
-/// Result of a [`GitRequest`].
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct GitResponse {
-    pub commit: String,
-    /// Size of the checked out files.
-    pub used_bytes: u64,
-    pub omitted: Vec<OmittedPath>,
-}
-
-/// A path whose content is not stored in the repository, and is therefore missing from the checkout.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct OmittedPath {
-    pub path: PathBuf,
-    /// Whether it is a submodule rather than a file in Git LFS.
-    pub is_submodule: bool,
-}
-
-impl std::fmt::Display for OmittedPath {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let kind = if self.is_submodule { "a submodule" } else { "a Git LFS file" };
-        write!(f, "{} is {kind}, which is not fetched", self.path.display())
-    }
-}
 
 /// A request to convert the Compose files of a checkout.
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,55 +34,25 @@ pub struct ArchiveHeader {
     pub dockerfile_name: String,
 }
 
-/// The process's end of the connection. It has no buffer, so a child process can continue on the same streams.
-#[derive(Debug)]
-pub struct Channel {
-    input: File,
-    output: File,
+/// Sends a request whose response is a stack.
+pub(crate) async fn request_stack(
+    process: &mut Process,
+    request: &impl Serialize,
+) -> Result<ConvertedStack, SourceError> {
+    let stack: ConvertedStack = process.call(request, RESPONSE_TIMEOUT).await?;
+    let spec = process.read_with(RESPONSE_TIMEOUT, decode_spec).await?;
+    Ok(ConvertedStack { spec, ..stack })
 }
 
-impl Channel {
-    /// Opens the standard input and output.
-    pub fn open() -> io::Result<Self> {
-        let input = io::stdin().as_fd().try_clone_to_owned()?.into();
-        Ok(Self { input, output: io::stdout().as_fd().try_clone_to_owned()?.into() })
-    }
-
-    /// Reads a request. Fails with `UnexpectedEof` if the daemon has closed the connection.
-    pub fn read<T: DeserializeOwned>(&mut self) -> io::Result<T> {
-        let mut prefix = [0; 4];
-        self.input.read_exact(&mut prefix)?;
-        let mut frame = vec![0; decode_length(prefix)?];
-        self.input.read_exact(&mut frame)?;
-        Ok(serde_json::from_slice(&frame)?)
-    }
-
-    /// Writes a response.
-    pub fn respond<T: Serialize>(&mut self, response: &Result<T, SourceError>) -> io::Result<()> {
-        self.write_frame(&serde_json::to_vec(response)?)
-    }
-
-    /// Writes the result of a conversion.
-    pub fn respond_stack(&mut self, stack: &Result<ConvertedStack, SourceError>) -> io::Result<()> {
-        self.respond(stack)?;
-        stack.iter().try_for_each(|stack| self.write_frame(&stack.spec.encode_to_vec()))
-    }
-
-    /// Writes a frame.
-    pub fn write_frame(&mut self, frame: &[u8]) -> io::Result<()> {
-        self.output.write_all(&encode_length(frame)?)?;
-        self.output.write_all(frame)
-    }
+fn decode_spec(frame: &[u8]) -> io::Result<StackSpec> {
+    StackSpec::decode(frame).map_err(io::Error::other)
 }
 
-pub(crate) fn encode_length(frame: &[u8]) -> io::Result<[u8; 4]> {
-    let prefix = u32::try_from(frame.len()).unwrap_or(u32::MAX).to_be_bytes();
-    decode_length(prefix).map(|_| prefix)
-}
-
-pub(crate) fn decode_length(prefix: [u8; 4]) -> io::Result<usize> {
-    match u32::from_be_bytes(prefix) as usize {
-        length @ ..=MAX_FRAME_LEN => Ok(length),
-        _ => Err(io::Error::other(format!("a message exceeds {} MiB", MAX_FRAME_LEN >> 20))),
-    }
+/// Writes the result of a conversion.
+pub fn respond_stack(
+    channel: &mut Channel,
+    stack: &Result<ConvertedStack, SourceError>,
+) -> io::Result<()> {
+    channel.respond(stack)?;
+    stack.iter().try_for_each(|stack| channel.write_frame(&stack.spec.encode_to_vec()))
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use swarm_dockerfile::{Dockerfile, Plan};
 use swarm_engine::Engine;
+use swarm_git::GitClient;
 use swarm_image::{ImageStore, Platform};
 use swarm_standalone::Containers;
 use tokio::sync::{OnceCell, mpsc, watch};
@@ -36,12 +37,18 @@ pub struct Builder {
 
 impl Builder {
     /// Creates a builder. `cache_mount_dir` holds the cache mounts, which persist across builds.
-    pub fn new(engine: Engine, containers: Containers, cache_mount_dir: PathBuf) -> Self {
+    pub fn new(
+        engine: Engine,
+        containers: Containers,
+        git: GitClient,
+        cache_mount_dir: PathBuf,
+    ) -> Self {
         let (empty_steps, cache_mount_locks) = (EmptyStepCache::default(), Mutex::default());
         Self {
             inner: Arc::new(BuilderState {
                 engine,
                 containers,
+                git,
                 cache_mount_dir,
                 empty_steps,
                 cache_mount_locks,
@@ -52,6 +59,11 @@ impl Builder {
     /// Returns the node's image store.
     pub fn images(&self) -> &ImageStore {
         self.inner.engine.images()
+    }
+
+    /// Fetches a context from the URL of a Git repository, an archive or a Dockerfile.
+    pub async fn fetch_context(&self, url: &str) -> Result<Context> {
+        Context::from_url(&self.inner.git, self.images(), url).await
     }
 
     /// Builds an image without adding it to the image list. The build is canceled if the receiver of `events` is dropped.

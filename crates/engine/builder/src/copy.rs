@@ -91,7 +91,8 @@ impl Stage {
                     self.session.request.check_remote_source(path)?;
                     let (images, repository) = (self.session.images(), Repository::parse(path)?);
                     let dir = images.create_temp_dir()?;
-                    repository.fetch(images, dir.path(), copy.keep_git_dir).await?;
+                    let git = &self.session.builder.git;
+                    repository.fetch(git, images, dir.path(), copy.keep_git_dir).await?;
                     let tree = Tree::new(vec![dir.path().to_owned()]);
                     temp_dirs.push(dir);
                     let subdir = format!("/{}", repository.subdir);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use swarm_dockerfile::Ignore;
 use swarm_engine::{Resources, Ulimit};
+use swarm_git::GitClient;
 use swarm_image::{ImageStore, Platform, TempDir, Tree, is_archive};
 use swarm_standalone::host_config::{ContainerSettings, NetworkMode};
 use tokio::task::spawn_blocking;
@@ -136,14 +137,14 @@ impl Context {
     }
 
     /// Fetches a context from the URL of a Git repository, an archive or a Dockerfile.
-    pub async fn from_url(images: &ImageStore, url: &str) -> Result<Self> {
+    pub(crate) async fn from_url(git: &GitClient, images: &ImageStore, url: &str) -> Result<Self> {
         let dir = images.create_temp_dir()?;
         if !Repository::is_git_url(url) {
             let name = download::fetch(images, url, None, dir.path()).await?;
             return Self::from_download(images, Self::new(Arc::new(dir)), &name).await;
         }
         let repository = Repository::parse(url)?;
-        repository.fetch(images, dir.path(), false).await?;
+        repository.fetch(git, images, dir.path(), false).await?;
         Self::new(Arc::new(dir)).subdir(repository.subdir).await
     }
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use swarm_dockerfile::Dockerfile;
 use swarm_engine::Engine;
+use swarm_git::GitClient;
 use swarm_image::{ImageStore, LayerLease, Platform};
 use swarm_standalone::Containers;
 use tokio::sync::{OnceCell, watch};
@@ -24,6 +25,7 @@ use crate::variables::GlobalArgs;
 pub(crate) struct BuilderState {
     pub engine: Engine,
     pub containers: Containers,
+    pub git: GitClient,
     /// Root directory of the cache mounts.
     pub cache_mount_dir: PathBuf,
     pub empty_steps: EmptyStepCache,

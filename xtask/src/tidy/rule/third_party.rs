@@ -60,6 +60,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-fleet",
     "swarm-fuzz",
     "swarm-conformance",
+    "swarm-git",
     "swarm-gitops",
     "swarm-http-proxy",
     "swarm-image",

@@ -21,7 +21,7 @@ async fn archived_names(checkout: &Checkout, options: &BuildOptions) -> Vec<Stri
 
 async fn rejection(origin: &Origin) -> String {
     let error = origin.load().await.unwrap_err();
-    assert_eq!(error.kind, ErrorKind::InvalidStack, "{error}");
+    assert_eq!(error.kind, ErrorKind::InvalidContent, "{error}");
     error.message
 }
 

@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod access;
+mod clone;
 mod content;
 mod origin;
 mod server;

@@ -68,7 +68,9 @@ fn serve_http(mut stream: TcpStream, dir: &Path, received: &Mutex<Vec<String>>) 
     reader.read_exact(&mut body)?;
     received.lock().extend(headers.get("Authorization").map(|text| (*text).to_owned()));
     let request: Vec<&str> = head[0].split(' ').collect();
-    let (mode, target) = request[1][1..].split_once('/').unwrap();
+    // The server also acts as a proxy for this host.
+    let path = request[1].trim_start_matches("http://git.invalid");
+    let (mode, target) = path[1..].split_once('/').unwrap();
     let mut respond = |status: &str, rest: &[u8]| {
         write!(stream, "HTTP/1.1 {status}\r\nConnection: close\r\n")?;
         stream.write_all(rest)

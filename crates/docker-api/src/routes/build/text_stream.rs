@@ -30,7 +30,7 @@ pub async fn build(
         params;
     let context = match context {
         Some(context) => context,
-        None => Context::from_url(api.engine().images(), &remote).await.map_err(to_api_error)?,
+        None => api.builder().fetch_context(&remote).await.map_err(to_api_error)?,
     };
     let dockerfile = context.take_dockerfile(&dockerfile_path).await.map_err(to_api_error)?;
     request.dockerfile = dockerfile.clone();

@@ -228,7 +228,7 @@ impl<'a> Solve<'a> {
             RemoteContext::Uploaded(context) => Ok(context),
             RemoteContext::Piped(id) => self.fetch_piped(&id).await,
             RemoteContext::Url(address) => {
-                Context::from_url(self.service.builder.images(), &address).await.map_err(Into::into)
+                self.service.builder.fetch_context(&address).await.map_err(Into::into)
             }
         };
         task.finish(context).await
@@ -254,9 +254,9 @@ impl<'a> Solve<'a> {
         for (name, source) in std::mem::take(&mut self.options.named_contexts) {
             let context = match source {
                 ContextSource::Image(image) => NamedContext::Image(image),
-                ContextSource::Url(url) => NamedContext::Files(
-                    Context::from_url(self.service.builder.images(), &url).await?,
-                ),
+                ContextSource::Url(url) => {
+                    NamedContext::Files(self.service.builder.fetch_context(&url).await?)
+                }
                 ContextSource::Input(input) => {
                     NamedContext::Build(self.input_result(&input).await?)
                 }

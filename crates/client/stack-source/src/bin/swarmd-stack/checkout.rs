@@ -4,22 +4,22 @@
 use std::io;
 use std::path::Path;
 
-use swarm_stack_source::limits::FETCH_TIMEOUT;
-use swarm_stack_source::protocol::{Channel, LoadRequest, OmittedPath};
+use swarm_git::limits::FETCH_TIMEOUT;
+use swarm_git::protocol::{Channel, OmittedPath};
+use swarm_git_sandbox::confinement::{self, CHECKOUT_DIR};
+use swarm_git_sandbox::fetch;
+use swarm_stack_source::protocol::{LoadRequest, respond_stack};
 use swarm_stack_source::{ConvertedStack, SourceError, convert};
 
 use crate::context;
-use crate::sandbox::{self, CHECKOUT_DIR};
 
 /// Serves requests until the daemon closes the connection.
 pub fn serve() -> io::Result<()> {
-    if !sandbox::run_git_process(FETCH_TIMEOUT)? {
-        return Err(io::Error::other("the commit was not checked out"));
-    }
-    sandbox::enter_checkout()?;
+    fetch::run(FETCH_TIMEOUT)?;
+    confinement::enter_checkout()?;
     let mut channel = Channel::open()?;
     let request: LoadRequest = channel.read()?;
-    channel.respond_stack(&load(&request))?;
+    respond_stack(&mut channel, &load(&request))?;
     loop {
         let options = channel.read()?;
         context::send(&mut channel, &options)?;
@@ -36,7 +36,7 @@ fn load(LoadRequest { options, omitted }: &LoadRequest) -> Result<ConvertedStack
     stack.warnings.extend(notes);
     for build in &mut stack.builds {
         let digest = context::input_digest(&build.options, omitted);
-        let located = |error| SourceError::invalid_stack(format!("{}: {error}", build.location));
+        let located = |error| SourceError::invalid_content(format!("{}: {error}", build.location));
         build.input_digest = Some(digest.map_err(located)?);
     }
     Ok(stack)

@@ -7,11 +7,11 @@ use std::path::Path;
 use aws_lc_rs::digest::{Context, SHA256};
 use swarm_client::build::BuildOptions;
 use swarm_client::build::context::BuildContext;
+use swarm_git::protocol::{Channel, OmittedPath};
+use swarm_git_sandbox::confinement::CHECKOUT_DIR;
 use swarm_stack_source::SourceError;
-use swarm_stack_source::protocol::{ArchiveHeader, Channel, OmittedPath};
+use swarm_stack_source::protocol::ArchiveHeader;
 use tar::HeaderMode;
-
-use crate::sandbox::CHECKOUT_DIR;
 
 /// Maximum length of a frame of an archive, in bytes.
 const MAX_CHUNK_LEN: usize = 64 << 10;
@@ -35,7 +35,7 @@ pub fn input_digest(options: &BuildOptions, omitted: &[OmittedPath]) -> io::Resu
 pub fn send(channel: &mut Channel, options: &BuildOptions) -> io::Result<()> {
     let context = match BuildContext::open(options) {
         Ok(context) => context,
-        Err(error) => return channel.respond::<()>(&Err(SourceError::invalid_stack(error))),
+        Err(error) => return channel.respond::<()>(&Err(SourceError::invalid_content(error))),
     };
     channel.respond(&Ok(ArchiveHeader {
         dockerfile: context.dockerfile.clone(),
@@ -44,7 +44,7 @@ pub fn send(channel: &mut Channel, options: &BuildOptions) -> io::Result<()> {
     // Keep the modification times, because compilers compare them with the results in a cache mount.
     let result = context.write(FrameWriter(channel), HeaderMode::Complete);
     channel.write_frame(&[])?;
-    channel.respond(&result.map_err(SourceError::invalid_stack))
+    channel.respond(&result.map_err(SourceError::invalid_content))
 }
 
 struct DigestWriter(Context);

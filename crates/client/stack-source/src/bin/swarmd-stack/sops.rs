@@ -3,9 +3,9 @@
 
 use std::io;
 
+use swarm_git::protocol::Channel;
 use swarm_sops::{Key, Options};
 use swarm_stack_source::SourceError;
-use swarm_stack_source::protocol::Channel;
 use swarm_stack_source::sops::{
     DecryptRequest, DecryptResponse, EncryptedFile, FileError, KeyPair,
 };

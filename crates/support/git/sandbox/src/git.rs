@@ -1,5 +1,4 @@
 //! Runs `git` with a fixed configuration, and converts its failures to errors.
-#![forbid(unsafe_code)]
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -8,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use swarm_api::sanitize::escape_single_line;
-use swarm_stack_source::{ErrorKind, SourceError};
+use swarm_git::{ErrorKind, SourceError};
 
 /// Directory for settings, credentials and logs.
 pub const HOME: &str = "/scratch/home";
@@ -21,7 +20,7 @@ const MAX_STDERR_BYTES: u64 = 4096;
 /// Number of lines of the error output that an error includes.
 const MAX_ERROR_LINES: usize = 2;
 
-/// No filter or hook is configured, and the repository cannot add one. Submodules are never initialized.
+/// No filter or hook is configured, and the repository cannot add one.
 const CONFIG: &str = "\
 [core]
 hooksPath = /dev/null
@@ -43,13 +42,20 @@ allow = never
 pub struct Git {
     /// Strings that must not appear in an error.
     secrets: Vec<String>,
+    /// If `None`, the repository is `.git` in the current directory.
+    git_dir: Option<&'static str>,
 }
 
 impl Git {
     /// Writes the configuration, which ends with the settings of the transport.
     pub fn new(transport_config: &str, secrets: Vec<String>) -> Result<Self, SourceError> {
         write_private(".gitconfig", &format!("{CONFIG}{transport_config}"))?;
-        Ok(Self { secrets })
+        Ok(Self { secrets, git_dir: Some(GIT_DIR) })
+    }
+
+    /// Uses the repository of the current directory instead of [`GIT_DIR`].
+    pub fn in_current_dir(self) -> Self {
+        Self { git_dir: None, ..self }
     }
 
     /// Runs a command and returns its output. If it fails, the error has the specified kind.
@@ -61,10 +67,10 @@ impl Git {
         let log = OpenOptions::new().append(true).open(&log_path).map_err(log_error)?;
         let mut command = Command::new("git");
         command.args(args).stdin(Stdio::null()).stderr(log);
+        command.envs(self.git_dir.map(|dir| ("GIT_DIR", dir)));
         command.envs([
             ("PATH", SEARCH_PATH),
             ("HOME", HOME),
-            ("GIT_DIR", GIT_DIR),
             ("GIT_CONFIG_NOSYSTEM", "1"),
             ("GIT_TERMINAL_PROMPT", "0"),
             ("GIT_NO_REPLACE_OBJECTS", "1"),
@@ -99,8 +105,10 @@ pub fn write_private(name: &str, text: &str) -> Result<(), SourceError> {
 
 /// Returns the error for a program that is not installed.
 pub fn missing_program(program: &str, package: &str) -> SourceError {
-    let message =
-        format!("{program} is not installed: install the {package} package on all managers");
+    let message = format!(
+        "{program} is not installed: install the {package} package on all managers and on \
+         nodes that build from Git"
+    );
     SourceError::new(ErrorKind::Internal, message)
 }
 

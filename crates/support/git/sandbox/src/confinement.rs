@@ -2,12 +2,12 @@
 //!
 //! A checkout is a size-limited tmpfs in the mount namespace of one process, so it is invisible to others and disappears when the
 //! process exits. A child process fills it. Only that child receives the credentials and has network access.
-#![forbid(unsafe_code)]
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -17,31 +17,31 @@ use nix::sys::signal::Signal;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::alarm;
 use swarm_confine::{Confinement, Directory};
-use swarm_stack_source::PROGRAM;
-use swarm_stack_source::limits::{self, MAX_CHECKOUT_BYTES, MAX_CHECKOUT_FILES};
+use swarm_git::PROGRAM;
+use swarm_git::limits::{self, MAX_CHECKOUT_FILES};
 
-/// Subcommand of the child process.
-pub const GIT_SUBCOMMAND: &str = "git";
+/// Location of the destination of a clone.
+pub(crate) const CLONE_DIR: &str = "/clone";
 /// Location of the tmpfs in the child process.
-pub const WORK_DIR: &str = "/scratch";
+pub(crate) const WORK_DIR: &str = "/scratch";
 /// Directory of the commit's files in the tmpfs.
-pub const TREE_DIR: &str = "tree";
+pub(crate) const TREE_DIR: &str = "tree";
 /// Location of the commit's files during the conversion.
 pub const CHECKOUT_DIR: &str = "/checkout";
 /// Mount point of the tmpfs before confinement. It exists on every host, and neither process needs its contents.
 const TMPFS_MOUNT_POINT: &str = "/sys";
 /// User and group ID. No distribution assigns it, unlike `nobody`, whose other processes could trace this one.
-const USER_ID: u32 = 65529;
+pub(crate) const USER_ID: u32 = 65529;
 /// Time after the daemon's timeout at which the process exits automatically, in case the daemon was killed.
 const GRACE_SECONDS: u32 = 10;
 
 /// Applies the settings that all subcommands share.
-pub fn prepare() -> io::Result<()> {
+pub fn prepare(cpu_seconds: u64) -> io::Result<()> {
     swarm_confine::close_inherited_descriptors()?;
     umask(Mode::from_bits_truncate(0o022));
     // If the host runs out of memory, kill this process rather than the daemon or a container.
     fs::write("/proc/self/oom_score_adj", "1000")?;
-    limits::apply()
+    limits::apply(cpu_seconds)
 }
 
 /// Confines the process to an empty directory, without network access.
@@ -56,15 +56,24 @@ pub fn enter_checkout() -> io::Result<()> {
     std::env::set_current_dir(CHECKOUT_DIR)
 }
 
-/// Confines the child process to the tmpfs and the system's programs.
-pub fn enter_git() -> io::Result<()> {
+/// Confines the process to the destination of a clone. It remains root, but cannot follow links.
+pub(crate) fn enter_clone_as_root(destination: &Path) -> io::Result<()> {
+    Confinement { directories: vec![clone_directory(destination)], ..Confinement::default() }
+        .enter()
+}
+
+/// Confines the child process to the tmpfs, the system's programs and the destination of a clone.
+pub(crate) fn enter_git(destination: Option<&Path>) -> io::Result<()> {
+    let mut directories = vec![tmpfs("", WORK_DIR, true)];
+    directories.extend(destination.map(clone_directory));
+
     let files = [
         // `ssh` requires an entry for its user.
         ("/etc/passwd", format!("git:x:{USER_ID}:{USER_ID}::{WORK_DIR}:/bin/sh\n")),
         ("/etc/nsswitch.conf", "passwd: files\nhosts: files dns\n".to_owned()),
     ];
     enter(Confinement {
-        directories: vec![tmpfs("", WORK_DIR, true)],
+        directories,
         files: files.map(|(path, text)| (PathBuf::from(path), text.into_bytes())).into(),
         allow_network: true,
         allow_programs: true,
@@ -75,25 +84,42 @@ pub fn enter_git() -> io::Result<()> {
     std::env::set_current_dir(WORK_DIR)
 }
 
-/// Mounts the tmpfs and runs the child process, which serves one request. Returns whether it succeeded.
-pub fn run_git_process(timeout: Duration) -> io::Result<bool> {
+/// Mounts the tmpfs and runs the child process, which serves one request.
+pub(crate) fn run_git_process(
+    args: &[&OsStr],
+    tmpfs_bytes: u64,
+    timeout: Duration,
+) -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
     let options = format!(
-        "size={MAX_CHECKOUT_BYTES},nr_inodes={MAX_CHECKOUT_FILES},\
+        "size={tmpfs_bytes},nr_inodes={MAX_CHECKOUT_FILES},\
          uid={USER_ID},gid={USER_ID},mode=0700"
     );
     mount(Some("tmpfs"), TMPFS_MOUNT_POINT, Some("tmpfs"), MsFlags::empty(), Some(&*options))?;
     alarm::set(timeout.as_secs() as u32 + GRACE_SECONDS);
+
+    let mut child = Command::new("/proc/self/exe");
+    child.arg0(PROGRAM).args(args);
     // The child is the first process of a PID namespace, so its exit kills all others. A thread that has unshared the
     // namespace cannot create threads, so the main thread must not be the one.
-    let parent = std::thread::spawn(|| {
+    let parent = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC)?;
-        Command::new("/proc/self/exe").arg0(PROGRAM).arg(GIT_SUBCOMMAND).status()
+        child.status()
     });
     let status = parent.join().map_err(|_| io::Error::other("failed to start git"))??;
     alarm::cancel();
-    Ok(status.success())
+
+    if status.success() { Ok(()) } else { Err(io::Error::other(format!("git failed ({status})"))) }
+}
+
+fn clone_directory(destination: &Path) -> Directory {
+    Directory {
+        host_path: destination.to_owned(),
+        subdirectory: PathBuf::new(),
+        path: CLONE_DIR,
+        writable: true,
+    }
 }
 
 fn tmpfs(subdirectory: &str, path: &'static str, writable: bool) -> Directory {

@@ -1,10 +1,9 @@
 //! The SSH transport.
-#![forbid(unsafe_code)]
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use swarm_stack_source::{ErrorKind, Repository, SourceError};
+use swarm_git::{ErrorKind, Repository, SourceError};
 
 use crate::git::{Git, HOME, SEARCH_PATH, missing_program, write_private};
 

@@ -7,9 +7,9 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Memory limit of each process.
 pub const MAX_MEMORY_BYTES: u64 = 1 << 30;
-/// CPU time limit of each process.
+/// CPU time limit of each process, except those of a clone.
 pub const MAX_CPU_SECONDS: u64 = 60;
-/// Maximum size of a commit: the compressed download plus the files.
+/// Maximum size of a commit in memory: the compressed download plus the files.
 pub const MAX_CHECKOUT_BYTES: u64 = 512 << 20;
 /// Maximum number of files and directories in a commit.
 pub const MAX_CHECKOUT_FILES: u64 = 100_000;
@@ -17,14 +17,16 @@ pub const MAX_CHECKOUT_FILES: u64 = 100_000;
 pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for fetching a commit.
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(300);
+/// Timeout and CPU time limit of a clone, whose size only the disk limits.
+pub const CLONE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Timeout for any other response. It exceeds the CPU time limit, so that only a busy host reaches it.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Limits the memory and CPU time of this process and its children, and disables core dumps.
-pub fn apply() -> io::Result<()> {
+pub fn apply(cpu_seconds: u64) -> io::Result<()> {
     for (resource, max) in [
         (Resource::RLIMIT_DATA, MAX_MEMORY_BYTES),
-        (Resource::RLIMIT_CPU, MAX_CPU_SECONDS),
+        (Resource::RLIMIT_CPU, cpu_seconds),
         (Resource::RLIMIT_CORE, 0),
     ] {
         let hard = getrlimit(resource)?.1;

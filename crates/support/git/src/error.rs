@@ -1,4 +1,4 @@
-//! Errors from reading a stack.
+//! Errors from reading a repository or the files of a stack.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,12 +16,12 @@ pub enum ErrorKind {
     /// The repository has no such branch or tag.
     RefNotFound,
     /// The commit or the submitted files are invalid, or exceed a limit.
-    InvalidStack,
+    InvalidContent,
     /// `swarmd-stack`, `git` or `ssh` is missing or failed for a reason that is unrelated to the input.
     Internal,
 }
 
-/// Error returned if a stack cannot be read. The message contains no credentials, and has one line per Compose error.
+/// Error returned if a source cannot be read. The message contains no credentials, and has one line per Compose error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct SourceError {
@@ -35,9 +35,9 @@ impl SourceError {
         Self { kind, message: message.into() }
     }
 
-    /// Creates an [`ErrorKind::InvalidStack`] error.
-    pub fn invalid_stack(error: impl std::fmt::Display) -> Self {
-        Self::new(ErrorKind::InvalidStack, error.to_string())
+    /// Creates an [`ErrorKind::InvalidContent`] error.
+    pub fn invalid_content(error: impl std::fmt::Display) -> Self {
+        Self::new(ErrorKind::InvalidContent, error.to_string())
     }
 
     /// Creates an [`ErrorKind::Internal`] error for a failed `action`, such as "start git".
@@ -47,6 +47,6 @@ impl SourceError {
 
     /// Returns whether the same commit may succeed later, because the error concerns the server, the access to it or this host.
     pub fn is_transient(&self) -> bool {
-        self.kind != ErrorKind::InvalidStack
+        self.kind != ErrorKind::InvalidContent
     }
 }

@@ -1,20 +1,23 @@
 //! The child process that resolves a ref or checks out a commit.
-#![forbid(unsafe_code)]
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 use swarm_api::gitops::url::GitUrl;
-use swarm_stack_source::limits::{MAX_CHECKOUT_BYTES, MAX_CHECKOUT_FILES};
-use swarm_stack_source::protocol::{Channel, GitRequest, GitResponse, OmittedPath};
-use swarm_stack_source::{ErrorKind, Repository, SourceError, is_commit_id};
+use swarm_git::limits::{MAX_CHECKOUT_BYTES, MAX_CHECKOUT_FILES};
+use swarm_git::protocol::{Channel, GitRequest, GitResponse, OmittedPath};
+use swarm_git::{ErrorKind, Repository, SourceError, is_commit_id};
 
+use crate::confinement::{self, TREE_DIR, WORK_DIR};
 use crate::git::{GIT_DIR, Git, HOME};
-use crate::sandbox::{self, TREE_DIR, WORK_DIR};
 use crate::{http, ssh};
 
+/// Subcommand of the child process.
+pub const CHILD_SUBCOMMAND: &str = "git";
 /// Length of a SHA-256 object ID.
 const SHA256_ID_LEN: usize = 64;
 /// File mode of a submodule in the index.
@@ -23,9 +26,14 @@ const SUBMODULE_MODE: &str = "160000";
 const LFS_POINTER_PREFIX: &[u8] = b"version https://git-lfs.github.com/spec/";
 const MAX_LFS_POINTER_BYTES: u64 = 1024;
 
+/// Runs the child process. Afterwards, the tmpfs contains the commit if one was requested.
+pub fn run(timeout: Duration) -> io::Result<()> {
+    confinement::run_git_process(&[OsStr::new(CHILD_SUBCOMMAND)], MAX_CHECKOUT_BYTES, timeout)
+}
+
 /// Serves one [`GitRequest`]. Fails if the response is an error, which ends the parent process too.
 pub fn serve() -> io::Result<()> {
-    sandbox::enter_git()?;
+    confinement::enter_git(None)?;
     let mut channel = Channel::open()?;
     let GitRequest { repository, commit } = channel.read()?;
     let response = Remote::new(&repository).and_then(|remote| match commit {
@@ -131,7 +139,7 @@ impl<'a> Remote<'a> {
 
     fn run_in_tree(&self, args: &[&str]) -> Result<Vec<u8>, SourceError> {
         let args = [&["-C", TREE_DIR, "--work-tree=."][..], args].concat();
-        self.git.run(&args, ErrorKind::InvalidStack)
+        self.git.run(&args, ErrorKind::InvalidContent)
     }
 
     /// Removes the empty directories of submodules and the pointers of LFS files, so that neither is deployed as content.
@@ -169,7 +177,7 @@ fn explain_full_filesystem(error: SourceError) -> SourceError {
     if !is_filesystem_full() {
         return error;
     }
-    SourceError::invalid_stack(format!(
+    SourceError::invalid_content(format!(
         "the commit is too large: the limits are {} MiB, including the download, and \
          {MAX_CHECKOUT_FILES} files",
         MAX_CHECKOUT_BYTES >> 20

@@ -8,10 +8,8 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swarm_api::StackSpec;
 use swarm_api::sanitize::{escape_control, escape_single_line, truncate_middle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -19,13 +17,11 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::error::{ErrorKind, SourceError};
-use crate::limits::{MAX_CPU_SECONDS, MAX_MEMORY_BYTES, RESPONSE_TIMEOUT};
+use crate::limits::{MAX_CPU_SECONDS, MAX_MEMORY_BYTES};
 use crate::protocol::{decode_length, encode_length};
-use crate::stack::ConvertedStack;
 
-/// Environment variables that `git` needs, in either case. Others may contain the daemon's credentials.
-const NETWORK_VARIABLES: [&str; 5] =
-    ["ALL_PROXY", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE"];
+/// File name of the program, which is installed in the directory of `swarmd`.
+pub const PROGRAM: &str = "swarmd-stack";
 /// Maximum length of unexpected output, such as a panic message, that is included in an error.
 const MAX_OUTPUT_BYTES: u64 = 500;
 /// Maximum length of an error message, in bytes.
@@ -44,15 +40,21 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a process with an empty environment, apart from the proxy settings if it `uses_network`.
-    pub fn spawn(program: &Path, args: &[&str], uses_network: bool) -> Result<Self, SourceError> {
-        let is_inherited = |name: &OsStr| {
-            let is_listed = NETWORK_VARIABLES.iter().any(|known| name.eq_ignore_ascii_case(known));
-            name == "LD_LIBRARY_PATH" || (uses_network && is_listed)
-        };
+    /// Starts a process with an empty environment.
+    pub fn spawn(program: &Path, args: &[&str]) -> Result<Self, SourceError> {
+        let args: Vec<&OsStr> = args.iter().map(OsStr::new).collect();
+        Self::spawn_with_environment(program, &args, &[])
+    }
+
+    pub(crate) fn spawn_with_environment(
+        program: &Path,
+        args: &[&OsStr],
+        environment: &[(&str, String)],
+    ) -> Result<Self, SourceError> {
         let mut command = Command::new(program);
         command.args(args).env_clear().process_group(0);
-        command.envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)));
+        command.envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
+        command.envs(environment.iter().cloned());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let action = format!("start {}", program.display());
         let mut child = command.spawn().map_err(|error| SourceError::internal(&action, error))?;
@@ -72,23 +74,29 @@ impl Process {
     {
         let invalid = |error| SourceError::internal("encode the request", error);
         let frame = serde_json::to_vec(request).map_err(invalid)?;
-        let prefix = encode_length(&frame).map_err(SourceError::invalid_stack)?;
+        let prefix = encode_length(&frame).map_err(SourceError::invalid_content)?;
         let message = [&prefix[..], &frame].concat();
         // If the process has exited, reading the response reports the cause.
         let _ = timeout(limit, self.input.write_all(&message)).await;
         self.read_response(limit).await
     }
 
-    /// Sends a request whose response is a stack.
-    pub async fn convert(
+    /// Reads a frame and decodes it without blocking the runtime.
+    pub async fn read_with<T: Send + 'static>(
         &mut self,
-        request: &impl Serialize,
-    ) -> Result<ConvertedStack, SourceError> {
-        let stack: ConvertedStack = self.call(request, RESPONSE_TIMEOUT).await?;
-        let frame = self.read_frame(RESPONSE_TIMEOUT).await?;
-        let spec =
-            decode(frame, |frame| StackSpec::decode(frame).map_err(io::Error::other)).await?;
-        Ok(ConvertedStack { spec, ..stack })
+        limit: Duration,
+        parse: fn(&[u8]) -> io::Result<T>,
+    ) -> Result<T, SourceError> {
+        decode(self.read_frame(limit).await?, parse).await
+    }
+
+    /// Waits until the process has exited successfully.
+    pub(crate) async fn wait(&mut self, limit: Duration) -> Result<(), SourceError> {
+        match timeout(limit, self.child.wait()).await {
+            Ok(Ok(status)) if status.success() => Ok(()),
+            Ok(_) => Err(self.exit_error().await),
+            Err(error) => Err(SourceError::internal("wait for git", error)),
+        }
     }
 
     /// Reads a response.
@@ -96,9 +104,8 @@ impl Process {
     where
         T: DeserializeOwned + Send + 'static,
     {
-        let frame = self.read_frame(limit).await?;
         let response: Result<T, SourceError> =
-            decode(frame, |frame| Ok(serde_json::from_slice(frame)?)).await?;
+            self.read_with(limit, |frame| Ok(serde_json::from_slice(frame)?)).await?;
         response.map_err(|mut error| {
             truncate_middle(&mut error.message, MAX_ERROR_BYTES);
             SourceError::new(error.kind, escape_control(&error.message))
@@ -136,19 +143,19 @@ impl Process {
         let output = String::from_utf8_lossy(&output);
         let output = escape_single_line(output.trim());
         let Ok(Ok(status)) = timeout(EXIT_TIMEOUT, self.child.wait()).await else {
-            return SourceError::internal("read the stack", output);
+            return SourceError::internal("read the files", output);
         };
         let signal = std::os::unix::process::ExitStatusExt::signal(&status);
         // A failed allocation or stack overflow aborts, and the CPU time limit sends SIGXCPU. The sender of SIGKILL is unknown.
         match signal.and_then(|signal| Signal::try_from(signal).ok()) {
             Some(Signal::SIGABRT | Signal::SIGSEGV | Signal::SIGXCPU) => {
-                SourceError::invalid_stack(format!(
+                SourceError::invalid_content(format!(
                     "the stack is too complex: reading it was terminated ({status}); the limits \
                      are {} MiB of memory and {MAX_CPU_SECONDS} s of CPU time",
                     MAX_MEMORY_BYTES >> 20
                 ))
             }
-            _ => SourceError::internal("read the stack", format!("{output} ({status})")),
+            _ => SourceError::internal("read the files", format!("{output} ({status})")),
         }
     }
 }

@@ -1,12 +1,11 @@
 //! The HTTP and HTTPS transports.
-#![forbid(unsafe_code)]
 
 use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use swarm_api::gitops::url::{GitUrl, Scheme};
-use swarm_stack_source::{ErrorKind, Repository, SourceError};
+use swarm_git::{Credentials, ErrorKind, Repository, SourceError};
 
 use crate::git::{Git, HOME, write_private};
 
@@ -23,7 +22,7 @@ pub fn configure(repository: &Repository, url: &GitUrl) -> Result<Git, SourceErr
          [credential]\nhelper = \"!: > {HOME}/{UNAUTHORIZED_MARKER}; echo quit=1; :\"\n\
          [http]\nlowSpeedLimit = 1000\nlowSpeedTime = 60\n"
     );
-    config += &trust_settings(repository)?;
+    config += &trust_settings(&repository.ca_pem)?;
     let Some(credentials) = &repository.credentials else { return Git::new(&config, Vec::new()) };
     let text = credentials.0.trim();
     let (user, password) =
@@ -35,12 +34,35 @@ pub fn configure(repository: &Repository, url: &GitUrl) -> Result<Git, SourceErr
     Git::new(&config, vec![encoded, secret.to_owned()])
 }
 
+/// Configures `git` for a clone, whose submodules may be on other servers. `credentials` are a result
+/// of [`swarm_git::split_credentials`], and `git` sends them only to the server that they name.
+pub fn configure_clone(credentials: Option<&Credentials>) -> Result<Git, SourceError> {
+    let mut config = String::new();
+    for protocol in ["https", "http", "git"] {
+        config += &format!("[protocol \"{protocol}\"]\nallow = always\n");
+    }
+
+    // A server sends little more than keepalive packets while it packs a large repository.
+    config += "[http]\nlowSpeedLimit = 1\nlowSpeedTime = 60\n";
+    config += &trust_settings("")?;
+
+    if let Some(credentials) = credentials {
+        write_private("credentials", &format!("{}\n", credentials.0))?;
+        // `erase` is ignored. Otherwise, a second attempt would report rejected credentials as missing.
+        config += &format!(
+            "[credential]\nhelper = \"!f() {{ test $1 != get || \
+             git credential-store --file={HOME}/credentials get; }}; f\"\n"
+        );
+    }
+    Git::new(&config, Vec::new())
+}
+
 /// Returns the settings that select the trusted certificates. The defaults of curl may refer to files outside the sandbox.
-fn trust_settings(repository: &Repository) -> Result<String, SourceError> {
-    let bundle = if repository.ca_pem.is_empty() {
+fn trust_settings(ca_pem: &str) -> Result<String, SourceError> {
+    let bundle = if ca_pem.is_empty() {
         swarm_confine::ca_bundles().find(|path| path.is_file())
     } else {
-        write_private("ca.pem", &repository.ca_pem)?;
+        write_private("ca.pem", ca_pem)?;
         Some(Path::new(HOME).join("ca.pem"))
     };
     // An empty directory replaces the default one, which would add the system's certificates to those of the repository.

@@ -72,6 +72,19 @@ pub fn is_commit_id(text: &str) -> bool {
     matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// Returns `url` without its user and password, and these as `SCHEME://USER:PASSWORD@HOST`, the
+/// format of git-credential-store(1).
+pub fn split_credentials(url: &str) -> (String, Option<Credentials>) {
+    let Some((scheme, rest)) = url.split_once("://") else { return (url.to_owned(), None) };
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let Some((user_info, host)) = authority.rsplit_once('@') else { return (url.to_owned(), None) };
+
+    // Some servers accept a token as the user, without a password.
+    let (user, password) = user_info.split_once(':').unwrap_or((user_info, ""));
+    let credentials = Credentials(format!("{scheme}://{user}:{password}@{host}"));
+    (format!("{scheme}://{host}{path}"), Some(credentials))
+}
+
 fn invalid(message: impl Into<String>) -> SourceError {
     SourceError::new(ErrorKind::InvalidRepository, message)
 }
