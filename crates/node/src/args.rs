@@ -321,9 +321,9 @@ impl Args {
 }
 
 fn parse_collector_url(text: &str) -> Result<String, String> {
-    match text.strip_prefix("http://") {
+    match text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")) {
         Some(host) if !host.is_empty() => Ok(text.to_owned()),
-        _ => Err(format!("invalid collector URL \"{text}\": expected http://HOST:PORT")),
+        _ => Err(format!("invalid collector URL \"{text}\": expected http[s]://HOST:PORT")),
     }
 }
 

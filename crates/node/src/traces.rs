@@ -2,12 +2,13 @@
 //! every node emits spans for the state transitions of its tasks. See [`span`] for the span definitions.
 
 mod span;
+mod transport;
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use opentelemetry::KeyValue;
-use opentelemetry_otlp::{SpanExporter, WithExportConfig};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
 use swarm_agent::LocalState;
@@ -16,6 +17,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
+use self::transport::Transport;
 use crate::args::Args;
 
 /// Path of the traces endpoint, relative to the collector address.
@@ -26,8 +28,6 @@ const MAX_QUEUED_SPANS: usize = 4096;
 const MAX_BATCH_SIZE: usize = 512;
 /// Delay between export requests, used to batch spans.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for an export request.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Handle to the span queue. Has no effect if tracing is disabled. Clones share the queue.
 #[derive(Clone)]
@@ -40,7 +40,7 @@ impl Traces {
         let exporter = SpanExporter::builder()
             .with_http()
             .with_endpoint(format!("{}/{TRACES_PATH}", collector.trim_end_matches('/')))
-            .with_timeout(EXPORT_TIMEOUT)
+            .with_http_client(Transport::new(collector).context("invalid --otlp")?)
             .build();
         let mut exporter = exporter.with_context(|| format!("--otlp {collector}"))?;
         let attributes = [

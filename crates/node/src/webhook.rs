@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use futures::future::BoxFuture;
-use reqwest::header::CONTENT_TYPE;
-use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, StatusCode};
 use serde::Serialize;
 use swarm_api::{Notification, NotificationFormat, NotificationTarget};
 use swarm_docker_types::time::rfc3339;
+use swarm_http_client::header::CONTENT_TYPE;
+use swarm_http_client::{Client, Options, StatusCode, Tls};
 use swarm_manager::{SendError, WebhookSender};
 
 /// Maximum duration of one request.
@@ -98,9 +97,12 @@ impl WebhookSender for HttpSender {
             let rendered = self.render(target.format(), notification);
             let (content_type, body) =
                 rendered.map_err(|error| SendError::Rejected(error.to_string()))?;
-            let client = tokio::task::spawn_blocking(move || new_client(&endpoint.ca_pem)).await;
-            let client = client.map_err(|error| SendError::Unavailable(error.to_string()))?;
-            let mut request = (client.map_err(unavailable)?.post(&endpoint.url))
+
+            let options = Options { tls: Tls::trusting(endpoint.ca_pem), ..Options::default() };
+            let client = Client::new(&endpoint.url, options).map_err(unavailable)?;
+            let mut request = client
+                .post(&endpoint.url)
+                .timeout(TIMEOUT)
                 .header(CONTENT_TYPE, content_type)
                 .header("x-swarm-event", notification.event().name())
                 .header("x-swarm-delivery", &notification.id);
@@ -119,22 +121,14 @@ impl WebhookSender for HttpSender {
     }
 }
 
-/// Creates a client that also trusts the certificates in `ca_pem`. Performs blocking I/O.
-fn new_client(ca_pem: &str) -> reqwest::Result<Client> {
-    let roots = Certificate::from_pem_bundle(ca_pem.as_bytes())?;
-    // A redirect would send the notification to a server that the admin did not select.
-    let builder = Client::builder().redirect(Policy::none()).timeout(TIMEOUT);
-    builder.user_agent("swarmd").tls_certs_merge(roots).build()
-}
-
 /// Returns the signature of a body in the format of GitHub's `X-Hub-Signature-256`.
 fn sign(secret: &str, body: &[u8]) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     format!("sha256={}", hex::encode(hmac::sign(&key, body)))
 }
 
-fn unavailable(error: reqwest::Error) -> SendError {
-    SendError::Unavailable(format!("{:#}", anyhow::Error::new(error.without_url())))
+fn unavailable(error: swarm_http_client::Error) -> SendError {
+    SendError::Unavailable(error.to_string())
 }
 
 #[cfg(test)]

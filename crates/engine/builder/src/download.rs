@@ -6,7 +6,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use swarm_image::{ImageStore, redirect_policy};
+use swarm_http_client::header::LAST_MODIFIED;
+use swarm_http_client::{Client, Options, Response};
+use swarm_image::ImageStore;
 use tokio::fs::File;
 use tokio::io::{AsyncWriteExt, BufWriter};
 use tokio::task::spawn_blocking;
@@ -38,19 +40,14 @@ pub async fn fetch(
 ) -> Result<String> {
     let fetch_error =
         |reason: String| BuildError::Rejected(format!("failed to fetch {url}: {reason}"));
-    let client = swarm_image::ProxySettings::from_env()
-        .client_builder()
-        .read_timeout(IDLE_TIMEOUT)
-        .connect_timeout(IDLE_TIMEOUT);
-    let client = client
-        .redirect(redirect_policy())
-        .build()
-        .map_err(|error| fetch_error(root_cause(&error)))?;
-    let response = client.get(url).send().await.map_err(|error| fetch_error(root_cause(&error)))?;
-    let mut response = match response.status() {
-        status if status.is_success() => response,
-        status => return Err(fetch_error(format!("unexpected HTTP status {status}"))),
-    };
+    let http_error = |error: swarm_http_client::Error| fetch_error(error.to_string());
+
+    let client = Client::new(url, Options::download(IDLE_TIMEOUT)).map_err(http_error)?;
+    let response = client.get(url).send().await.map_err(http_error)?;
+    if !response.status().is_success() {
+        return Err(fetch_error(format!("unexpected HTTP status {}", response.status())));
+    }
+
     let name = file_name(url);
     let path = dir.join(&name);
     let context = || format!("write {name}");
@@ -58,13 +55,10 @@ pub async fn fetch(
     let file = File::create_new(&path).await.map_err(BuildError::io(context()))?;
     let mut file = BufWriter::with_capacity(WRITE_BUFFER_SIZE, file);
     let (mut digest, mut length, mut next_check) = (Context::new(&SHA256), 0, 0);
-    while let Some(chunk) =
-        response.chunk().await.map_err(|error| fetch_error(root_cause(&error)))?
-    {
+
+    let mut body = response.into_body(MAX_DOWNLOAD_SIZE);
+    while let Some(chunk) = body.chunk().await.map_err(http_error)? {
         length += chunk.len() as u64;
-        if length > MAX_DOWNLOAD_SIZE {
-            return Err(fetch_error(format!("file is larger than {MAX_DOWNLOAD_SIZE} bytes")));
-        }
         if length >= next_check {
             let images = images.clone();
             spawn_blocking(move || images.check_disk_space()).await??;
@@ -102,21 +96,12 @@ fn file_name(url: &str) -> String {
     name.filter(is_name).unwrap_or(FALLBACK_FILE_NAME).to_owned()
 }
 
-fn last_modified(response: &reqwest::Response) -> SystemTime {
-    let header = response.headers().get(reqwest::header::LAST_MODIFIED);
+fn last_modified(response: &Response) -> SystemTime {
+    let header = response.headers().get(LAST_MODIFIED);
     let text = header.and_then(|value| value.to_str().ok());
     let time = text.and_then(|text| jiff::fmt::rfc2822::parse(text).ok());
     let seconds = time.and_then(|time| u64::try_from(time.timestamp().as_second()).ok());
     SystemTime::UNIX_EPOCH + Duration::from_secs(seconds.unwrap_or(0))
-}
-
-/// Returns the innermost error message, which is the most specific.
-fn root_cause(error: &reqwest::Error) -> String {
-    let mut innermost: &dyn std::error::Error = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
 }
 
 #[cfg(test)]

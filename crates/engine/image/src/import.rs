@@ -1,9 +1,9 @@
 //! Imports a root filesystem tar archive as a single-layer image.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::time::Duration;
 
-use futures::stream;
+use swarm_http_client::{Client, Options};
 use tokio::io::AsyncRead;
 use tokio::task::spawn_blocking;
 use tokio_util::io::{StreamReader, SyncIoBridge};
@@ -15,7 +15,6 @@ use super::digest::HashingReader;
 use super::error::{ImageError, IoContext, Result};
 use super::manifest::{Descriptor, Image, Platform};
 use super::new_image::NewImage;
-use super::registry::{failure_reason, redirect_policy};
 use super::{ImageStore, Inner};
 
 /// Connect and read timeout for downloading an archive.
@@ -49,22 +48,15 @@ impl ImageStore {
 
     /// Like [`Self::import`], but downloads the archive from an HTTP or HTTPS URL.
     pub async fn import_url(&self, url: &str, new_image: NewImage) -> Result<Image> {
-        let failed = |error: reqwest::Error| ImageError::Download(failure_reason(&error));
-        let client = crate::ProxySettings::from_env()
-            .client_builder()
-            .connect_timeout(IDLE_TIMEOUT)
-            .read_timeout(IDLE_TIMEOUT);
-        let client = client.redirect(redirect_policy()).build().map_err(failed)?;
+        let failed = |error: swarm_http_client::Error| ImageError::Download(error.to_string());
+        let client = Client::new(url, Options::download(IDLE_TIMEOUT)).map_err(failed)?;
         let response = client.get(url).send().await.map_err(failed)?;
         if !response.status().is_success() {
             return Err(ImageError::Download(format!("HTTP status {}", response.status())));
         }
-        let chunks = stream::try_unfold(response, |mut response| async move {
-            let chunk = response.chunk().await;
-            let chunk = chunk.map_err(|error| io::Error::other(failure_reason(&error)))?;
-            io::Result::Ok(chunk.map(|chunk| (chunk, response)))
-        });
-        self.import_stream(StreamReader::new(Box::pin(chunks)), new_image).await
+
+        let chunks = response.into_body(MAX_BLOB_SIZE).into_io_stream();
+        self.import_stream(StreamReader::new(chunks), new_image).await
     }
 }
 

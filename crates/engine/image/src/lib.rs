@@ -32,7 +32,6 @@ mod names;
 mod new_image;
 mod owners;
 mod plugin;
-mod proxy;
 mod pull;
 mod push;
 mod recovery;
@@ -89,12 +88,11 @@ pub use self::lease::{ImageParts, LayerLease};
 pub use self::manifest::{Descriptor, Image, Layer, OCI_CONFIG, OCI_MANIFEST, Platform};
 pub use self::new_image::{NewImage, Origin};
 pub use self::plugin::RemotePlugin;
-pub use self::proxy::ProxySettings;
 pub use self::pull::{PullOptions, PullProgress, PullStep};
 pub use self::push::{PushProgress, PushResult, PushStep};
 pub use self::registry::{
     InsecureRegistry, Mirror, RegistryAccess, RegistryAuth, RegistryLookup, TrustedRegistries,
-    TrustedRegistry, redirect_policy,
+    TrustedRegistry,
 };
 pub use self::remove::{ImageUser, Removed};
 pub use self::repository::{

@@ -5,12 +5,13 @@
 
 mod access;
 mod auth;
-mod certificate;
 mod mirror;
 mod referrers;
 mod response;
 pub(super) mod retry;
 mod tags;
+#[cfg(test)]
+mod tests;
 mod tls_error;
 mod trusted;
 mod upload;
@@ -19,19 +20,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, RANGE};
-use reqwest::{Client, RequestBuilder, Response, StatusCode};
+use swarm_http_client::header::{ACCEPT, AUTHORIZATION, HeaderValue, RANGE};
+use swarm_http_client::{
+    Body, Client, Error as HttpError, Request, Response, ResponseBody, StatusCode,
+};
 use swarm_reference::ImageRef;
 
 use self::access::Route;
-pub use self::access::{InsecureRegistry, RegistryAccess, redirect_policy};
+pub use self::access::{InsecureRegistry, RegistryAccess};
 use self::auth::AuthError;
 pub use self::auth::RegistryAuth;
 pub use self::mirror::Mirror;
-pub(super) use self::response::failure_reason;
 use self::tls_error::TlsHints;
 pub use self::trusted::{RegistryLookup, TrustedRegistries, TrustedRegistry};
-use super::blobs::verify_digest;
+use super::blobs::{MAX_BLOB_SIZE, verify_digest};
 use super::digest;
 use super::error::{ImageError, Result};
 use super::json::MAX_JSON_SIZE;
@@ -69,18 +71,18 @@ pub(super) struct Registry {
 pub(super) struct BlobStream {
     /// Whether the registry honored the range request. If not, the stream contains the entire blob.
     pub resumed: bool,
-    response: Response,
+    body: ResponseBody,
 }
 
 impl BlobStream {
     /// Converts the stream into the body of an upload.
-    pub(super) fn into_body(self) -> reqwest::Body {
-        self.response.into()
+    pub(super) fn into_body(self) -> Body {
+        Body::stream(self.body)
     }
 
     /// Returns the next chunk, or `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
-        self.response.chunk().await.map_err(|error| response::failure_reason(&error))
+        self.body.chunk().await.map_err(|error| error.to_string())
     }
 }
 
@@ -111,8 +113,8 @@ impl Registry {
     ) -> Result<Self> {
         let response_timeout = response_timeout.unwrap_or(READ_TIMEOUT);
         let http = route
-            .build_client(response_timeout)
-            .map_err(|reason| registry_error(reference, reason))?;
+            .build_client(&reference.registry, response_timeout)
+            .map_err(|error| registry_error(reference, error.to_string()))?;
         Ok(Self {
             http,
             url: format!("{}{}", route.url(&reference.registry), reference.repository),
@@ -177,12 +179,8 @@ impl Registry {
             request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.request_timeout);
         let response = self.send(request).await?;
         let subject = || format!("manifest for {}", self.reference.familiar());
-        let bytes = response::read_limited(response, MAX_JSON_SIZE)
-            .await
-            .map_err(|error| self.transport_error(&error))?;
-        let Some(bytes) = bytes else {
-            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON_SIZE });
-        };
+        let over_limit = || ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON_SIZE };
+        let bytes = self.read_body(response, MAX_JSON_SIZE).await?.ok_or_else(over_limit)?;
         let actual = digest::from_bytes(&bytes);
         if let Some(expected) = expected {
             verify_digest(&subject(), expected, &actual)?;
@@ -202,7 +200,8 @@ impl Registry {
             offset => request.header(RANGE, format!("bytes={offset}-")),
         };
         let response = self.send(request).await?;
-        Ok(BlobStream { resumed: response.status() == StatusCode::PARTIAL_CONTENT, response })
+        let resumed = response.status() == StatusCode::PARTIAL_CONTENT;
+        Ok(BlobStream { resumed, body: response.into_body(MAX_BLOB_SIZE) })
     }
 
     pub(super) fn is_cluster_registry(&self) -> bool {
@@ -213,15 +212,16 @@ impl Registry {
         &self.reference
     }
 
-    /// Sends a request and fails on a non-success status. On a 401 response, authenticates and retries once; later
-    /// requests reuse the authorization.
-    async fn send(&self, request: RequestBuilder) -> Result<Response> {
+    /// Sends a request and fails on a non-success status. If the registry itself asks for
+    /// credentials, authenticates and retries once; later requests reuse the authorization.
+    async fn send(&self, request: Request) -> Result<Response> {
         let retry_request = request.try_clone();
         let mut response = self.send_once(request).await?;
-        if let (StatusCode::UNAUTHORIZED, Some(retry_request)) = (response.status(), retry_request)
+        if response.is_challenge()
+            && let Some(retry_request) = retry_request
         {
-            let (url, headers, auth) = (response.url(), response.headers(), self.auth.as_ref());
-            let result = auth::authorize(&self.http, url, headers, auth, &self.scope).await;
+            let auth = self.auth.as_ref();
+            let result = auth::authorize(&self.http, response.headers(), auth, &self.scope).await;
             let header = result.map_err(|error| match error {
                 AuthError::Denied(reason) => self.unauthorized_error(reason),
                 AuthError::Failed(reason) => registry_error(&self.reference, reason),
@@ -237,7 +237,7 @@ impl Registry {
         }
     }
 
-    async fn send_once(&self, request: RequestBuilder) -> Result<Response> {
+    async fn send_once(&self, request: Request) -> Result<Response> {
         let header = self.authorization.lock().clone();
         let request = match header {
             Some(header) => request.header(AUTHORIZATION, header),
@@ -246,10 +246,19 @@ impl Registry {
         request.send().await.map_err(|error| self.transport_error(&error))
     }
 
+    /// Reads the body of a response. Returns `None` if it exceeds `limit` bytes.
+    async fn read_body(&self, response: Response, limit: u64) -> Result<Option<Bytes>> {
+        match response.bytes(limit).await {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(HttpError::TooLarge { .. }) => Ok(None),
+            Err(error) => Err(self.transport_error(&error)),
+        }
+    }
+
     /// Converts a non-success response into an error.
     async fn status_error(&self, response: Response) -> ImageError {
-        let (status, retry_after) =
-            (response.status(), retry::parse_retry_after(response.headers()));
+        let status = response.status();
+        let retry_after = swarm_http_client::retry_after(response.headers());
         let error = response::read_error(response).await;
         let busy = |reason| {
             let reference = self.reference.familiar();
@@ -284,15 +293,15 @@ impl Registry {
     }
 
     /// Converts a failed or incomplete request into an error.
-    fn transport_error(&self, error: &reqwest::Error) -> ImageError {
+    fn transport_error(&self, error: &HttpError) -> ImageError {
         let (registry, reference) = (self.reference.registry.clone(), self.reference.familiar());
-        if error.is_timeout() {
+        if matches!(error, HttpError::Timeout) {
             return ImageError::Timeout { registry, reference };
         }
         if let Some(reason) = self.tls_hints.explain(error) {
             return ImageError::Untrusted { reference, reason };
         }
-        let reason = response::failure_reason(error);
+        let reason = error.to_string();
         if error.is_connect() && self.is_cluster_registry {
             // Retryable: on a node that has just joined, the cluster networks may not be ready yet.
             let reason = format!("not reachable from this node: {reason}");
@@ -323,7 +332,7 @@ pub(super) async fn log_in(
 ) -> Result<()> {
     let route = access.resolve_route(registry, READ_TIMEOUT).await?;
     let result = async {
-        let http = route.build_client(READ_TIMEOUT).map_err(AuthError::Failed)?;
+        let http = route.build_client(registry, READ_TIMEOUT).map_err(AuthError::Transport)?;
         auth::verify_credentials(&http, &route.url(registry), auth).await
     };
     result.await.map_err(|error| {
@@ -332,7 +341,7 @@ pub(super) async fn log_in(
             AuthError::Transport(error) => access
                 .tls_hints(registry, &route)
                 .explain(&error)
-                .unwrap_or_else(|| response::failure_reason(&error)),
+                .unwrap_or_else(|| error.to_string()),
         };
         ImageError::Login { registry: registry.to_owned(), reason }
     })

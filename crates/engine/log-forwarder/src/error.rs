@@ -1,7 +1,8 @@
 //! Delivery errors.
 
-use std::error::Error;
 use std::io;
+
+use swarm_http_client::StatusCode;
 
 /// Error from delivering a batch. The messages do not contain credentials.
 #[derive(Debug, thiserror::Error)]
@@ -11,31 +12,15 @@ pub enum DeliveryError {
     Closed,
     /// The receiver will never accept this batch.
     #[error("the receiver rejected the logs with status {0}")]
-    Rejected(reqwest::StatusCode),
+    Rejected(StatusCode),
     #[error("the receiver responded with status {0}")]
-    Status(reqwest::StatusCode),
+    Status(StatusCode),
     #[error("the receiver did not respond in time")]
     Timeout(#[from] tokio::time::error::Elapsed),
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Tls(#[from] rustls::Error),
-    #[error(transparent)]
-    Http(reqwest::Error),
+    Client(#[from] swarm_http_client::Error),
     #[error(transparent)]
     Task(#[from] tokio::task::JoinError),
-}
-
-impl DeliveryError {
-    /// Returns the message followed by those of its sources.
-    pub fn with_causes(&self) -> String {
-        let causes = std::iter::successors(self.source(), |error| (*error).source());
-        causes.fold(self.to_string(), |message, cause| format!("{message}: {cause}"))
-    }
-}
-
-impl From<reqwest::Error> for DeliveryError {
-    fn from(error: reqwest::Error) -> Self {
-        Self::Http(error.without_url())
-    }
 }

@@ -279,7 +279,7 @@ impl Follower {
 
     /// Records a failure and increases the retry delay.
     fn report(&mut self, error: &DeliveryError) {
-        let (id, message) = (&self.source.id, error.with_causes());
+        let (id, message) = (&self.source.id, error.to_string());
         if self.backoff.is_zero() {
             let (container, driver) = (self.source.origin().name.clone(), self.name);
             tracing::warn!(container, driver, error = message, "failed to forward logs; retrying");

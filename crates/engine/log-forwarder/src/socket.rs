@@ -47,7 +47,8 @@ impl Socket {
             Address::Tcp(host, port) => Self::Stream(Box::new(connect_tcp(host, *port).await?)),
             Address::Tls(host, port, settings) => {
                 let (stream, settings) = (connect_tcp(host, *port).await?, settings.clone());
-                let config = spawn_blocking(move || tls::client_config(&settings, "")).await??;
+                let tls = spawn_blocking(move || tls::load(&settings)).await??;
+                let config = tls.client_config().await?;
                 let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
                 let connector = TlsConnector::from(Arc::new(config));
                 Self::Stream(Box::new(connector.connect(name, stream).await?))

@@ -5,22 +5,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use reqwest::header::{ACCEPT, CONTENT_TYPE};
-use reqwest::{Client, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use swarm_http_client::header::{ACCEPT, CONTENT_TYPE};
+use swarm_http_client::{Client, Error as HttpError, StatusCode};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::PluginError;
 use super::error::sanitize;
-use super::transport::{Address, root_cause};
+use super::transport::Address;
 
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 /// Maximum response size in bytes, which is enough to list tens of thousands of volumes.
-const MAX_RESPONSE_SIZE: usize = 4 << 20;
+const MAX_RESPONSE_SIZE: u64 = 4 << 20;
 /// Maximum number of threads that may be blocked on the filesystems of one plugin.
 const MAX_BLOCKED_THREADS: usize = 16;
 
@@ -159,31 +160,33 @@ impl Plugin {
         &self,
         method: Method,
         body: Vec<u8>,
-    ) -> Result<(StatusCode, Vec<u8>), PluginError> {
-        let transport_error = |error: reqwest::Error| match error.is_connect() {
-            true => self.connect_error(&root_cause(&error)),
-            false => self.invalid_response(method, &root_cause(&error)),
+    ) -> Result<(StatusCode, Bytes), PluginError> {
+        let transport_error = |error: HttpError| match error {
+            HttpError::TooLarge { limit } => {
+                self.invalid_response(method, &format!("larger than {} MiB", limit >> 20))
+            }
+            error if error.is_connect() => self.connect_error(&error.to_string()),
+            error => self.invalid_response(method, &error.to_string()),
         };
+
         let request = self.client().await?.post(self.address.method_url(method.name));
         let request = request.header(ACCEPT, MEDIA_TYPE).header(CONTENT_TYPE, MEDIA_TYPE);
-        let mut response = request.body(body).send().await.map_err(transport_error)?;
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(transport_error)? {
-            if body.len() + chunk.len() > MAX_RESPONSE_SIZE {
-                let reason = format!("larger than {} MiB", MAX_RESPONSE_SIZE >> 20);
-                return Err(self.invalid_response(method, &reason));
-            }
-            body.extend_from_slice(&chunk);
-        }
-        Ok((response.status(), body))
+        let response = request.body(body).send().await.map_err(transport_error)?;
+
+        let status = response.status();
+        let body = response.bytes(MAX_RESPONSE_SIZE).await.map_err(transport_error)?;
+        Ok((status, body))
     }
 
     async fn client(&self) -> Result<&Client, PluginError> {
         let build = || async {
             let address = self.address.clone();
-            let client = spawn_blocking(move || address.build_client()).await;
-            let client = client.unwrap_or_else(|error| Err(error.to_string()));
-            client.map_err(|reason| PluginError::InvalidSpec { plugin: self.name.clone(), reason })
+            let reason = match spawn_blocking(move || address.build_client()).await {
+                Ok(Ok(client)) => return Ok(client),
+                Ok(Err(error)) => error.to_string(),
+                Err(error) => error.to_string(),
+            };
+            Err(PluginError::InvalidSpec { plugin: self.name.clone(), reason })
         };
         self.client.get_or_try_init(build).await
     }

@@ -7,8 +7,8 @@ use std::io::Read;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use reqwest::Url;
 use serde::Deserialize;
+use swarm_http_client::Url;
 
 use super::error::sanitize;
 use super::is_local_driver;

@@ -1,11 +1,9 @@
 //! Addresses of plugins and the HTTP clients that connect to them.
 
-use std::fs;
 use std::path::PathBuf;
 
-use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, ClientBuilder, Identity, Url};
 use serde::Deserialize;
+use swarm_http_client::{Client, Error, Identity, Options, ProxySettings, Tls, Url, read_pem_file};
 
 /// Location of a plugin's server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,17 +38,23 @@ impl Address {
     }
 
     /// Builds the HTTP client. Performs blocking I/O.
-    pub fn build_client(&self) -> Result<Client, String> {
-        // Each request uses a new connection, so that a failure to connect shows that the plugin never received it.
-        let builder =
-            Client::builder().no_proxy().redirect(Policy::none()).pool_max_idle_per_host(0);
-        let builder = match self {
-            Self::Tcp { url, tls } if url.scheme() == "https" => tls.apply(builder)?,
-            // An empty list avoids loading the system's root certificates.
-            Self::Tcp { .. } => builder.tls_certs_only([]),
-            Self::Unix(path) => builder.tls_certs_only([]).unix_socket(path.clone()),
+    pub fn build_client(&self) -> Result<Client, Error> {
+        let mut options = Options {
+            proxies: ProxySettings::default(),
+            // With a new connection, a failure to connect shows that the plugin received nothing.
+            keep_alive: false,
+            // Each method has a separate timeout.
+            connect_timeout: None,
+            read_timeout: None,
+            ..Options::default()
         };
-        builder.build().map_err(|error| root_cause(&error))
+
+        match self {
+            Self::Tcp { url, tls } if url.scheme() == "https" => options.tls = tls.load()?,
+            Self::Tcp { .. } => {}
+            Self::Unix(path) => options.unix_socket = Some(path.clone()),
+        }
+        Client::new(&self.method_url(""), options)
     }
 }
 
@@ -59,27 +63,18 @@ impl TlsConfig {
         !self.ca_file.is_empty() || !self.cert_file.is_empty()
     }
 
-    fn apply(&self, mut builder: ClientBuilder) -> Result<ClientBuilder, String> {
-        let read = |path: &str| fs::read(path).map_err(|e| format!("failed to read {path:?}: {e}"));
-        let invalid = |path: &str, e: reqwest::Error| format!("invalid {path}: {}", root_cause(&e));
+    fn load(&self) -> Result<Tls, Error> {
+        let mut tls = Tls { skip_verify: self.insecure_skip_verify, ..Tls::default() };
+
         if !self.ca_file.is_empty() {
-            let roots = Certificate::from_pem_bundle(&read(&self.ca_file)?);
-            builder = builder.tls_certs_only(roots.map_err(|e| invalid(&self.ca_file, e))?);
+            tls.trusted.push(read_pem_file(self.ca_file.as_ref())?);
+            tls.exclude_system_roots = true;
         }
         if !self.cert_file.is_empty() || !self.key_file.is_empty() {
-            let pem = [read(&self.cert_file)?, read(&self.key_file)?].join(&b'\n');
-            let identity = Identity::from_pem(&pem).map_err(|e| invalid(&self.cert_file, e))?;
-            builder = builder.identity(identity);
+            let certificate = read_pem_file(self.cert_file.as_ref())?;
+            let key = read_pem_file(self.key_file.as_ref())?;
+            tls.identity = Some(Identity { certificate, key });
         }
-        Ok(builder.tls_danger_accept_invalid_certs(self.insecure_skip_verify))
+        Ok(tls)
     }
-}
-
-/// Returns the message of the innermost error. The outer errors only repeat the URL.
-pub(super) fn root_cause(error: &reqwest::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }

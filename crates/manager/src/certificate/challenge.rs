@@ -141,7 +141,7 @@ impl Leader<'_> {
             Some(Kind::Rfc2136(server)) => {
                 Rfc2136::new(server, secret)?.apply(action, record).await
             }
-            Some(Kind::Cloudflare(_)) => Cloudflare::new(secret).await?.apply(action, record).await,
+            Some(Kind::Cloudflare(_)) => Cloudflare::new(secret)?.apply(action, record).await,
             Some(Kind::Hook(settings)) => {
                 let call =
                     hook::Call { certificate_id: id, service: &settings.service, action, record };

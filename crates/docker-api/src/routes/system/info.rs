@@ -76,7 +76,7 @@ fn host_info(system: &SystemInfo, cgroups: &cgroup::driver::Layout) -> Info {
     let resources = description.resources.clone().unwrap_or_default();
     let [operating_system, os_version] = system.distribution.clone();
     let is_cgroup_v2 = cgroup::is_unified();
-    let proxies = swarm_image::ProxySettings::from_env().masked();
+    let proxies = swarm_http_client::ProxySettings::from_env().masked();
     Info {
         http_proxy: proxies.http,
         https_proxy: proxies.https,

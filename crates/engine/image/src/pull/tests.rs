@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use reqwest::header::{CONTENT_TYPE, LOCATION};
-use reqwest::{Client, Url};
+use swarm_http_client::header::{CONTENT_TYPE, LOCATION};
+use swarm_http_client::{Client, Method, Options, Url};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -145,19 +145,21 @@ async fn push_layer(name: &str, architecture: &str, tar: &[u8], gzip: bool) -> P
 
 async fn push_blob(name: &str, blob: &[u8]) {
     let (repository, _) = repository_url_and_tag(name);
-    let start = Client::new().post(format!("{repository}/blobs/uploads/")).send().await.unwrap();
+    let client = Client::new(&repository, Options::default()).unwrap();
+    let start = client.post(format!("{repository}/blobs/uploads/")).send().await.unwrap();
     let location = start.headers()[LOCATION].to_str().unwrap();
     let url = Url::parse_with_params(location, [("digest", from_bytes(blob))]).unwrap();
-    let response = Client::new().put(url).body(blob.to_vec()).send().await.unwrap();
-    assert!(response.status().is_success(), "{response:?}");
+    let response = client.request(Method::PUT, url).body(blob.to_vec()).send().await.unwrap();
+    assert!(response.status().is_success(), "{}", response.status());
 }
 
 async fn push_manifest(name: &str, bytes: &[u8], media_type: &str) {
     let (repository, tag) = repository_url_and_tag(name);
-    let request = Client::new().put(format!("{repository}/manifests/{tag}"));
+    let client = Client::new(&repository, Options::default()).unwrap();
+    let request = client.request(Method::PUT, format!("{repository}/manifests/{tag}"));
     let request = request.header(CONTENT_TYPE, media_type).body(bytes.to_vec());
     let response = request.send().await.unwrap();
-    assert!(response.status().is_success(), "{response:?}");
+    assert!(response.status().is_success(), "{}", response.status());
 }
 
 /// Returns the repository URL and tag for an image name.

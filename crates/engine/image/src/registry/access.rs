@@ -12,25 +12,16 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use reqwest::redirect::Policy;
+use swarm_http_client::{Client, Error as HttpError, Follow, Identity, Options, Tls};
 use swarm_reference::is_valid_host;
 use tokio::task::spawn_blocking;
 
-use super::auth::is_local_redirect;
-use super::certificate::ClientIdentity;
 use super::mirror::Mirror;
 use super::tls_error::TlsHints;
 use super::trusted::{TrustedRegistries, TrustedRegistry};
-use super::{DOCKER_HUB, RegistryAuth, certificate};
+use super::{DOCKER_HUB, RegistryAuth};
+use crate::Restriction;
 use crate::error::{ImageError, IoContext, Result};
-use crate::{ProxySettings, Restriction};
-
-/// Connection timeout. Long enough for high-latency registries, and short enough for interactive use.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of redirects per request.
-const MAX_REDIRECTS: usize = 10;
-/// Value of the `User-Agent` header.
-const USER_AGENT: &str = concat!("swarmd/", env!("CARGO_PKG_VERSION"));
 
 /// Per-host registry configuration: trust settings, mirrors and credentials.
 #[derive(Clone, Debug)]
@@ -97,16 +88,10 @@ impl fmt::Display for InsecureRegistry {
 }
 
 /// Connection parameters for a registry.
-#[derive(Default)]
 pub(super) struct Route {
     /// Whether to use plain HTTP.
     plain_http: bool,
-    /// Whether to skip certificate verification.
-    skip_verify: bool,
-    /// Additional trusted certificates in PEM format.
-    certificates: Vec<Vec<u8>>,
-    /// Client certificate and key for mutual TLS.
-    identity: Option<ClientIdentity>,
+    tls: Tls,
     /// Address to connect to, if different from the registry name.
     address: Option<String>,
 }
@@ -114,7 +99,7 @@ pub(super) struct Route {
 impl Route {
     /// Returns the route to a registry or cache of the cluster.
     pub(super) fn trusted(TrustedRegistry { address, certificate, .. }: TrustedRegistry) -> Self {
-        Self { certificates: vec![certificate], address: Some(address), ..Self::default() }
+        Self { plain_http: false, tls: Tls::trusting(certificate), address: Some(address) }
     }
 
     /// Returns the API base URL for `registry` (`host[:port]`), with a trailing slash.
@@ -133,23 +118,16 @@ impl Route {
     /// Builds an HTTP client for this route.
     pub(super) fn build_client(
         &self,
+        registry: &str,
         response_timeout: Duration,
-    ) -> Result<reqwest::Client, String> {
-        let builder = ProxySettings::from_env()
-            .client_builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(response_timeout)
-            .redirect(redirect_policy())
-            .user_agent(USER_AGENT);
-        let builder = if self.skip_verify {
-            builder.tls_danger_accept_invalid_certs(true)
-        } else {
-            builder.tls_backend_preconfigured(certificate::client_config(
-                &self.certificates,
-                self.identity.as_ref(),
-            )?)
+    ) -> Result<Client, HttpError> {
+        let options = Options {
+            follow: Follow::LinksAndRedirects,
+            tls: self.tls.clone(),
+            read_timeout: Some(response_timeout),
+            ..Options::default()
         };
-        builder.build().map_err(|error| error.to_string())
+        Client::new(&self.url(registry), options)
     }
 }
 
@@ -169,20 +147,19 @@ impl RegistryAccess {
         if let Some(trusted) = self.trusted.find(registry) {
             return Ok(Route::trusted(trusted));
         }
-        let skip_verify = self.is_insecure(registry);
-        let (certificates, identity) = self.load_certificates(registry).await?;
-        let route = Route { skip_verify, certificates, identity, ..Route::default() };
-        if !skip_verify {
+        let route = Route { plain_http: false, tls: self.load_tls(registry).await?, address: None };
+        if !route.tls.skip_verify {
             return Ok(route);
         }
-        let client =
-            route.build_client(response_timeout).map_err(|reason| ImageError::Registry {
+        let client = route.build_client(registry, response_timeout).map_err(|error| {
+            ImageError::Registry {
                 registry: registry.to_owned(),
                 reference: registry.to_owned(),
-                reason,
-            })?;
+                reason: error.to_string(),
+            }
+        })?;
         let response = client.get(route.url(registry)).send().await;
-        let plain_http = response.is_err_and(|error| error.is_connect() && !error.is_timeout());
+        let plain_http = response.is_err_and(|error| error.is_connect());
         Ok(Route { plain_http, ..route })
     }
 
@@ -190,12 +167,9 @@ impl RegistryAccess {
     pub(super) async fn mirror_routes(&self, registry: &str) -> Result<Vec<Route>> {
         let mut routes = Vec::new();
         for mirror in self.mirrors.iter().filter(|mirror| mirror.registry == registry) {
-            let (certificates, identity) = self.load_certificates(&mirror.host).await?;
             routes.push(Route {
                 plain_http: mirror.plain_http,
-                skip_verify: self.is_insecure(&mirror.host),
-                certificates,
-                identity,
+                tls: self.load_tls(&mirror.host).await?,
                 address: Some(mirror.host.clone()),
             });
         }
@@ -217,7 +191,8 @@ impl RegistryAccess {
     /// Returns the troubleshooting hints for TLS failures on this route.
     pub(super) fn tls_hints(&self, registry: &str, route: &Route) -> TlsHints {
         let dir = self.certificate_dirs.first().map(|dir| dir.join(registry));
-        TlsHints::new(registry, dir, certificate::count_certificates(&route.certificates))
+        let has_files = !route.tls.trusted.is_empty();
+        TlsHints::new(registry, dir, has_files.then(|| route.tls.count_trusted()))
     }
 
     fn is_insecure(&self, registry: &str) -> bool {
@@ -236,50 +211,31 @@ impl RegistryAccess {
     }
 
     /// Loads the trusted certificates and the client identity configured for `registry`.
-    async fn load_certificates(
-        &self,
-        registry: &str,
-    ) -> Result<(Vec<Vec<u8>>, Option<ClientIdentity>)> {
+    async fn load_tls(&self, registry: &str) -> Result<Tls> {
+        let mut tls = Tls { skip_verify: self.is_insecure(registry), ..Tls::default() };
         let dirs: Vec<PathBuf> =
             self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
         let use_node_credentials = self.use_node_credentials;
         spawn_blocking(move || {
-            let (mut certificates, mut identity) = (Vec::new(), None);
             for dir in dirs {
                 for path in list_files(&dir)? {
                     let read = |path: &Path| {
                         std::fs::read(path).context(|| format!("read {}", path.display()))
                     };
                     match path.extension().and_then(OsStr::to_str) {
-                        Some("crt") => certificates.push(read(&path)?),
+                        Some("crt") => tls.trusted.push(read(&path)?),
                         Some("cert") if use_node_credentials => {
                             let key = read(&path.with_extension("key"))?;
-                            identity = Some(ClientIdentity { certificate: read(&path)?, key });
+                            tls.identity = Some(Identity { certificate: read(&path)?, key });
                         }
                         _ => {}
                     }
                 }
             }
-            Ok((certificates, identity))
+            Ok(tls)
         })
         .await?
     }
-}
-
-/// Returns a policy that follows redirects, except to other endpoints on this node.
-pub fn redirect_policy() -> Policy {
-    Policy::custom(|attempt| {
-        let original_url = attempt.previous().first();
-        let is_forbidden =
-            original_url.is_some_and(|first| is_local_redirect(first, attempt.url()));
-        if attempt.previous().len() > MAX_REDIRECTS {
-            attempt.error("too many redirects")
-        } else if is_forbidden {
-            attempt.error("redirect to a local address is not allowed")
-        } else {
-            attempt.follow()
-        }
-    })
 }
 
 /// Lists a directory. Returns an empty list if the directory does not exist.

@@ -1,10 +1,10 @@
 //! The referrers API of the OCI distribution specification.
 
-use reqwest::Url;
-use reqwest::header::{ACCEPT, HeaderMap, LINK};
 use serde::Deserialize;
+use swarm_http_client::Url;
+use swarm_http_client::header::{ACCEPT, HeaderMap, LINK};
 
-use super::{Registry, response, retry};
+use super::{Registry, retry};
 use crate::config::or_default;
 use crate::error::{ImageError, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
@@ -46,8 +46,7 @@ impl Registry {
             let request = request.header(ACCEPT, OCI_INDEX).timeout(self.request_timeout);
             let response = self.send(request).await?;
             let next = next_query(response.url(), response.headers());
-            let body = response::read_limited(response, remaining).await;
-            let body = body.map_err(|error| self.transport_error(&error))?;
+            let body = self.read_body(response, remaining).await?;
             let body = body.ok_or_else(|| over_limit(MAX_JSON_SIZE))?;
             remaining -= body.len() as u64;
             referrers.extend(parse_json::<Page>(&body, "list of referrers")?.manifests);

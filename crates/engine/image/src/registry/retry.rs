@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use reqwest::header::{HeaderMap, RETRY_AFTER};
 use swarm_throttle::Backoff;
 
 use crate::error::{ImageError, Result};
@@ -34,12 +33,6 @@ pub async fn while_busy<T, F: Future<Output = Result<T>>>(
 pub fn apply_retry_after(error: &ImageError, delay: Option<Duration>) -> Option<Duration> {
     let ImageError::Busy { retry_after: Some(requested), .. } = *error else { return delay };
     (requested <= MAX_RETRY_AFTER).then_some(delay?.max(requested))
-}
-
-/// Parses the `Retry-After` header. The HTTP date form is not supported because registries use seconds.
-pub fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
-    text.trim().parse().ok().map(Duration::from_secs)
 }
 
 #[cfg(test)]

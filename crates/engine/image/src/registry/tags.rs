@@ -1,10 +1,11 @@
 //! Lists and resolves the tags of a repository.
 
-use reqwest::header::{ACCEPT, LINK};
 use serde::Deserialize;
+use swarm_http_client::Method;
+use swarm_http_client::header::{ACCEPT, LINK};
 use swarm_reference::ImageRef;
 
-use super::{MANIFEST_MEDIA_TYPES, Registry, response};
+use super::{MANIFEST_MEDIA_TYPES, Registry};
 use crate::digest;
 use crate::error::{ImageError, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
@@ -21,7 +22,7 @@ impl Registry {
     /// Returns the digest of the reference's tag. Uses a HEAD request, which Docker Hub does not count as a pull.
     pub(crate) async fn tag_digest(&self) -> Result<String> {
         let tag = self.reference.tag.as_deref().unwrap_or("latest");
-        let request = self.http.head(format!("{}/manifests/{tag}", self.url));
+        let request = self.http.request(Method::HEAD, format!("{}/manifests/{tag}", self.url));
         let request = request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", "));
         let response = self.send(request.timeout(self.request_timeout)).await.ok();
         let header = response.as_ref().and_then(|r| r.headers().get("docker-content-digest"));
@@ -45,8 +46,7 @@ impl Registry {
             let request = self.http.get(format!("{}/tags/list{query}", self.url));
             let response = self.send(request.timeout(self.request_timeout)).await?;
             let has_next_page = response.headers().contains_key(LINK);
-            let body = response::read_limited(response, MAX_JSON_SIZE).await;
-            let body = body.map_err(|error| self.transport_error(&error))?;
+            let body = self.read_body(response, MAX_JSON_SIZE).await?;
             let page: TagPage = parse_json(&body.ok_or_else(over_limit)?, "tag list")?;
             let page = page.tags.unwrap_or_default();
             let is_last_page = page.is_empty() || !has_next_page;

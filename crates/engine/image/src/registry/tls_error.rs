@@ -1,11 +1,9 @@
 //! Translates registry TLS failures into actionable error messages.
 
-use std::error::Error;
-use std::io;
 use std::path::PathBuf;
 
-use reqwest::Url;
 use rustls::{CertificateError, InvalidMessage};
+use swarm_http_client::Error as HttpError;
 
 use crate::excerpt::excerpt;
 
@@ -29,11 +27,12 @@ impl TlsHints {
     }
 
     /// Returns the cause and suggested fix if the request failed with a TLS error.
-    pub fn explain(&self, error: &reqwest::Error) -> Option<String> {
+    pub fn explain(&self, error: &HttpError) -> Option<String> {
         // The failing host may be the token service, which uses the same trusted certificates.
-        let host = excerpt(error.url().map_or(self.registry.as_str(), Url::authority));
+        let HttpError::Tls { host, cause } = error else { return None };
+        let host = excerpt(host);
         let insecure_hint = format!("start swarmd with --insecure-registry {}", self.registry);
-        let problem = match find_tls_error(error)? {
+        let problem = match cause {
             rustls::Error::InvalidCertificate(error) => describe_certificate_error(error),
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
                 return Some(format!("{host} does not use TLS; on every node, {insecure_hint}"));
@@ -53,18 +52,6 @@ impl TlsHints {
         Some(format!(
             "the certificate of {host} {problem}; on every node, {trust_hint}{insecure_hint}"
         ))
-    }
-}
-
-/// Searches the chain of error sources for a TLS error.
-fn find_tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
-    if let Some(cause) = error.downcast_ref() {
-        return Some(cause);
-    }
-    // `io::Error::source` skips the wrapped error and returns its source, so use `get_ref`.
-    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-        Some(wrapped) => find_tls_error(wrapped),
-        None => find_tls_error(error.source()?),
     }
 }
 
@@ -88,7 +75,6 @@ fn describe_certificate_error(error: &CertificateError) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rustls::Error::InvalidCertificate;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -97,22 +83,15 @@ mod tests {
     use swarm_reference::ImageRef;
 
     #[test]
-    fn describes_nested_certificate_errors() {
+    fn describes_certificate_errors() {
         for (error, problem) in [
             (CertificateError::UnknownIssuer, "is signed by an unknown authority"),
             (CertificateError::Expired, "has expired, or this node's clock is wrong"),
             (CertificateError::NotValidForName, "is not valid for this host name"),
             (CertificateError::BadSignature, "is invalid (BadSignature)"),
         ] {
-            let error = InvalidCertificate(error);
-            // Wrap the error like the HTTP client does.
-            let wrapped = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, error));
-            let Some(InvalidCertificate(cause)) = find_tls_error(&wrapped) else {
-                panic!("{wrapped:?}");
-            };
-            assert_eq!(describe_certificate_error(cause), problem);
+            assert_eq!(describe_certificate_error(&error), problem);
         }
-        assert!(find_tls_error(&io::Error::other("no TLS")).is_none());
     }
 
     #[tokio::test]

@@ -8,12 +8,11 @@ use bytes::Bytes;
 use futures::StreamExt;
 use http_body::Frame;
 use http_body_util::StreamBody;
-use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
-use reqwest::{Body, RequestBuilder, Response, StatusCode, Url};
+use swarm_http_client::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
+use swarm_http_client::{Body, Method, Response, StatusCode, Url};
 use swarm_reference::ImageRef;
 use tokio_util::io::ReaderStream;
 
-use super::auth::is_local_redirect;
 use super::{Registry, RegistryAccess, RegistryAuth, registry_error};
 use crate::error::{ImageError, Result};
 
@@ -34,14 +33,14 @@ impl Registry {
         registry.scope = format!("repository:{}:pull,push", reference.repository);
         let route = access.resolve_route(&reference.registry, super::READ_TIMEOUT).await?;
         registry.http = route
-            .build_client(UPLOAD_TIMEOUT)
-            .map_err(|reason| registry_error(reference, reason))?;
+            .build_client(&reference.registry, UPLOAD_TIMEOUT)
+            .map_err(|error| registry_error(reference, error.to_string()))?;
         Ok(registry)
     }
 
     /// Returns whether the blob exists in the repository.
     pub async fn has_blob(&self, digest: &str) -> Result<bool> {
-        let request = self.http.head(format!("{}/blobs/{digest}", self.url));
+        let request = self.http.request(Method::HEAD, format!("{}/blobs/{digest}", self.url));
         match self.send(request.timeout(self.request_timeout)).await {
             Err(ImageError::NotInRegistry { .. }) => Ok(false),
             response => response.map(|_| true),
@@ -70,7 +69,7 @@ impl Registry {
             on_progress(uploaded);
             chunk.map(Frame::data)
         });
-        self.upload(digest, Body::wrap(StreamBody::new(chunks)), size).await
+        self.upload(digest, Body::stream(StreamBody::new(chunks)), size).await
     }
 
     /// Uploads the content of a blob in a single request, which all registries support.
@@ -78,12 +77,12 @@ impl Registry {
         let request = self.http.post(format!("{}/blobs/uploads/", self.url));
         let response = self.send(request.timeout(self.request_timeout)).await?;
         let location = self.upload_location(&response)?;
-        let request = self.http.patch(location.clone()).header(CONTENT_LENGTH, size);
+        let request = self.http.request(Method::PATCH, location).header(CONTENT_LENGTH, size);
         let request = request.header(CONTENT_TYPE, "application/octet-stream");
-        let response = self.send_to_location(&location, request.body(content)).await?;
+        let response = self.send(request.body(content)).await?;
         let mut location = self.upload_location(&response)?;
         location.query_pairs_mut().append_pair("digest", digest);
-        self.send_to_location(&location, self.http.put(location.clone()).header(CONTENT_LENGTH, 0))
+        self.send(self.http.request(Method::PUT, location).header(CONTENT_LENGTH, 0))
             .await
             .map(drop)
     }
@@ -96,7 +95,7 @@ impl Registry {
         manifest: Vec<u8>,
     ) -> Result<()> {
         let name = name.or(self.reference.tag.as_deref()).unwrap_or_default();
-        let request = self.http.put(format!("{}/manifests/{name}", self.url));
+        let request = self.http.request(Method::PUT, format!("{}/manifests/{name}", self.url));
         let request = request.header(CONTENT_TYPE, media_type).timeout(self.request_timeout);
         self.send(request.body(manifest)).await.map(drop)
     }
@@ -105,25 +104,8 @@ impl Registry {
     fn upload_location(&self, response: &Response) -> Result<Url> {
         let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
         let location = location.and_then(|location| response.url().join(location).ok());
-        let reason = match location {
-            Some(location) if !is_local_redirect(response.url(), &location) => return Ok(location),
-            Some(_) => "upload location points to a local address",
-            None => "missing or invalid upload location",
-        };
-        Err(registry_error(&self.reference, reason.to_owned()))
-    }
-
-    /// Sends a request to an upload location. Credentials are included only for the registry's origin.
-    async fn send_to_location(&self, location: &Url, request: RequestBuilder) -> Result<Response> {
-        let origin = Url::parse(&self.url).map(|origin| origin.origin());
-        if origin.is_ok_and(|origin| origin == location.origin()) {
-            return self.send(request).await;
-        }
-        let response = request.send().await.map_err(|error| self.transport_error(&error))?;
-        if response.status().is_success() {
-            Ok(response)
-        } else {
-            Err(self.status_error(response).await)
-        }
+        location.ok_or_else(|| {
+            registry_error(&self.reference, "missing or invalid upload location".to_owned())
+        })
     }
 }

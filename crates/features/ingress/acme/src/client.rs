@@ -160,11 +160,10 @@ async fn fetch_directory(settings: &AcmeAccount) -> Result<(Transport, Directory
     let invalid =
         |reason: &str| AcmeError::server(format!("{url} is not an ACME directory: {reason}"));
     url.parse::<http::Uri>().map_err(|_| invalid("invalid URL"))?;
-    let client = transport::new_client(&settings.ca_pem, url.starts_with("https:")).await;
-    let client = client.map_err(AcmeError::server)?;
+    let client = transport::new_client(url, &settings.ca_pem).map_err(AcmeError::server)?;
     let response = transport::send(client.get(url)).await.map_err(AcmeError::server)?;
     if !response.status().is_success() {
-        let retry_after = transport::retry_after(response.headers(), jiff::Timestamp::now());
+        let retry_after = swarm_http_client::retry_after(response.headers());
         let message = format!("{url} responded with {}", response.status());
         return Err(AcmeError { retry_after, ..AcmeError::server(message) });
     }

@@ -6,6 +6,7 @@ use instant_acme::CertificateIdentifier;
 use jiff::Timestamp;
 use rustls_pki_types::Der;
 use serde::Deserialize;
+use swarm_http_client::{Client, retry_after};
 
 use crate::{AcmeError, transport};
 
@@ -43,13 +44,13 @@ struct SuggestedWindow {
 }
 
 pub(crate) async fn fetch(
-    client: &reqwest::Client,
+    client: &Client,
     base_url: &str,
     id: &RenewalId,
 ) -> Result<RenewalWindow, AcmeError> {
     let request = client.get(format!("{}/{}", base_url.trim_end_matches('/'), id.0));
     let response = transport::send(request).await.map_err(AcmeError::server)?;
-    let retry_after = transport::retry_after(response.headers(), Timestamp::now());
+    let retry_after = retry_after(response.headers());
     let Some((start, end)) = parse(response.body()) else {
         let message = format!("invalid renewal information, with status {}", response.status());
         return Err(AcmeError { retry_after, ..AcmeError::server(message) });

@@ -1,67 +1,47 @@
 //! HTTP requests with a bounded duration and response size.
 
-use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderMap, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Limited};
+use http::{Request, Response, StatusCode};
+use http_body_util::BodyExt;
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
-use jiff::Timestamp;
-use jiff::fmt::rfc2822::DateTimeParser;
 use parking_lot::Mutex;
-use reqwest::redirect::Policy;
+use swarm_http_client::{Client, Follow, Options, Tls, retry_after};
 
 use crate::AcmeError;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-const MAX_RESPONSE_BYTES: usize = 256 << 10;
+const MAX_RESPONSE_BYTES: u64 = 256 << 10;
 
-/// Creates a client that also trusts the certificates in `ca_pem`.
-pub(crate) async fn new_client(ca_pem: &str, https_only: bool) -> Result<reqwest::Client, String> {
-    let roots = reqwest::Certificate::from_pem_bundle(ca_pem.as_bytes());
-    let builder = reqwest::Client::builder().redirect(Policy::none()).timeout(TIMEOUT);
-    let builder = builder.user_agent("swarmd").https_only(https_only);
-    let builder = builder.tls_certs_merge(roots.map_err(|error| root_cause(&error))?);
-    // Building the client reads the certificates of the node.
-    let client = tokio::task::spawn_blocking(|| builder.build()).await;
-    client.map_err(|error| error.to_string())?.map_err(|error| root_cause(&error))
+/// Creates a client for the server at `url` that also trusts the certificates in `ca_pem`.
+pub(crate) fn new_client(url: &str, ca_pem: &str) -> Result<Client, String> {
+    let options = Options {
+        follow: Follow::Links,
+        tls: Tls::trusting(ca_pem),
+        https_only: url.starts_with("https:"),
+        ..Options::default()
+    };
+    Client::new(url, options).map_err(|error| error.to_string())
 }
 
 /// Sends a request and reads its response.
-pub(crate) async fn send(request: reqwest::RequestBuilder) -> Result<Response<Bytes>, String> {
-    let response = request.send().await.map_err(|error| {
-        let host = error.url().map_or("the server", |url| url.authority());
-        format!("request to {host} failed: {}", root_cause(&error))
-    })?;
-    let (parts, body) = Response::<reqwest::Body>::from(response).into_parts();
-    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-    let body = body.map_err(|error| format!("failed to read the response: {error}"))?;
-    Ok(Response::from_parts(parts, body.to_bytes()))
-}
+pub(crate) async fn send(request: swarm_http_client::Request) -> Result<Response<Bytes>, String> {
+    let host = request.host().unwrap_or_else(|| "the server".into());
+    let response = request.timeout(TIMEOUT).send().await;
+    let response = response.map_err(|error| format!("request to {host} failed: {error}"))?;
 
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.last().unwrap_or(error).to_string()
-}
-
-/// Returns the delay in a Retry-After header, which contains seconds or a date.
-pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
-    let value = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    if let Ok(seconds) = value.parse::<u32>() {
-        return Some(Duration::from_secs(seconds.into()));
-    }
-    let time = DateTimeParser::new().parse_timestamp(value).ok()?;
-    Duration::try_from(time.duration_since(now)).ok()
+    let buffered = response.buffer(MAX_RESPONSE_BYTES).await;
+    buffered.map_err(|error| format!("failed to read the response: {error}"))
 }
 
 /// Connection of `instant-acme` to one server. It records the status and Retry-After, which the library's errors omit.
 #[derive(Clone)]
 pub(crate) struct Transport {
-    pub client: reqwest::Client,
+    pub client: Client,
     directory_url: String,
     /// The validated directory. The library would panic on an invalid URL in a directory that it fetched itself.
     directory: Bytes,
@@ -76,7 +56,7 @@ struct LastResponse {
 }
 
 impl Transport {
-    pub fn new(client: reqwest::Client, directory_url: String, directory: Bytes) -> Self {
+    pub fn new(client: Client, directory_url: String, directory: Bytes) -> Self {
         Self { client, directory_url, directory, last: Arc::default() }
     }
 
@@ -112,7 +92,7 @@ impl Transport {
         let request = self.client.request(parts.method, parts.uri.to_string());
         *self.last.lock() = LastResponse::default();
         let mut response = send(request.headers(parts.headers).body(body.to_bytes())).await?;
-        let retry_after = retry_after(response.headers(), Timestamp::now());
+        let retry_after = retry_after(response.headers());
         *self.last.lock() = LastResponse { status: Some(response.status()), retry_after };
         // The library would overflow on a large value.
         response.headers_mut().remove(RETRY_AFTER);
@@ -147,23 +127,10 @@ mod tests {
     use super::*;
     use crate::test_server;
 
-    #[test]
-    fn retry_after_accepts_seconds_and_dates() {
-        let now: Timestamp = "2027-01-01T00:00:00Z".parse().unwrap();
-        let parse = |value: &str| {
-            let headers = HeaderMap::from_iter([(RETRY_AFTER, value.parse().unwrap())]);
-            retry_after(&headers, now).map(|delay| delay.as_secs())
-        };
-        assert_eq!(parse("120"), Some(120));
-        assert_eq!(parse("Fri, 01 Jan 2027 01:00:00 GMT"), Some(3600));
-        assert_eq!(parse("Thu, 31 Dec 2026 01:00:00 GMT"), None);
-        assert_eq!(parse("soon"), None);
-    }
-
     #[tokio::test]
     async fn error_response_keeps_retry_after() {
         let url = test_server::start(|_, _| (503, "Retry-After: 90\r\n", "busy".into())).await;
-        let client = new_client("", false).await.unwrap();
+        let client = new_client(&url, "").unwrap();
         let transport = Transport::new(client, "https://unused/".into(), Bytes::new());
         let request = Request::get(url).body(BodyWrapper::default()).unwrap();
         let error = transport.error(transport.request(request).await.err().unwrap());
@@ -173,7 +140,8 @@ mod tests {
 
     #[tokio::test]
     async fn rejects_oversized_response() {
-        let url = test_server::start(|_, _| (200, "", "x".repeat(MAX_RESPONSE_BYTES + 1))).await;
-        assert!(send(new_client("", false).await.unwrap().get(url)).await.is_err());
+        let url =
+            test_server::start(|_, _| (200, "", "x".repeat(MAX_RESPONSE_BYTES as usize + 1))).await;
+        assert!(send(new_client(&url, "").unwrap().get(url)).await.is_err());
     }
 }

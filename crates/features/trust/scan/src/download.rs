@@ -1,24 +1,22 @@
 //! Downloads the vulnerability database. The daemon does it, so that Grype needs no network access.
 
-use std::io;
 use std::time::{Duration, SystemTime};
 
-use futures::{StreamExt, TryStreamExt, stream};
-use reqwest::{Client, Url};
+use futures::StreamExt;
 use serde::Deserialize;
 use swarm_api::{ScanDatabase, ScannerFile, time};
-use swarm_image::{ProxySettings, redirect_policy};
+use swarm_http_client::{Client, Options, Response, Url};
 
 use crate::database::{SCHEMA, check_build_time, parse_time};
 use crate::error::{Result, ScanError};
-use crate::files::{ByteStream, FileStore};
+use crate::files::{FileStore, MAX_FILE_SIZE};
 
 /// Timeout for connecting and for each read.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for a complete download.
 const TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum size of `latest.json` in bytes.
-const MAX_LISTING_SIZE: usize = 1 << 20;
+const MAX_LISTING_SIZE: u64 = 1 << 20;
 
 /// Content of `latest.json`.
 #[derive(Deserialize)]
@@ -37,10 +35,9 @@ impl FileStore {
         current: Option<&ScanDatabase>,
     ) -> Result<Option<ScannerFile>> {
         let failed = |reason: String| ScanError::Download { url: url.to_owned(), reason };
-        let client = ProxySettings::from_env().client_builder().redirect(redirect_policy());
-        let client = client.connect_timeout(IDLE_TIMEOUT).read_timeout(IDLE_TIMEOUT);
-        let client = client.timeout(TIMEOUT).build().map_err(|e| failed(root_cause(&e)))?;
         let listing_url = listing_url(url).ok_or_else(|| failed("invalid URL".into()))?;
+        let client = Client::new(url, Options::download(IDLE_TIMEOUT))
+            .map_err(|error| failed(error.to_string()))?;
         let listing = get_listing(&client, listing_url.clone()).await.map_err(failed)?;
         let built_at = parse_time(&listing.built);
         let built_at =
@@ -54,6 +51,7 @@ impl FileStore {
         let archive_url =
             archive_url.ok_or_else(|| failed("invalid path in the listing".into()))?;
         let archive = get(&client, archive_url).await.map_err(failed)?;
+        let archive = archive.into_body(MAX_FILE_SIZE).into_io_stream().boxed();
         let file = self.store(archive).await.map_err(|error| failed(error.to_string()))?;
         if file.digest != listing.checksum {
             return Err(failed("the archive does not match the checksum in the listing".into()));
@@ -76,31 +74,18 @@ fn archive_url(listing_url: &Url, path: &str) -> Option<Url> {
 }
 
 async fn get_listing(client: &Client, url: Url) -> std::result::Result<Listing, String> {
-    let (mut chunks, mut body) = (get(client, url).await?, Vec::new());
-    while let Some(chunk) = chunks.try_next().await.map_err(|error| error.to_string())? {
-        body.extend_from_slice(&chunk);
-        if body.len() > MAX_LISTING_SIZE {
-            return Err(format!("the listing exceeds {MAX_LISTING_SIZE} bytes"));
-        }
-    }
+    let response = get(client, url).await?;
+    let body = response.bytes(MAX_LISTING_SIZE).await.map_err(|error| error.to_string())?;
     serde_json::from_slice(&body).map_err(|error| format!("invalid listing: {error}"))
 }
 
-async fn get(client: &Client, url: Url) -> std::result::Result<ByteStream, String> {
-    let response = client.get(url).send().await.map_err(|error| root_cause(&error))?;
+async fn get(client: &Client, url: Url) -> std::result::Result<Response, String> {
+    let response =
+        client.get(url).timeout(TIMEOUT).send().await.map_err(|error| error.to_string())?;
     if !response.status().is_success() {
         return Err(format!("HTTP status {}", response.status()));
     }
-    let chunks = stream::try_unfold(response, |mut response| async move {
-        let chunk = response.chunk().await.map_err(|error| io::Error::other(root_cause(&error)))?;
-        io::Result::Ok(chunk.map(|chunk| (chunk, response)))
-    });
-    Ok(chunks.boxed())
-}
-
-fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.last().unwrap_or(error).to_string()
+    Ok(response)
 }
 
 #[cfg(test)]

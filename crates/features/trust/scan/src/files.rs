@@ -24,7 +24,7 @@ use crate::error::{Result, ScanError};
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// Maximum size of a stored file or a scanned image in bytes.
-const MAX_FILE_SIZE: u64 = 16 << 30;
+pub(crate) const MAX_FILE_SIZE: u64 = 16 << 30;
 /// Maximum time to wait for a chunk.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for which an unused file is kept, because a setup in progress may be about to use it.

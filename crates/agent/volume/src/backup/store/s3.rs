@@ -1,5 +1,7 @@
 //! Repository files on an S3 server.
 
+mod transport;
+
 use std::error::Error;
 use std::ops::Range;
 use std::time::Duration;
@@ -8,12 +10,12 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
-use object_store::{
-    BackoffConfig, Certificate, ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig,
-};
+use object_store::{BackoffConfig, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
 use rustic_core::Id;
+use swarm_http_client::{Client, Options, Tls, root_cause};
 use tokio::runtime::Runtime;
 
+use self::transport::Transport;
 use super::{Store, check_read_size};
 use crate::backup::error::{Result, other};
 use crate::job::{Bucket, ErrorKind, JobError};
@@ -53,14 +55,11 @@ impl S3 {
     pub fn new(bucket: &Bucket) -> Result<Self> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().map_err(other)?;
-        let invalid = |error: object_store::Error| {
-            other(format_args!("invalid S3 configuration: {}", root_cause(&error)))
-        };
         Ok(Self {
             runtime,
-            client: build_client(bucket, READ_TIMEOUT).map_err(invalid)?,
-            upload_client: build_client(bucket, UPLOAD_TIMEOUT).map_err(invalid)?,
-            prefix: Path::parse(&bucket.prefix).map_err(|error| invalid(error.into()))?,
+            client: build_client(bucket, READ_TIMEOUT)?,
+            upload_client: build_client(bucket, UPLOAD_TIMEOUT)?,
+            prefix: Path::parse(&bucket.prefix).map_err(invalid_configuration)?,
             bucket: bucket.clone(),
         })
     }
@@ -116,34 +115,31 @@ impl Store for S3 {
     }
 }
 
-fn build_client(bucket: &Bucket, read_timeout: Duration) -> object_store::Result<AmazonS3> {
-    let is_plaintext = bucket.endpoint.starts_with("http://");
-    let options = ClientOptions::new()
-        .with_allow_http(is_plaintext)
-        .with_no_system_certificates(is_plaintext)
-        .with_timeout_disabled()
-        .with_connect_timeout(CONNECT_TIMEOUT)
-        .with_read_timeout(read_timeout);
-    let certificates = Certificate::from_pem_bundle(bucket.ca_pem.as_bytes())?;
-    let options = certificates.into_iter().fold(options, ClientOptions::with_root_certificate);
+fn build_client(bucket: &Bucket, read_timeout: Duration) -> Result<AmazonS3> {
+    let options = Options {
+        tls: Tls::trusting(bucket.ca_pem.as_str()),
+        https_only: !bucket.endpoint.starts_with("http://"),
+        connect_timeout: Some(CONNECT_TIMEOUT),
+        ..Options::download(read_timeout)
+    };
+    let client = Client::new(&bucket.endpoint, options).map_err(invalid_configuration)?;
+
     AmazonS3Builder::new()
         .with_endpoint(&bucket.endpoint)
         .with_bucket_name(&bucket.name)
         .with_region(if bucket.region.is_empty() { DEFAULT_REGION } else { &bucket.region })
         .with_access_key_id(&bucket.access_key_id)
         .with_secret_access_key(&bucket.secret_access_key)
-        .with_client_options(options)
+        .with_http_connector(Transport(client))
         .with_retry(RETRY)
         // Not every server implements it, and files are removed individually.
         .with_disable_bulk_delete(true)
         .build()
+        .map_err(invalid_configuration)
 }
 
-fn root_cause(mut error: &dyn Error) -> String {
-    while let Some(source) = error.source() {
-        error = source;
-    }
-    error.to_string()
+fn invalid_configuration(error: impl Error) -> JobError {
+    other(format_args!("invalid S3 configuration: {}", root_cause(&error)))
 }
 
 /// Classifies the cause of a failed request. Only the code of an S3 error response is used, because the other elements may

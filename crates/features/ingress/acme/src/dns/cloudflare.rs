@@ -1,9 +1,9 @@
 //! Records in Cloudflare's DNS API. The token requires the permissions Zone:Read and DNS:Edit.
 
-use reqwest::{Method, Url};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use swarm_api::{CertificateProblem, DnsChallengeRecord};
+use swarm_http_client::{Client, Method, Url};
 
 use super::record::{Action, TTL};
 use crate::{AcmeError, transport};
@@ -12,7 +12,7 @@ const API_URL: &str = "https://api.cloudflare.com/client/v4";
 
 /// Client for the zones of one API token.
 pub struct Cloudflare {
-    client: reqwest::Client,
+    client: Client,
     api_url: String,
     token: String,
 }
@@ -51,8 +51,8 @@ struct NewRecord<'a> {
 
 impl Cloudflare {
     /// Creates a client.
-    pub async fn new(token: &str) -> Result<Self, AcmeError> {
-        let client = transport::new_client("", true).await.map_err(failure)?;
+    pub fn new(token: &str) -> Result<Self, AcmeError> {
+        let client = transport::new_client(API_URL, "").map_err(failure)?;
         Ok(Self { client, api_url: API_URL.into(), token: token.into() })
     }
 
@@ -109,7 +109,8 @@ impl Cloudflare {
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }
-        let mut request = self.client.request(method, url).bearer_auth(&self.token);
+        let mut request = self.client.request(method, url);
+        request = request.header(http::header::AUTHORIZATION, format!("Bearer {}", self.token));
         if let Some(body) = body {
             request = request.header(http::header::CONTENT_TYPE, "application/json").body(body);
         }
@@ -120,7 +121,7 @@ impl Cloudflare {
             Err(_) => None,
         };
         let reason = reason.unwrap_or_else(|| "unexpected response".into());
-        let retry_after = transport::retry_after(response.headers(), jiff::Timestamp::now());
+        let retry_after = swarm_http_client::retry_after(response.headers());
         Err(AcmeError { retry_after, ..failure(format!("{reason} ({})", response.status())) })
     }
 }
@@ -151,8 +152,9 @@ mod tests {
             let result = respond(&mut shared.lock(), head.split(" HTTP").next().unwrap(), body);
             (200, "", json!({"success": true, "errors": [], "result": result}).to_string())
         });
-        let client = transport::new_client("", false).await.unwrap();
-        (Cloudflare { client, api_url: api_url.await, token: token.into() }, records)
+        let api_url = api_url.await;
+        let client = transport::new_client(&api_url, "").unwrap();
+        (Cloudflare { client, api_url, token: token.into() }, records)
     }
 
     fn respond(records: &mut Vec<String>, request: &str, body: &str) -> Value {
