@@ -1,7 +1,6 @@
 //! Automatic image updates. The leader polls the registry of each service that has a policy, and updates the service as
 //! `service update --image` would, so its update and rollback settings apply. A check that finds nothing writes nothing.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,12 +14,12 @@ use swarm_api::sanitize;
 use swarm_api::time::from_nanos;
 use swarm_api::{AuditEvent, AutoUpdate, Finding, Node, Platform, Service};
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Store, Transaction, View};
 
 use crate::admission::{Admission, Review};
 use crate::control::service::auto_update::{failure, update_image};
 use crate::image_query::ImageQuery;
-use crate::job_runner::Job;
 
 /// Maximum duration of one check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -85,8 +84,12 @@ impl Check {
 /// A pinned image reference and its platforms.
 type NewImage = (String, Vec<Platform>);
 
-impl Job for ImageUpdater {
+impl Controller for ImageUpdater {
     type Input = Check;
+    const NAME: &'static str = "auto-update";
+    // The trust policy may require a scan of the new image.
+    const TIMEOUT: Duration = Duration::from_secs(2 * 3600);
+    const MIN_RETRY_DELAY: Duration = Duration::from_secs(5);
     const CONCURRENCY: usize = 8;
 
     fn is_relevant(change: &Change) -> bool {
@@ -94,11 +97,11 @@ impl Job for ImageUpdater {
         versions.any(|service| service.auto_update().is_some())
     }
 
-    fn inputs(view: &View) -> HashMap<String, Check> {
+    fn inputs(&self, view: &View) -> Jobs<Check> {
         view.all::<Service>().filter_map(|s| Some((s.id.clone(), Check::new(s)?))).collect()
     }
 
-    async fn run(&self, id: &str, check: Check, _: u32) -> Duration {
+    async fn run(&self, id: &str, check: Check) -> Result<Next, JobError> {
         let period = check.policy.period();
         let find = async || {
             let found = tokio::time::timeout(CHECK_TIMEOUT, self.find_image(&check)).await;
@@ -110,12 +113,11 @@ impl Job for ImageUpdater {
             tokio::time::sleep(RETRY_DELAY.min(period / 10)).await;
             found = find().await;
         }
+
         match self.commit(id, &check, found).await {
-            Ok(()) => period,
-            Err(error) => {
-                tracing::warn!(service = id, %error, "failed to store an automatic image update");
-                RETRY_DELAY.min(period)
-            }
+            Ok(()) => Ok(Next::after(period)),
+            Err(ApiError::Verifying) => Ok(Next::after(RETRY_DELAY.min(period))),
+            Err(error) => Err(error.into()),
         }
     }
 }
@@ -203,10 +205,7 @@ impl ImageUpdater {
         let write = |tx: &mut Transaction| -> Result<(), ApiError> {
             let Some(mut service) = check.unchanged_service(tx.view(), id) else { return Ok(()) };
             let status = service.auto_update_status.get_or_insert_default();
-            // The text of an error can differ between attempts, so only the first is stored.
-            if status.error.is_empty() != error.is_empty()
-                || status.rejected_image != rejected_image
-            {
+            if status.error != error || status.rejected_image != rejected_image {
                 status.error.clone_from(&error);
                 rejected_image.clone_into(&mut status.rejected_image);
                 tx.update(service)?;

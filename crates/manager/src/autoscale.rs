@@ -1,6 +1,6 @@
 //! Autoscaling of replicated services by CPU usage and request rate. `sleep` scales between zero and one replica.
 //!
-//! [`Scaler::decide`] depends only on the load, its earlier recommendations and the current time. [`run`] applies each
+//! [`Scaler::decide`] depends only on the load, its earlier recommendations and the current time. [`Autoscaler`] applies each
 //! decision like `service scale` and records the reason. Runs on the leader; a new leader waits until it has collected
 //! its own samples.
 
@@ -10,16 +10,18 @@ mod target;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_api::defaults::AUTOSCALE_COOLDOWN;
 use swarm_api::time::{from_nanos, nanos, to_nanos, to_std_or};
 use swarm_api::{ScaleEvent, Service, Task};
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_dispatcher::traffic::TrafficRecords;
 use swarm_dispatcher::usage::UsageRecords;
 use swarm_orchestrator::scale;
-use swarm_raft_store::{Store, StoreError, View};
-use tokio_util::sync::CancellationToken;
+use swarm_raft_store::{Change, Store, View};
 
+pub(crate) use self::sleep::IdleScaler;
 use self::target::{Load, Recommendation};
 
 /// Interval between load evaluations.
@@ -80,50 +82,66 @@ impl Scaler {
     }
 }
 
-/// Runs the autoscaler until canceled or until a store error indicates loss of leadership.
-pub(crate) async fn run(
+/// Evaluates the load periodically.
+pub(crate) struct Autoscaler {
     store: Store,
     clock: Clock,
     usage: UsageRecords,
     traffic: TrafficRecords,
-    leadership_lost: CancellationToken,
-) -> Result<(), StoreError> {
-    tokio::select! {
-        () = leadership_lost.cancelled() => Ok(()),
-        result = scale_by_load(&store, &clock, &usage, &traffic) => result,
-        result = sleep::run(&store, &clock, &traffic) => result,
+    scaler: Mutex<Scaler>,
+}
+
+impl Autoscaler {
+    pub fn new(store: Store, clock: Clock, usage: UsageRecords, traffic: TrafficRecords) -> Self {
+        Self { store, clock, usage, traffic, scaler: Mutex::default() }
     }
 }
 
-/// Evaluates the load periodically. Returns only if leadership is lost.
-async fn scale_by_load(
-    store: &Store,
-    clock: &Clock,
-    usage: &UsageRecords,
-    traffic: &TrafficRecords,
-) -> Result<(), StoreError> {
-    let mut scaler = Scaler::default();
-    loop {
-        tokio::time::sleep(EVALUATION_INTERVAL).await;
-        let (view, now) = (store.view(), clock.now_nanos());
-        scaler.recommendations.retain(|id, _| view.get::<Service>(id).is_some());
+impl Controller for Autoscaler {
+    type Input = ();
+    const NAME: &'static str = "autoscaling";
+    const MAX_RETRY_DELAY: Duration = EVALUATION_INTERVAL;
+
+    fn is_relevant(_: &Change) -> bool {
+        false
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    fn first_delay(&self, _: &str) -> Duration {
+        EVALUATION_INTERVAL
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let view = self.store.view();
+        let now = self.clock.now_nanos();
+        self.scaler.lock().recommendations.retain(|id, _| view.get::<Service>(id).is_some());
+
         let autoscaled: Vec<&Service> =
             view.all::<Service>().filter(|service| service.autoscale().is_some()).collect();
         if autoscaled.is_empty() {
-            continue;
+            return Ok(Next::after(EVALUATION_INTERVAL));
         }
+
         let ids: BTreeSet<&str> = autoscaled.iter().map(|service| service.id.as_str()).collect();
         let load = Load {
-            cpu_by_task: usage.cpu_by_task(&ids),
-            rates: traffic.rates(),
-            has_all_rates: traffic.has_all_rates(&view),
+            cpu_by_task: self.usage.cpu_by_task(&ids),
+            rates: self.traffic.rates(),
+            has_all_rates: self.traffic.has_all_rates(&view),
         };
+
+        // A service that cannot be stored must not hold up the others.
+        let mut outcome = Ok(());
         for service in autoscaled {
-            if let Some(decided) = scaler.decide(&view, service, &load, now) {
-                let result = scale::commit(store, service, &decided, now, |_| true).await;
-                scale::ignore_transient(result)?;
-            }
+            let Some(event) = self.scaler.lock().decide(&view, service, &load, now) else {
+                continue;
+            };
+            outcome = outcome.and(scale::commit(&self.store, service, &event, now, |_| true).await);
         }
+        outcome?;
+        Ok(Next::after(EVALUATION_INTERVAL))
     }
 }
 
@@ -135,6 +153,7 @@ mod tests {
     use swarm_api::{
         Autoscale, HttpRoute, ReplicatedMode, ServiceSpec, TaskState, TaskStatus, TrafficRate,
     };
+    use swarm_raft_store::StoreError;
 
     use super::*;
 

@@ -9,17 +9,16 @@ mod step;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::{CanaryStatus, CanaryVerdict, Finding, Service, Task, TaskState};
-use swarm_controller::changes::wait_for_service;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_dispatcher::traffic::{StepId, TrafficRecords};
-use swarm_raft_store::{Store, View};
+use swarm_raft_store::{Change, Store, StoreError, View};
 use tokio::time::Instant;
 
 use self::step::Progress;
@@ -76,9 +75,40 @@ pub(crate) struct CanaryAnalyzer {
     clock: Clock,
     traffic: TrafficRecords,
     statuses: CanaryStatuses,
-    view: View,
-    /// The services that have a release in progress, by ID.
-    releases: BTreeMap<String, Option<Measurement>>,
+    /// By service ID.
+    measurements: Mutex<HashMap<String, Measurement>>,
+}
+
+impl Controller for CanaryAnalyzer {
+    type Input = ();
+    const NAME: &'static str = "canary-analysis";
+    const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+    fn is_relevant(change: &Change) -> bool {
+        let mut versions = change.object::<Service>().into_iter().chain(change.old());
+        versions.any(|service| service.canary.is_some())
+    }
+
+    fn inputs(&self, view: &View) -> Jobs<()> {
+        // A release that has ended has no job that could remove its state.
+        let has_release = |id: &str| view.get::<Service>(id).is_some_and(|s| s.canary.is_some());
+        self.measurements.lock().retain(|id, _| has_release(id));
+        self.statuses.0.lock().retain(|id, _| has_release(id));
+
+        let releases = view.all::<Service>().filter(|service| service.canary.is_some());
+        releases.map(|service| (service.id.clone(), ())).collect()
+    }
+
+    async fn run(&self, id: &str, (): ()) -> Result<Next, JobError> {
+        let view = self.store.view();
+        if let Some(service) = view.get::<Service>(id)
+            && let Some((step, verdict, reason)) = self.measure(service)
+            && (verdict == CanaryVerdict::Fail || !service.is_update_paused())
+        {
+            self.store_verdict(id, step, verdict, &reason).await?;
+        }
+        Ok(Next::after(EVALUATION_INTERVAL))
+    }
 }
 
 impl CanaryAnalyzer {
@@ -89,58 +119,21 @@ impl CanaryAnalyzer {
         statuses: CanaryStatuses,
     ) -> Self {
         statuses.0.lock().clear();
-        Self { store, clock, traffic, statuses, view: View::default(), releases: BTreeMap::new() }
-    }
-
-    /// Runs until the future is dropped.
-    pub(crate) async fn run(mut self) -> Infallible {
-        loop {
-            if self.releases.is_empty() {
-                // An old view would retain its objects for as long as there is no release.
-                self.view = View::default();
-                wait_for_service(&self.store, |service| service.canary.is_some()).await;
-            }
-            self.evaluate().await;
-            tokio::time::sleep(EVALUATION_INTERVAL).await;
-        }
-    }
-
-    async fn evaluate(&mut self) {
-        let view = self.store.view();
-        self.track_releases(&view);
-        let ids: Vec<String> = self.releases.keys().cloned().collect();
-        for id in &ids {
-            let Some(service) = view.get::<Service>(id) else { continue };
-            if let Some((step, verdict, reason)) = self.measure(service)
-                && (verdict == CanaryVerdict::Fail || !service.is_update_paused())
-            {
-                self.store_verdict(&service.id, step, verdict, &reason).await;
-            }
-            // The cost of a comparison grows with the number of nodes.
-            tokio::task::yield_now().await;
-        }
-    }
-
-    fn track_releases(&mut self, view: &View) {
-        let before = std::mem::replace(&mut self.view, view.clone());
-        for (old, new) in view.changes_since::<Service>(&before) {
-            if let Some(service) = new.filter(|service| service.canary.is_some()) {
-                self.releases.entry(service.id.clone()).or_default();
-            } else if let Some(service) = old {
-                self.releases.remove(&service.id);
-                self.statuses.0.lock().remove(&service.id);
-            }
-        }
+        Self { store, clock, traffic, statuses, measurements: Mutex::default() }
     }
 
     /// Compares the versions and publishes the status. Returns the verdict and its reason if the step has ended.
-    fn measure(&mut self, service: &Service) -> Option<(StepId, CanaryVerdict, String)> {
+    fn measure(&self, service: &Service) -> Option<(StepId, CanaryVerdict, String)> {
         let (state, config) = (service.canary.as_ref()?, service.canary_config()?);
         let (step, now) = (StepId::of(service)?, Instant::now());
-        let measurement = self.releases.get_mut(&service.id)?;
-        measurement.take_if(|measurement| measurement.step != step);
+
         let fresh = Measurement { step, started_at: now, full_share_at: None, is_repeated: false };
-        let measurement = measurement.get_or_insert(fresh);
+        let mut measurements = self.measurements.lock();
+        let measurement = measurements.entry(service.id.clone()).or_insert(fresh);
+        if measurement.step != step {
+            *measurement = fresh;
+        }
+
         let has_full_share = state.percent >= config.step_percent(state.step);
         measurement.full_share_at = measurement.full_share_at.or(has_full_share.then_some(now));
         let elapsed = now - measurement.full_share_at.unwrap_or(measurement.started_at);
@@ -166,8 +159,14 @@ impl CanaryAnalyzer {
         Some((step, verdict, format!("{} (new: {canary}; stable: {stable})", decision.cause)))
     }
 
-    /// Stores the verdict unless the release has moved on. After an error, the next evaluation tries again.
-    async fn store_verdict(&self, id: &str, step: StepId, verdict: CanaryVerdict, reason: &str) {
+    /// Stores the verdict unless the release has moved on.
+    async fn store_verdict(
+        &self,
+        id: &str,
+        step: StepId,
+        verdict: CanaryVerdict,
+        reason: &str,
+    ) -> Result<(), StoreError> {
         let write = self.store.transact(self.clock.now_nanos(), |tx| {
             let service = tx.view().get::<Service>(id).filter(|s| StepId::of(s) == Some(step));
             let Some(mut service) = service.cloned() else { return Ok(()) };
@@ -179,9 +178,7 @@ impl CanaryAnalyzer {
             reason.clone_into(&mut state.reason);
             tx.update(service)
         });
-        if let Err(error) = write.await {
-            tracing::warn!(%error, service = id, "failed to store the verdict of a canary step");
-        }
+        write.await
     }
 }
 

@@ -19,7 +19,7 @@ mod canary;
 mod certificate;
 mod cluster;
 mod config;
-mod context;
+pub(crate) mod context;
 mod daemon_port;
 pub(crate) mod diagnose;
 mod dns_provider;

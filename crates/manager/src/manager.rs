@@ -13,10 +13,9 @@ use swarm_access::managers;
 use swarm_access::managers::address_book::AddressBook;
 use swarm_access::managers::peers::PeerChannels;
 use swarm_ca::{Caller, Credentials};
+use swarm_controller::Statuses;
 use swarm_controller::clock::Clock;
-use swarm_identity::cluster_keys;
 use swarm_identity::cluster_keys::KeyStore;
-use swarm_identity::revoke;
 use swarm_raft_store::{
     Commit, DataKeys, Lagged, Member, RemovalImpact, Replica, ReplicaConfig, Store, StoreError,
 };
@@ -26,16 +25,13 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::admission::{Admission, ImageVerifier};
-use crate::backup::schedule::SnapshotScheduler;
 use crate::backup::upload::{RepositoryClient, SnapshotUploader};
 use crate::control::Sops;
-use crate::leader::audit_forwarder::AuditForwarder;
 use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::state::LeaderState;
-use crate::leader::term::TermRunner;
+use crate::leader::term::{TermControllers, TermRunner};
 use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use crate::raft::join::{RAFT_DIR, Remotes, new_raft_id};
-use crate::raft::log_limits;
 use crate::raft::not_ready::{NotReadyReason, PeerFailures};
 use crate::raft::service::PeerTransport;
 use crate::scanner::{ClusterScanner, ScannerHost};
@@ -89,6 +85,12 @@ pub struct NodeStorage {
     pub key_codec: Arc<dyn crate::control::KeyCodec>,
     /// Verification of image signatures.
     pub verifier: Arc<dyn ImageVerifier>,
+    /// Registry access for automatic image updates.
+    pub image_registry: Arc<dyn crate::ImageRegistry>,
+    /// Delivery of notifications.
+    pub webhook_sender: Arc<dyn crate::WebhookSender>,
+    /// Controllers of other crates.
+    pub leader_controllers: TermControllers,
 }
 
 /// Manager startup mode.
@@ -149,6 +151,7 @@ struct ManagerInner {
     key_codec: Option<Arc<dyn crate::control::KeyCodec>>,
     admission: Admission,
     cancel: CancellationToken,
+    controller_statuses: Statuses,
     task_tracker: TaskTracker,
 }
 
@@ -213,55 +216,17 @@ impl Manager {
             audit_recorder: Recorder::new(identity.node_id.clone()),
             canaries: Default::default(),
             cancel,
+            controller_statuses: Statuses::default(),
             task_tracker: TaskTracker::new(),
         }));
         manager.spawn_replica_monitor();
-        manager.spawn_storage_tasks(config.storage);
-        manager.spawn_store_tasks(new_peers());
-        manager.spawn_address_book_sync(config.address_book);
-        manager.spawn_term_runner(seed, leader_state);
+        manager.spawn_controllers(config.storage.clone(), new_peers());
+        manager.spawn_term_runner(seed, leader_state, manager.term_controllers(config.storage));
         if !needs_join {
             manager.bootstrap().await?;
         }
         manager.spawn_joiner(join_status);
         Ok(manager)
-    }
-
-    fn spawn_store_tasks(&self, peers: PeerChannels) {
-        let revocation = revoke::run(self.store(), self.0.credentials.clone());
-        self.spawn_supervised("revocation", self.until_cancelled(revocation));
-        self.spawn_audit_forwarder(peers);
-        let limits = log_limits::run(self.0.replica.clone());
-        self.spawn_supervised("log limits", self.until_cancelled(limits));
-    }
-
-    fn spawn_audit_forwarder(&self, peers: PeerChannels) {
-        let forwarder = AuditForwarder {
-            recorder: self.0.audit_recorder.clone(),
-            store: self.store(),
-            clock: self.0.clock.clone(),
-            leader_state: self.0.leader_state.clone(),
-            peers,
-        };
-        self.spawn_supervised("audit forwarder", self.until_cancelled(forwarder.run()));
-    }
-
-    /// Keeps the address book in sync with the Raft membership.
-    fn spawn_address_book_sync(&self, address_book: AddressBook) {
-        let (mut members_watch, cancel) = (self.0.replica.watch_members(), self.0.cancel.clone());
-        self.spawn_supervised("address book", async move {
-            loop {
-                let members = members_watch.borrow_and_update().clone();
-                // The list is empty until this manager has joined.
-                if !members.is_empty() {
-                    address_book.sync_with_members(&members);
-                }
-                match cancel.run_until_cancelled(members_watch.changed()).await {
-                    Some(Ok(())) => {}
-                    Some(Err(_)) | None => return Ok(()),
-                }
-            }
-        });
     }
 
     async fn bootstrap(&self) -> Result<(), ManagerError> {
@@ -283,6 +248,7 @@ impl Manager {
         &self,
         seed: Option<ClusterSeed>,
         leader_state: watch::Sender<LeaderState>,
+        controllers: TermControllers,
     ) {
         let term_runner = TermRunner {
             replica: self.0.replica.clone(),
@@ -291,6 +257,8 @@ impl Manager {
             local_node_id: self.0.credentials.identity().node_id.clone(),
             seed,
             leader_state,
+            controllers,
+            statuses: self.0.controller_statuses.clone(),
             cancel: self.0.cancel.child_token(),
         };
         self.spawn_supervised("leader", term_runner.run());
@@ -318,18 +286,6 @@ impl Manager {
                 Some(Err(_)) | None => Ok(()),
             }
         });
-    }
-
-    fn spawn_storage_tasks(&self, storage: Option<NodeStorage>) {
-        let (Some(storage), Some(uploader)) = (storage, self.0.uploader.clone()) else { return };
-        let (replica, clock) = (self.0.replica.clone(), self.0.clock.clone());
-        let encrypted_store = Arc::new(replica.clone());
-        let cancel = self.0.cancel.child_token();
-        let keys = cluster_keys::run(replica.store(), storage.key_store, encrypted_store, cancel);
-        self.spawn_supervised("key store", keys);
-        let backup = SnapshotScheduler { replica, clock, dir: storage.snapshot_dir };
-        self.spawn_supervised("automatic snapshots", backup.run(self.0.cancel.child_token()));
-        self.spawn_supervised("snapshot uploads", self.until_cancelled(uploader.run()));
     }
 
     /// Wraps `future` so that it is canceled at shutdown.

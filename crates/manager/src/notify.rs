@@ -3,23 +3,22 @@
 
 mod delivery;
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use swarm_api::limits::MAX_PENDING_NOTIFICATIONS;
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::{Finding, Notification, NotificationTarget, id};
-use swarm_raft_store::{Store, StoreError, Transaction, View};
-use tokio::task::JoinError;
-use tokio::time::{Instant, sleep};
+use swarm_controller::changes::{Tasks, affects};
+use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, StoreError, Transaction, View};
+use tokio::time::Instant;
 
 pub(crate) use delivery::Delivery;
 pub use delivery::{SendError, WebhookSender};
 
 use crate::control::incident::{self, Incidents};
-use swarm_controller::changes::{Tasks, affects, wait_for_change, wait_for_commit};
-use swarm_controller::clock::Clock;
 
 /// Minimum interval between scans, which coalesces bursts of changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
@@ -30,31 +29,36 @@ const IDLE_RATIO: u32 = 50;
 /// Interval between scans without a change, because certificates expire without one.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Queues new incidents until the future is dropped. Does not scan the store while no target exists.
-pub(crate) async fn detect(store: &Store, clock: &Clock) -> Result<Infallible, JoinError> {
-    let mut commits = store.subscribe();
-    loop {
-        // The scan below covers all earlier commits.
-        commits.resync();
-        let view = store.view();
-        if view.count::<NotificationTarget>() == 0 {
-            drop(view);
-            wait_for_change(&mut commits, affects::<NotificationTarget>).await;
-            continue;
-        }
+/// Queues new incidents. Does not scan the store while no target exists.
+pub(crate) struct Detector {
+    pub store: Store,
+    pub clock: Clock,
+}
+
+impl Controller for Detector {
+    type Input = ();
+    const NAME: &'static str = "notification-queue";
+    const TASKS: Tasks = Tasks::Watched;
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<NotificationTarget>(change) || incident::is_relevant(change)
+    }
+
+    fn inputs(&self, view: &View) -> Jobs<()> {
+        Jobs::single_if(view.count::<NotificationTarget>() > 0)
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
         let started = Instant::now();
-        let (version, now) = (view.version(), clock.now_nanos());
-        let incidents = tokio::task::spawn_blocking(move || incident::find(&view, now)).await?;
-        let pause = MIN_INTERVAL.max(started.elapsed() * IDLE_RATIO).min(MAX_INTERVAL);
-        let result = store_incidents(store, &incidents, version, clock.now_nanos()).await;
-        sleep(pause).await;
-        match result {
-            Ok(()) => tokio::select! {
-                () = wait_for_commit(&mut commits, Tasks::Watched, incident::is_relevant) => {}
-                () = sleep(RESCAN_INTERVAL) => {}
-            },
-            Err(error) => tracing::warn!(%error, "failed to queue notifications; retrying"),
-        }
+        let view = self.store.view();
+        let version = view.version();
+        let now = self.clock.now_nanos();
+        let scan = tokio::task::spawn_blocking(move || incident::find(&view, now));
+        let incidents = scan.await.map_err(JobError::failed)?;
+        let pause = (started.elapsed() * IDLE_RATIO).clamp(MIN_INTERVAL, MAX_INTERVAL);
+
+        store_incidents(&self.store, &incidents, version, self.clock.now_nanos()).await?;
+        Ok(Next::after(RESCAN_INTERVAL).not_before(pause))
     }
 }
 

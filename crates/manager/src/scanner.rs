@@ -2,7 +2,6 @@
 //!
 //! `Cluster.scanner` holds the configuration and identifies the database. Errors are messages for the user.
 
-mod replication;
 mod update;
 
 use std::io;

@@ -8,47 +8,42 @@ mod tests;
 use std::time::Duration;
 
 use swarm_api::{Node, Service, Volume, id};
-use swarm_raft_store::{Change, Store, StoreError, Transaction};
-use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
-
-use swarm_controller::changes::wait_for_change;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, StoreError, Transaction, View};
 
 /// Minimum interval between checks, which coalesces bursts of changes.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum interval between checks while a schedule exists, because the wall clock may be adjusted.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Runs until canceled or until a store error indicates loss of leadership.
-pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Result<(), StoreError> {
-    cancel.run_until_cancelled(check_repeatedly(&store, &clock)).await.unwrap_or(Ok(()))
+/// Starts the operations that are due.
+pub struct BackupScheduler {
+    pub store: Store,
+    pub clock: Clock,
 }
 
-async fn check_repeatedly(store: &Store, clock: &Clock) -> Result<(), StoreError> {
-    let mut commits = store.subscribe();
-    loop {
-        // The check below covers all earlier commits.
-        commits.resync();
-        let delay = match check(store, clock).await {
-            Ok(delay) => delay,
-            Err(error) if error.is_leadership_lost() => return Err(error),
+impl Controller for BackupScheduler {
+    type Input = ();
+    const NAME: &'static str = "volume-backups";
+
+    fn is_relevant(change: &Change) -> bool {
+        affects_schedules(change)
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let next = match check(&self.store, &self.clock).await {
+            Ok(Some(delay)) => Next::after(delay.min(MAX_INTERVAL)),
+            Ok(None) => Next::on_change(),
             // A volume changed after the plan was computed.
-            Err(StoreError::OutOfSequence { .. }) => Some(MIN_INTERVAL),
-            Err(error) => {
-                tracing::warn!(%error, "failed to start scheduled backups");
-                Some(MAX_INTERVAL)
-            }
+            Err(StoreError::OutOfSequence { .. }) => Next::immediately(),
+            Err(error) => return Err(error.into()),
         };
-        let changed = async {
-            wait_for_change(&mut commits, is_relevant).await;
-            sleep(MIN_INTERVAL).await;
-        };
-        match delay {
-            // Both a change and the timeout lead to the next check.
-            Some(delay) => drop(tokio::time::timeout(delay.min(MAX_INTERVAL), changed).await),
-            None => changed.await,
-        }
+        Ok(next.not_before(MIN_INTERVAL))
     }
 }
 
@@ -66,7 +61,7 @@ async fn check(store: &Store, clock: &Clock) -> Result<Option<Duration>, StoreEr
 }
 
 /// Returns whether a change can affect a schedule or allow a waiting operation to start. Progress reports cannot.
-fn is_relevant(change: &Change) -> bool {
+fn affects_schedules(change: &Change) -> bool {
     if let Some(volume) = change.object::<Volume>() {
         let state = |v: &Volume| (v.operation.is_some(), v.condition, v.generation);
         change.old().map(state) != Some(state(volume))

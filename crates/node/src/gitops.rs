@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use swarm_api::ApiClient;
 use swarm_ca::Caller;
 use swarm_client::Client;
-use swarm_gitops::{ClientFactory, Controller, Webhooks};
+use swarm_gitops::{ClientFactory, Syncer, Webhooks};
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tower::ServiceExt;
@@ -15,18 +15,18 @@ use tower::ServiceExt;
 use crate::membership::Membership;
 use crate::server::router::Router;
 
-/// Publishes the controller, which runs while this node is the leader, and returns the webhook endpoint.
+/// Publishes the syncer, which is used while this node is the leader, and returns the webhook endpoint.
 pub fn start(membership: &Arc<Membership>, router: Router) -> Webhooks {
     let admin = Client::in_process(router.clone().map_request(|mut request: Request<Body>| {
         request.extensions_mut().insert(Caller::Local);
         request
     }));
     let (host, clients) = (&membership.host, client_factory(router));
-    host.gitops.send_replace(Some(Controller::new(
+    host.gitops.send_replace(Some(Arc::new(Syncer::new(
         host.stack_helper.clone(),
         clients.clone(),
         admin,
-    )));
+    ))));
     let membership = membership.clone();
     let view = move || {
         let member = membership.try_member();

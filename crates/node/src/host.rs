@@ -81,7 +81,7 @@ pub struct Host {
     /// TLS configuration of the remote client ports, or `None` while the node is not in a cluster.
     pub api_tls: watch::Sender<Option<ApiTls>>,
     /// Controller for followed stacks, set once the APIs that it uses are served.
-    pub gitops: watch::Sender<Option<swarm_gitops::Controller>>,
+    pub gitops: watch::Sender<Option<Arc<swarm_gitops::Syncer>>>,
     /// Trace exporter.
     pub traces: Traces,
     /// Metrics of the calls served by this node.

@@ -5,6 +5,7 @@
 //! - [`server`]: the HTTP endpoint and its authentication.
 
 mod cluster;
+mod controller;
 mod events;
 mod http_proxy;
 mod node;

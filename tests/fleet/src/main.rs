@@ -203,6 +203,8 @@ async fn start_leader(
         local_node_id: replicas::manager_name(1),
         seed: Some(seed),
         leader_state: sender,
+        controllers: std::sync::Arc::new(|_, _| {}),
+        statuses: Default::default(),
         cancel: cancel.clone(),
     };
     tokio::spawn(async move { runner.run().await.unwrap() });

@@ -93,6 +93,8 @@ impl World {
             local_node_id: node_id(host),
             seed: (host == 0 && instance.generation == 1).then(cluster_seed).flatten(),
             leader_state,
+            controllers: Arc::new(|_, _| {}),
+            statuses: Default::default(),
             cancel: instance.terminated.clone(),
         };
         let (world, terminated) = (Arc::clone(self), instance.terminated.clone());

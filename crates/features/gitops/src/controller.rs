@@ -1,88 +1,93 @@
-//! Runs one worker for each followed stack that is not suspended.
+//! Syncs each followed stack that is not suspended: on request, when its credentials change, and
+//! after its poll interval.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::{Kind, Stack};
-use swarm_client::Client;
-use swarm_raft_store::{Selector, Store};
-use swarm_stack_source::StackHelper;
+use swarm_api::{Secret, Stack, SyncState};
+use swarm_controller::changes::{Signal, affects, wait_for_change};
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, View};
 use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
 
-use crate::ClientFactory;
-use crate::sync::Syncer;
-use crate::target::active_follow;
-use crate::worker::Worker;
+use crate::sync::{Outcome, Syncer};
+use crate::target::{Target, Trigger};
+use crate::{plan, schedule};
 
-/// Delay before a worker that panicked is replaced. One stack must not stop the manager or the other stacks.
-const RESTART_DELAY: Duration = Duration::from_secs(5);
+/// The leader's controller for followed stacks, with one job per stack.
+pub struct SyncController {
+    pub store: Store,
+    /// `None` until the node serves its API. A restarted manager can become the leader earlier.
+    pub syncer: watch::Receiver<Option<Arc<Syncer>>>,
+}
 
-/// The leader's controller for followed stacks. Clones share the concurrency limits.
-#[derive(Clone)]
-pub struct Controller(Arc<Syncer>);
+impl Controller for SyncController {
+    type Input = Trigger;
+    const NAME: &'static str = "gitops";
+    // The syncer has lower limits for fetches and builds. Stacks that wait for a build must not keep
+    // the others from polling.
+    const CONCURRENCY: usize = 1024;
+    const TIMEOUT: Duration = Duration::from_secs(12 * 3600);
+    const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-impl Controller {
-    /// Creates a controller. `admin` is used only to build and push images, under the restrictions of each stack.
-    pub fn new(helper: StackHelper, clients: ClientFactory, admin: Client) -> Self {
-        Self(Arc::new(Syncer::new(helper, clients, admin)))
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Stack>(change) || affects::<Secret>(change)
     }
 
-    /// Syncs the stacks in `store`, once the node has published its controller. A restarted manager can become the leader before
-    /// that. Dropping the future cancels all syncs.
-    pub async fn run_when_ready(
-        mut published: watch::Receiver<Option<Self>>,
-        store: Store,
-    ) -> Infallible {
-        let controller = published.wait_for(Option::is_some).await.ok().and_then(|c| c.clone());
-        match controller {
-            Some(controller) => controller.run(store).await,
-            None => std::future::pending().await,
+    fn inputs(&self, view: &View) -> Jobs<Trigger> {
+        if self.syncer.borrow().is_none() {
+            return Jobs::none();
         }
+
+        let job = |stack: &Stack| Some((stack.id.clone(), Trigger::read(view, stack)?));
+        view.all::<Stack>().filter_map(job).collect()
     }
 
-    async fn run(self, store: Store) -> Infallible {
-        let selector = |kind| Selector { kind: Some(kind), ..Selector::default() };
-        let selectors = vec![selector(Kind::Stack), selector(Kind::Secret)];
-        let mut commits = store.subscribe().with_selectors(selectors);
-        let changes = watch::Sender::new(());
-        let (mut tasks, mut workers) = (JoinSet::new(), BTreeMap::<String, AbortHandle>::new());
-        loop {
-            let followed = followed_ids(&store);
-            for (_, worker) in workers.extract_if(.., |id, _| !followed.contains(id)) {
-                worker.abort();
+    fn signal(&self) -> Signal {
+        Signal::new(self.syncer.clone())
+    }
+
+    /// A sync that a previous leader did not finish continues immediately.
+    fn first_delay(&self, stack_id: &str) -> Duration {
+        let Some(target) = Target::read(&self.store.view(), stack_id) else {
+            return Duration::ZERO;
+        };
+
+        let is_settled = matches!(target.status.state(), SyncState::Synced | SyncState::Failed);
+        if !is_settled || plan::has_open_request(&target.follow) {
+            return Duration::ZERO;
+        }
+        schedule::first_delay(target.spec.poll_interval(), rand::random())
+    }
+
+    async fn run(&self, stack_id: &str, _: Trigger) -> Result<Next, JobError> {
+        let syncer = self.syncer.borrow().clone();
+        let target = Target::read(&self.store.view(), stack_id);
+        let (Some(syncer), Some(target)) = (syncer, target) else {
+            return Ok(Next::after(Self::MIN_RETRY_DELAY));
+        };
+
+        let result = tokio::select! {
+            result = syncer.sync(&target) => result,
+            () = self.wait_until_superseded(&target) => Ok(Outcome::Completed),
+        };
+
+        let interval = target.spec.poll_interval();
+        match result {
+            Ok(Outcome::Completed) => {
+                Ok(Next::after(schedule::next_delay(interval, rand::random())))
             }
-            for stack_id in followed {
-                workers.entry(stack_id).or_insert_with_key(|stack_id| {
-                    let (syncer, store) = (self.0.clone(), store.clone());
-                    let worker = Worker { syncer, store, stack_id: stack_id.clone() };
-                    tasks.spawn(worker.run(changes.subscribe()))
-                });
-            }
-            changes.send_replace(());
-            tokio::select! {
-                commit = commits.next() => {
-                    if commit.is_err() {
-                        commits.resync();
-                    }
-                }
-                Some(result) = tasks.join_next() => {
-                    if let Err(error) = result && error.is_panic() {
-                        tracing::error!(%error, "stack sync panicked");
-                        sleep(RESTART_DELAY).await;
-                    }
-                    workers.retain(|_, worker| !worker.is_finished());
-                }
-            }
+            Ok(Outcome::Interrupted) => Ok(Next::retry_within(schedule::retry_limit(interval))),
+            Err(error) => Err(JobError::failed(error)),
         }
     }
 }
 
-fn followed_ids(store: &Store) -> BTreeSet<String> {
-    let view = store.view();
-    let followed = view.all::<Stack>().filter(|stack| active_follow(stack).is_some());
-    followed.map(|stack| stack.id.clone()).collect()
+impl SyncController {
+    async fn wait_until_superseded(&self, target: &Target) {
+        let mut commits = self.store.subscribe();
+        while !target.is_superseded(&self.store.view()) {
+            wait_for_change(&mut commits, affects::<Stack>).await;
+        }
+    }
 }

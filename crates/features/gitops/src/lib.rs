@@ -1,12 +1,12 @@
 //! Keeps stacks in sync with Git repositories. See ADR 74.
 //!
-//! The leader runs a [`Controller`]. It reads the followed stacks and their credentials from the store, but writes only through
+//! The leader runs a [`SyncController`]. It reads the followed stacks and their credentials from the store, but writes only through
 //! the API, as an operator of one stack. `swarm-stack-source` processes the repository in a confined process.
 //!
 //! ```text
-//! webhook ─SyncStack─▶ store ─▶ controller ─▶ worker ─▶ sync ─ApplyStack, ReportStackSync─▶ store
-//! (any manager)                 one worker     when      resolve, plan,
-//!                               per stack                load, build
+//! webhook ─SyncStack─▶ store ─▶ controller ─▶ sync ─ApplyStack, ReportStackSync─▶ store
+//! (any manager)                 one job       resolve, plan,
+//!                               per stack     load, build
 //! ```
 #![forbid(unsafe_code)]
 
@@ -16,14 +16,14 @@ mod schedule;
 mod sync;
 mod target;
 mod webhook;
-mod worker;
 
 use std::sync::Arc;
 
 use swarm_api::ApiClient;
 use swarm_client::Client;
 
-pub use controller::Controller;
+pub use controller::SyncController;
+pub use sync::Syncer;
 pub use webhook::{ViewSource, Webhooks};
 
 /// Creates an in-process client that acts as the controller of a stack.

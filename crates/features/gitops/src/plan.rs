@@ -1,6 +1,6 @@
 //! Decides what a poll does with the commit that it found. Pure.
 
-use swarm_api::{StackFollow, SyncState};
+use swarm_api::{StackFollow, SyncState, sanitize};
 
 /// The step after resolving the ref.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,10 +37,16 @@ pub fn has_open_request(follow: &StackFollow) -> bool {
     follow.status.as_ref().is_none_or(|status| status.completed_requests < follow.requests)
 }
 
-/// Returns whether a temporary error must be recorded. Repeated errors of one outage are not.
+/// Returns whether an attempt is more than a retry within the recorded outage.
 pub fn should_report_outage(follow: &StackFollow, commit: &str) -> bool {
     let outage = follow.status.as_ref().and_then(|status| status.outage.as_ref());
     has_open_request(follow) || outage.is_none_or(|outage| outage.commit != commit)
+}
+
+/// Returns whether the recorded outage has a cause other than `error`.
+pub fn has_new_cause(follow: &StackFollow, error: &str) -> bool {
+    let outage = follow.status.as_ref().and_then(|status| status.outage.as_ref());
+    outage.is_some_and(|outage| outage.message != sanitize::escape_control(error))
 }
 
 #[cfg(test)]
@@ -86,6 +92,8 @@ mod tests {
         assert!(should_report_outage(&follow(SyncState::Synced, None), ""));
         let retrying = follow(SyncState::Retrying, None);
         assert!(!should_report_outage(&retrying, ""));
+        assert!(!has_new_cause(&retrying, ""));
+        assert!(has_new_cause(&retrying, "access denied"));
         assert!(should_report_outage(&StackFollow { requests: 1, ..retrying }, ""));
     }
 }

@@ -76,6 +76,14 @@ impl From<CallError> for Failure {
     }
 }
 
+/// The end of a sync, as recorded in the status of its stack.
+pub(crate) enum Outcome {
+    /// The commit was applied or rejected, or there was nothing to do.
+    Completed,
+    /// A temporary error requires a retry.
+    Interrupted,
+}
+
 /// Resources that the syncs of all stacks share.
 pub struct Syncer {
     helper: StackHelper,
@@ -85,12 +93,13 @@ pub struct Syncer {
 }
 
 impl Syncer {
+    /// `admin` is used only to build and push images, under the restrictions of each stack.
     pub fn new(helper: StackHelper, clients: ClientFactory, admin: Client) -> Self {
         Self { helper, clients, admin, builds: Semaphore::new(MAX_BUILDS) }
     }
 
-    /// Syncs the stack. Returns an error if the sync must be retried, which does not apply to a rejected commit.
-    pub async fn sync(&self, target: &Target) -> Result<(), String> {
+    /// Syncs the stack. Fails if the outcome cannot be recorded.
+    pub(crate) async fn sync(&self, target: &Target) -> Result<Outcome, String> {
         let (client, follow) = ((self.clients)(target.identity.clone()), &target.follow);
         let attempt = SyncAttempt {
             sync_id: follow.sync_id.clone(),
@@ -99,21 +108,24 @@ impl Syncer {
         };
         let mut run = Run { syncer: self, target, client, attempt };
         match run.execute().await {
-            Ok(()) => Ok(()),
+            Ok(()) => Ok(Outcome::Completed),
             // If the managers rejected the commit because the sync was superseded, they also reject the report.
             Err(Failure::Rejected(error)) if !run.attempt.commit.is_empty() => {
                 run.report(SyncOutcome::Rejected, &error).await.map_err(Failure::into_message)?;
                 let commit = &run.attempt.commit;
                 tracing::warn!(stack = target.name, commit, error, "rejected commit");
-                Ok(())
+                Ok(Outcome::Completed)
             }
             Err(Failure::Rejected(error) | Failure::Temporary(error)) => {
-                if plan::should_report_outage(follow, &run.attempt.commit) {
+                if plan::should_report_outage(follow, &run.attempt.commit)
+                    || plan::has_new_cause(follow, &error)
+                {
+                    tracing::warn!(stack = target.name, error, "failed to sync stack; retrying");
                     run.report(SyncOutcome::Interrupted, &error)
                         .await
                         .map_err(Failure::into_message)?;
                 }
-                Err(error)
+                Ok(Outcome::Interrupted)
             }
         }
     }

@@ -35,21 +35,26 @@ impl Target {
         let current = view.by_name::<Stack>(&self.name).and_then(active_follow);
         current.is_none_or(|current| current.redeploy && current.sync_id != self.follow.sync_id)
     }
+}
 
-    /// Returns whether a sync was requested or the credentials were rotated since this target was read.
-    pub fn has_new_input(&self, view: &View) -> bool {
-        let current = view.by_name::<Stack>(&self.name).and_then(active_follow);
-        self.is_superseded(view)
-            || current.is_none_or(|current| {
-                current.requests != self.follow.requests
-                    || credentials(view, current).map(Secret::id)
-                        != self.credentials.as_ref().map(Secret::id)
-            })
+/// The state whose change starts a sync: a request, or a rotation of the credentials.
+#[derive(Clone, PartialEq)]
+pub struct Trigger {
+    requests: u64,
+    credentials_id: Option<String>,
+}
+
+impl Trigger {
+    /// Returns `None` if the stack is not followed or is suspended.
+    pub fn read(view: &View, stack: &Stack) -> Option<Self> {
+        let follow = active_follow(stack)?;
+        let credentials_id = credentials(view, follow).map(|secret| secret.id.clone());
+        Some(Self { requests: follow.requests, credentials_id })
     }
 }
 
 /// Returns the follow state of a stack that is followed and not suspended.
-pub fn active_follow(stack: &Stack) -> Option<&StackFollow> {
+fn active_follow(stack: &Stack) -> Option<&StackFollow> {
     stack.follow.as_ref().filter(|follow| follow.state() != SyncState::Suspended)
 }
 

@@ -3,6 +3,7 @@
 use swarm_api::signing::KeyError;
 use swarm_api::trust::Violation;
 use swarm_api::{ErrorReason, request_id, sanitize};
+use swarm_controller::JobError;
 use swarm_raft_store::{ResolveError, StoreError};
 use tonic::{Code, Status};
 
@@ -103,6 +104,16 @@ impl From<ResolveError> for ApiError {
         match error {
             ResolveError::NotFound { .. } => Self::NotFound(error.to_string()),
             ResolveError::Ambiguous { .. } => Self::Invalid(error.to_string()),
+        }
+    }
+}
+
+impl From<ApiError> for JobError {
+    fn from(error: ApiError) -> Self {
+        match error {
+            ApiError::Store(error) => error.into(),
+            ApiError::NoLeader(_) => Self::LeadershipLost,
+            error => Self::failed(error),
         }
     }
 }

@@ -2,9 +2,8 @@
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use swarm_api::Service;
 use swarm_api::object::Stored;
-use swarm_raft_store::{Change, Store, Subscription};
+use swarm_raft_store::{Change, Subscription};
 use tokio::sync::watch;
 
 /// Changes to state outside the store, such as the Raft membership.
@@ -61,21 +60,6 @@ pub async fn wait_for_commit(
     }
 }
 
-/// Waits until a service matches `is_wanted`. May also return if one matched only briefly.
-pub async fn wait_for_service(store: &Store, is_wanted: fn(&Service) -> bool) {
-    let mut commits = store.subscribe();
-    let mut exists = commits.view().all::<Service>().any(is_wanted);
-    while !exists {
-        let next = commits.next_without_tasks().await;
-        exists = match next {
-            Ok(commit) => {
-                commit.changes.iter().filter_map(Change::object::<Service>).any(is_wanted)
-            }
-            Err(_) => commits.resync().all::<Service>().any(is_wanted),
-        };
-    }
-}
-
 /// Returns whether the change affects an object of type `T`.
 pub fn affects<T: Stored>(change: &Change) -> bool {
     change.object::<T>().is_some()
@@ -84,7 +68,8 @@ pub fn affects<T: Stored>(change: &Change) -> bool {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use swarm_api::Task;
+    use swarm_api::{Service, Task};
+    use swarm_raft_store::Store;
 
     use super::*;
 
@@ -101,19 +86,5 @@ mod tests {
         let service = Service { id: "s".into(), ..Service::default() };
         store.transact(0, |tx| tx.create(service.clone())).await.unwrap();
         assert!(wait_for_change(&mut ignoring, affects::<Service>).now_or_never().is_some());
-    }
-
-    #[tokio::test]
-    async fn waits_only_until_a_matching_service_exists() {
-        let store = Store::standalone();
-        let is_wanted: fn(&Service) -> bool = |service| service.id == "wanted";
-        let mut waiting = Box::pin(wait_for_service(&store, is_wanted));
-        for id in ["other", "unrelated", "wanted"] {
-            assert!(waiting.as_mut().now_or_never().is_none());
-            let service = Service { id: id.into(), ..Service::default() };
-            store.transact(0, |tx| tx.create(service.clone())).await.unwrap();
-        }
-        waiting.await;
-        assert!(wait_for_service(&store, is_wanted).now_or_never().is_some());
     }
 }

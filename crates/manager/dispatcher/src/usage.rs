@@ -12,12 +12,12 @@ use swarm_api::time::{from_nanos, to_std};
 use swarm_api::{
     GetUsageRequest, GetUsageResponse, Node, Service, Task, TaskUsage, UsageSample, UsageSeries,
 };
-use swarm_raft_store::{Store, View};
-use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
+use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, View};
+use tokio::time::Instant;
 
 use self::history::History;
-use swarm_controller::clock::Clock;
 
 /// Sampling interval, unless the cluster has too many tasks.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -202,15 +202,32 @@ fn series(
     series.filter(|series| !series.samples.is_empty()).collect()
 }
 
-/// Records usage periodically until canceled.
-pub async fn run(
-    records: UsageRecords,
-    store: Store,
-    clock: Clock,
-    leadership_lost: CancellationToken,
-) {
-    while leadership_lost.run_until_cancelled(sleep(MIN_SAMPLE_INTERVAL)).await.is_some() {
-        records.update_histories(&store.view(), clock.now_nanos());
+/// Adds the current usage to the histories periodically.
+pub struct UsageRecorder {
+    pub records: UsageRecords,
+    pub store: Store,
+    pub clock: Clock,
+}
+
+impl Controller for UsageRecorder {
+    type Input = ();
+    const NAME: &'static str = "usage-history";
+
+    fn is_relevant(_: &Change) -> bool {
+        false
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    fn first_delay(&self, _: &str) -> Duration {
+        MIN_SAMPLE_INTERVAL
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        self.records.update_histories(&self.store.view(), self.clock.now_nanos());
+        Ok(Next::after(MIN_SAMPLE_INTERVAL))
     }
 }
 

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use swarm_api::Cluster;
 use swarm_api::object::Stored;
 use swarm_ca::{RecoveryKey, UnlockKey};
-use swarm_raft_store::{DATA_KEY_BYTES, Replica, Store, StoreError, View};
+use swarm_controller::changes::affects;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, DATA_KEY_BYTES, Replica, StoreError, View};
 use tokio::task::{JoinError, spawn_blocking};
-use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
-use swarm_controller::changes::{affects, wait_for_change};
-
-/// Delay before retrying a failed key update.
+/// Longest delay before retrying a failed key update.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Encryption key for the store.
@@ -107,50 +107,56 @@ async fn sync_keys(
     }
 }
 
-/// Applies key changes from the cluster object until canceled.
-pub async fn run(
-    store: Store,
+/// Applies key changes from the cluster object. Runs on every manager.
+pub struct KeySync {
     key_store: Arc<dyn KeyStore>,
     encrypted_store: Arc<dyn EncryptedStore>,
-    cancel: CancellationToken,
-) -> Result<(), String> {
-    let mut commits = store.subscribe();
-    let mut applied: Option<ManagerKeys> = None;
-    loop {
-        let keys = ManagerKeys::from_view(&store.view());
-        let changed_keys = keys.filter(|c| !applied.as_ref().is_some_and(|k| k.same_keys(c)));
-        let mut should_retry = false;
-        if let Some(keys) = changed_keys {
-            match sync_keys(&key_store, &encrypted_store, &keys).await {
-                Ok(()) => applied = Some(keys),
-                Err(reason) => {
-                    tracing::error!(reason, "failed to update keys on disk; retrying");
-                    should_retry = true;
-                }
-            }
+    applied: Mutex<Option<ManagerKeys>>,
+}
+
+impl KeySync {
+    /// Creates a controller that starts by saving the current keys.
+    pub fn new(key_store: Arc<dyn KeyStore>, encrypted_store: Arc<dyn EncryptedStore>) -> Self {
+        Self { key_store, encrypted_store, applied: Mutex::default() }
+    }
+}
+
+impl Controller for KeySync {
+    type Input = ManagerKeys;
+    const NAME: &'static str = "manager-keys";
+    const MAX_RETRY_DELAY: Duration = RETRY_DELAY;
+    const FINISH_ON_STOP: bool = true;
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Cluster>(change)
+    }
+
+    fn inputs(&self, view: &View) -> Jobs<ManagerKeys> {
+        Jobs::with_input(ManagerKeys::from_view(view))
+    }
+
+    async fn run(&self, _: &str, keys: ManagerKeys) -> Result<Next, JobError> {
+        // After a failure, the state of the disk is unknown.
+        let applied = self.applied.lock().take();
+        if !applied.is_some_and(|applied| applied.same_keys(&keys)) {
+            sync_keys(&self.key_store, &self.encrypted_store, &keys)
+                .await
+                .map_err(JobError::failed)?;
         }
-        let retry = async {
-            if should_retry {
-                tokio::time::sleep(RETRY_DELAY).await
-            } else {
-                std::future::pending().await
-            }
-        };
-        tokio::select! {
-            () = cancel.cancelled() => return Ok(()),
-            () = retry => {}
-            () = wait_for_change(&mut commits, affects::<Cluster>) => {}
-        }
+
+        *self.applied.lock() = Some(keys);
+        Ok(Next::on_change())
     }
 }
 
 #[cfg(test)]
 mod tests {
 
-    use parking_lot::Mutex;
     use swarm_api::{Annotations, ClusterSpec};
-    use swarm_raft_store::StoreError;
+    use swarm_controller::clock::Clock;
+    use swarm_raft_store::Store;
     use tokio::sync::mpsc;
+    use tokio_util::sync::CancellationToken;
 
     use super::*;
 
@@ -293,7 +299,14 @@ mod tests {
         let (fake_keys, mut saved) = FakeKeyStore::new(2);
         let (encrypted, _) = fake_encrypted_store(&fake_keys, 0);
         let cancel = CancellationToken::new();
-        let running = tokio::spawn(run(store.clone(), fake_keys, encrypted, cancel.clone()));
+        let mut controllers = swarm_controller::Controllers::default();
+        controllers.add(KeySync::new(fake_keys, encrypted));
+        let running = tokio::spawn(controllers.run(
+            store.clone(),
+            Clock::system(),
+            Default::default(),
+            cancel.clone(),
+        ));
         write_cluster_keys(&store, false, 1).await;
         assert_eq!(saved.recv().await.unwrap().unlock_key, None);
         write_cluster_keys(&store, true, 1).await;
@@ -305,6 +318,6 @@ mod tests {
         let key = saved.recv().await.unwrap().unlock_key.unwrap();
         assert_eq!(key.bytes(), &[2; 32]);
         cancel.cancel();
-        running.await.unwrap().unwrap();
+        running.await.unwrap();
     }
 }

@@ -6,22 +6,37 @@
 use swarm_access::authorize::{is_demoted, is_removed};
 use swarm_api::{Cluster, Node, NodeRole};
 use swarm_ca::{Caller, Credentials};
-use swarm_controller::changes::wait_for_change;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Action, Change, Store, View};
 
-/// Watches the store and closes revoked connections until the future is dropped.
-pub async fn run(store: Store, credentials: Credentials) -> Result<(), String> {
-    let mut commits = store.subscribe();
-    loop {
-        wait_for_change(&mut commits, affects_authorization).await;
-        let view = store.view();
-        let closed = credentials.disconnect(|caller| is_revoked(&view, caller));
+/// Closes revoked connections.
+pub struct Revocation {
+    pub store: Store,
+    pub credentials: Credentials,
+}
+
+impl Controller for Revocation {
+    type Input = ();
+    const NAME: &'static str = "revocation";
+
+    fn is_relevant(change: &Change) -> bool {
+        affects_authorization(change)
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let view = self.store.view();
+        let closed = self.credentials.disconnect(|caller| is_revoked(&view, caller));
         if closed > 0 {
             tracing::info!(
                 connections = closed,
                 "closed connections of removed nodes and demoted managers"
             );
         }
+        Ok(Next::on_change())
     }
 }
 

@@ -11,10 +11,10 @@ use std::time::SystemTime;
 use swarm_access::error::ApiError;
 use swarm_api::{Cluster, JoinTokens, Node, NodeTlsInfo, RootCa, RootRotation};
 use swarm_ca::{JoinToken, Root};
-use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Store, View};
-use tokio_util::sync::CancellationToken;
 
 #[cfg(test)]
 mod tests;
@@ -91,7 +91,7 @@ fn finish(cluster: &mut Cluster) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Leader task that completes root CA rotations.
+/// Completes root CA rotations.
 pub struct RotationReconciler {
     store: Store,
     clock: Clock,
@@ -103,29 +103,7 @@ impl RotationReconciler {
         Self { store, clock }
     }
 
-    /// Runs until canceled. An error means that this manager cannot continue as leader.
-    pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
-        let mut commits = self.store.subscribe();
-        loop {
-            match self.reconcile().await {
-                Ok(()) => {}
-                Err(ApiError::Store(error)) if error.is_leadership_lost() => {
-                    return Err(error.into());
-                }
-                // Retried on the next node update.
-                Err(err) => tracing::warn!(%err, "failed to complete root CA rotation"),
-            }
-            tokio::select! {
-                () = cancel.cancelled() => return Ok(()),
-                () = wait_for_change(&mut commits, affects_rotation) => {}
-            }
-        }
-    }
-
     async fn reconcile(&self) -> Result<(), ApiError> {
-        if is_complete(&self.store.view()) != Some(true) {
-            return Ok(());
-        }
         let result = self.store.transact(self.clock.now_nanos(), |tx| {
             // Check again: a node may have joined since the first check.
             if is_complete(tx.view()) != Some(true) {
@@ -143,6 +121,20 @@ impl RotationReconciler {
     }
 }
 
-fn affects_rotation(change: &Change) -> bool {
-    affects::<Node>(change) || affects::<Cluster>(change)
+impl Controller for RotationReconciler {
+    type Input = ();
+    const NAME: &'static str = "root-ca-rotation";
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Node>(change) || affects::<Cluster>(change)
+    }
+
+    fn inputs(&self, view: &View) -> Jobs<()> {
+        Jobs::single_if(is_complete(view) == Some(true))
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        self.reconcile().await?;
+        Ok(Next::on_change())
+    }
 }

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 use swarm_access::error::ApiError;
 use swarm_api::time::{timestamp, to_nanos, unix_nanos};
 use swarm_api::{Cluster, TunnelSecret};
-use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
-use swarm_raft_store::Store;
-use tokio_util::sync::CancellationToken;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, View};
 
 /// Maximum age of the current secret.
 const ROTATION_INTERVAL: Duration = Duration::from_secs(12 * 3600);
@@ -19,8 +19,6 @@ const MAX_SECRETS: usize = 3;
 const SECRET_LEN: usize = 32;
 /// Maximum interval between expiry checks, because the wall clock may be adjusted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Minimum delay between rotation attempts.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Adds a new current secret and discards the oldest if the limit is exceeded.
 pub fn rotate(cluster: &mut Cluster, now: SystemTime, secret_bytes: [u8; SECRET_LEN]) {
@@ -40,27 +38,33 @@ fn time_until_rotation(cluster: &Cluster, now: SystemTime) -> Duration {
     ROTATION_INTERVAL.saturating_sub(age)
 }
 
-/// Creates the initial secret and rotates it periodically. Runs on the leader until canceled; an error means that this
-/// manager cannot continue as leader.
-pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Result<(), ApiError> {
-    let mut commits = store.subscribe();
-    loop {
-        let remaining = store.view().cluster().map(|c| time_until_rotation(c, clock.now()));
-        if remaining == Some(Duration::ZERO) {
-            match rotate_if_due(&store, &clock).await {
-                Ok(()) => continue,
-                Err(ApiError::Store(error)) if error.is_leadership_lost() => {
-                    return Err(error.into());
-                }
-                Err(err) => tracing::warn!(%err, "failed to rotate tunnel secret"),
-            }
+/// Creates the initial secret and rotates it periodically. Runs on the leader.
+pub struct TunnelSecretRotation {
+    pub store: Store,
+    pub clock: Clock,
+}
+
+impl Controller for TunnelSecretRotation {
+    type Input = ();
+    const NAME: &'static str = "tunnel-secret-rotation";
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Cluster>(change)
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let now = self.clock.now();
+        let remaining = self.store.view().cluster().map(|c| time_until_rotation(c, now));
+        let Some(remaining) = remaining else { return Ok(Next::on_change()) };
+
+        if remaining.is_zero() {
+            rotate_if_due(&self.store, &self.clock).await?;
         }
-        let delay = remaining.unwrap_or(CHECK_INTERVAL).clamp(RETRY_DELAY, CHECK_INTERVAL);
-        tokio::select! {
-            () = cancel.cancelled() => return Ok(()),
-            () = tokio::time::sleep(delay) => {}
-            () = wait_for_change(&mut commits, affects::<Cluster>) => {}
-        }
+        Ok(Next::after(remaining.min(CHECK_INTERVAL)))
     }
 }
 
@@ -111,7 +115,14 @@ mod tests {
     async fn creates_exactly_one_initial_secret() {
         let store = Store::standalone();
         let cancel = CancellationToken::new();
-        let handle = tokio::spawn(run(store.clone(), Clock::system(), cancel.clone()));
+        let mut controllers = swarm_controller::Controllers::default();
+        controllers.add(TunnelSecretRotation { store: store.clone(), clock: Clock::system() });
+        let handle = tokio::spawn(controllers.run(
+            store.clone(),
+            Clock::system(),
+            Default::default(),
+            cancel.clone(),
+        ));
         let annotations = swarm_api::Annotations { name: "default".into(), ..Default::default() };
         let spec = swarm_api::ClusterSpec { annotations: Some(annotations), ..Default::default() };
         let cluster = Cluster { id: "c1".into(), spec: Some(spec), ..Cluster::default() };
@@ -123,6 +134,6 @@ mod tests {
         assert_eq!(secrets().len(), 1);
         assert_eq!(secrets()[0].secret.len(), SECRET_LEN);
         cancel.cancel();
-        handle.await.unwrap().unwrap();
+        handle.await.unwrap();
     }
 }

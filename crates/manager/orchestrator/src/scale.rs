@@ -38,17 +38,6 @@ pub async fn commit(
     Ok(())
 }
 
-/// Logs a failed commit, which the next evaluation repeats. Returns the error only if leadership was lost.
-pub fn ignore_transient(result: Result<(), StoreError>) -> Result<(), StoreError> {
-    match result {
-        Err(error) if !error.is_leadership_lost() => {
-            tracing::warn!(%error, "failed to scale service");
-            Ok(())
-        }
-        result => result,
-    }
-}
-
 /// Scales a sleeping service to one replica in one commit, regardless of the cooldown. Does nothing if it has replicas.
 pub async fn wake(store: &Store, service: &Service, now: i64) -> Result<(), StoreError> {
     let event = ScaleEvent {

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use swarm_api::time::from_nanos;
 use swarm_api::{ScaleEvent, Service, Task, TaskState};
-use swarm_controller::changes::wait_for_service;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_dispatcher::traffic::{Coverage, TrafficRecords};
-use swarm_orchestrator::scale::{commit, ignore_transient, wake};
-use swarm_raft_store::{Store, StoreError, View};
+use swarm_orchestrator::scale::{commit, wake};
+use swarm_raft_store::{Change, Store, StoreError, View};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// Interval between checks for idle services. Reports do not arrive more often.
@@ -20,19 +21,41 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of nodes that are recorded when a service is scaled to zero.
 const MAX_RECORDED_NODES: usize = 16;
 
-/// Checks the services periodically while any can scale to zero. Returns only if leadership is lost.
-pub(super) async fn run(
-    store: &Store,
-    clock: &Clock,
-    traffic: &TrafficRecords,
-) -> Result<(), StoreError> {
-    let mut tracker = IdleTracker::default();
-    loop {
+/// Checks the services periodically while any can scale to zero.
+pub(crate) struct IdleScaler {
+    store: Store,
+    clock: Clock,
+    traffic: TrafficRecords,
+    tracker: Mutex<IdleTracker>,
+}
+
+impl IdleScaler {
+    pub fn new(store: Store, clock: Clock, traffic: TrafficRecords) -> Self {
+        Self { store, clock, traffic, tracker: Mutex::default() }
+    }
+}
+
+impl Controller for IdleScaler {
+    type Input = ();
+    const NAME: &'static str = "scale-to-zero";
+    const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+    fn is_relevant(change: &Change) -> bool {
+        change.object::<Service>().is_some_and(scales_to_zero)
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let mut tracker = self.tracker.lock().await;
+        tracker.check(&self.store, &self.traffic, self.clock.now_nanos()).await?;
+
         if tracker.phases.is_empty() {
-            wait_for_service(store, scales_to_zero).await;
+            return Ok(Next::on_change());
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        tracker.check(store, traffic, clock.now_nanos()).await?;
+        Ok(Next::after(CHECK_INTERVAL).not_before(CHECK_INTERVAL))
     }
 }
 
@@ -82,6 +105,9 @@ impl IdleTracker {
             return Ok(());
         }
         let (coverage, rates) = (traffic.coverage(&view), traffic.rates());
+
+        // A service that cannot be stored must not hold up the others.
+        let mut outcome = Ok(());
         for service in services {
             let phase = Phase::of(&view, service);
             let unchanged = previous.get(&service.id).filter(|(old, _)| *old == phase);
@@ -109,9 +135,9 @@ impl IdleTracker {
                 }
                 Phase::Sleeping | Phase::Unsettled => continue,
             };
-            ignore_transient(result)?;
+            outcome = outcome.and(result);
         }
-        Ok(())
+        outcome
     }
 }
 

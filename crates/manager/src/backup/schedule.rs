@@ -11,12 +11,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use swarm_api::time::{to_std, unix_nanos};
 use swarm_api::{AutoSnapshots, Cluster, SnapshotFile, time};
 use swarm_ca::RecoveryKey;
-use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_disk::Level;
 use swarm_identity::cluster_keys::ManagerKeys;
 use swarm_raft_store::{ArchiveError, ArchiveMeta, Change, Replica, Store, View, write_archive};
-use tokio_util::sync::CancellationToken;
 
 /// Default snapshot interval. With the default retention, snapshots cover two days.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
@@ -48,36 +48,40 @@ pub struct SnapshotScheduler {
     pub replica: Replica,
     pub clock: Clock,
     pub dir: PathBuf,
+    /// Start of this manager, from which the delay of its first snapshot is measured.
+    pub started_at: SystemTime,
+}
+
+impl Controller for SnapshotScheduler {
+    type Input = ();
+    const NAME: &'static str = "snapshots";
+    const MIN_RETRY_DELAY: Duration = Duration::from_secs(10);
+    const FINISH_ON_STOP: bool = true;
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Cluster>(change)
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let Some(delay) = self.next_delay().await else { return Ok(Next::on_change()) };
+
+        if delay.is_zero()
+            && let Err(error) = self.save().await
+        {
+            let dir = self.dir.display();
+            return Err(JobError::failed(format!("failed to save snapshot in {dir}: {error}")));
+        }
+        Ok(Next::after(delay.min(POLL_INTERVAL)))
+    }
 }
 
 impl SnapshotScheduler {
-    /// Runs until canceled. Failed snapshots are logged and retried.
-    pub async fn run(self, cancel: CancellationToken) -> Result<(), String> {
-        let mut commits = self.replica.store().subscribe();
-        let started_at = self.clock.now();
-        loop {
-            let wait = match self.next_delay(started_at).await {
-                Some(wait) if wait.is_zero() => match self.save().await {
-                    Ok(()) => continue,
-                    Err(error) => {
-                        let dir = self.dir.display();
-                        tracing::error!(%error, %dir, "failed to save snapshot");
-                        POLL_INTERVAL
-                    }
-                },
-                Some(wait) => wait.min(POLL_INTERVAL),
-                None => POLL_INTERVAL,
-            };
-            tokio::select! {
-                () = cancel.cancelled() => return Ok(()),
-                () = tokio::time::sleep(wait) => {}
-                () = wait_for_change(&mut commits, affects::<Cluster>) => {}
-            }
-        }
-    }
-
     /// Returns the time until the next snapshot, or `None` if snapshots are disabled.
-    async fn next_delay(&self, started_at: SystemTime) -> Option<Duration> {
+    async fn next_delay(&self) -> Option<Duration> {
         let view = self.replica.store().view();
         let settings = view.cluster()?.spec.as_ref()?.auto_snapshots.as_ref();
         let (interval, _) = interval_and_retention(settings);
@@ -91,7 +95,7 @@ impl SnapshotScheduler {
         }
         let due_at = match newest {
             Some(newest) => saved_at(&newest) + interval,
-            None => started_at + interval.min(INITIAL_DELAY),
+            None => self.started_at + interval.min(INITIAL_DELAY),
         };
         // Cap the delay in case the clock was set back and the latest snapshot has a future timestamp.
         Some(due_at.duration_since(now).unwrap_or_default().min(interval))

@@ -1,6 +1,5 @@
 //! Uploads of cluster snapshots to backup targets, on request and after each automatic snapshot of the leader.
 
-use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +9,12 @@ use futures::future::BoxFuture;
 use swarm_access::error::ApiError;
 use swarm_api::backup::CLUSTER_REPOSITORY;
 use swarm_api::{Backup, BackupRepository, BackupTarget, Cluster, SnapshotFile, time};
-use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_identity::backup_target;
-use swarm_raft_store::{Replica, View};
+use swarm_raft_store::{Change, Replica, View};
 use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 use super::schedule::{self, POLL_INTERVAL};
 
@@ -50,9 +49,6 @@ pub struct SnapshotUploader {
     /// Held during an upload, because uploads share the staging directory.
     upload_lock: Mutex<()>,
 }
-
-/// Configuration with which each target last failed, and the time of the next attempt.
-type Retries = HashMap<String, (Option<BackupRepository>, Instant)>;
 
 impl SnapshotUploader {
     /// Creates an uploader for a manager that stores its automatic snapshots in `snapshot_dir`.
@@ -123,46 +119,65 @@ impl SnapshotUploader {
         });
         commit.await
     }
+}
 
-    /// Uploads snapshots to the targets that request them while this manager is the leader. Never returns.
-    pub async fn run(self: Arc<Self>) -> Result<(), String> {
-        let mut commits = self.replica.store().subscribe();
-        let mut retries = Retries::new();
-        loop {
-            let view = self.replica.store().view();
-            let (interval, _) = schedule::configured_policy(&view);
-            let is_leader = self.replica.watch_leadership().borrow().is_leader;
-            let mut wait = POLL_INTERVAL;
-            if is_leader && !interval.is_zero() {
-                wait = wait.min(interval);
-                self.upload_due(view, &mut retries).await;
-            } else {
-                drop(view);
-            }
-            tokio::select! {
-                () = tokio::time::sleep(wait) => {}
-                () = wait_for_change(&mut commits, affects::<Cluster>) => {}
-            }
-        }
+/// Uploads snapshots to the targets that request them. Runs on the leader.
+pub struct AutomaticUploads(pub Arc<SnapshotUploader>);
+
+/// The settings whose change repeats a failed upload immediately.
+#[derive(Clone, PartialEq)]
+pub struct UploadSettings {
+    repository: Option<BackupRepository>,
+    interval: Duration,
+}
+
+impl Controller for AutomaticUploads {
+    type Input = UploadSettings;
+    const NAME: &'static str = "snapshot-uploads";
+    const TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+    const MAX_RETRY_DELAY: Duration = RETRY_DELAY;
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Cluster>(change)
     }
 
-    async fn upload_due(&self, view: View, retries: &mut Retries) {
-        let repository =
-            |name: &str| backup_target::repository(&view, name, CLUSTER_REPOSITORY).ok();
-        retries.retain(|name, (failed, at)| *at > Instant::now() && *failed == repository(name));
-        let targets = view.cluster().into_iter().flat_map(|cluster| &cluster.backup_targets);
-        for target in targets.filter(|target| target.cluster_snapshots) {
-            let latest = schedule::latest_snapshot(self.snapshot_dir.clone()).await;
-            if retries.contains_key(&target.name) || !is_due(target, latest.as_ref()) {
-                continue;
-            }
-            if let Err(error) = self.upload(&target.name).await {
+    fn inputs(&self, view: &View) -> Jobs<UploadSettings> {
+        let (interval, _) = schedule::configured_policy(view);
+        if interval.is_zero() {
+            return Jobs::none();
+        }
+
+        let job = |target: &BackupTarget| {
+            let repository = backup_target::repository(view, &target.name, CLUSTER_REPOSITORY).ok();
+            (target.name.clone(), UploadSettings { repository, interval })
+        };
+        snapshot_targets(view).map(job).collect()
+    }
+
+    async fn run(&self, name: &str, settings: UploadSettings) -> Result<Next, JobError> {
+        let next_check = Next::after(POLL_INTERVAL.min(settings.interval));
+        let latest = schedule::latest_snapshot(self.0.snapshot_dir.clone()).await;
+        let is_wanted =
+            |target: &BackupTarget| target.name == name && is_due(target, latest.as_ref());
+        if !snapshot_targets(&self.0.replica.store().view()).any(is_wanted) {
+            return Ok(next_check);
+        }
+
+        match self.0.upload(name).await {
+            Ok(_) => Ok(next_check),
+            // The status of the target reports this error.
+            Err(error @ ApiError::Conflict(_)) => {
                 tracing::error!(%error, "failed to upload snapshot");
-                let retry = (repository(&target.name), Instant::now() + RETRY_DELAY);
-                retries.insert(target.name.clone(), retry);
+                Ok(Next::after(RETRY_DELAY))
             }
+            Err(error) => Err(error.into()),
         }
     }
+}
+
+fn snapshot_targets(view: &View) -> impl Iterator<Item = &BackupTarget> {
+    let targets = view.cluster().into_iter().flat_map(|cluster| &cluster.backup_targets);
+    targets.filter(|target| target.cluster_snapshots)
 }
 
 /// Returns whether a target has no snapshot, or one that is older than this manager's latest automatic snapshot.

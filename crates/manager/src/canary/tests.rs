@@ -39,8 +39,8 @@ async fn store(state: UpdateState) -> Store {
 
 async fn new_leader(store: &Store) -> CanaryAnalyzer {
     let (traffic, statuses) = (TrafficRecords::default(), CanaryStatuses::default());
-    let mut analyzer = CanaryAnalyzer::new(store.clone(), Clock::system(), traffic, statuses);
-    analyzer.evaluate().await;
+    let analyzer = CanaryAnalyzer::new(store.clone(), Clock::system(), traffic, statuses);
+    analyzer.run("web", ()).await.unwrap();
     analyzer
 }
 
@@ -70,9 +70,9 @@ impl CanaryAnalyzer {
         self.traffic.add_report(&self.store.view(), &report);
     }
 
-    async fn verdict_after(&mut self, time: Duration) -> Option<CanaryVerdict> {
+    async fn verdict_after(&self, time: Duration) -> Option<CanaryVerdict> {
         advance(time).await;
-        self.evaluate().await;
+        self.run("web", ()).await.unwrap();
         let state = self.store.view().get::<Service>("web")?.canary.clone()?;
         state.verdict.map(|_| state.verdict())
     }
@@ -81,14 +81,14 @@ impl CanaryAnalyzer {
 #[tokio::test(start_paused = true)]
 async fn new_leader_measures_the_step_again() {
     let store = store(UpdateState::Updating).await;
-    let mut first = new_leader(&store).await;
+    let first = new_leader(&store).await;
     first.report(0);
     assert_eq!(first.verdict_after(INTERVAL / 2).await, None);
     let view = store.view();
     let status = first.statuses.get(&view, view.get("web").unwrap()).unwrap();
     assert_eq!((status.canary.unwrap().requests, status.errors()), (1000, CanaryVerdict::Pass));
 
-    let mut second = new_leader(&store).await;
+    let second = new_leader(&store).await;
     assert_eq!(second.verdict_after(INTERVAL).await, None);
     second.report(0);
     assert_eq!(second.verdict_after(Duration::ZERO).await, Some(CanaryVerdict::Pass));
@@ -98,7 +98,7 @@ async fn new_leader_measures_the_step_again() {
 async fn paused_release_can_only_fail() {
     let store = store(UpdateState::UpdatePaused).await;
     assert_eq!(findings(&store.view()).len(), 1);
-    let mut leader = new_leader(&store).await;
+    let leader = new_leader(&store).await;
     leader.report(0);
     assert_eq!(leader.verdict_after(INTERVAL).await, None);
     leader.report(200);
@@ -110,7 +110,7 @@ async fn higher_latency_fails_only_in_a_second_measurement() {
     const SLOW: usize = 30;
     for (bucket, expected) in [(SLOW, CanaryVerdict::Fail), (0, CanaryVerdict::Pass)] {
         let store = store(UpdateState::Updating).await;
-        let mut leader = new_leader(&store).await;
+        let leader = new_leader(&store).await;
         leader.report_with_latency(0, SLOW);
         assert_eq!(leader.verdict_after(INTERVAL).await, None);
         leader.report_with_latency(0, bucket);

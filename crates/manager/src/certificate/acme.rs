@@ -1,7 +1,6 @@
 //! The recurring job of each ACME certificate: orders it when it is due, follows the server's renewal information, and deletes
 //! the DNS records of finished orders.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use swarm_acme::dns::Action;
@@ -9,13 +8,15 @@ use swarm_acme::{AcmeError, Client};
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::{Certificate, Cluster, DnsChallengeRecord};
-use swarm_raft_store::{Change, View};
+use swarm_controller::changes::affects;
+use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_dispatcher::Dispatcher;
+use swarm_raft_store::{Change, Store, View};
 
 use super::challenge::{Leader, Provider, Settings};
 use super::order::{Attempt, id_of};
 use super::{schedule, source};
-use crate::job_runner::Job;
-use swarm_controller::changes::affects;
 
 /// Default interval between requests for renewal information, and the bounds for the interval that the server requests.
 const RENEWAL_INFO_INTERVAL: Duration = Duration::from_secs(6 * 3600);
@@ -26,12 +27,19 @@ const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(1800);
 /// Delay after an attempt that could not store its outcome.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The job for one certificate.
-pub(super) struct AcmeJob<'a>(pub Leader<'a>);
+/// Runs one job per certificate.
+pub(crate) struct AcmeController {
+    pub store: Store,
+    pub clock: Clock,
+    pub dispatcher: Dispatcher,
+}
+
+/// One run of a job.
+struct AcmeJob<'a>(Leader<'a>);
 
 /// The state whose change makes the job due.
 #[derive(Clone, PartialEq)]
-pub(super) struct Input {
+pub(crate) struct Input {
     /// Time of the next order. `None` if only records must be deleted.
     due_at: Option<i64>,
     stale_records: Vec<DnsChallengeRecord>,
@@ -39,16 +47,19 @@ pub(super) struct Input {
     settings_version: u64,
 }
 
-impl Job for AcmeJob<'_> {
+impl Controller for AcmeController {
     type Input = Input;
+    const NAME: &'static str = "acme";
+    const TIMEOUT: Duration = Duration::from_secs(4 * 3600);
+    const MIN_RETRY_DELAY: Duration = RETRY_DELAY;
     const CONCURRENCY: usize = 8;
 
     fn is_relevant(change: &Change) -> bool {
         affects::<Certificate>(change) || affects::<Cluster>(change)
     }
 
-    fn inputs(view: &View) -> HashMap<String, Input> {
-        let Some(cluster) = view.cluster() else { return HashMap::new() };
+    fn inputs(&self, view: &View) -> Jobs<Input> {
+        let Some(cluster) = view.cluster() else { return Jobs::none() };
         let input = |certificate: &Certificate| {
             let account = cluster.acme_account().filter(|_| can_order(cluster, certificate));
             let input = Input {
@@ -62,18 +73,19 @@ impl Job for AcmeJob<'_> {
         view.all::<Certificate>().filter_map(input).collect()
     }
 
-    async fn run(&self, id: &str, _: Input, _: u32) -> Duration {
-        let delay = self.advance(id).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to store the state of a certificate");
-            RETRY_DELAY
-        });
-        match self.delete_stale_records(id).await {
-            Ok(()) => delay,
-            Err(error) => {
-                tracing::warn!(%error, "failed to delete the DNS record of an ACME challenge");
-                delay.min(CLEANUP_RETRY_DELAY)
-            }
+    async fn run(&self, id: &str, _: Input) -> Result<Next, JobError> {
+        let Self { store, clock, dispatcher } = self;
+        let job = AcmeJob(Leader { store, clock, dispatcher });
+        let advanced = job.advance(id).await;
+        let cleaned_up = job.delete_stale_records(id).await;
+        let mut delay = advanced.map_err(JobError::failed)?;
+
+        // A leftover record is harmless, so it must not put the renewal on a backoff.
+        if let Err(error) = cleaned_up {
+            tracing::warn!(%error, "failed to delete the DNS record of an ACME challenge");
+            delay = delay.min(CLEANUP_RETRY_DELAY);
         }
+        Ok(Next::after(delay))
     }
 }
 

@@ -1,6 +1,5 @@
 //! Maintains one certificate object per host, with everything that does not require an ACME server.
 
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
@@ -14,8 +13,9 @@ use swarm_api::{
 };
 use swarm_ca::CaError;
 use swarm_ca::http::HttpAuthority;
-use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Action, Change, Store, StoreError, Transaction, View};
 
 use super::source::{self, SecretPair};
@@ -30,7 +30,6 @@ pub(super) const MAX_UNUSED: usize = 1000;
 const BATCH_SIZE: usize = 32;
 /// Interval between checks for due renewals and removals.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A planned write. It is skipped if the object has changed since.
 enum Write {
@@ -38,27 +37,31 @@ enum Write {
     Remove { id: String, version: u64 },
 }
 
-/// Runs until the future is dropped.
-pub(super) async fn run(store: &Store, clock: &Clock) -> Infallible {
-    let mut commits = store.subscribe();
-    loop {
-        commits.resync();
-        let delay = match pass(store, clock.now()).await {
-            Ok(true) => continue,
-            Ok(false) => CHECK_INTERVAL,
-            Err(error) => {
-                tracing::warn!(%error, "failed to update the certificates of routes");
-                RETRY_DELAY
-            }
-        };
-        tokio::select! {
-            () = tokio::time::sleep(delay) => {}
-            () = wait_for_change(&mut commits, is_relevant) => {}
-        }
+/// Creates, renews and removes the certificate objects.
+pub(crate) struct CertificateInventory {
+    pub store: Store,
+    pub clock: Clock,
+}
+
+impl Controller for CertificateInventory {
+    type Input = ();
+    const NAME: &'static str = "certificates";
+
+    fn is_relevant(change: &Change) -> bool {
+        affects_certificates(change)
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let has_more = pass(&self.store, self.clock.now()).await?;
+        Ok(if has_more { Next::immediately() } else { Next::after(CHECK_INTERVAL) })
     }
 }
 
-fn is_relevant(change: &Change) -> bool {
+fn affects_certificates(change: &Change) -> bool {
     match (change.object::<Service>(), change.old::<Service>()) {
         (Some(new), Some(old)) if change.action == Action::Updated => {
             effective_routes(new) != effective_routes(old)

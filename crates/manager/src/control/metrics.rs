@@ -52,6 +52,8 @@ pub struct Metrics {
     pub vulnerabilities: Vec<ServiceVulnerabilities>,
     /// Build time of the vulnerability database in seconds since the epoch.
     pub scan_database_built_at: Option<i64>,
+    /// The controllers that run on this manager.
+    pub controllers: Vec<swarm_controller::Status>,
     pub raft: RaftMetrics,
 }
 

@@ -7,17 +7,20 @@ use swarm_access::managers::peers::PeerChannels;
 use swarm_api::audit_client::AuditClient;
 use swarm_api::{AuditEvent, ReportAuditEventsRequest};
 use swarm_controller::clock::Clock;
-use swarm_raft_store::Store;
-use tokio::time::{sleep, timeout};
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, View};
+use tokio::time::timeout;
 
 use crate::leader::state::{LeaderState, LeaderWatch};
 
 /// Delay between batches. Limits the audit log to one extra transaction per interval.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which a run without events ends, so that it does not count as hung.
+const MAX_WAIT: Duration = Duration::from_secs(300);
 /// Timeout for forwarding a batch to the leader.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Background task that flushes this manager's audit events to the store.
+/// Flushes this manager's audit events to the store.
 pub struct AuditForwarder {
     pub recorder: Recorder,
     pub store: Store,
@@ -26,41 +29,55 @@ pub struct AuditForwarder {
     pub peers: PeerChannels,
 }
 
-impl AuditForwarder {
-    /// Runs until dropped.
-    pub async fn run(self) -> Result<(), String> {
-        loop {
-            self.recorder.wait_for_events().await;
-            let (events, dropped) = self.recorder.take_batch();
-            match self.flush(&events, dropped).await {
-                Ok(()) if self.recorder.has_backlog() => continue,
-                Ok(()) => {}
-                Err(error) => {
-                    tracing::debug!(error, "failed to persist audit events; retrying");
-                    self.recorder.requeue(events, dropped);
-                }
-            }
-            sleep(FLUSH_INTERVAL).await;
-        }
+impl Controller for AuditForwarder {
+    type Input = ();
+    const NAME: &'static str = "audit-forwarding";
+    const MAX_RETRY_DELAY: Duration = FLUSH_INTERVAL;
+
+    fn is_relevant(_: &Change) -> bool {
+        false
     }
 
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        if timeout(MAX_WAIT, self.recorder.wait_for_events()).await.is_err() {
+            return Ok(Next::immediately());
+        }
+
+        let (events, dropped) = self.recorder.take_batch();
+        if let Err(error) = self.flush(&events, dropped).await {
+            self.recorder.requeue(events, dropped);
+            return Err(error);
+        }
+
+        if self.recorder.has_backlog() {
+            return Ok(Next::immediately());
+        }
+        Ok(Next::after(FLUSH_INTERVAL))
+    }
+}
+
+impl AuditForwarder {
     /// Writes the events to the store on the leader, or forwards them to it. `dropped` counts the events that were lost
     /// because the queue was full.
-    async fn flush(&self, events: &[AuditEvent], dropped: u64) -> Result<(), String> {
+    async fn flush(&self, events: &[AuditEvent], dropped: u64) -> Result<(), JobError> {
         let state = self.leader_state.borrow().clone();
         match state {
-            LeaderState::Local { .. } => write_batch(&self.store, &self.clock, events, dropped)
-                .await
-                .map_err(|e| e.to_string()),
+            LeaderState::Local { .. } => {
+                write_batch(&self.store, &self.clock, events, dropped).await.map_err(JobError::from)
+            }
             LeaderState::Remote { leader, .. } => {
-                let channel = self.peers.channel(&leader).map_err(|error| error.to_string())?;
+                let channel = self.peers.channel(&leader).map_err(JobError::failed)?;
                 let request = ReportAuditEventsRequest { events: events.to_vec(), dropped };
                 let mut client = AuditClient::new(channel);
                 let response = timeout(FORWARD_TIMEOUT, client.report_audit_events(request)).await;
-                let response = response.map_err(|_| "request timed out".to_owned())?;
-                response.map(drop).map_err(|status| status.message().to_owned())
+                let response = response.map_err(|_| JobError::failed("request timed out"))?;
+                response.map(drop).map_err(|status| JobError::failed(status.message()))
             }
-            LeaderState::Unknown => Err("no leader elected".to_owned()),
+            LeaderState::Unknown => Err(JobError::LeadershipLost),
         }
     }
 }

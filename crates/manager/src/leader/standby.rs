@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swarm_access::error::ApiError;
+use parking_lot::Mutex;
 use swarm_access::managers::Managers;
 use swarm_api::time::{nanos, to_std_or};
 use swarm_api::{ClusterSpec, Node, NodeAvailability, NodeRole};
 use swarm_controller::clock::Clock;
-use swarm_raft_store::{MemberState, RemovalImpact, Store, StoreError, View};
-use tokio_util::sync::CancellationToken;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, MemberState, RemovalImpact, Store, StoreError, View};
 
 /// Node label that marks a worker as eligible for automatic promotion. The value must be `true`.
 pub const SPARE_MANAGER_LABEL: &str = "swarm.spare-manager";
@@ -108,40 +108,18 @@ fn find_spare(view: &View) -> Option<&Node> {
     })
 }
 
-/// Leader task that replaces unreachable managers.
+/// Replaces unreachable managers.
 pub struct StandbyController {
     store: Store,
     managers: Managers,
     clock: Clock,
+    outages: Mutex<Outages>,
 }
 
 impl StandbyController {
     /// Creates a controller that monitors `managers`.
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
-        Self { store, managers, clock }
-    }
-
-    /// Runs until canceled. An error means that this manager cannot continue as leader.
-    pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
-        let mut outages = Outages::default();
-        let mut ticker = tokio::time::interval(CHECK_INTERVAL);
-        while cancel.run_until_cancelled(ticker.tick()).await.is_some() {
-            let (members, now) = (self.managers.members(), self.clock.now_nanos());
-            outages.update(&members, now);
-            let Some(change) = next_role_change(&self.store.view(), &members, &outages, now) else {
-                continue;
-            };
-            match self.apply(&change).await {
-                Ok(()) => {
-                    tracing::warn!(?change, "changed node role to replace an unreachable manager")
-                }
-                Err(error) if error.is_leadership_lost() => return Err(error.into()),
-                Err(error) => {
-                    tracing::warn!(?change, %error, "failed to replace unreachable manager")
-                }
-            }
-        }
-        Ok(())
+        Self { store, managers, clock, outages: Mutex::default() }
     }
 
     async fn apply(&self, change: &RoleChange) -> Result<(), StoreError> {
@@ -156,6 +134,33 @@ impl StandbyController {
                 tx.update(node)
             })
             .await
+    }
+}
+
+impl Controller for StandbyController {
+    type Input = ();
+    const NAME: &'static str = "manager-replacement";
+    const MAX_RETRY_DELAY: Duration = CHECK_INTERVAL;
+
+    fn is_relevant(_: &Change) -> bool {
+        false
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let members = self.managers.members();
+        let now = self.clock.now_nanos();
+        self.outages.lock().update(&members, now);
+
+        let change = next_role_change(&self.store.view(), &members, &self.outages.lock(), now);
+        if let Some(change) = change {
+            self.apply(&change).await?;
+            tracing::warn!(?change, "changed node role to replace an unreachable manager");
+        }
+        Ok(Next::after(CHECK_INTERVAL))
     }
 }
 

@@ -1,7 +1,10 @@
-//! Leadership lifecycle. Starts the leader-only actors when this manager is elected and stops them when it loses leadership.
+//! Leadership lifecycle. Starts the leader's services and controllers when this manager is elected,
+//! and stops them when it loses leadership. This module is the only writer of [`LeaderState`].
 //!
-//! This module is the only writer of [`LeaderState`]. If an actor exits unexpectedly, the term is aborted: either
-//! another manager takes over or this manager restarts all actors. Repeated failures shut the node down.
+//! A failing controller never ends a term. The reconciler, the dispatcher and the log broker are
+//! different, because a leader cannot serve without them: if one of these actors exits or panics,
+//! another manager takes over or this manager restarts them all. Repeated failures shut the node
+//! down, so a panic that stored data causes in one of them affects each manager in turn.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,27 +12,28 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controllers, Statuses};
 use swarm_dispatcher::Dispatcher;
 use swarm_dispatcher::logs::Broker;
-use swarm_dispatcher::usage;
+use swarm_dispatcher::usage::UsageRecorder;
 use swarm_identity::root_rotation::RotationReconciler;
-use swarm_identity::tunnel_secret;
-use swarm_orchestrator::rebalance::automatic;
+use swarm_identity::tunnel_secret::TunnelSecretRotation;
+use swarm_orchestrator::rebalance::automatic::Balancer;
 use swarm_raft_store::{Leadership, Replica, Store, StoreError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::autoscale;
+use crate::autoscale::{Autoscaler, IdleScaler};
 use crate::leader::bootstrap;
 use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::standby::StandbyController;
 use crate::leader::state::{LeaderServices, LeaderState};
-use crate::leader::transfer;
+use crate::leader::transfer::LeadershipTransfer;
 use crate::raft::membership;
-use crate::raft::membership::RoleManager;
-use crate::volume_schedule;
+use crate::raft::membership::{AddressRecorder, RoleManager};
+use crate::volume_schedule::BackupScheduler;
 
 /// Time allowed for actors to exit after leadership is lost.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,6 +47,16 @@ const MAX_FAILED_TERMS: u32 = 5;
 /// Minimum duration of a term that resets the count of consecutive failures.
 const MIN_STABLE_TERM: Duration = Duration::from_secs(60);
 
+/// The components that the controllers of one term use.
+pub struct Term {
+    pub store: Store,
+    pub clock: Clock,
+    pub dispatcher: Dispatcher,
+}
+
+/// Adds controllers at the start of each term.
+pub type TermControllers = Arc<dyn Fn(&Term, &mut Controllers) + Send + Sync>;
+
 /// Runs this manager's successive terms as leader.
 pub struct TermRunner {
     pub replica: Replica,
@@ -52,6 +66,9 @@ pub struct TermRunner {
     /// Initial state for an empty store. Set only on the first manager of a new cluster.
     pub seed: Option<ClusterSeed>,
     pub leader_state: watch::Sender<LeaderState>,
+    /// The controllers other than those of the core.
+    pub controllers: TermControllers,
+    pub statuses: Statuses,
     pub cancel: CancellationToken,
 }
 
@@ -200,91 +217,86 @@ impl TermRunner {
             term_ended.clone(),
         );
         actors.spawn(async { ("reconciler", reconciler.await.map_err(|e| e.to_string())) });
-        let address_sync =
-            sync_manager_addresses(self.replica.clone(), store.clone(), self.clock.clone());
-        let address_sync = term_ended.clone().run_until_cancelled_owned(address_sync);
-        actors.spawn(async { ("manager address sync", address_sync.await.unwrap_or(Ok(()))) });
+
         let dispatcher = Dispatcher::with_managers(
-            store.clone(),
-            managers.clone(),
-            self.clock.clone(),
-            term_ended.clone(),
-        );
-        let scaler = autoscale::run(
-            store.clone(),
-            self.clock.clone(),
-            dispatcher.usage(),
-            dispatcher.traffic(),
-            term_ended.clone(),
-        );
-        actors.spawn(async { ("autoscaler", scaler.await.map_err(|e| e.to_string())) });
-        let usage_recorder =
-            usage::run(dispatcher.usage(), store.clone(), self.clock.clone(), term_ended.clone());
-        actors.spawn(async {
-            usage_recorder.await;
-            ("usage recorder", Ok(()))
-        });
-        let standby = StandbyController::new(store.clone(), managers.clone(), self.clock.clone());
-        let standby = standby.run(term_ended.clone());
-        actors.spawn(async { ("standby controller", standby.await.map_err(|e| e.to_string())) });
-        let roles = RoleManager::new(
             store.clone(),
             managers,
             self.clock.clone(),
-            self.local_node_id.clone(),
+            term_ended.clone(),
         );
-        let roles = roles.run(term_ended.clone());
-        actors.spawn(async { ("role manager", roles.await.map_err(|e| e.to_string())) });
-        let transfer = transfer::run(self.replica.clone(), store.clone(), term_ended.clone());
-        actors.spawn(async {
-            transfer.await;
-            ("leadership transfer", Ok(()))
-        });
-        self.start_scheduled_actors(term_ended, actors);
         let dispatcher_task = dispatcher.clone().run();
         actors.spawn(async { ("dispatcher", dispatcher_task.await.map_err(|e| e.to_string())) });
+
         let log_broker = Broker::new(store.clone(), term_ended.clone());
         let broker_task = log_broker.clone().run();
         actors.spawn(async {
             broker_task.await;
             ("log broker", Ok(()))
         });
+
+        let term = Term {
+            store: store.clone(),
+            clock: self.clock.clone(),
+            dispatcher: dispatcher.clone(),
+        };
+        let mut controllers = self.core_controllers(&dispatcher);
+        (self.controllers)(&term, &mut controllers);
+        let run = controllers.run(
+            store.clone(),
+            self.clock.clone(),
+            self.statuses.clone(),
+            term_ended.clone(),
+        );
+        actors.spawn(async {
+            run.await;
+            ("controllers", Ok(()))
+        });
+
         LeaderServices { dispatcher, log_broker }
     }
 
-    /// Starts the actors that depend only on the store and the clock.
-    fn start_scheduled_actors(
-        &self,
-        term_ended: &CancellationToken,
-        actors: &mut JoinSet<ActorExit>,
-    ) {
-        let store = &self.store;
-        let rotation =
-            RotationReconciler::new(store.clone(), self.clock.clone()).run(term_ended.clone());
-        actors.spawn(async { ("root CA rotation", rotation.await.map_err(|e| e.to_string())) });
-        let secret_rotation =
-            tunnel_secret::run(store.clone(), self.clock.clone(), term_ended.clone());
-        actors.spawn(async {
-            ("tunnel secret rotation", secret_rotation.await.map_err(|e| e.to_string()))
+    /// Returns the controllers that every leader runs.
+    fn core_controllers(&self, dispatcher: &Dispatcher) -> Controllers {
+        let store = || self.store.clone();
+        let clock = || self.clock.clone();
+        let managers = || Managers::Replicated(self.replica.clone());
+
+        let mut controllers = Controllers::default();
+        controllers.add(AddressRecorder { replica: self.replica.clone(), clock: clock() });
+        controllers.add(RoleManager::new(store(), managers(), clock(), self.local_node_id.clone()));
+        controllers.add(StandbyController::new(store(), managers(), clock()));
+        controllers.add(LeadershipTransfer(self.replica.clone()));
+        controllers.add(RotationReconciler::new(store(), clock()));
+        controllers.add(TunnelSecretRotation { store: store(), clock: clock() });
+        controllers.add(UsageRecorder {
+            records: dispatcher.usage(),
+            store: store(),
+            clock: clock(),
         });
-        let backups = volume_schedule::run(store.clone(), self.clock.clone(), term_ended.clone());
-        actors.spawn(async { ("backup scheduler", backups.await.map_err(|e| e.to_string())) });
-        let balancer = automatic::run(store.clone(), self.clock.clone(), term_ended.clone());
-        actors.spawn(async { ("balancer", balancer.await.map_err(|e| e.to_string())) });
+        controllers.add(Autoscaler::new(
+            store(),
+            clock(),
+            dispatcher.usage(),
+            dispatcher.traffic(),
+        ));
+        controllers.add(IdleScaler::new(store(), clock(), dispatcher.traffic()));
+        controllers.add(Balancer { store: store(), clock: clock() });
+        controllers.add(BackupScheduler { store: store(), clock: clock() });
+        controllers
     }
 
     /// Transfers leadership to another manager after a failed term.
     async fn step_down(&self, reason: &str) {
         tracing::error!(reason, "stepping down as leader");
         let managers = Managers::Replicated(self.replica.clone());
-        let transfer = async {
+        let handover = async {
             // If no other manager is available, this manager starts a new term after the delay.
             if let Err(error) = managers.transfer_leadership().await {
                 tracing::debug!(%error, "failed to transfer leadership");
             }
             tokio::time::sleep(RETRY_DELAY).await;
         };
-        self.cancel.run_until_cancelled(transfer).await;
+        self.cancel.run_until_cancelled(handover).await;
     }
 }
 
@@ -292,27 +304,6 @@ impl TermRunner {
 /// Raft revokes leadership anyway, and if the hosts are overloaded, the next leader would time out too.
 fn is_timeout(error: &ApiError) -> bool {
     matches!(error, ApiError::Store(StoreError::NoQuorum { .. } | StoreError::Timeout { .. }))
-}
-
-/// Saves the manager addresses to the store on every membership change, because a join may be interrupted before it
-/// records them.
-async fn sync_manager_addresses(
-    replica: Replica,
-    store: Store,
-    clock: Clock,
-) -> Result<(), String> {
-    let mut members_watch = replica.watch_members();
-    loop {
-        let members = members_watch.borrow_and_update().clone();
-        if let Err(error) = membership::store_manager_addresses(&store, &clock, &members).await {
-            tracing::info!(%error, "failed to save manager addresses; retrying");
-            tokio::time::sleep(RETRY_DELAY).await;
-            continue;
-        }
-        if members_watch.changed().await.is_err() {
-            return Ok(());
-        }
-    }
 }
 
 /// Name and result of an exited actor.

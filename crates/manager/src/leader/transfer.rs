@@ -5,27 +5,44 @@ use std::time::Duration;
 
 use swarm_api::Node;
 use swarm_api::disk_pressure::Level;
-use swarm_raft_store::{Member, Replica, Store, View};
-use tokio_util::sync::CancellationToken;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Member, Replica, View};
 
 /// Interval between disk space checks. Nodes report their disk space at the same interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs on the leader until canceled.
-pub async fn run(replica: Replica, store: Store, cancel: CancellationToken) {
-    while cancel.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
-        let Err(reason) = replica.check_disk_space() else { continue };
-        let view = store.view();
+/// Checks the disk of the leader.
+pub struct LeadershipTransfer(pub Replica);
+
+impl Controller for LeadershipTransfer {
+    type Input = ();
+    const NAME: &'static str = "leadership-transfer";
+
+    fn is_relevant(_: &Change) -> bool {
+        false
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    fn first_delay(&self, _: &str) -> Duration {
+        CHECK_INTERVAL
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let Err(reason) = self.0.check_disk_space() else { return Ok(Next::after(CHECK_INTERVAL)) };
+
+        let view = self.0.store().view();
         let is_eligible = |manager: &Member| has_disk_space(&view, &manager.node_id);
-        match cancel.run_until_cancelled(replica.transfer_leadership_to(is_eligible)).await {
-            Some(Ok(())) => {
+        match self.0.transfer_leadership_to(is_eligible).await {
+            Ok(()) => {
                 tracing::warn!(%reason, "transferred leadership to a manager with free disk space")
             }
-            Some(Err(error)) => {
-                tracing::debug!(%reason, %error, "failed to transfer leadership")
-            }
-            None => {}
+            // There may be no other manager, and the full disk is already reported.
+            Err(error) => tracing::debug!(%reason, %error, "failed to transfer leadership"),
         }
+        Ok(Next::after(CHECK_INTERVAL))
     }
 }
 

@@ -1,115 +1,134 @@
-//! Leader-only controllers that contact other systems through clients provided by the node.
+//! Registers the controllers that run on every manager, and the leader's controllers of features.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
-use futures::FutureExt;
 use swarm_access::managers::Managers;
-use swarm_raft_store::Store;
+use swarm_access::managers::address_book::AddressBookSync;
+use swarm_controller::Controllers;
+use swarm_identity::cluster_keys::KeySync;
+use swarm_identity::revoke::Revocation;
 
-use super::Manager;
-use crate::auto_update::{ImageRegistry, ImageUpdater};
+use super::{Manager, NodeStorage, PeerChannels};
+use crate::auto_update::ImageUpdater;
+use crate::backup::schedule::SnapshotScheduler;
+use crate::backup::upload::AutomaticUploads;
 use crate::canary::CanaryAnalyzer;
-use crate::certificate;
-use crate::control::registry::controller;
+use crate::certificate::{AcmeController, CertificateInventory};
+use crate::control::context::ControlContext;
+use crate::control::registry::controller::RegistryController;
 use crate::control::registry_content::collection::GarbageCollector;
-use crate::job_runner;
-use crate::leader::state::{LeaderState, LeaderWatch};
-use crate::notify::{self, Delivery, WebhookSender};
-use crate::scanner::ClusterScanner;
+use crate::file_replication::FileReplication;
+use crate::leader::audit_forwarder::AuditForwarder;
+use crate::leader::term::{Term, TermControllers};
+use crate::notify::{Delivery, Detector};
+use crate::raft::log_limits::LogLimitSync;
 
 impl Manager {
-    /// Starts the database updates, the scans of the services' images, and the copying of their files between the managers.
-    fn start_scans(&self) {
-        let Some(scanner) = self.0.scanner.clone() else { return };
-        self.0.inventory.set_scanner(scanner.host.clone());
-        let run = maintain_scanner(scanner, self.0.leader_state.clone());
-        self.spawn_supervised("scanner files", self.until_cancelled(run.map(Ok)));
-        let run = self.0.inventory.clone().run(self.0.leader_state.clone(), self.0.peers.clone());
-        self.spawn_supervised("vulnerability inventory", self.until_cancelled(run.map(Ok)));
+    /// Starts the controllers that run regardless of leadership.
+    pub(super) fn spawn_controllers(&self, storage: Option<NodeStorage>, peers: PeerChannels) {
+        let replica = &self.0.replica;
+        let clock = &self.0.clock;
+
+        let mut controllers = Controllers::default();
+        controllers
+            .add(Revocation { store: self.store(), credentials: self.0.credentials.clone() });
+        controllers.add(LogLimitSync(replica.clone()));
+        controllers.add(AddressBookSync {
+            replica: replica.clone(),
+            address_book: self.0.announcer.address_book.clone(),
+        });
+        controllers.add(AuditForwarder {
+            recorder: self.0.audit_recorder.clone(),
+            store: self.store(),
+            clock: clock.clone(),
+            leader_state: self.0.leader_state.clone(),
+            peers,
+        });
+        if let Some(storage) = storage {
+            controllers.add(KeySync::new(storage.key_store, Arc::new(replica.clone())));
+            controllers.add(SnapshotScheduler {
+                replica: replica.clone(),
+                clock: clock.clone(),
+                dir: storage.snapshot_dir,
+                started_at: clock.now(),
+            });
+        }
+        if let Some(scanner) = self.0.scanner.clone() {
+            self.0.inventory.set_scanner(scanner.host.clone());
+            controllers.add(FileReplication { scanner, inventory: self.0.inventory.clone() });
+        }
+
+        let statuses = self.0.controller_statuses.clone();
+        let run = controllers.run(self.store(), clock.clone(), statuses, self.0.cancel.clone());
+        self.0.task_tracker.spawn(run);
     }
 
-    /// Starts automatic image updates, notifications and `sync_stacks`. They run while this manager is the leader.
-    pub fn start_controllers<F: Future<Output = Infallible> + Send + 'static>(
+    /// Returns the leader's controllers of features, which need the clients in `storage`.
+    pub(super) fn term_controllers(&self, storage: Option<NodeStorage>) -> TermControllers {
+        let manager = self.clone();
+        Arc::new(move |term, controllers| {
+            if let Some(storage) = &storage {
+                manager.add_feature_controllers(storage, term, controllers);
+            }
+        })
+    }
+
+    fn add_feature_controllers(
         &self,
-        registry: Arc<dyn ImageRegistry>,
-        sender: Arc<dyn WebhookSender>,
-        sync_stacks: impl Fn(Store) -> F + Send + Sync + 'static,
+        storage: &NodeStorage,
+        term: &Term,
+        controllers: &mut Controllers,
     ) {
-        self.start_scans();
-        let (store, clock) = (self.store(), self.0.clock.clone());
-        let delivery = Delivery { store: store.clone(), clock: clock.clone(), sender };
-        let updater = ImageUpdater {
+        let Term { store, clock, dispatcher } = term;
+
+        controllers.add(CertificateInventory { store: store.clone(), clock: clock.clone() });
+        controllers.add(AcmeController {
             store: store.clone(),
             clock: clock.clone(),
-            registry,
-            admission: self.0.admission.clone(),
-            recorder: self.0.audit_recorder.clone(),
-            node_id: self.0.credentials.identity().node_id.clone(),
-        };
-        let canaries = self.0.canaries.clone();
-        let collector = GarbageCollector::new(
+            dispatcher: dispatcher.clone(),
+        });
+        controllers.add(CanaryAnalyzer::new(
+            store.clone(),
+            clock.clone(),
+            dispatcher.traffic(),
+            self.0.canaries.clone(),
+        ));
+
+        controllers.add(Detector { store: store.clone(), clock: clock.clone() });
+        controllers.add(Delivery {
+            store: store.clone(),
+            clock: clock.clone(),
+            sender: storage.webhook_sender.clone(),
+        });
+
+        // Only reads use the managers, and the controller reads in transactions.
+        let mut context = ControlContext::new(store.clone(), Managers::Standalone, clock.clone());
+        context.set_admission(self.0.admission.clone());
+        controllers.add(RegistryController(context));
+        controllers.add(GarbageCollector::new(
             store.clone(),
             Managers::Replicated(self.0.replica.clone()),
             clock.clone(),
             self.0.credentials.clone(),
             self.0.audit_recorder.clone(),
             self.0.admission.clone(),
-        );
-        let mut leader_state = self.0.leader_state.clone();
-        let run = async move {
-            loop {
-                let state = leader_state.borrow_and_update().clone();
-                if let LeaderState::Local { term_ended, services } = state {
-                    let (traffic, statuses) = (services.dispatcher.traffic(), canaries.clone());
-                    let analyzer =
-                        CanaryAnalyzer::new(store.clone(), clock.clone(), traffic, statuses);
-                    tokio::select! {
-                        () = term_ended.cancelled() => {}
-                        never = job_runner::run(&store, &updater) => match never {},
-                        never = job_runner::run(&store, &delivery) => match never {},
-                        never = certificate::run(&store, &clock, &services.dispatcher) => {
-                            match never {}
-                        }
-                        never = controller::run(&store, &clock, &updater.admission) => {
-                            match never {}
-                        }
-                        never = job_runner::run(&store, &collector) => match never {},
-                        never = analyzer.run() => match never {},
-                        never = sync_stacks(store.clone()) => match never {},
-                        Err(error) = notify::detect(&store, &clock) => {
-                            return Err(error.to_string());
-                        }
-                    }
-                }
-                if leader_state.changed().await.is_err() {
-                    return Ok(());
-                }
-            }
-        };
-        self.spawn_supervised("controllers", self.until_cancelled(run));
-    }
-}
+        ));
 
-/// Replicates the files of the scanners, and updates their database while this manager is the leader.
-async fn maintain_scanner(scanner: ClusterScanner, mut leader_state: LeaderWatch) {
-    let store = scanner.replica.store();
-    let updates = async {
-        loop {
-            let state = leader_state.borrow_and_update().clone();
-            if let LeaderState::Local { term_ended, .. } = state {
-                tokio::select! {
-                    () = term_ended.cancelled() => {}
-                    never = job_runner::run(&store, &scanner) => match never {},
-                }
-            }
-            if leader_state.changed().await.is_err() {
-                return;
-            }
+        controllers.add(ImageUpdater {
+            store: store.clone(),
+            clock: clock.clone(),
+            registry: storage.image_registry.clone(),
+            admission: self.0.admission.clone(),
+            recorder: self.0.audit_recorder.clone(),
+            node_id: self.0.credentials.identity().node_id.clone(),
+        });
+        if let Some(scanner) = &self.0.scanner {
+            controllers.add(scanner.clone());
+            controllers.add(self.0.inventory.clone());
         }
-    };
-    tokio::select! {
-        () = updates => {}
-        never = scanner.replicate() => match never {},
+        if let Some(uploader) = &self.0.uploader {
+            controllers.add(AutomaticUploads(uploader.clone()));
+        }
+        (storage.leader_controllers)(term, controllers);
     }
 }

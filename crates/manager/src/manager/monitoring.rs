@@ -23,6 +23,7 @@ impl Manager {
         let (view, now) = (replica.store().view(), self.0.clock.now_nanos());
         let mut metrics = Metrics::collect(&view, &usage.unwrap_or_default(), raft, now);
         metrics.admission.violations = self.0.admission.violation_counts();
+        metrics.controllers = self.0.controller_statuses.list();
         if metrics.raft.is_leader {
             metrics.vulnerabilities = self.0.inventory.metrics(&view);
         }

@@ -13,6 +13,7 @@ use swarm_api::configs_server::ConfigsServer;
 use swarm_api::diagnostics_server::DiagnosticsServer;
 use swarm_api::dispatcher_server::DispatcherServer;
 use swarm_api::engine_proxy_server::EngineProxyServer;
+use swarm_api::file_replica_server::FileReplicaServer;
 use swarm_api::gitops_server::GitopsServer;
 use swarm_api::image_authorization_server::ImageAuthorizationServer;
 use swarm_api::ingress_server::IngressServer;
@@ -29,7 +30,6 @@ use swarm_api::raft_membership_server::RaftMembershipServer;
 use swarm_api::raft_server::RaftServer;
 use swarm_api::registry_server::RegistryServer;
 use swarm_api::scanner_control_server::ScannerControlServer;
-use swarm_api::scanner_replica_server::ScannerReplicaServer;
 use swarm_api::scheduling_server::SchedulingServer;
 use swarm_api::secrets_server::SecretsServer;
 use swarm_api::services_server::ServicesServer;
@@ -55,6 +55,7 @@ use crate::control::node_volumes::NodeVolumesService;
 use crate::control::scanner::ScannerService;
 use crate::control::snapshot::SnapshotService;
 use crate::control::watch::WatchService;
+use crate::file_replication::FileReplication;
 use crate::leader::dispatcher::DispatcherService;
 use crate::leader::logs::{LogBrokerService, LogsService};
 use crate::leader::proxy::LeaderProxy;
@@ -187,9 +188,10 @@ impl ProxyFactory<'_> {
     fn add_scanner(&self, routes: Routes) -> Routes {
         let Some(scanner) = self.scanner.clone() else { return routes };
         let service = ScannerService::new(control(self.inner), scanner.clone());
-        routes.add_service(self.wrap(ScannerControlServer::new(service))).add_service(
-            AuthService::new(ScannerReplicaServer::new(scanner), self.authorizer.clone()),
-        )
+        let files = FileReplication { scanner, inventory: self.inner.inventory.clone() };
+        routes
+            .add_service(self.wrap(ScannerControlServer::new(service)))
+            .add_service(AuthService::new(FileReplicaServer::new(files), self.authorizer.clone()))
     }
 
     /// Wraps `service` in a leader proxy.

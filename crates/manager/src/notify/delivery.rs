@@ -1,21 +1,16 @@
 //! Delivers the queue of each target in order, with exponential backoff. A failing target does not delay the others.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::{EventType, Notification, NotificationTarget, sanitize};
-use swarm_raft_store::{Change, Store, Transaction, View};
-
-use crate::job_runner::Job;
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, Transaction, View};
 
-/// Delay before the first retry. It doubles with each attempt.
-const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Age after which a notification is dropped when an attempt fails.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// Maximum length of a stored error in bytes.
@@ -49,25 +44,25 @@ pub(crate) struct Delivery {
     pub sender: Arc<dyn WebhookSender>,
 }
 
-impl Job for Delivery {
+impl Controller for Delivery {
     type Input = Notification;
+    const NAME: &'static str = "notification-delivery";
+    const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
     const CONCURRENCY: usize = swarm_api::limits::MAX_NOTIFICATION_TARGETS;
 
     fn is_relevant(change: &Change) -> bool {
         affects::<NotificationTarget>(change)
     }
 
-    fn inputs(view: &View) -> HashMap<String, Notification> {
+    fn inputs(&self, view: &View) -> Jobs<Notification> {
         let targets = view.all::<NotificationTarget>();
         targets.filter_map(|t| Some((t.id.clone(), t.pending.first()?.clone()))).collect()
     }
 
-    async fn run(&self, id: &str, notification: Notification, attempt: u32) -> Duration {
-        let delay =
-            MIN_RETRY_DELAY.saturating_mul(2u32.saturating_pow(attempt)).min(MAX_RETRY_DELAY);
+    async fn run(&self, id: &str, notification: Notification) -> Result<Next, JobError> {
         let target = self.store.view().get::<NotificationTarget>(id).cloned();
         let Some(target) = target.filter(|t| t.pending.contains(&notification)) else {
-            return delay;
+            return Ok(Next::after(Self::MIN_RETRY_DELAY));
         };
         let result = self.sender.send(&target, &notification).await;
         let now = self.clock.now_nanos();
@@ -77,10 +72,12 @@ impl Job for Delivery {
                 stored.and_then(|target| with_result(target, &notification, &result, now));
             changed.map_or(Ok(()), |target| tx.update(target))
         };
-        if let Err(error) = self.store.transact(now, write).await {
-            tracing::warn!(%error, "failed to record a notification delivery");
+        self.store.transact(now, write).await?;
+
+        match result {
+            Err(SendError::Unavailable(_)) => Ok(Next::retry_within(Self::MAX_RETRY_DELAY)),
+            Ok(()) | Err(SendError::Rejected(_)) => Ok(Next::on_change()),
         }
-        delay
     }
 }
 

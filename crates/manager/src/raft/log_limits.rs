@@ -1,26 +1,29 @@
 //! Applies the cluster's Raft log retention settings to the local replica. Runs on every manager, because each has its own log.
 
-use swarm_api::{ClusterSpec, defaults};
-use swarm_raft_store::{LogLimits, Replica};
+use swarm_api::{Cluster, ClusterSpec, defaults};
+use swarm_controller::changes::affects;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, LogLimits, Replica, View};
 
-/// Runs until dropped.
-pub async fn run(replica: Replica) -> Result<(), String> {
-    let store = replica.store();
-    let mut commits = store.subscribe();
-    let mut applied_limits = None;
-    loop {
-        let limits = store
-            .view()
-            .cluster()
-            .and_then(|cluster| cluster.spec.as_ref())
-            .map(log_limits_from_spec);
-        if let Some(limits) = limits.filter(|_| limits != applied_limits) {
-            replica.set_log_limits(limits);
-        }
-        applied_limits = limits;
-        if commits.next_without_tasks().await.is_err() {
-            drop(commits.resync());
-        }
+/// Updates the limits of a replica.
+pub struct LogLimitSync(pub Replica);
+
+impl Controller for LogLimitSync {
+    type Input = LogLimits;
+    const NAME: &'static str = "raft-log-limits";
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Cluster>(change)
+    }
+
+    fn inputs(&self, view: &View) -> Jobs<LogLimits> {
+        let spec = view.cluster().and_then(|cluster| cluster.spec.as_ref());
+        Jobs::with_input(spec.map(log_limits_from_spec))
+    }
+
+    async fn run(&self, _: &str, limits: LogLimits) -> Result<Next, JobError> {
+        self.0.set_log_limits(limits);
+        Ok(Next::on_change())
     }
 }
 

@@ -11,10 +11,10 @@ use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_access::managers::quorum::{check_removal, desired_workers};
 use swarm_api::{ManagerStatus, Node, NodeRole};
-use swarm_controller::changes::{affects, wait_for_change};
+use swarm_controller::changes::{Signal, affects};
 use swarm_controller::clock::Clock;
-use swarm_raft_store::{Member, Store, View};
-use tokio_util::sync::CancellationToken;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Member, Replica, Store, View};
 
 mod service;
 #[cfg(test)]
@@ -22,10 +22,10 @@ mod tests;
 
 pub use service::MembershipService;
 
-/// Delay before retrying a blocked demotion.
+/// Longest delay before a blocked demotion or a failed write is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Leader task that converges node roles to their desired roles.
+/// Converges node roles to their desired roles.
 pub struct RoleManager {
     store: Store,
     managers: Managers,
@@ -39,52 +39,15 @@ impl RoleManager {
         Self { store, managers, clock, local_node_id }
     }
 
-    /// Runs until canceled. An error means that this manager cannot continue as leader.
-    pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
-        let mut commits = self.store.subscribe();
-        loop {
-            let converged = self.reconcile().await?;
-            tokio::select! {
-                () = cancel.cancelled() => return Ok(()),
-                () = tokio::time::sleep(RETRY_DELAY), if !converged => {}
-                () = wait_for_change(&mut commits, affects::<Node>) => {}
-            }
-        }
-    }
-
-    /// Reconciles all nodes once. Returns `false` if a retry is needed.
-    async fn reconcile(&self) -> Result<bool, ApiError> {
-        let mut converged = true;
-        for (node_id, desired_role) in pending_role_changes(&self.store.view()) {
-            let outcome = match desired_role {
-                NodeRole::Manager => self.set_role(&node_id, NodeRole::Manager).await,
-                NodeRole::Worker => self.demote(&node_id).await,
-            };
-            match outcome {
-                Ok(()) => {}
-                // The next leader resumes the role change.
-                Err(ApiError::Store(error)) if error.is_leadership_lost() => {
-                    return Err(error.into());
-                }
-                Err(error) => {
-                    let node = node_id;
-                    tracing::info!(node, %error, "failed to change node role; retrying");
-                    converged = false;
-                }
-            }
-        }
-        Ok(converged)
-    }
-
-    async fn demote(&self, node_id: &str) -> Result<(), ApiError> {
+    async fn demote(&self, node_id: &str) -> Result<(), JobError> {
         check_removal(&self.managers.members(), node_id, &[])?;
         // The leader cannot remove itself. It transfers leadership, and the next leader completes the demotion.
         if node_id == self.local_node_id {
             self.managers.transfer_leadership().await?;
-            return Err(ApiError::Unavailable("leadership was transferred before demotion".into()));
+            return Err(JobError::LeadershipLost);
         }
         self.managers.remove_member(node_id).await?;
-        self.set_role(node_id, NodeRole::Worker).await
+        Ok(self.set_role(node_id, NodeRole::Worker).await?)
     }
 
     async fn set_role(&self, node_id: &str, role: NodeRole) -> Result<(), ApiError> {
@@ -101,6 +64,61 @@ impl RoleManager {
                 Ok(tx.update(node)?)
             })
             .await
+    }
+}
+
+impl Controller for RoleManager {
+    type Input = NodeRole;
+    const NAME: &'static str = "node-roles";
+    const MAX_RETRY_DELAY: Duration = RETRY_DELAY;
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Node>(change)
+    }
+
+    fn inputs(&self, view: &View) -> Jobs<NodeRole> {
+        pending_role_changes(view)
+    }
+
+    async fn run(&self, node_id: &str, desired_role: NodeRole) -> Result<Next, JobError> {
+        match desired_role {
+            NodeRole::Manager => self.set_role(node_id, NodeRole::Manager).await?,
+            NodeRole::Worker => self.demote(node_id).await?,
+        }
+
+        // The job still exists only if the desired role changed back and forth during this run.
+        Ok(Next::after(RETRY_DELAY))
+    }
+}
+
+/// Stores the manager addresses after every membership change, because a join may be interrupted
+/// before it records them.
+pub struct AddressRecorder {
+    pub replica: Replica,
+    pub clock: Clock,
+}
+
+impl Controller for AddressRecorder {
+    type Input = ();
+    const NAME: &'static str = "manager-addresses";
+    const MAX_RETRY_DELAY: Duration = RETRY_DELAY;
+
+    fn is_relevant(_: &Change) -> bool {
+        false
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    fn signal(&self) -> Signal {
+        Signal::new(self.replica.watch_members())
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let members = self.replica.watch_members().borrow().clone();
+        store_manager_addresses(&self.replica.store(), &self.clock, &members).await?;
+        Ok(Next::on_change())
     }
 }
 
@@ -144,7 +162,7 @@ pub async fn store_manager_addresses(
 }
 
 /// Returns the ID and desired role of each node with a pending role change.
-fn pending_role_changes(view: &View) -> Vec<(String, NodeRole)> {
+fn pending_role_changes(view: &View) -> Jobs<NodeRole> {
     let pending = |node: &Node| {
         let desired = node.spec.as_ref()?.desired_role();
         (desired != node.role()).then(|| (node.id.clone(), desired))

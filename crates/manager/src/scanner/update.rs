@@ -1,16 +1,15 @@
 //! Updates of the vulnerability database, daily and on request.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::scanner::NOT_SET_UP;
 use swarm_api::{Cluster, ScanDatabase, ScannerConfig, UpdateScanDatabaseResponse, time};
 use swarm_controller::changes::affects;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Transaction, View};
 
 use super::{ClusterScanner, stored_config};
-use crate::job_runner::Job;
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Delay after a failed update.
@@ -81,35 +80,42 @@ fn time_until_due(config: &ScannerConfig, now: i64) -> Duration {
     interval.saturating_sub(Duration::from_nanos(elapsed))
 }
 
-impl Job for ClusterScanner {
+impl Controller for ClusterScanner {
     /// The URL of the database.
     type Input = String;
-    const CONCURRENCY: usize = 1;
+    const NAME: &'static str = "scan-database";
+    const TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+    const MIN_RETRY_DELAY: Duration = Duration::from_secs(60);
+    const MAX_RETRY_DELAY: Duration = RETRY_DELAY;
 
     fn is_relevant(change: &Change) -> bool {
         affects::<Cluster>(change)
     }
 
-    fn inputs(view: &View) -> HashMap<String, String> {
+    fn inputs(&self, view: &View) -> Jobs<String> {
         let url = stored_config(view).map(|config| config.database_url.clone());
-        url.filter(|url| !url.is_empty()).map(|url| (String::new(), url)).into_iter().collect()
+        Jobs::with_input(url.filter(|url| !url.is_empty()))
     }
 
-    async fn run(&self, _: &str, _: String, _: u32) -> Duration {
+    async fn run(&self, _: &str, _: String) -> Result<Next, JobError> {
         let config = stored_config(&self.replica.store().view()).cloned().unwrap_or_default();
         let remaining = time_until_due(&config, self.clock.now_nanos());
         if !remaining.is_zero() {
             // An update on request may fail in the meantime, and is then retried earlier.
-            return remaining.min(RETRY_DELAY);
+            return Ok(Next::after(remaining.min(RETRY_DELAY)));
         }
         match self.update_database().await {
             Ok(response) if response.is_updated => {
                 tracing::info!("updated the vulnerability database")
             }
             Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "failed to update the vulnerability database"),
+            // The configuration records a failed download.
+            Err(error @ ApiError::Conflict(_)) => {
+                tracing::warn!(%error, "failed to update the vulnerability database")
+            }
+            Err(error) => return Err(error.into()),
         }
-        RETRY_DELAY
+        Ok(Next::after(RETRY_DELAY))
     }
 }
 

@@ -4,7 +4,9 @@ use std::time::UNIX_EPOCH;
 
 use swarm_api::time::nanos;
 use swarm_api::*;
+use swarm_controller::changes::wait_for_change;
 use swarm_orchestrator::testing::{World, annotations, task_template};
+use tokio_util::sync::CancellationToken;
 
 use super::plan::{MAX_OPERATIONS_PER_NODE, RETRY_DELAYS};
 use super::*;
@@ -120,12 +122,19 @@ async fn loop_starts_the_backup_at_its_due_time() {
     let (world, start) = (world(&["data"]), tokio::time::Instant::now());
     let clock = Clock::new(move || UNIX_EPOCH + start.elapsed());
     let (mut commits, cancel) = (world.store.subscribe(), CancellationToken::new());
-    let task = tokio::spawn(run(world.store.clone(), clock, cancel.clone()));
+    let mut controllers = swarm_controller::Controllers::default();
+    controllers.add(BackupScheduler { store: world.store.clone(), clock: clock.clone() });
+    let task = tokio::spawn(controllers.run(
+        world.store.clone(),
+        clock,
+        Default::default(),
+        cancel.clone(),
+    ));
     let has_started =
         |change: &Change| change.object::<Volume>().is_some_and(|v| v.operation.is_some());
     let started = wait_for_change(&mut commits, has_started);
     tokio::time::timeout(Duration::from_secs(3602), started).await.unwrap();
     assert!(start.elapsed() >= Duration::from_secs(3600));
     cancel.cancel();
-    task.await.unwrap().unwrap();
+    task.await.unwrap();
 }

@@ -309,6 +309,7 @@ impl MemberInner {
         let state = &self.host.state_dir;
         let key_store = NodeKeyStore::new(state.clone(), self.certificate_renewer.clone());
         let scanner = EngineScanner::new(self.host.engine.clone(), self.agent.fetcher(), state)?;
+        let syncer = self.host.gitops.subscribe();
         let config = ManagerConfig {
             credentials: self.credentials.clone(),
             state_dir: state.raft_dir(),
@@ -318,6 +319,14 @@ impl MemberInner {
                 .context("failed to read store encryption keys")?,
             clock: Clock::system(),
             storage: Some(NodeStorage {
+                image_registry: Arc::new(EngineRegistry(self.host.engine.clone())),
+                webhook_sender: Arc::new(HttpSender {
+                    cluster_id: self.credentials.identity().cluster_id.clone(),
+                }),
+                leader_controllers: Arc::new(move |term, controllers| {
+                    let store = term.store.clone();
+                    controllers.add(swarm_gitops::SyncController { store, syncer: syncer.clone() });
+                }),
                 key_store: Arc::new(key_store),
                 snapshot_dir: state.snapshot_dir(),
                 repository_client: Arc::new(ProcessClient::new(&self.host.args)?),
@@ -332,13 +341,6 @@ impl MemberInner {
         self.host.manager_routes.set(manager.routes());
         self.host.exit_on_failure(manager.watch_fatal_error());
         self.host.traces.trace_cluster(&manager);
-        let sender = HttpSender { cluster_id: self.credentials.identity().cluster_id.clone() };
-        let gitops = self.host.gitops.subscribe();
-        manager.start_controllers(
-            Arc::new(EngineRegistry(self.host.engine.clone())),
-            Arc::new(sender),
-            move |store| swarm_gitops::Controller::run_when_ready(gitops.clone(), store),
-        );
         Ok(())
     }
 

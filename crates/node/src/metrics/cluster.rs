@@ -29,6 +29,7 @@ pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     metrics.extend(certificate_metrics(&stats.certificates));
     metrics.extend(admission_metrics(&stats.admission));
     metrics.extend(super::vulnerability::metrics(stats));
+    metrics.extend(super::controller::metrics(&stats.controllers));
     metrics.extend(raft_metrics(stats));
     metrics
 }

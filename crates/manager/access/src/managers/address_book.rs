@@ -13,7 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use swarm_raft_store::Member;
+use swarm_controller::changes::Signal;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Member, Replica, View};
 
 /// Maximum length of an address (hostname and port), in bytes.
 const MAX_ADDRESS_LEN: usize = 260;
@@ -115,6 +117,38 @@ impl AddressBook {
         if let Err(error) = swarm_disk::write_atomic(file, 0o600, text.as_bytes()) {
             tracing::warn!(file = %file.display(), %error, "failed to save manager addresses");
         }
+    }
+}
+
+/// Keeps an address book in sync with the Raft membership. Runs on every manager.
+pub struct AddressBookSync {
+    pub replica: Replica,
+    pub address_book: AddressBook,
+}
+
+impl Controller for AddressBookSync {
+    type Input = ();
+    const NAME: &'static str = "address-book";
+
+    fn is_relevant(_: &Change) -> bool {
+        false
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    fn signal(&self) -> Signal {
+        Signal::new(self.replica.watch_members())
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let members = self.replica.watch_members().borrow().clone();
+        // The list is empty until this manager has joined.
+        if !members.is_empty() {
+            self.address_book.sync_with_members(&members);
+        }
+        Ok(Next::on_change())
     }
 }
 

@@ -1,5 +1,6 @@
 use swarm_api::{Annotations, ClusterSpec, NodeDescription};
 use swarm_raft_store::StoreError;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 
@@ -96,8 +97,14 @@ async fn reconciler_installs_root_and_tokens_after_last_node() {
     let nodes = [node("a", &new, &[&old, &new]), node("b", &old, &[&old])];
     let store = store_with(&nodes, &cluster).await;
     let cancel = CancellationToken::new();
-    let reconciler = RotationReconciler::new(store.clone(), Clock::system()).run(cancel.clone());
-    let handle = tokio::spawn(reconciler);
+    let mut controllers = swarm_controller::Controllers::default();
+    controllers.add(RotationReconciler::new(store.clone(), Clock::system()));
+    let handle = tokio::spawn(controllers.run(
+        store.clone(),
+        Clock::system(),
+        Default::default(),
+        cancel.clone(),
+    ));
     let mut commits = store.subscribe();
     // Removing the only lagging node unblocks the rotation.
     store.transact(0, |tx| tx.remove::<Node>("b")).await.unwrap();
@@ -118,5 +125,5 @@ async fn reconciler_installs_root_and_tokens_after_last_node() {
         assert_eq!(token.parse::<JoinToken>().unwrap().root_digest(), new.digest());
     }
     cancel.cancel();
-    handle.await.unwrap().unwrap();
+    handle.await.unwrap();
 }

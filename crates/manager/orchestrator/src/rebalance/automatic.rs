@@ -7,9 +7,9 @@ use std::time::Duration;
 use swarm_api::time::{nanos, to_nanos};
 use swarm_api::{Node, Task, TaskState};
 use swarm_controller::clock::Clock;
-use swarm_raft_store::{Store, StoreError, View};
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, StoreError, View};
 use swarm_scheduler::RebalanceLimits;
-use tokio_util::sync::CancellationToken;
 
 use crate::{plan_relocations, relocate};
 
@@ -21,19 +21,36 @@ const LIMITS: RebalanceLimits = RebalanceLimits { max_moves: 2, min_task_differe
 /// Minimum time since a node's last state change. A node that changed more recently may be flapping.
 const NODE_STABILITY_PERIOD: Duration = Duration::from_secs(60);
 
-/// Runs until canceled or until a store error indicates loss of leadership.
-pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Result<(), StoreError> {
-    while cancel.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
-        match rebalance_once(&store, &clock).await {
-            Err(error) if error.is_leadership_lost() => return Err(error),
-            Err(error) => tracing::info!(%error, "failed to rebalance tasks"),
-            Ok(0) => {}
-            Ok(count) => {
-                tracing::info!(count, "rebalanced tasks across nodes")
-            }
-        }
+/// Checks the balance periodically.
+pub struct Balancer {
+    pub store: Store,
+    pub clock: Clock,
+}
+
+impl Controller for Balancer {
+    type Input = ();
+    const NAME: &'static str = "rebalancing";
+    const MIN_RETRY_DELAY: Duration = CHECK_INTERVAL;
+
+    fn is_relevant(_: &Change) -> bool {
+        false
     }
-    Ok(())
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    fn first_delay(&self, _: &str) -> Duration {
+        CHECK_INTERVAL
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let count = rebalance_once(&self.store, &self.clock).await?;
+        if count > 0 {
+            tracing::info!(count, "rebalanced tasks across nodes");
+        }
+        Ok(Next::after(CHECK_INTERVAL))
+    }
 }
 
 async fn rebalance_once(store: &Store, clock: &Clock) -> Result<usize, StoreError> {

@@ -1,38 +1,26 @@
 //! The leader's controller for the cluster registry and the caches.
 
-use std::collections::{BTreeSet, HashMap};
-use std::convert::Infallible;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
-use swarm_access::managers::Managers;
 use swarm_api::object::Stored;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::{Cluster, Meta, Node, Service, Task};
 use swarm_controller::changes::{Tasks, affects};
-use swarm_controller::clock::Clock;
-use swarm_raft_store::{Change, Store, View};
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, View};
 
 use super::hosts;
 use super::instance::Instance;
-use crate::admission::Admission;
 use crate::control::context::ControlContext;
-use crate::job_runner::{self, Job};
 
 /// Delay after a change, so that a joining manager causes one restart of the registry, and not one per reported name.
 const SETTLE_DELAY: Duration = Duration::from_secs(1);
 /// Interval of the checks for an expiring certificate and for names that are no longer in use.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
-/// Delay after a failure.
+/// Longest delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
-
-/// Reconciles all registries until the future is dropped.
-pub async fn run(store: &Store, clock: &Clock, admission: &Admission) -> Infallible {
-    // Only reads use the managers, and the controller reads in transactions.
-    let mut context = ControlContext::new(store.clone(), Managers::Standalone, clock.clone());
-    context.set_admission(admission.clone());
-    job_runner::run(store, &Controller(context)).await
-}
 
 /// Reconciles the registry that runs as the service `name`, if there is one.
 pub async fn reconcile(context: &ControlContext, name: &str) -> Result<(), ApiError> {
@@ -43,19 +31,21 @@ pub async fn reconcile(context: &ControlContext, name: &str) -> Result<(), ApiEr
     write.await
 }
 
-struct Controller(ControlContext);
+/// Runs one job per registry.
+pub(crate) struct RegistryController(pub ControlContext);
 
 /// The state whose change requires a reconciliation.
 #[derive(Clone, PartialEq)]
-struct Observed {
+pub(crate) struct Observed {
     manager_names: BTreeSet<String>,
     /// Metadata of the service, and the number of its active tasks.
     service: Option<(Option<Meta>, usize)>,
 }
 
-impl Job for Controller {
+impl Controller for RegistryController {
     type Input = Observed;
-    const CONCURRENCY: usize = 1;
+    const NAME: &'static str = "registry";
+    const MAX_RETRY_DELAY: Duration = RETRY_DELAY;
     const TASKS: Tasks = Tasks::Watched;
 
     fn is_relevant(change: &Change) -> bool {
@@ -68,8 +58,8 @@ impl Job for Controller {
             || change.object::<Task>().is_some_and(is_registry_task)
     }
 
-    fn inputs(view: &View) -> HashMap<String, Observed> {
-        let Some(cluster) = view.cluster() else { return HashMap::new() };
+    fn inputs(&self, view: &View) -> Jobs<Observed> {
+        let Some(cluster) = view.cluster() else { return Jobs::none() };
         let caches = cluster.registry_caches.iter().map(|cache| cache.service.as_str());
         let names = cluster.registry.iter().map(|_| REGISTRY_NAME).chain(caches);
         let observe = |name: &str| Observed {
@@ -82,14 +72,9 @@ impl Job for Controller {
         names.map(|name| (name.to_owned(), observe(name))).collect()
     }
 
-    async fn run(&self, name: &str, _: Observed, _: u32) -> Duration {
+    async fn run(&self, name: &str, _: Observed) -> Result<Next, JobError> {
         tokio::time::sleep(SETTLE_DELAY).await;
-        match reconcile(&self.0, name).await {
-            Ok(()) => CHECK_INTERVAL,
-            Err(error) => {
-                tracing::warn!(service = name, %error, "failed to reconcile registry");
-                RETRY_DELAY
-            }
-        }
+        reconcile(&self.0, name).await?;
+        Ok(Next::after(CHECK_INTERVAL))
     }
 }

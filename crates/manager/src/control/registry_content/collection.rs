@@ -1,6 +1,5 @@
 //! Garbage collection of the cluster registry, on request and on a schedule.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use swarm_access::audit::Recorder;
@@ -14,12 +13,12 @@ use swarm_api::{
 };
 use swarm_ca::Credentials;
 use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Store, Transaction, View};
 
 use super::storage::Storage;
 use crate::admission::Admission;
 use crate::control::context::{ControlContext, stored_cluster};
-use crate::job_runner::Job;
 
 /// Time for deployments that resolved an image before its removal to commit, so that the sweep restores the image.
 const DEPLOYMENT_DELAY: Duration = Duration::from_secs(2);
@@ -143,34 +142,33 @@ impl GarbageCollector {
     }
 }
 
-impl Job for GarbageCollector {
+impl Controller for GarbageCollector {
     /// See [`next_due`].
     type Input = i64;
-    const CONCURRENCY: usize = 1;
+    const NAME: &'static str = "registry-gc";
+    const TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+    const MIN_RETRY_DELAY: Duration = Duration::from_secs(60);
+    const MAX_RETRY_DELAY: Duration = RETRY_DELAY;
 
     fn is_relevant(change: &Change) -> bool {
         change.object::<Cluster>().is_some()
     }
 
-    fn inputs(view: &View) -> HashMap<String, i64> {
-        let due = active_retention(view).and_then(next_due);
-        due.map(|due| (String::new(), due)).into_iter().collect()
+    fn inputs(&self, view: &View) -> Jobs<i64> {
+        Jobs::with_input(active_retention(view).and_then(next_due))
     }
 
-    async fn run(&self, _: &str, due: i64, _: u32) -> Duration {
+    async fn run(&self, _: &str, due: i64) -> Result<Next, JobError> {
         if let Ok(remaining @ 1..) = u64::try_from(due - self.context.clock.now_nanos()) {
-            return Duration::from_nanos(remaining);
+            return Ok(Next::after(Duration::from_nanos(remaining)));
         }
         match run(&self.context, false).await {
             Ok(garbage) if garbage.removed.is_empty() && garbage.deleted_blobs == 0 => {}
             Ok(garbage) => self.audit(&garbage),
-            Err(failure) => {
-                if let Err(error) = record(&self.context, Err(&failure)).await {
-                    tracing::warn!(%error, %failure, "failed to record a registry collection");
-                }
-            }
+            Err(failure) => record(&self.context, Err(&failure)).await?,
         }
-        // Applies only if the result was not recorded. Otherwise the input changes.
-        RETRY_DELAY
+
+        // Recording the result has changed the input, unless the clock was set back.
+        Ok(Next::after(RETRY_DELAY))
     }
 }

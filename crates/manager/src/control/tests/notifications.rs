@@ -8,7 +8,6 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::*;
-use crate::job_runner;
 use crate::notify::{self, Delivery, SendError, WebhookSender};
 
 /// Time after which every retry has been attempted. The clock of these tests is paused.
@@ -44,10 +43,12 @@ fn lead(context: &ControlContext, receiver: &Arc<FakeReceiver>) -> JoinSet<()> {
     let (store, clock) = (context.store.clone(), context.clock.clone());
     let delivery =
         Delivery { store: store.clone(), clock: clock.clone(), sender: receiver.clone() };
+    let mut controllers = swarm_controller::Controllers::default();
+    controllers.add(delivery);
+    controllers.add(notify::Detector { store: store.clone(), clock: clock.clone() });
+
     let mut tasks = JoinSet::new();
-    tasks.spawn(async move {
-        let _ = tokio::join!(job_runner::run(&store, &delivery), notify::detect(&store, &clock));
-    });
+    tasks.spawn(controllers.run(store, clock, Default::default(), Default::default()));
     tasks
 }
 

@@ -27,7 +27,9 @@ async fn roles_converge_to_desired_roles() {
         .unwrap();
     let manager =
         RoleManager::new(store.clone(), Managers::Standalone, Clock::system(), "self".into());
-    assert!(manager.reconcile().await.unwrap());
+    for (id, role) in manager.inputs(&store.view()).into_inputs() {
+        manager.run(&id, role).await.unwrap();
+    }
     let view = store.view();
     assert_eq!(view.get::<Node>("up").unwrap().role(), NodeRole::Manager);
     let down = view.get::<Node>("down").unwrap();

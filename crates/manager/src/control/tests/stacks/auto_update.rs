@@ -6,11 +6,11 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_access::audit::Recorder;
+use swarm_controller::Controller as _;
 
 use super::*;
 use crate::auto_update::{ImageRegistry, ImageUpdater, findings};
 use crate::image_query::ImageQuery;
-use crate::job_runner::Job;
 
 /// Maps each tag to the digit that makes up its digest.
 #[derive(Default)]
@@ -65,8 +65,8 @@ async fn check(context: &ControlContext, tags: &[(&str, char)]) -> String {
         recorder: Recorder::default(),
         node_id: String::new(),
     };
-    for (id, input) in ImageUpdater::inputs(&context.store.view()) {
-        updater.run(&id, input, 0).await;
+    for (id, input) in updater.inputs(&context.store.view()).into_inputs() {
+        updater.run(&id, input).await.unwrap();
     }
     current_image(context)
 }
@@ -140,6 +140,19 @@ async fn failed_check_is_reported_until_one_succeeds() {
     assert!(findings(&context.store.view())[0].problem.ends_with("manifest unknown"));
     check(&context, &[("1", 'a')]).await;
     assert!(findings(&context.store.view()).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_check_replaces_the_earlier_cause() {
+    let context = test_context().await;
+    deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
+    let mut web = stored::<Service>(&context, "shop_web");
+    web.auto_update_status.get_or_insert_default().error = "timed out".into();
+    context.store.transact(0, |tx| tx.update(web.clone())).await.unwrap();
+
+    check(&context, &[]).await;
+    let status = stored::<Service>(&context, "shop_web").auto_update_status.unwrap();
+    assert_eq!(status.error, "manifest unknown");
 }
 
 #[tokio::test(start_paused = true)]
