@@ -40,7 +40,7 @@ struct JobState {
     /// Time at which the job became or becomes due. `None` if it waits for a change.
     due_at: Option<Instant>,
     paused_until: Instant,
-    /// Number of consecutive runs that ended with a backoff.
+    /// Number of consecutive runs with this input that requested a backoff.
     retries: u32,
     failure: Option<Failure>,
 }
@@ -193,8 +193,12 @@ impl Driver {
                 continue;
             };
 
-            if wanted.is_single || !job.has_same_input(&*state.job) {
+            let has_changed = !job.has_same_input(&*state.job);
+            if has_changed {
                 state.job = job;
+                state.retries = 0;
+            }
+            if has_changed || wanted.is_single {
                 state.schedule(Duration::ZERO);
             }
         }

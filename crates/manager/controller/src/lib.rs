@@ -15,10 +15,12 @@ mod controller;
 mod driver;
 mod erased;
 mod list;
+mod problems;
 mod status;
 #[cfg(test)]
 mod tests;
 
 pub use controller::{Controller, JobError, Jobs, Next};
 pub use list::Controllers;
+pub use problems::CONTROLLER_FAILING;
 pub use status::{Failure, FailureKind, Status, Statuses};

@@ -1,0 +1,36 @@
+//! Reports failing jobs in the list of problems.
+
+use swarm_api::time::timestamp;
+use swarm_problem::{Kind, Object, Report, Severity};
+
+use crate::status::{FailureKind, Statuses};
+
+pub const CONTROLLER_FAILING: Kind = Kind::new(
+    "controller-failing",
+    Severity::Error,
+    "A background job of a manager has panicked, timed out or failed three times in a row.",
+);
+
+impl Statuses {
+    /// Adds a problem for each job that needs attention.
+    pub fn report(&self, report: &mut Report) {
+        for status in self.list() {
+            for failure in status.failing.iter().filter(|failure| failure.needs_attention()) {
+                let name = match failure.key.as_str() {
+                    "" => status.name.to_owned(),
+                    key => format!("{}/{key}", status.name),
+                };
+                let remedy = match failure.kind {
+                    FailureKind::Error => "resolve the cause; the job is retried automatically",
+                    FailureKind::Panic | FailureKind::Timeout => "report this as a bug, with the swarmd log of the manager",
+                };
+
+                // A cause can quote the objects of any stack.
+                report
+                    .add(&CONTROLLER_FAILING, Object::named("controller", name), &failure.cause, remedy)
+                    .since(Some(timestamp(failure.since)))
+                    .admin_only();
+            }
+        }
+    }
+}
