@@ -54,7 +54,7 @@ impl Trigger {
 }
 
 /// Returns the follow state of a stack that is followed and not suspended.
-fn active_follow(stack: &Stack) -> Option<&StackFollow> {
+pub fn active_follow(stack: &Stack) -> Option<&StackFollow> {
     stack.follow.as_ref().filter(|follow| follow.state() != SyncState::Suspended)
 }
 

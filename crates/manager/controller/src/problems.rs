@@ -22,12 +22,19 @@ impl Statuses {
                 };
                 let remedy = match failure.kind {
                     FailureKind::Error => "resolve the cause; the job is retried automatically",
-                    FailureKind::Panic | FailureKind::Timeout => "report this as a bug, with the swarmd log of the manager",
+                    FailureKind::Panic | FailureKind::Timeout => {
+                        "report this as a bug, with the swarmd log of the manager"
+                    }
                 };
 
                 // A cause can quote the objects of any stack.
                 report
-                    .add(&CONTROLLER_FAILING, Object::named("controller", name), &failure.cause, remedy)
+                    .add(
+                        &CONTROLLER_FAILING,
+                        Object::named("controller", name),
+                        &failure.cause,
+                        remedy,
+                    )
                     .since(Some(timestamp(failure.since)))
                     .admin_only();
             }

@@ -128,11 +128,11 @@ async fn panic_fails_only_its_job_and_backs_off() {
     assert_eq!(fixture.runs("b"), 1);
     let failing = fixture.status().failing;
     assert_eq!(failing.len(), 1);
-    
-let mut report = swarm_problem::Report::default();
-fixture.statuses.report(&mut report);
-assert_eq!(report.problems[0].code, "controller-failing");
-assert_eq!(report.problems[0].cause, "panicked: bad data");
+
+    let mut report = swarm_problem::Report::default();
+    fixture.statuses.report(&mut report);
+    assert_eq!(report.problems[0].code, "controller-failing");
+    assert_eq!(report.problems[0].cause, "panicked: bad data");
 }
 
 #[tokio::test(start_paused = true)]

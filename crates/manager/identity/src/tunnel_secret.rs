@@ -87,6 +87,9 @@ async fn rotate_if_due(store: &Store, clock: &Clock) -> Result<(), ApiError> {
 mod tests {
     use std::time::UNIX_EPOCH;
 
+    use swarm_controller::changes::wait_for_change;
+    use tokio_util::sync::CancellationToken;
+
     use super::*;
 
     #[test]

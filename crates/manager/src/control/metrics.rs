@@ -229,6 +229,7 @@ impl Metrics {
             (node.state(), availability.unwrap_or_default(), node.role())
         };
         Self {
+            controllers: Vec::new(),
             nodes: count_by_key(view.all::<Node>().map(node_key)),
             tasks: count_by_key(view.all::<Task>().map(Task::state)),
             updates,
