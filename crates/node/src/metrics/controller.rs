@@ -1,8 +1,7 @@
 //! Metrics of the controllers that run on this manager.
 
 use swarm_controller::Status;
-
-use super::metric::Metric;
+use swarm_metrics::Metric;
 
 /// Returns metrics with one sample per controller.
 pub fn metrics(statuses: &[Status]) -> Vec<Metric> {
