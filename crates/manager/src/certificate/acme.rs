@@ -12,7 +12,7 @@ use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_dispatcher::Dispatcher;
-use swarm_raft_store::{Change, Store, View};
+use swarm_raft_store::{Change, Store, StoreError, View};
 
 use super::challenge::{Leader, Provider, Settings};
 use super::order::{Attempt, id_of};
@@ -78,7 +78,7 @@ impl Controller for AcmeController {
         let job = AcmeJob(Leader { store, clock, dispatcher });
         let advanced = job.advance(id).await;
         let cleaned_up = job.delete_stale_records(id).await;
-        let mut delay = advanced.map_err(JobError::failed)?;
+        let mut delay = advanced?;
 
         // A leftover record is harmless, so it must not put the renewal on a backoff.
         if let Err(error) = cleaned_up {
@@ -102,7 +102,7 @@ impl AcmeJob<'_> {
     }
 
     /// Performs the step that is due, and returns the delay until the next one.
-    async fn advance(&self, id: &str) -> Result<Duration, AcmeError> {
+    async fn advance(&self, id: &str) -> Result<Duration, StoreError> {
         let Some((certificate, settings)) = self.load(id) else { return Ok(MAX_INTERVAL) };
         let due_at = schedule::order_due_at(&certificate, &settings.account);
         let remaining = u64::try_from(due_at - self.0.clock.now_nanos()).unwrap_or(0);
@@ -122,7 +122,11 @@ impl AcmeJob<'_> {
         Ok(remaining.min(interval.unwrap_or(RENEWAL_INFO_INTERVAL).max(MIN_RENEWAL_INFO_INTERVAL)))
     }
 
-    async fn order(&self, certificate: &Certificate, settings: &Settings) -> Result<(), AcmeError> {
+    async fn order(
+        &self,
+        certificate: &Certificate,
+        settings: &Settings,
+    ) -> Result<(), StoreError> {
         let (id, host) = (&certificate.id, certificate.host());
         let attempt = Attempt { leader: self.0, settings, certificate };
         match attempt.run().await {
@@ -134,14 +138,14 @@ impl AcmeJob<'_> {
                         schedule::record_success(stored, issued.clone());
                     }
                 };
-                self.0.update(id, store).await
+                self.0.commit(id, store).await
             }
             Err(error) => {
                 tracing::warn!(host, %error, "failed to obtain an ACME certificate");
                 let now = self.0.clock.now_nanos();
                 let store =
                     |stored: &mut Certificate| schedule::record_failure(stored, &error, now);
-                self.0.update(id, store).await
+                self.0.commit(id, store).await
             }
         }
     }

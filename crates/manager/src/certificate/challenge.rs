@@ -77,6 +77,15 @@ impl Leader<'_> {
         id: &str,
         change: impl Fn(&mut Certificate) + Send + Sync,
     ) -> Result<(), AcmeError> {
+        self.commit(id, change).await.map_err(internal)
+    }
+
+    /// Like [`Self::update`], but preserves the error of the store.
+    pub async fn commit(
+        &self,
+        id: &str,
+        change: impl Fn(&mut Certificate) + Send + Sync,
+    ) -> Result<(), StoreError> {
         let write = |tx: &mut Transaction| {
             let Some(stored) = tx.view().get::<Certificate>(id) else { return Ok(()) };
             let mut certificate = stored.clone();
@@ -89,9 +98,7 @@ impl Leader<'_> {
             }
             tx.update(certificate)
         };
-        let result: Result<(), StoreError> =
-            self.store.transact(self.clock.now_nanos(), write).await;
-        result.map_err(internal)
+        self.store.transact(self.clock.now_nanos(), write).await
     }
 
     /// Stores the response to `challenge` in the order, and waits until the ACME server can observe it.

@@ -8,6 +8,7 @@ use swarm_api::{
     AcmeAccount, Certificate, CertificateFailure, CertificateIssuer, CertificateProblem,
     IssuedCertificate, id, sanitize,
 };
+use swarm_throttle::Backoff;
 
 /// Delay before the first retry, which triples with each attempt. Let's Encrypt allows five failed validations per hour.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(90);
@@ -81,17 +82,18 @@ pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, n
         end_order(certificate);
     }
     let earlier = certificate.failure.as_ref().map_or(0, |failure| failure.attempts);
+    let attempts = earlier.saturating_add(1);
     let is_transient =
         matches!(error.problem, CertificateProblem::Server | CertificateProblem::Proxy);
     let first =
         if is_transient && !error.ends_order { MIN_TRANSIENT_DELAY } else { MIN_RETRY_DELAY };
-    let backoff = first.saturating_mul(3u32.saturating_pow(earlier)).min(MAX_RETRY_DELAY);
+    let backoff = Backoff::new(first, MAX_RETRY_DELAY).with_factor(3).delay(attempts);
     let requested = match error.retry_after {
         None if error.problem == CertificateProblem::RateLimited => RATE_LIMIT_DELAY,
         requested => requested.unwrap_or_default().min(MAX_RETRY_AFTER),
     };
     certificate.failure = Some(CertificateFailure {
-        attempts: earlier.saturating_add(1),
+        attempts,
         retry_at: Some(from_nanos(now + nanos(backoff.max(requested)))),
         ..new_failure(error.problem, &error.message, now)
     });
