@@ -8,6 +8,7 @@ use swarm_api::{
     AcmeOrder, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,
 };
 use swarm_ca::http::{covers, new_key, parse_certificate, renewal_id, signing_request};
+use swarm_throttle::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::challenge::{Leader, Settings, internal};
@@ -97,7 +98,7 @@ impl Attempt<'_> {
                 Progress::Processing(requested) => {
                     let requested = requested.unwrap_or_default();
                     sleep(requested.clamp(interval, MAX_REQUESTED_INTERVAL)).await;
-                    interval = (interval * 2).min(MAX_POLL_INTERVAL);
+                    interval = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL).after(interval);
                     continue;
                 }
             }
