@@ -69,7 +69,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Returns whether a user should be told about the failure.
+    /// Returns whether the failure is reported as a problem.
     pub fn needs_attention(&self) -> bool {
         self.kind != FailureKind::Error || self.count >= PERSISTENT_ERRORS
     }

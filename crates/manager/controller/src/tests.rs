@@ -151,7 +151,7 @@ async fn reports_the_current_cause_until_the_job_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hung_jobs_are_reported_and_make_room_for_others() {
+async fn hung_jobs_are_reported_and_do_not_block_others() {
     let fixture = Fixture::start(Scripted);
     for (id, name) in [("a", "hang"), ("b", "hang-too"), ("c", "fine")] {
         fixture.set(id, name).await;
