@@ -95,9 +95,9 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
         priority,
         legacy_networks: _,
         // The additional tasks count toward the stack's quota.
-        canary: _,
+        canary,
         // Selects only images from the repository that the spec names.
-        auto_update: _,
+        auto_update,
         routes,
     } = spec;
     allow_annotations(annotations.as_ref());
@@ -123,6 +123,8 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
     );
     // A dependency only affects the service that declares it.
     for Dependency { service: _, condition: _, ordering_only: _, restart: _ } in depends_on {}
+    canary.iter().for_each(allow_canary);
+    auto_update.iter().for_each(|AutoUpdate { semver: _, interval: _ }| {});
     update.iter().chain(rollback).for_each(allow_update_config);
 
     let mut grants: Vec<Grant> = task.iter().flat_map(task_grants).collect();
@@ -200,6 +202,7 @@ fn task_grants(task: &TaskSpec) -> Vec<Grant> {
         .for_each(|RestartPolicy { condition: _, delay: _, max_attempts: _, window: _ }| {});
     placement.iter().for_each(allow_placement);
 
+    log_driver.iter().for_each(|LogDriver { name: _, options: _ }| {});
     let remote_driver = log_driver.as_ref().filter(|driver| !log_driver::is_local(driver));
     let mut grants = Vec::from_iter(remote_driver.cloned().map(Grant::LogDriver));
     // The managers check the network's owner, and scope the aliases to the stack.
@@ -280,6 +283,20 @@ fn allow_update_config(config: &UpdateConfig) {
         monitor: _,
         max_failure_ratio: _,
         order: _,
+    } = config;
+}
+
+/// Allows any canary config. The destructuring forces new fields to be classified.
+fn allow_canary(config: &CanaryConfig) {
+    let CanaryConfig {
+        steps: _,
+        interval: _,
+        min_requests: _,
+        max_error_increase: _,
+        max_latency_increase: _,
+        latency_floor: _,
+        timeout: _,
+        timeout_action: _,
     } = config;
 }
 

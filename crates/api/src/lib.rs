@@ -7,6 +7,8 @@
 
 mod error_reason;
 mod redact;
+#[cfg(test)]
+mod service_fields;
 mod shared_changes;
 
 pub mod audit;

@@ -221,6 +221,8 @@ fn ulimit_grant(limit: &Ulimit) -> Option<Grant> {
 
 /// Allows any secret and config references. The managers check that the stack owns the referenced objects.
 fn allow_files(secrets: &[SecretReference], configs: &[ConfigReference]) {
+    for EnvTarget { name: _, from_dotenv: _ } in secrets.iter().flat_map(|secret| &secret.env) {}
+
     let secrets =
         secrets.iter().map(|SecretReference { secret_id: _, secret_name: _, file, env: _ }| file);
     let configs = configs.iter().map(|ConfigReference { config_id: _, config_name: _, file }| file);

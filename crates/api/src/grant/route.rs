@@ -3,7 +3,10 @@
 use std::net::IpAddr;
 
 use super::Grant;
-use crate::{HttpMiddleware, HttpRoute, RouteCertificate};
+use crate::{
+    HttpBasicAuth, HttpForwardAuth, HttpMaintenance, HttpMiddleware, HttpRateLimit, HttpRedirect,
+    HttpRoute, RouteCertificate,
+};
 
 /// Returns the grant that a canonical route needs, if any.
 pub fn route_grant(route: &HttpRoute) -> Option<Grant> {
@@ -37,11 +40,11 @@ pub fn route_grant(route: &HttpRoute) -> Option<Grant> {
 fn allow_middleware(middleware: &HttpMiddleware) {
     let HttpMiddleware {
         allow: _,
-        rate_limit: _,
-        maintenance: _,
-        redirects: _,
-        basic_auth: _,
-        forward_auth: _,
+        rate_limit,
+        maintenance,
+        redirects,
+        basic_auth,
+        forward_auth,
         strip_prefixes: _,
         add_prefix: _,
         request_headers: _,
@@ -53,4 +56,14 @@ fn allow_middleware(middleware: &HttpMiddleware) {
         sticky_cookie: _,
         disabled_reason: _,
     } = middleware;
+
+    rate_limit.iter().for_each(|HttpRateLimit { requests: _, period: _, burst: _ }| {});
+    maintenance.iter().for_each(|HttpMaintenance { page: _ }| {});
+    redirects.iter().for_each(|HttpRedirect { pattern: _, location: _, permanent: _ }| {});
+    basic_auth.iter().for_each(
+        |HttpBasicAuth { secret: _, users: _, realm: _, remove_header: _, user_header: _ }| {},
+    );
+    forward_auth
+        .iter()
+        .for_each(|HttpForwardAuth { address: _, response_headers: _, service_id: _, port: _ }| {});
 }

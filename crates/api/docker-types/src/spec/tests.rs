@@ -123,6 +123,30 @@ fn update_preserves_absent_extension_fields_and_clears_zero_ones() {
     }
 }
 
+/// A field that is not inherited would be cleared by every `docker service update`.
+#[test]
+fn every_extension_field_is_inherited() {
+    let mut declarations = include_str!("../spec.rs").to_owned();
+    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/spec")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_file() && !path.ends_with("tests.rs") {
+            declarations.push_str(&std::fs::read_to_string(path).unwrap());
+        }
+    }
+
+    let mut names = Vec::new();
+    for line in declarations.lines() {
+        names.extend(line.trim().split_once(": Extension<").map(|(name, _)| name));
+    }
+    assert!(names.contains(&"singleton"));
+
+    for name in &names {
+        let declared = names.iter().filter(|other| *other == name).count();
+        let inherited = include_str!("extensions.rs").matches(&format!(".{name}.inherit(")).count();
+        assert_eq!(inherited, declared, "inherit `{name}` in docker-types/src/spec/extensions.rs");
+    }
+}
+
 #[test]
 fn port_inherits_host_ip_only_from_same_port() {
     let with_ports = |ports: &[(u32, Option<&str>)]| {

@@ -1,7 +1,7 @@
 //! Checks whether a task matches its service's current spec.
 
 use swarm_api::constraint::Constraint;
-use swarm_api::{Node, Placement, PortConfig, Service, Task, TaskSpec};
+use swarm_api::{EndpointSpec, Node, Placement, PortConfig, Service, ServiceSpec, Task, TaskSpec};
 
 use super::ingress_network;
 use crate::pass::Pass;
@@ -9,10 +9,39 @@ use crate::pass::Pass;
 /// Returns whether recreating the task would have no effect. Replica counts, service labels and update settings are
 /// ignored, as are constraint changes that the task's node satisfies.
 pub(crate) fn matches_spec(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
-    let Some(current) = service.task_spec() else { return true };
+    let Some(current) = service.spec.as_ref().and_then(task_template) else { return true };
     endpoint_matches(pass, service, task)
         && (task.spec_version == service.spec_version
             || task.spec.as_ref().is_some_and(|old| same_spec(pass, old, current, task)))
+}
+
+/// Returns the part of `spec` in which a change replaces the tasks.
+///
+/// The patterns have no `..`, so that a new field must be classified. `field: _` means that running
+/// tasks are kept. A field that needs new tasks belongs in `TaskSpec`.
+fn task_template(spec: &ServiceSpec) -> Option<&TaskSpec> {
+    let ServiceSpec {
+        annotations: _,
+        task,
+        mode: _,
+        update: _,
+        rollback: _,
+        endpoint,
+        schedule: _,
+        depends_on: _,
+        autoscale: _,
+        priority: _,
+        legacy_networks: _,
+        canary: _,
+        auto_update: _,
+        routes: _,
+    } = spec;
+
+    // `endpoint_matches` compares the ports and the need for the ingress network.
+    endpoint
+        .iter()
+        .for_each(|EndpointSpec { mode: _, ports: _, lb_policy: _, idle_timeout: _ }| {});
+    task.as_ref()
 }
 
 fn same_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task: &Task) -> bool {
@@ -52,10 +81,13 @@ fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
 
 /// Returns the sorted protocol, target port, published port, host IP and PROXY flag of the ports that affect a task.
 fn task_level_ports(ports: &[PortConfig]) -> Vec<(i32, u32, u32, &str, bool)> {
-    let task_level = ports.iter().filter(|p| !p.is_ingress() || p.proxy);
-    let mut keys: Vec<_> = task_level
-        .map(|p| (p.protocol, p.target, p.published, p.host_ip.as_str(), p.proxy))
-        .collect();
+    let mut keys = Vec::new();
+    for port in ports.iter().filter(|port| !port.is_ingress() || port.proxy) {
+        // Without `..`, a new field must be classified: only those in the key replace the tasks.
+        let PortConfig { name: _, protocol, target, published, mode: _, host_ip, local: _, proxy } =
+            port;
+        keys.push((*protocol, *target, *published, host_ip.as_str(), *proxy));
+    }
     keys.sort_unstable();
     keys
 }

@@ -1,0 +1,199 @@
+//! Tests that every field of a service spec is classified in `service_fields.txt`, and that feature
+//! gates and redaction agree with that file. The fields come from the protobuf descriptors.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
+use prost_types::field_descriptor_proto::Type;
+use prost_types::{DescriptorProto, FieldDescriptorProto};
+
+use crate::feature_gate::{CURRENT_LEVEL, GATES};
+use crate::volume_credentials::redacted_spec;
+use crate::{Service, ServiceSpec};
+
+const SAMPLE_TEXT: &[u8] = b"https://user:password@example.com";
+
+/// A line of `service_fields.txt`.
+struct Class {
+    level: u32,
+    is_redacted: bool,
+    map_key: &'static str,
+}
+
+fn classes() -> BTreeMap<&'static str, Class> {
+    let mut classes = BTreeMap::new();
+    for line in include_str!("service_fields.txt").lines() {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+
+        let columns: Vec<_> = line.split_whitespace().collect();
+        let [name, level, visibility @ ("public" | "redacted"), ..] = columns[..] else {
+            panic!("invalid line in service_fields.txt: {line}");
+        };
+        let class = Class {
+            level: level.parse().unwrap(),
+            is_redacted: visibility == "redacted",
+            map_key: columns.get(3).copied().unwrap_or("key"),
+        };
+        classes.insert(name, class);
+    }
+    classes
+}
+
+/// One occurrence of a field in a service spec.
+struct Field {
+    /// Such as `ContainerSpec.image`.
+    name: String,
+    descriptor: FieldDescriptorProto,
+    is_map: bool,
+    /// The enclosing fields, starting with a field of `ServiceSpec`.
+    parents: Vec<FieldDescriptorProto>,
+}
+
+impl Field {
+    /// Returns a spec in which only this field has a value.
+    fn sample_spec(&self, map_key: &str) -> ServiceSpec {
+        let mut data = self.encode_sample(map_key);
+        for parent in self.parents.iter().rev() {
+            data = delimited(parent.number(), &data);
+        }
+        ServiceSpec::decode(data.as_slice()).unwrap()
+    }
+
+    fn encode_sample(&self, map_key: &str) -> Vec<u8> {
+        let number = self.descriptor.number();
+        match self.descriptor.r#type() {
+            Type::Message if self.is_map => {
+                let entry = [delimited(1, map_key.as_bytes()), delimited(2, SAMPLE_TEXT)];
+                delimited(number, &entry.concat())
+            }
+            Type::Message => delimited(number, &[]),
+            Type::String | Type::Bytes => delimited(number, SAMPLE_TEXT),
+            Type::Float => tagged(number, WireType::ThirtyTwoBit, &1_f32.to_le_bytes()),
+            Type::Double => tagged(number, WireType::SixtyFourBit, &1_f64.to_le_bytes()),
+            _ => tagged(number, WireType::Varint, &[1]),
+        }
+    }
+
+    fn is_in_task(&self) -> bool {
+        self.parents.first().is_some_and(|parent| parent.name() == "task")
+    }
+}
+
+fn tagged(number: i32, wire_type: WireType, value: &[u8]) -> Vec<u8> {
+    let mut data = Vec::new();
+    encode_key(number.unsigned_abs(), wire_type, &mut data);
+    data.extend_from_slice(value);
+    data
+}
+
+fn delimited(number: i32, value: &[u8]) -> Vec<u8> {
+    let mut data = Vec::new();
+    encode_varint(value.len() as u64, &mut data);
+    data.extend_from_slice(value);
+    tagged(number, WireType::LengthDelimited, &data)
+}
+
+fn fields() -> Vec<Field> {
+    let mut messages = BTreeMap::new();
+    for file in crate::rpc::file_descriptors().file {
+        if file.package() == "swarm.v1" {
+            index_messages(".swarm.v1", &file.message_type, &mut messages);
+        }
+    }
+
+    let mut fields = Vec::new();
+    let mut pending = vec![(&messages[".swarm.v1.ServiceSpec"], Vec::new())];
+    while let Some((message, parents)) = pending.pop() {
+        for descriptor in &message.field {
+            let nested = messages.get(descriptor.type_name());
+            let is_map = nested.is_some_and(is_map_entry);
+            if let Some(nested) = nested.filter(|_| !is_map) {
+                let mut path = parents.clone();
+                path.push(descriptor.clone());
+                pending.push((nested, path));
+            }
+
+            fields.push(Field {
+                name: format!("{}.{}", message.name(), descriptor.name()),
+                descriptor: descriptor.clone(),
+                is_map,
+                parents: parents.clone(),
+            });
+        }
+    }
+    fields
+}
+
+fn index_messages(
+    scope: &str,
+    messages: &[DescriptorProto],
+    index: &mut BTreeMap<String, DescriptorProto>,
+) {
+    for message in messages {
+        let name = format!("{scope}.{}", message.name());
+        index_messages(&name, &message.nested_type, index);
+        index.insert(name, message.clone());
+    }
+}
+
+fn is_map_entry(message: &DescriptorProto) -> bool {
+    message.options.as_ref().is_some_and(|options| options.map_entry())
+}
+
+#[test]
+fn every_field_is_classified() {
+    let fields = fields();
+    let defined: BTreeSet<&str> = fields.iter().map(|field| field.name.as_str()).collect();
+    let listed: BTreeSet<&str> = classes().into_keys().collect();
+
+    let missing: Vec<_> = defined.difference(&listed).collect();
+    assert!(
+        missing.is_empty(),
+        "add {missing:?} to service_fields.txt; see \"Add a spec field\" in docs/CONTRIBUTING.md"
+    );
+    let removed: Vec<_> = listed.difference(&defined).collect();
+    assert!(removed.is_empty(), "remove {removed:?} from service_fields.txt");
+}
+
+#[test]
+fn exactly_the_listed_fields_are_redacted() {
+    let classes = classes();
+    for field in fields() {
+        let name = field.name.as_str();
+        let Some(class) = classes.get(name) else { continue };
+
+        let spec = field.sample_spec(class.map_key);
+        assert_ne!(spec, ServiceSpec::default(), "{name}");
+        assert_eq!(
+            redacted_spec(&spec) != spec,
+            class.is_redacted,
+            "`redact_service` in volume_credentials.rs and service_fields.txt disagree on {name}"
+        );
+    }
+}
+
+#[test]
+fn fields_of_later_levels_have_a_gate() {
+    let classes = classes();
+    for field in fields() {
+        let name = field.name.as_str();
+        let Some(class) = classes.get(name) else { continue };
+
+        let spec = field.sample_spec(class.map_key);
+        let features = if field.is_in_task() {
+            GATES.required_to_run(&spec.task.unwrap())
+        } else {
+            GATES.required_to_store(&Service { spec: Some(spec), ..Service::default() })
+        };
+        let gated_level = features.iter().map(|feature| feature.min_level).max().unwrap_or(1);
+
+        assert!(
+            gated_level >= class.level,
+            "add {name} to GATES in crates/api/src/feature_gate.rs"
+        );
+        assert!(class.level <= CURRENT_LEVEL, "the level of {name} exceeds CURRENT_LEVEL");
+    }
+}
