@@ -18,8 +18,8 @@ use tokio_util::task::TaskTracker;
 use crate::assignment::Assignments;
 use crate::attachments::{AgentHandle, Attachments};
 use crate::describe::NodeInfo;
-use crate::doctor::Doctor;
 use crate::doctor::path_monitor::PathMonitor;
+use crate::doctor::{self, Doctor, HostChecks};
 use crate::host_shutdown::HostShutdown;
 use crate::http_proxy::{self, HttpProxy, HttpProxyConfig};
 use crate::images::fetch::Fetcher;
@@ -63,6 +63,7 @@ pub struct AgentConfig {
     /// Path to the `swarmd-volume` binary.
     pub volume_program: PathBuf,
     pub http_proxy: HttpProxyConfig,
+    pub host_checks: HostChecks,
 }
 
 /// Agent startup error.
@@ -147,6 +148,7 @@ impl Agent {
             disk_pressure: config.disk_pressure,
             engine_labels: config.node_info.engine_labels,
             usage,
+            doctor: doctor.clone(),
             state: session_sender,
             assignments: assignments_sender,
             lease_expiry,
@@ -306,7 +308,8 @@ fn new_doctor(
         session: session.clone(),
         disk_pressure: config.disk_pressure.clone(),
         status_queue: status_queue.clone(),
-        manager_check: Arc::default(),
+        checks: doctor::checks(),
+        host_checks: config.host_checks.clone(),
     })
 }
 

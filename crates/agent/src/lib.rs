@@ -8,7 +8,7 @@
 //! - [`attachments`]: standalone containers attached to cluster networks.
 //! - [`images`]: image transfer from other nodes and registries.
 //! - [`volumes`]: copies of managed volumes, and their moves and backups.
-//! - [`doctor`]: network diagnostics.
+//! - [`doctor`]: the problems of the node.
 //! - [`host_shutdown`]: stopping the tasks when the host shuts down.
 //! - [`usage`]: resource usage of the node and its tasks.
 //! - `logs`, `peer_service`: requests from managers and other nodes.

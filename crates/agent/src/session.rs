@@ -10,13 +10,15 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use swarm_api::dispatcher_client::DispatcherClient;
 use swarm_api::time::{timestamp, to_std_or};
 use swarm_api::{
     AssignmentsRequest, DiskPressure, ErrorReason, HeartbeatRequest, NodeDescription,
-    SessionMessage, SessionRequest,
+    ProblemReport, SessionMessage, SessionRequest,
 };
 use swarm_ca::Credentials;
+use swarm_problem::node::REPORT_INTERVAL;
 use swarm_throttle::Delays;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -27,6 +29,7 @@ use tonic::{Status, Streaming};
 use self::retry::{BACKOFF, ManagerPicker};
 use self::status_reporter::report_statuses;
 use crate::assignment::Assignments;
+use crate::doctor::Doctor;
 use crate::host_shutdown;
 use crate::http_proxy::HttpProxy;
 use crate::networks::Networks;
@@ -67,6 +70,7 @@ pub struct SessionConfig {
     pub engine_labels: watch::Receiver<BTreeMap<String, String>>,
     /// Resource usage of the node and its tasks.
     pub usage: UsageFeed,
+    pub doctor: Doctor,
     pub state: watch::Sender<SessionState>,
     pub assignments: watch::Sender<Option<Arc<Assignments>>>,
     /// Expiration time of the node's singleton lease. Renewed by each heartbeat.
@@ -177,12 +181,25 @@ async fn run_session(
     });
     let (networks, proxy) = (config.networks.applied(), config.http_proxy.state());
     let in_flight = config.networks.in_flight();
+    let problems = Mutex::new(None);
+    let heartbeats =
+        send_heartbeats(config, client.clone(), &session_id, heartbeat_period, &problems);
     tokio::select! {
+        never = run_checks(&config.doctor, &problems) => match never {},
         result = report_applied_version(connection, networks, in_flight, proxy) => result,
         result = receive_messages(config, messages) => result,
-        result = send_heartbeats(config, client.clone(), &session_id, heartbeat_period) => result,
+        result = heartbeats => result,
         result = receive_assignments(config, client.clone(), &session_id) => result,
         result = report_statuses(&config.status_queue, client.clone(), &session_id) => result,
+    }
+}
+
+/// Leaves the result of each run for the next heartbeat, which a slow check must not delay.
+async fn run_checks(doctor: &Doctor, unsent: &Mutex<Option<ProblemReport>>) -> Infallible {
+    loop {
+        let report = doctor.report().await;
+        *unsent.lock() = Some(report);
+        sleep(REPORT_INTERVAL).await;
     }
 }
 
@@ -222,6 +239,7 @@ async fn send_heartbeats(
     mut client: DispatcherClient<Channel>,
     session_id: &str,
     first_period: Duration,
+    problems: &Mutex<Option<ProblemReport>>,
 ) -> Result<Infallible, Status> {
     let mut period = first_period;
     let mut identities = config.credentials.subscribe_changes();
@@ -272,6 +290,7 @@ async fn send_heartbeats(
             usage: sample.as_ref().map(|sample| sample.node),
             tasks: sample.map(|sample| sample.tasks.clone()).unwrap_or_default(),
             http_traffic,
+            problems: problems.lock().take(),
         };
         // Measure the lease from the send time. The managers measure from the receive time, so the lease always expires
         // here first.

@@ -1,21 +1,22 @@
-//! Cluster diagnostics, as shown by `swarmctl doctor` and the web UI: the checks of the nodes, and checks of the cluster state.
-
-mod registry;
-mod trust;
+//! The problems that `swarmctl doctor` and the web UI show: the leader's list, combined with probes
+//! on every node. Without a leader, the results of the nodes remain.
 
 use std::collections::BTreeSet;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use swarm_api::quota::Resource;
-use swarm_api::volume_credentials::REDACTED;
-use swarm_api::{
-    DiagnoseRequest, DiagnoseResponse, Finding, InfoResponse, ListServicesRequest,
-    ListServicesResponse, ListStackQuotasRequest, ListStacksRequest, ListTasksRequest, RunState,
-    StackQuotaStatus, StackSummary, SyncState, Task, TaskState,
-};
+use swarm_api::time::timestamp;
+use swarm_api::{DiagnoseRequest, DiagnoseResponse, InfoResponse, ListProblemsRequest, Task};
+use swarm_problem::list::root_causes;
+use swarm_problem::node::{NODE_DOWN, NODE_NOT_REPORTING};
+use swarm_problem::{CHECK_FAILED, Object, Problem, Report};
 use tonic::Status;
 
 use crate::{Client, call};
+
+/// Longer than the leader waits for its probes.
+const LIST_TIMEOUT: Duration = Duration::from_secs(35);
+const NO_LEADER: &str = "service replica counts and other cluster state: requires a manager in a \
+                         cluster with a leader";
 
 /// Result of all checks.
 #[derive(Debug, Default)]
@@ -25,7 +26,7 @@ pub struct Diagnosis {
     pub notes: Vec<String>,
 }
 
-/// Whether findings quote the errors of tasks, which can contain commands and their output.
+/// Whether problems quote the errors of tasks, which can contain commands and their output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TaskErrors {
     Include,
@@ -33,67 +34,84 @@ pub enum TaskErrors {
 }
 
 impl Client {
-    /// Runs all checks. `info` describes the connected node, which collects the results of the other nodes.
+    /// Runs all checks. `info` describes the connected node, which calls the other nodes.
     pub async fn diagnose(
         &self,
         info: &InfoResponse,
         task_errors: TaskErrors,
     ) -> Result<Diagnosis, Status> {
-        let report = self.node().diagnose(DiagnoseRequest {}).await?.into_inner();
-        let mut diagnosis = Diagnosis { report, notes: Vec::new() };
-        let request =
-            ListServicesRequest { omit_history: true, include_status: true, ..Default::default() };
-        if info.control_available
-            && let Ok(services) = call!(self, list_services, request)
-        {
-            self.check_cluster_state(services, task_errors, &mut diagnosis).await;
-            trust::check(self, &mut diagnosis).await;
+        let mut report = self.node().diagnose(DiagnoseRequest {}).await?.into_inner();
+        if info.control_available {
+            merge(&mut report, self.problems_of_leader().await);
         } else {
-            let message = "service replica counts: requires a manager in a cluster with a leader";
-            diagnosis.report.skipped_checks.push(message.into());
+            report.skipped_checks.push(NO_LEADER.into());
         }
-        Ok(diagnosis)
+
+        let mut notes = Vec::new();
+        let of_nodes = report.nodes.iter_mut().map(|node| &mut node.problems);
+        for problems in of_nodes.chain([&mut report.problems]) {
+            if task_errors == TaskErrors::Redact {
+                problems.iter_mut().for_each(Problem::redact);
+            }
+            for note in problems.extract_if(.., |problem| !problem.is_unhealthy()) {
+                notes.push(format!("{}: {}", note.subject(), note.cause));
+            }
+        }
+        Ok(Diagnosis { report, notes })
     }
 
-    async fn check_cluster_state(
-        &self,
-        mut services: ListServicesResponse,
-        task_errors: TaskErrors,
-        diagnosis: &mut Diagnosis,
-    ) {
-        let Diagnosis { report, notes } = diagnosis;
-        let desired_states = vec![TaskState::Running.into()];
-        let request = ListTasksRequest { desired_states, ..ListTasksRequest::default() };
-        match call!(self, list_tasks, request) {
-            Ok(response) => notes.extend(userns_fallback_notes(&response.tasks)),
-            Err(error) => report.skipped_checks.push(format!("user namespaces: {error}")),
-        }
-        if task_errors == TaskErrors::Redact {
-            let jobs = services.services.iter_mut().flat_map(|s| &mut s.job_status);
-            let runs = jobs.flat_map(|status| &mut status.runs);
-            runs.for_each(|run| REDACTED.clone_into(&mut run.message));
-        }
-        report.findings.extend(degraded_service_findings(&services));
-        match call!(self, get_cluster, swarm_api::GetClusterRequest {}) {
-            Ok(response) => {
-                let (cluster, now) = (response.cluster.unwrap_or_default(), SystemTime::now());
-                report.findings.extend(registry::findings(&cluster, &services.services, now));
+    /// Returns the leader's list, or a problem that says why it is unknown.
+    async fn problems_of_leader(&self) -> Vec<Problem> {
+        let client = self.clone().with_attempt_timeout(LIST_TIMEOUT);
+        match call!(client, list_problems, ListProblemsRequest { probe: true }) {
+            Ok(response) => response.problems,
+            Err(error) => {
+                let mut report = Report::default();
+                let remedy = "check that a majority of the managers are running";
+                report
+                    .add(&CHECK_FAILED, Object::only("cluster state"), error.to_string(), remedy)
+                    .since(Some(timestamp(SystemTime::now())));
+                report.problems
             }
-            Err(error) => report.skipped_checks.push(format!("registry: {error}")),
-        }
-        match call!(self, list_stack_quotas, ListStackQuotasRequest {}) {
-            Ok(response) => report.findings.extend(response.quotas.iter().flat_map(quota_findings)),
-            Err(error) => report.skipped_checks.push(format!("stack quotas: {error}")),
-        }
-        match call!(self, list_stacks, ListStacksRequest {}) {
-            Ok(response) => {
-                let stacks = response.stacks.iter();
-                report.findings.extend(stacks.filter_map(|s| sync_finding(s, task_errors)));
-                notes.extend(response.stacks.iter().filter_map(sync_note));
-            }
-            Err(error) => report.skipped_checks.push(format!("followed stacks: {error}")),
         }
     }
+}
+
+/// Adds the leader's list. A node that has just responded has newer results than the leader.
+fn merge(report: &mut DiagnoseResponse, mut listed: Vec<Problem>) {
+    // Nodes withhold the details for admins from each other, but not from the leader.
+    for node in &mut report.nodes {
+        for problem in &mut node.problems {
+            let is_same = |other: &Problem| {
+                other.admin_only && other.node_id == node.node_id && other.code == problem.code
+            };
+            if let Some(index) = listed.iter().position(is_same) {
+                *problem = listed.remove(index);
+            }
+        }
+    }
+
+    let responded: BTreeSet<&str> = report.nodes.iter().map(|node| node.node_id.as_str()).collect();
+
+    let mut problems = std::mem::take(&mut report.problems);
+    for mut problem in listed {
+        if !problem.node_id.is_empty() {
+            if responded.contains(problem.node_id.as_str()) {
+                continue;
+            }
+            problem.cause = format!("{} (reported by node {})", problem.cause, problem.node_id);
+        } else if problem.code == NODE_NOT_REPORTING.code && responded.contains(problem.object_id())
+        {
+            continue;
+        } else if problem.code == NODE_DOWN.code {
+            // The connected node reports it too, but does not know the reason.
+            problems.retain(|other| {
+                other.code != problem.code || other.object_id() != problem.object_id()
+            });
+        }
+        problems.push(problem);
+    }
+    report.problems = root_causes(problems);
 }
 
 /// Returns one line for each service that fell back to the host user namespace, and each reason. Ignores tasks that have been
@@ -106,78 +124,9 @@ pub fn userns_fallback_notes(tasks: &[Task]) -> BTreeSet<String> {
     tasks.iter().filter(|task| task.should_run()).filter_map(note).collect()
 }
 
-/// Returns findings for services with too few running tasks and jobs with a failed last run.
-fn degraded_service_findings(response: &ListServicesResponse) -> Vec<Finding> {
-    let finding = |service: &swarm_api::Service| {
-        let status = response.statuses.get(&service.id)?;
-        let counts = status.counts?;
-        let name = service.spec_name();
-        let problem = match &service.job_status {
-            Some(status) => {
-                let last = status.runs.last().filter(|run| run.state() == RunState::Failed)?;
-                format!("last run failed: {}", last.message)
-            }
-            None if !status.degraded => return None,
-            None => format!("{} of {} tasks running", counts.running, counts.desired),
-        };
-        Some(Finding {
-            subject: format!("service {name}"),
-            problem,
-            remedy: format!("run 'swarmctl service ps {name}' for details"),
-        })
-    };
-    response.services.iter().filter_map(finding).collect()
-}
-
-/// Returns a finding for each resource that exceeds the stack's quota. The shared quota, which has an empty stack name,
-/// is skipped: it only limits operators that are not restricted to a stack, but its usage also counts services created
-/// by admins.
-fn quota_findings(quota: &StackQuotaStatus) -> impl Iterator<Item = Finding> {
-    let exceeds_quota = |r: &Resource| !quota.stack.is_empty() && quota.usage(*r) > quota.limit(*r);
-    Resource::ALL.into_iter().filter(exceeds_quota).map(|resource| {
-        let [used, limit] =
-            [quota.usage(resource), quota.limit(resource)].map(|n| resource.format(n));
-        let (stack, name) = (&quota.stack, resource.name());
-        Finding {
-            subject: format!("stack {stack}"),
-            problem: format!(
-                "{name} {used} exceeds its quota of {limit}: operators cannot add more"
-            ),
-            remedy: format!("reduce it, or run 'swarmctl stack quota set --{name} LIMIT {stack}'"),
-        }
-    })
-}
-
-/// Returns a finding if the last sync of a followed stack failed. Its error can quote files and the output of a build.
-fn sync_finding(stack: &StackSummary, errors: TaskErrors) -> Option<Finding> {
-    let (name, status) = (&stack.name, stack.follow.as_ref()?.status.as_ref()?);
-    let problem = status.problem()?;
-    let cause = match status.state() {
-        SyncState::Failed => "push a corrected commit",
-        _ => "check the server, the ref and the credentials",
-    };
-    Some(Finding {
-        subject: format!("stack {name}"),
-        problem: match errors {
-            TaskErrors::Include => problem,
-            TaskErrors::Redact => format!("sync failed: {REDACTED}"),
-        },
-        remedy: format!("{cause}; 'swarmctl stack sync {name}' retries immediately"),
-    })
-}
-
-/// Returns a note if a followed stack is suspended or has drifted. Either can be intended.
-fn sync_note(stack: &StackSummary) -> Option<String> {
-    let (name, status) = (&stack.name, stack.follow.as_ref()?.status.as_ref()?);
-    if status.state() == SyncState::Suspended {
-        return Some(format!("following is suspended for stack {name}: {}", status.suspend_reason));
-    }
-    stack.drifted.then(|| format!("stack {name} differs from its applied commit"))
-}
-
-/// Returns whether the report has no findings.
+/// Returns whether the report has no problems.
 pub fn is_healthy(report: &DiagnoseResponse) -> bool {
-    report.findings.is_empty() && report.nodes.iter().all(|node| node.findings.is_empty())
+    report.problems.is_empty() && report.nodes.iter().all(|node| node.problems.is_empty())
 }
 
 /// Formats counts sorted by kind, such as `2 names, 3 networks`.
@@ -190,35 +139,27 @@ pub fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{Service, ServiceCounts, ServiceStatus};
+    use swarm_api::NodeDiagnosis;
 
     use super::*;
 
     #[test]
-    fn reports_stack_over_quota() {
-        let replicas =
-            |count| Some(swarm_api::StackQuota { replicas: Some(count), ..Default::default() });
-        let problems = |stack: &str, used| {
-            let quota =
-                StackQuotaStatus { stack: stack.into(), limits: replicas(2), used: replicas(used) };
-            quota_findings(&quota).map(|finding| finding.problem).collect::<Vec<_>>()
-        };
-        assert!(problems("shop", 3)[0].starts_with("replicas 3 exceeds its quota of 2"));
-        assert!(problems("shop", 2).is_empty() && problems("", 3).is_empty());
-    }
+    fn each_node_is_described_once_by_its_newest_source() {
+        let node = |id: &str| Object { id: id.into(), ..Object::default() };
+        let mut probed = Report::default();
+        probed.add(&NODE_DOWN, node("w2"), "cached", "");
+        let mut listed = Report::default();
+        listed.add(&NODE_NOT_REPORTING, node("w1"), "outdated", "");
+        listed.add(&NODE_DOWN, node("w2"), "no heartbeat", "");
+        listed.add(&NODE_NOT_REPORTING, node("w3"), "no report", "");
+        listed.problems.push(Problem { node_id: "w1".into(), ..Problem::default() });
+        let nodes = vec![NodeDiagnosis { node_id: "w1".into(), ..NodeDiagnosis::default() }];
+        let mut report =
+            DiagnoseResponse { nodes, problems: probed.problems, ..Default::default() };
 
-    #[test]
-    fn reports_service_with_missing_tasks() {
-        let service = Service { id: "s".into(), ..Service::default() };
-        let counts = ServiceCounts { running: 1, desired: 3, ..ServiceCounts::default() };
-        let status =
-            |degraded| ServiceStatus { counts: Some(counts), degraded, ..Default::default() };
-        let response = |degraded| ListServicesResponse {
-            services: vec![service.clone()],
-            statuses: [("s".into(), status(degraded))].into(),
-            ..ListServicesResponse::default()
-        };
-        assert_eq!(degraded_service_findings(&response(true))[0].problem, "1 of 3 tasks running");
-        assert!(degraded_service_findings(&response(false)).is_empty());
+        merge(&mut report, listed.problems);
+
+        let causes: Vec<_> = report.problems.into_iter().map(|problem| problem.cause).collect();
+        assert_eq!(causes, ["no heartbeat", "no report"]);
     }
 }

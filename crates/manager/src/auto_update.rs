@@ -1,6 +1,8 @@
 //! Automatic image updates. The leader polls the registry of each service that has a policy, and updates the service as
 //! `service update --image` would, so its update and rollback settings apply. A check that finds nothing writes nothing.
 
+pub(crate) mod problems;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +14,13 @@ use swarm_api::auto_update::{self, TagVersion};
 use swarm_api::object::Stored;
 use swarm_api::sanitize;
 use swarm_api::time::from_nanos;
-use swarm_api::{AuditEvent, AutoUpdate, Finding, Node, Platform, Service};
+use swarm_api::{AuditEvent, AutoUpdate, Node, Platform, Service};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Store, Transaction, View};
 
 use crate::admission::{Admission, Review};
-use crate::control::service::auto_update::{failure, update_image};
+use crate::control::service::auto_update::update_image;
 use crate::image_query::ImageQuery;
 
 /// Maximum duration of one check.
@@ -27,8 +29,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Maximum length of a stored error in bytes.
 const MAX_ERROR_LEN: usize = 1000;
-/// Maximum number of services that `doctor` reports.
-const MAX_FINDINGS: usize = 50;
 
 /// Read access to image registries. Errors are messages for the user.
 pub trait ImageRegistry: Send + Sync {
@@ -214,17 +214,4 @@ impl ImageUpdater {
         };
         self.store.transact(self.clock.now_nanos(), write).await
     }
-}
-
-/// Returns a `doctor` finding for each service whose last check failed.
-pub(crate) fn findings(view: &View) -> Vec<Finding> {
-    let finding = |service: &Service| {
-        let (problem, remedy) = failure(service)?;
-        Some(Finding {
-            subject: format!("service {}", service.name()),
-            problem,
-            remedy: remedy.into(),
-        })
-    };
-    view.all::<Service>().filter_map(finding).take(MAX_FINDINGS).collect()
 }

@@ -5,6 +5,7 @@
 
 mod analysis;
 mod confidence;
+pub(crate) mod problems;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::{CanaryStatus, CanaryVerdict, Finding, Service, Task, TaskState};
+use swarm_api::{CanaryStatus, CanaryVerdict, Service, Task, TaskState};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_dispatcher::traffic::{StepId, TrafficRecords};
@@ -25,8 +26,6 @@ use self::step::Progress;
 
 /// Interval between evaluations.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of `doctor` findings.
-const MAX_FINDINGS: usize = 20;
 
 /// The latest comparison of each release, by service ID. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -180,22 +179,4 @@ impl CanaryAnalyzer {
         });
         write.await
     }
-}
-
-/// Reports the releases that wait for a user.
-pub(crate) fn findings(view: &View) -> Vec<Finding> {
-    let finding = |service: &Service| {
-        let name = service.spec_name();
-        let reason = service.update_status.as_ref().map_or("", |status| &status.reason);
-        Finding {
-            subject: format!("service {name}"),
-            problem: format!("the canary release is stalled: {reason}"),
-            remedy: format!(
-                "run 'swarmctl service promote {name}' or 'swarmctl service rollback {name}'; for \
-                 a service with little traffic, use larger steps, tolerances or timeouts"
-            ),
-        }
-    };
-    let stalled = view.all::<Service>().filter(|s| s.canary.is_some() && s.is_update_paused());
-    stalled.map(finding).take(MAX_FINDINGS).collect()
 }

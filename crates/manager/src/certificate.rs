@@ -6,10 +6,10 @@
 mod acme;
 mod admission;
 mod challenge;
-mod health;
 mod hook;
 mod inventory;
 mod order;
+pub(crate) mod problems;
 mod schedule;
 mod source;
 #[cfg(test)]
@@ -17,6 +17,5 @@ mod tests;
 
 pub(crate) use acme::AcmeController;
 pub(crate) use admission::check_writes;
-pub(crate) use health::{findings, problem};
 pub(crate) use inventory::CertificateInventory;
 pub(crate) use source::add_authority;

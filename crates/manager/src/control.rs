@@ -6,7 +6,8 @@
 
 use swarm_access::managers::Managers;
 use swarm_controller::clock::Clock;
-use swarm_raft_store::Store;
+use swarm_problem::Checks;
+use swarm_raft_store::{Store, View};
 
 mod acme;
 mod age_key;
@@ -27,10 +28,9 @@ mod dry_run;
 mod filter;
 pub(crate) mod image_authorization;
 mod in_use;
-pub(crate) mod incident;
 pub mod metrics;
 mod network;
-mod node;
+pub(crate) mod node;
 pub(crate) mod node_proxy;
 pub mod node_volumes;
 mod notification;
@@ -48,14 +48,14 @@ mod secret_config;
 pub(crate) mod service;
 pub(crate) mod snapshot;
 mod sops;
-mod stack;
+pub(crate) mod stack;
 mod stack_quota;
 mod status;
 mod task;
 #[cfg(test)]
 mod tests;
 mod trust_key;
-mod trust_policy;
+pub(crate) mod trust_policy;
 pub(crate) mod volume;
 pub mod watch;
 
@@ -64,13 +64,19 @@ pub use context::{AgeKeyPair, EncryptedFile, KeyCodec, KeyMaterial, Sops, SopsEr
 
 /// Implementation of the gRPC services of the control API.
 pub struct Control {
-    context: ControlContext,
+    pub(crate) context: ControlContext,
+    checks: Checks<View>,
 }
 
 impl Control {
     /// Creates a control service backed by `store`.
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
-        Self { context: ControlContext::new(store, managers, clock) }
+        Self { context: ControlContext::new(store, managers, clock), checks: Checks::default() }
+    }
+
+    /// Sets the checks from which notifications are derived.
+    pub(crate) fn with_checks(self, checks: Checks<View>) -> Self {
+        Self { checks, ..self }
     }
 
     /// Sets the sources of evidence for the trust policy.

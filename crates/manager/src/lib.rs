@@ -35,6 +35,7 @@ mod file_replication;
 mod image_query;
 mod leader;
 mod notify;
+pub mod problems;
 pub mod raft;
 pub mod scanner;
 pub mod simulation;

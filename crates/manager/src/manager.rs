@@ -26,10 +26,11 @@ use tonic::service::Routes;
 
 use crate::admission::{Admission, ImageVerifier};
 use crate::backup::upload::{RepositoryClient, SnapshotUploader};
-use crate::control::Sops;
+use crate::control::{Control, Sops};
 use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::state::LeaderState;
 use crate::leader::term::{TermControllers, TermRunner};
+use crate::problems::{self, ProblemList};
 use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use crate::raft::join::{RAFT_DIR, Remotes, new_raft_id};
 use crate::raft::not_ready::{NotReadyReason, PeerFailures};
@@ -145,6 +146,7 @@ struct ManagerInner {
     audit_recorder: Recorder,
     canaries: crate::canary::CanaryStatuses,
     inventory: Inventory,
+    problems: ProblemList,
     uploader: Option<Arc<SnapshotUploader>>,
     sops: Option<Arc<dyn Sops>>,
     scanner: Option<ClusterScanner>,
@@ -185,6 +187,17 @@ impl Manager {
         let (scan_dir, clock) = (config.state_dir.join(SCAN_DIR), config.clock.clone());
         let inventory = Inventory::new(replica.store(), clock, scan_dir, cancel.clone());
         let verifier = config.storage.as_ref().map(|s| s.verifier.clone());
+        let admission = Admission::new(verifier, Some(Arc::new(inventory.clone())));
+        let members = managers::Managers::Replicated(replica.clone());
+        let control = Control::new(replica.store(), members, config.clock.clone())
+            .with_admission(admission.clone())
+            .with_credentials(config.credentials.clone());
+        let problems = ProblemList {
+            store: replica.store(),
+            clock: config.clock.clone(),
+            checks: problems::all_checks(control.context, inventory.clone()),
+            leader_state: leader_state.subscribe(),
+        };
         let manager = Self(Arc::new(ManagerInner {
             replica: replica.clone(),
             clock: config.clock.clone(),
@@ -194,7 +207,8 @@ impl Manager {
                 s.cluster_scanner(&replica, new_peers(), &identity.node_id, &config.clock)
             }),
             key_codec: config.storage.as_ref().map(|s| s.key_codec.clone()),
-            admission: Admission::new(verifier, Some(Arc::new(inventory.clone()))),
+            admission,
+            problems,
             inventory,
             peers: new_peers(),
             announcer: Announcer {

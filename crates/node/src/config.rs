@@ -12,6 +12,7 @@ mod error;
 mod file;
 mod key;
 mod load;
+pub mod problems;
 mod rules;
 pub mod running;
 

@@ -16,6 +16,7 @@ use swarm_ca::ApiTls;
 use swarm_docker_api::ClusterReferences;
 use swarm_engine::{Engine, EngineConfig};
 use swarm_log_forwarder::{DefaultDriver, ForwarderConfig, LogForwarder};
+use swarm_problem::Checks;
 use swarm_standalone::Containers;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -82,6 +83,10 @@ pub struct Host {
     pub api_tls: watch::Sender<Option<ApiTls>>,
     /// Controller for followed stacks, set once the APIs that it uses are served.
     pub gitops: watch::Sender<Option<Arc<swarm_gitops::Syncer>>>,
+    /// Controllers of the local manager. Empty unless one is running.
+    pub controllers: watch::Sender<swarm_controller::Statuses>,
+    /// Checks of the components above.
+    pub checks: Checks<Arc<Host>>,
     /// Trace exporter.
     pub traces: Traces,
     /// Metrics of the calls served by this node.
@@ -155,6 +160,8 @@ impl Host {
             network,
             docker_handler: HandlerCell::default(),
             containers: OnceLock::new(),
+            controllers: watch::Sender::default(),
+            checks: crate::problems::host_checks(),
             api_tls: watch::Sender::new(None),
             traces: Traces::open(&args)?,
             rpc_metrics: RpcMetrics::default(),

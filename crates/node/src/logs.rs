@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_agent::doctor::ManagerCheck;
-use swarm_log_forwarder::LogForwarder;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -49,12 +47,4 @@ async fn apply_cluster_settings(host: &Host) {
             () = sleep(MEMBERSHIP_INTERVAL), if is_waiting => {}
         }
     }
-}
-
-/// Adds the problems of the log forwarder to `check`.
-pub fn with_doctor_check(logs: Arc<LogForwarder>, check: ManagerCheck) -> ManagerCheck {
-    Box::new(move || {
-        let (findings, others) = (logs.findings(), check());
-        Box::pin(async move { [others.await, findings].concat() })
-    })
 }

@@ -33,6 +33,7 @@ mod membership;
 mod metrics;
 mod network;
 mod node_service;
+mod problems;
 mod recover;
 mod registry;
 mod registry_storage;

@@ -9,6 +9,7 @@ mod controller;
 mod events;
 mod http_proxy;
 mod node;
+mod problems;
 mod registry;
 mod server;
 mod vulnerability;
@@ -66,8 +67,13 @@ impl Exporter {
             None => None,
         };
         let node = self.node_metrics(member.as_ref()).await?;
-        let collection =
-            swarm_budget::spawn_blocking(move || manager.map(|manager| manager.metrics()));
+        let problems = match &manager {
+            Some(manager) => manager.problems().await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let collection = swarm_budget::spawn_blocking(move || {
+            manager.map(|manager| Metrics { problems, ..manager.metrics() })
+        });
         let cluster = collection.await.context("failed to collect cluster metrics")?;
         Ok(render(&node, cluster.as_ref())?)
     }

@@ -12,10 +12,12 @@ use swarm_api::{
     UnlockRequest, UnlockResponse, audit,
 };
 use swarm_manager::raft::discovery::AnnounceResult;
+use swarm_problem::Depth;
 use tonic::{Request, Response, Status};
 
 use crate::host::STOPPING;
 use crate::membership::{LOCKED_MESSAGE, LockedState, Member, Membership, with_default_port};
+use crate::problems::check_host;
 use crate::shutdown::Shutdown;
 
 /// Maximum number of addresses in a manager discovery request. Exceeds any realistic manager count.
@@ -145,13 +147,13 @@ impl NodeControl for NodeService {
             Err(status) => status,
         };
         // Standalone containers also run on a host that is not in a cluster.
-        let containers = self.membership.host.containers.get();
-        let findings = containers.map(|containers| containers.findings()).unwrap_or_default();
-        if findings.is_empty() {
+        let report = check_host(self.membership.host.clone(), Depth::ChecksAndProbes).await;
+        let problems = report.problems;
+        if problems.is_empty() {
             return Err(not_a_member);
         }
         let skipped_checks = vec![format!("cluster checks: {}", not_a_member.message())];
-        Ok(Response::new(DiagnoseResponse { findings, skipped_checks, ..Default::default() }))
+        Ok(Response::new(DiagnoseResponse { problems, skipped_checks, ..Default::default() }))
     }
 
     async fn set_managers(

@@ -1,12 +1,10 @@
-//! Reloads the configuration on SIGHUP, and reports its state to `doctor`.
+//! Reloads the configuration on SIGHUP.
 
 use std::sync::Arc;
 
-use swarm_agent::doctor::ManagerCheck;
 use swarm_docker_api::Api;
 use tokio::signal::unix::Signal;
 
-use crate::config::running::RunningConfig;
 use crate::host::Host;
 
 /// Reloads the configuration for each signal until the daemon stops. A panic is fatal for the daemon.
@@ -25,16 +23,4 @@ pub fn spawn(host: &Arc<Host>, mut hangups: Signal, api: Api) {
             fatal.send_replace(Some(format!("configuration reload failed: {error}")));
         }
     });
-}
-
-/// Adds the problems of the configuration file to `check`.
-pub fn with_doctor_check(config: RunningConfig, check: ManagerCheck) -> ManagerCheck {
-    Box::new(move || {
-        let (config, others) = (config.clone(), check());
-        Box::pin(async move {
-            let mut findings = others.await;
-            findings.extend(config.findings().await);
-            findings
-        })
-    })
 }

@@ -12,8 +12,8 @@ use futures::StreamExt;
 use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, Task};
 use swarm_dns::stub::RESOLVER_ADDR;
 use swarm_overlay_net::find_unreachable;
+use swarm_problem::{Kind, Object, Report, Severity};
 
-use super::Findings;
 use super::path_monitor::PathMonitor;
 use super::summary::{MAX_LISTED, abbreviate};
 use crate::assignment::Assignments;
@@ -26,6 +26,22 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_REMOTE_TASKS: usize = 128;
 /// Maximum number of containers checked concurrently. Each check uses a thread.
 const MAX_CONCURRENCY: usize = 16;
+
+pub(super) const DNS_LOOKUP_FAILED: Kind = Kind::new(
+    "dns-lookup-failed",
+    Severity::Error,
+    "The name of a service does not resolve to its addresses in a container.",
+);
+pub(super) const VIRTUAL_IP_UNREACHABLE: Kind = Kind::new(
+    "virtual-ip-unreachable",
+    Severity::Error,
+    "A container cannot reach the virtual IP of a service.",
+);
+pub(super) const TASKS_UNREACHABLE: Kind = Kind::new(
+    "tasks-unreachable",
+    Severity::Error,
+    "A container cannot reach other tasks on its network.",
+);
 
 /// Names and addresses to check from one container.
 #[derive(Debug, Default)]
@@ -50,17 +66,17 @@ pub(super) async fn check(
     networks: &Networks,
     monitor: &PathMonitor,
     assignments: &Assignments,
-) -> Findings {
+) -> Report {
     let local_tasks: BTreeSet<String> = networks.sandbox_ids().await.into_iter().collect();
     let mut checked_networks = BTreeSet::new();
     let tasks = assignments.tasks.values().filter(|task| local_tasks.contains(&task.id));
     let task_checks: Vec<(Arc<Task>, PlannedChecks)> = tasks
         .map(|task| (task.clone(), plan_checks(assignments, monitor, task, &mut checked_networks)))
         .collect();
-    let mut findings = Findings::default();
+    let mut report = Report::default();
     for (_, checks) in &task_checks {
-        checks.names.iter().for_each(|_| findings.count_check("names"));
-        checks.addresses.iter().for_each(|_| findings.count_check("addresses"));
+        checks.names.iter().for_each(|_| report.count("names"));
+        checks.addresses.iter().for_each(|_| report.count("addresses"));
     }
     let probes = task_checks.into_iter().map(|(task, checks)| {
         let networks = networks.clone();
@@ -72,14 +88,14 @@ pub(super) async fn check(
     let mut results = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
     while let Some((task, failures)) = results.next().await {
         match failures {
-            Ok(failures) => add_findings(assignments, &task, failures, &mut findings),
+            Ok(failures) => add_problems(assignments, &task, failures, &mut report),
             // The container exited after it was listed.
             Err(error) => {
                 tracing::debug!(task = %task.id, %error, "failed to run checks inside container")
             }
         }
     }
-    findings
+    report
 }
 
 /// Returns the checks for a task. The first container in a network checks all endpoints; later containers check only
@@ -191,17 +207,13 @@ fn format_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-fn add_findings(
-    assignments: &Assignments,
-    task: &Task,
-    failures: Failures,
-    findings: &mut Findings,
-) {
+fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, report: &mut Report) {
     let from = format!("from task {}", task.full_name());
     for (name, reason) in failures.names {
         let remedy =
             "if the problem persists, restart swarmd on this node; containers keep running";
-        findings.add(format!("DNS name {name}"), format!("{from}, {reason}"), remedy);
+        let object = Object::named("DNS name", name);
+        report.add(&DNS_LOOKUP_FAILED, object, format!("{from}, {reason}"), remedy);
     }
     // Group by network and node, because packet loss between two nodes affects every task on the remote node.
     let mut unreachable: BTreeMap<&str, TasksByNode<'_>> = BTreeMap::new();
@@ -215,9 +227,14 @@ fn add_findings(
         }
         if has_failed(&endpoint.virtual_ip) {
             let (service, address) = (&endpoint.service_name, &endpoint.virtual_ip);
-            let subject = format!("virtual IP {address} of service {service}");
+            let object = Object::named("virtual IP", format!("{address} of service {service}"));
             let remedy = "check that the service's tasks are running: swarmctl service ps";
-            findings.add(subject, format!("{from}, the address is unreachable"), remedy);
+            report.add(
+                &VIRTUAL_IP_UNREACHABLE,
+                object,
+                format!("{from}, the address is unreachable"),
+                remedy,
+            );
         }
         for backend in ready_backends(endpoint).filter(|backend| has_failed(&backend.address)) {
             let peer = assignments.peers.get(&backend.node_id);
@@ -227,29 +244,35 @@ fn add_findings(
         }
     }
     for (network, nodes) in unreachable {
-        add_unreachable_tasks(network, nodes, &from, findings);
+        add_unreachable_tasks(network, nodes, &from, report);
     }
 }
 
-fn add_unreachable_tasks(
-    network: &str,
-    nodes: TasksByNode<'_>,
-    from: &str,
-    findings: &mut Findings,
-) {
+fn add_unreachable_tasks(network: &str, nodes: TasksByNode<'_>, from: &str, report: &mut Report) {
     if nodes.len() > MAX_LISTED {
-        let subject =
-            format!("network {network}: tasks on {}", abbreviate(nodes.into_keys().collect()));
+        let hostnames = abbreviate(nodes.into_keys().collect());
+        let object = Object::named("network", format!("{network}: tasks on {hostnames}"));
         let remedy = "check the firewall rules and routes in that task and on this node";
-        return findings.add(subject, format!("{from}, the tasks are unreachable"), remedy);
+        report.add(
+            &TASKS_UNREACHABLE,
+            object,
+            format!("{from}, the tasks are unreachable"),
+            remedy,
+        );
+        return;
     }
-    // The source is omitted, so that all nodes that observe the fault report the same finding.
+    // The source is omitted, so that all nodes that observe the fault report the same problem.
     for (hostname, tasks) in nodes {
         let (count, first) = (tasks.len(), tasks[0]);
-        let subject = format!("network {network}: {count} task(s) on {hostname}, such as {first}");
+        let name = format!("{network}: {count} task(s) on {hostname}, such as {first}");
         let remedy =
             "check the firewall rules and routes in the tasks, and run 'swarmctl network verify'";
-        findings.add(subject, "the tasks are unreachable from other containers", remedy);
+        report.add(
+            &TASKS_UNREACHABLE,
+            Object::named("network", name),
+            "the tasks are unreachable from other containers",
+            remedy,
+        );
     }
 }
 

@@ -1,24 +1,44 @@
 //! Problems of the node's HTTP proxy.
 
-use super::Findings;
-use crate::assignment::Assignments;
-use crate::http_proxy::Report;
+use swarm_problem::{Check, Kind, Object, Report, Severity};
 
-const SUBJECT: &str = "HTTP proxy";
+use super::Doctor;
 
-pub(super) fn check(report: &Report, assignments: &Assignments) -> Findings {
-    let mut findings = Findings::default();
-    if assignments.http.settings.is_none() {
-        return findings;
+const PROXY: &str = "HTTP proxy";
+
+const HTTP_PROXY_FAILED: Kind = Kind::new(
+    "http-proxy-failed",
+    Severity::Error,
+    "The HTTP proxy of a node cannot start or listen.",
+);
+const HTTP_PROXY_CONFIG_INVALID: Kind = Kind::new(
+    "http-proxy-config-invalid",
+    Severity::Error,
+    "The HTTP proxy of a node cannot apply a route.",
+);
+
+pub(super) struct ProxyErrors;
+
+impl Check<Doctor> for ProxyErrors {
+    fn kinds(&self) -> &'static [Kind] {
+        &[HTTP_PROXY_FAILED, HTTP_PROXY_CONFIG_INVALID]
     }
-    findings.count_check("HTTP proxy");
-    for error in &report.errors {
-        let remedy = "if another program uses a port, stop it or change the HTTP ports or nodes \
-                      with 'swarmctl update'; otherwise, check the log of swarmd on that node";
-        findings.add(SUBJECT, error.as_str(), remedy);
+
+    fn check(&self, node: &Doctor, _now: i64, report: &mut Report) {
+        if node.current_assignments().http.settings.is_none() {
+            return;
+        }
+        report.count(PROXY);
+
+        let state = node.http_proxy.state().borrow().report.clone();
+        for error in &state.errors {
+            let remedy = "if another program uses a port, stop it or change the HTTP ports or nodes \
+                          with 'swarmctl update'; otherwise, check the log of swarmd on that node";
+            report.add(&HTTP_PROXY_FAILED, Object::only(PROXY), error, remedy);
+        }
+        for error in &state.config_errors {
+            let remedy = "correct the route, or the secret that it refers to";
+            report.add(&HTTP_PROXY_CONFIG_INVALID, Object::only(PROXY), error, remedy);
+        }
     }
-    for error in &report.config_errors {
-        findings.add(SUBJECT, error.as_str(), "correct the route, or the secret that it refers to");
-    }
-    findings
 }

@@ -9,8 +9,8 @@ use futures::StreamExt;
 use swarm_api::time::to_std;
 use swarm_api::{NetworkAssignment, NetworkProbeResult, NetworkSpec, PeerAssignment, PeerPath};
 use swarm_overlay_net::NetError;
+use swarm_problem::{Kind, Object, Report, Severity};
 
-use super::Findings;
 use super::summary::{MAX_LISTED, abbreviate};
 use crate::assignment::Assignments;
 use crate::doctor::path_monitor::PathMonitor;
@@ -19,6 +19,17 @@ use crate::doctor::path_monitor::PathMonitor;
 const MAX_CONCURRENCY: usize = 16;
 /// Handshake age above which a tunnel is considered down. An active tunnel rekeys more often.
 const MAX_HANDSHAKE_AGE: Duration = Duration::from_secs(180);
+
+pub(super) const PATH_BROKEN: Kind = Kind::new(
+    "path-broken",
+    Severity::Error,
+    "Packets to another node are lost, limited in size or not authenticated.",
+);
+pub(super) const PATH_NOT_PROBED: Kind = Kind::new(
+    "path-not-probed",
+    Severity::Unknown,
+    "A node cannot send probe packets on a network.",
+);
 
 /// A problem on the path to a node, with a suggested fix.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,8 +42,8 @@ struct PathProblem {
 /// Names of the affected networks, by problem.
 type Problems = BTreeMap<PathProblem, Vec<String>>;
 
-pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> Findings {
-    let mut findings = Findings::default();
+pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> Report {
+    let mut report = Report::default();
     let overlays: Vec<Arc<NetworkAssignment>> =
         assignments.networks.values().filter(|network| network.vni != 0).cloned().collect();
     let probes = overlays.into_iter().map(|network| {
@@ -47,23 +58,28 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> F
     while let Some((network, outcome)) = probes.next().await {
         match outcome {
             Ok(probe) => {
-                probe.paths.iter().for_each(|_| findings.count_check("paths between nodes"));
+                probe.paths.iter().for_each(|_| report.count("paths between nodes"));
                 add_problems(assignments, &network, &probe, monitor, &mut problems);
             }
             // The network is not up, which is reported separately.
             Err(NetError::UnknownNetwork(_)) => {}
             Err(error) => {
-                let subject = format!("network {}", network.name);
-                findings.add(subject, error.to_string(), "check the swarmd log on this node");
+                let object = Object::named("network", &network.name);
+                report.add(
+                    &PATH_NOT_PROBED,
+                    object,
+                    error.to_string(),
+                    "check the swarmd log on this node",
+                );
             }
         }
     }
-    report(problems, &mut findings);
-    findings
+    summarize(problems, &mut report);
+    report
 }
 
-/// Adds a finding for each path, or a single one if many paths of the same networks have the same problem.
-fn report(problems: Problems, findings: &mut Findings) {
+/// Adds a problem for each path, or a single one if many paths of the same networks have the same problem.
+fn summarize(problems: Problems, report: &mut Report) {
     let mut groups: BTreeMap<(String, String), Vec<PathProblem>> = BTreeMap::new();
     for (path, mut networks) in problems {
         networks.sort_unstable();
@@ -78,11 +94,13 @@ fn report(problems: Problems, findings: &mut Findings) {
                 paths[0].hostname,
                 paths[0].remedy
             );
-            findings.add(format!("paths to {hostnames} (network {networks})"), problem, remedy);
+            let object = Object::named("paths", format!("to {hostnames} (network {networks})"));
+            report.add(&PATH_BROKEN, object, problem, remedy);
             continue;
         }
         for PathProblem { hostname, problem, remedy } in paths {
-            findings.add(format!("path to {hostname} (network {networks})"), problem, remedy);
+            let object = Object::named("path", format!("to {hostname} (network {networks})"));
+            report.add(&PATH_BROKEN, object, problem, remedy);
         }
     }
 }
@@ -198,9 +216,10 @@ mod tests {
             (PathProblem { hostname, problem: problem.into(), remedy }, vec!["net".to_owned()])
         };
         let problems = (1..50).map(|n| path(n, "no reply")).chain([path(50, "small MTU")]);
-        let mut findings = Findings::default();
-        report(problems.collect(), &mut findings);
-        let subjects: Vec<&str> = findings.problems.iter().map(|f| f.subject.as_str()).collect();
+        let mut report = Report::default();
+        summarize(problems.collect(), &mut report);
+        let subjects: Vec<String> =
+            report.problems.iter().map(|problem| problem.subject()).collect();
         assert_eq!(
             subjects,
             ["paths to w01, w02, w03 and 46 more (network net)", "path to w50 (network net)"]

@@ -6,11 +6,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use swarm_api::{EndpointAssignment, PortConfig, Protocol};
+use swarm_problem::{Kind, Object, Probe, Report, Severity};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::Findings;
+use super::Doctor;
 use crate::assignment::Assignments;
 
 /// Connection timeout. Allows for the retransmission of a lost SYN after one second.
@@ -27,14 +29,31 @@ struct PublishedPort {
     target_port: u32,
 }
 
-pub(super) async fn check(
-    assignments: &Assignments,
-    local_id: &str,
-    local_address: &str,
-) -> Findings {
-    let mut findings = Findings::default();
+const PUBLISHED_PORT_UNREACHABLE: Kind = Kind::new(
+    "published-port-unreachable",
+    Severity::Error,
+    "A published TCP port accepts no connections, although a task is ready.",
+);
+
+pub(super) struct PublishedPorts;
+
+impl Probe<Doctor> for PublishedPorts {
+    fn kinds(&self) -> &'static [Kind] {
+        &[PUBLISHED_PORT_UNREACHABLE]
+    }
+
+    fn probe<'a>(&'a self, node: &'a Doctor) -> BoxFuture<'a, Report> {
+        Box::pin(async move {
+            let node_id = node.credentials.identity().node_id.clone();
+            check(&node.current_assignments(), &node_id, &node.node_info.data_path_addr).await
+        })
+    }
+}
+
+async fn check(assignments: &Assignments, local_id: &str, local_address: &str) -> Report {
+    let mut report = Report::default();
     let ports = expected_open_ports(assignments, local_id, local_address);
-    ports.iter().for_each(|_| findings.count_check("published ports"));
+    ports.iter().for_each(|_| report.count("published ports"));
     let attempts = ports.into_iter().map(|port| async move {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(port.addr)).await;
         let reason = match connected {
@@ -50,14 +69,19 @@ pub(super) async fn check(
         else {
             continue;
         };
-        let subject = format!("published port {addr} of {node_name} (service {service})");
+        let name = format!("{addr} of {node_name} (service {service})");
         let remedy = format!(
             "check that the tasks listen on port {target_port} on all addresses and that no \
              firewall blocks the port"
         );
-        findings.add(subject, reason, remedy);
+        report.add(
+            &PUBLISHED_PORT_UNREACHABLE,
+            Object::named("published port", name),
+            reason,
+            remedy,
+        );
     }
-    findings
+    report
 }
 
 /// Returns the ports expected to be open, which belong to services with at least one ready task.

@@ -5,12 +5,14 @@ use std::io;
 use std::net::{SocketAddr, SocketAddrV4};
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use swarm_api::{HttpBackend, HttpServiceAssignment};
 use swarm_overlay_net::kernel::netns::NetNs;
+use swarm_problem::{Kind, Object, Probe, Report, Severity};
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
-use super::Findings;
+use super::Doctor;
 use super::ports::{CONNECT_TIMEOUT, MAX_CONCURRENCY};
 use crate::assignment::Assignments;
 use crate::networks::Networks;
@@ -18,9 +20,27 @@ use crate::networks::Networks;
 /// Maximum number of connection attempts, which bounds the duration of the check.
 const MAX_TARGETS: usize = 256;
 
-pub(super) async fn check(networks: &Networks, assignments: &Assignments) -> Findings {
-    let mut findings = Findings::default();
-    let Some(namespace) = networks.ingress_namespace(assignments) else { return findings };
+const ROUTE_PORT_UNREACHABLE: Kind = Kind::new(
+    "route-port-unreachable",
+    Severity::Error,
+    "The HTTP proxy cannot connect to the container port of a route.",
+);
+
+pub(super) struct RoutePorts;
+
+impl Probe<Doctor> for RoutePorts {
+    fn kinds(&self) -> &'static [Kind] {
+        &[ROUTE_PORT_UNREACHABLE]
+    }
+
+    fn probe<'a>(&'a self, node: &'a Doctor) -> BoxFuture<'a, Report> {
+        Box::pin(async move { check(&node.networks, &node.current_assignments()).await })
+    }
+}
+
+async fn check(networks: &Networks, assignments: &Assignments) -> Report {
+    let mut report = Report::default();
+    let Some(namespace) = networks.ingress_namespace(assignments) else { return report };
     let mut attempts = Vec::new();
     for service in assignments.http.services.values() {
         let is_local = |backend: &HttpBackend| assignments.tasks.contains_key(&backend.task_id);
@@ -31,7 +51,7 @@ pub(super) async fn check(networks: &Networks, assignments: &Assignments) -> Fin
     }
     let mut attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
     while let Some((service, address, outcome)) = attempts.next().await {
-        findings.count_check("route ports");
+        report.count("route ports");
         if let Err(error) = outcome {
             let remedy = format!(
                 "check that the tasks listen on port {} on all addresses, or correct the port of \
@@ -39,10 +59,11 @@ pub(super) async fn check(networks: &Networks, assignments: &Assignments) -> Fin
                 address.port()
             );
             let problem = format!("the HTTP proxy cannot connect to {address}: {error}");
-            findings.add(format!("routes of service {service}"), problem, remedy);
+            let object = Object::named("routes", format!("of service {service}"));
+            report.add(&ROUTE_PORT_UNREACHABLE, object, problem, remedy);
         }
     }
-    findings
+    report
 }
 
 /// Returns each port to which requests are forwarded, with the address of one task. A task on this node is preferred.

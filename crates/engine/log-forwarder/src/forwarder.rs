@@ -10,7 +10,7 @@ use std::{fs, io};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use swarm_api::log_driver::destination::Delivery;
-use swarm_api::{Finding, LogDriver, LogExport};
+use swarm_api::{LogDriver, LogExport};
 use swarm_engine::{
     ContainerAction, ContainerEvent, ContainerSpec, ContainerState, Engine, LogDrivers, Owner,
     Phase,
@@ -147,11 +147,6 @@ impl LogForwarder {
     /// Returns the statistics of each driver that has been used.
     pub fn stats(&self) -> BTreeMap<&'static str, DriverStats> {
         self.shared.stats.snapshot()
-    }
-
-    /// Returns the current delivery problems.
-    pub fn findings(&self) -> Vec<Finding> {
-        self.shared.stats.findings()
     }
 
     fn resume_retained(&self) -> io::Result<()> {

@@ -13,6 +13,7 @@ mod forwarder;
 mod http;
 mod options;
 mod origin;
+pub mod problems;
 mod protocol;
 mod sink;
 mod socket;

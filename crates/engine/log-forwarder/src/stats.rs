@@ -2,13 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
-use swarm_api::Finding;
-
-/// Time for which dropped lines are reported as a problem.
-const DROP_REPORT_PERIOD: Duration = Duration::from_secs(3600);
 
 /// Statistics of one driver since the daemon started.
 #[derive(Debug, Clone, Default)]
@@ -21,7 +17,7 @@ pub struct DriverStats {
     pub errors: u64,
     /// The last error of each container whose delivery is failing, by container ID.
     pub failures: BTreeMap<String, String>,
-    last_drop: Option<Instant>,
+    pub(crate) last_drop: Option<Instant>,
 }
 
 /// Why lines were not delivered.
@@ -71,32 +67,5 @@ impl Stats {
 
     pub fn snapshot(&self) -> BTreeMap<&'static str, DriverStats> {
         self.0.lock().clone()
-    }
-
-    pub fn findings(&self) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        for (driver, stats) in self.0.lock().iter() {
-            let mut add = |problem, remedy: &str| {
-                let subject = format!("{driver} log forwarding");
-                findings.push(Finding { subject, problem, remedy: remedy.to_owned() });
-            };
-            if let Some((id, error)) = stats.failures.first_key_value() {
-                let (count, id) = (stats.failures.len(), crate::options::short_id(id));
-                add(
-                    format!("delivery fails for {count} container(s), such as {id}: {error}"),
-                    "check that the receiver is running and reachable from this node",
-                );
-            }
-            if stats.last_drop.is_some_and(|time| time.elapsed() < DROP_REPORT_PERIOD) {
-                let reasons = stats.dropped.iter().filter(|(_, lines)| **lines > 0);
-                let reasons: Vec<_> = reasons.map(|(name, n)| format!("{name}: {n}")).collect();
-                add(
-                    format!("lines were dropped before delivery ({})", reasons.join(", ")),
-                    "check the receiver, or enlarge the local log with the cache-max-size or \
-                     max-size log option",
-                );
-            }
-        }
-        findings
     }
 }

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use swarm_api::Finding;
 use swarm_engine::{ContainerAction, ContainerState, EngineError, HealthState, Phase};
 use swarm_throttle::Backoff;
 use tokio::sync::broadcast::error::RecvError;
@@ -25,8 +24,6 @@ const MANAGER_RETRY_DELAY: Duration = Duration::from_secs(2);
 const DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which a waiting container checks its dependencies.
 const DEPENDENCY_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Number of consecutive failed starts from which `doctor` reports a container that is still being retried.
-const REPORTED_FAILURES: u32 = 3;
 
 /// Options of an automatic start.
 #[derive(Debug, Default)]
@@ -61,35 +58,6 @@ impl Containers {
         self.spawn_start(id, start, token);
     }
 
-    /// Returns a `doctor` finding for each container that its restart policy fails to start, or for a host shutdown,
-    /// which prevents all starts.
-    pub fn findings(&self) -> Vec<Finding> {
-        if self.inner.host_shutdown.is_cancelled() {
-            return vec![Finding {
-                subject: "host".to_owned(),
-                problem: "'swarmd shutdown' was run, so no container can start".to_owned(),
-                remedy: "unless the host is shutting down, restart swarmd on that node".to_owned(),
-            }];
-        }
-        let finding = |container: ContainerState| {
-            let attempts = self.entry(&container.id).state.lock().failed_starts;
-            let is_retried = self.has_pending_start(&container.id);
-            if attempts == 0 || (is_retried && attempts < REPORTED_FAILURES) {
-                return None;
-            }
-            let settings = ContainerSettings::from_container(&container);
-            let (name, error) = (&container.name, settings.failure?.message);
-            let remedy = match is_retried {
-                true => format!("fix the cause, or run 'swarmctl stop {name}' to end the retries"),
-                false => format!("fix the cause and run 'swarmctl start {name}'"),
-            };
-            let problem = format!("failed to start (attempt {attempts}): {error}");
-            let subject = format!("container {name}");
-            (!settings.was_stopped).then_some(Finding { subject, problem, remedy })
-        };
-        self.list_standalone().into_iter().filter_map(finding).collect()
-    }
-
     fn new_restart_token(&self, id: &str) -> CancellationToken {
         self.cancel_restart(id);
         let token = self.inner.host_shutdown.child_token();
@@ -97,7 +65,7 @@ impl Containers {
         token
     }
 
-    fn has_pending_start(&self, id: &str) -> bool {
+    pub(crate) fn has_pending_start(&self, id: &str) -> bool {
         self.entry(id).state.lock().restart_token.as_ref().is_some_and(|t| !t.is_cancelled())
     }
 

@@ -32,6 +32,7 @@ pub mod host_config;
 mod links;
 mod name_files;
 pub mod order;
+pub mod problems;
 mod remove;
 pub mod restart;
 mod shared_network;

@@ -22,5 +22,5 @@ mod tests;
 
 pub use controller::{Controller, JobError, Jobs, Next};
 pub use list::Controllers;
-pub use problems::CONTROLLER_FAILING;
+pub use problems::FailingJobs;
 pub use status::{Failure, FailureKind, Status, Statuses};

@@ -1,15 +1,28 @@
 //! Reports failing jobs in the list of problems.
 
 use swarm_api::time::timestamp;
-use swarm_problem::{Kind, Object, Report, Severity};
+use swarm_problem::{Check, Kind, Object, Report, Severity};
 
 use crate::status::{FailureKind, Statuses};
 
-pub const CONTROLLER_FAILING: Kind = Kind::new(
+const CONTROLLER_FAILING: Kind = Kind::new(
     "controller-failing",
     Severity::Error,
     "A background job of a manager has panicked, timed out or failed three times in a row.",
 );
+
+/// Each manager reports its own jobs, as problems of its node.
+pub struct FailingJobs;
+
+impl Check<Statuses> for FailingJobs {
+    fn kinds(&self) -> &'static [Kind] {
+        &[CONTROLLER_FAILING]
+    }
+
+    fn check(&self, statuses: &Statuses, _now: i64, report: &mut Report) {
+        statuses.report(report);
+    }
+}
 
 impl Statuses {
     /// Adds a problem for each job that needs attention.

@@ -21,6 +21,7 @@ mod liveness;
 pub mod logs;
 mod pacing;
 mod peer_list;
+mod problems;
 mod progress;
 mod register;
 mod session;
@@ -276,6 +277,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         register::ensure_ready(&self.shared, &session).await?;
         let request = request.into_inner();
         let now = self.shared.clock.now_nanos();
+        if let Some(report) = &request.problems {
+            problems::record(&session, report, now);
+        }
         if let Some(usage) = request.usage {
             self.shared.usage.add_report(&view, &session.node_id, now, usage, request.tasks);
         }

@@ -35,6 +35,8 @@ pub(super) struct Session {
     /// IDs of the former backends to which the node has packets in flight or HTTP requests.
     draining_tasks: watch::Sender<BTreeSet<String>>,
     deadline: Mutex<Instant>,
+    /// The latest problems of the node, with the time of their receipt.
+    pub(crate) problems: Mutex<Option<(Instant, Vec<swarm_api::Problem>)>>,
     /// Cached lease requirement, with the singleton change count at which it was computed.
     lease_cache: Mutex<Option<(u64, bool)>>,
     /// Time of the last write caused by a heartbeat.
@@ -223,6 +225,7 @@ impl Sessions {
             settled: watch::Sender::new(0),
             draining_tasks: watch::Sender::default(),
             deadline: Mutex::new(Instant::now() + grace),
+            problems: Mutex::default(),
             lease_cache: Mutex::default(),
             last_write: Mutex::default(),
             wake_limiter: Mutex::default(),

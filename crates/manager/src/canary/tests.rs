@@ -2,6 +2,7 @@ use swarm_api::{
     CanaryConfig, CanaryState, HttpRoute, HttpTraffic, Node, ServiceSpec, UpdateState, UpdateStatus,
 };
 use swarm_dispatcher::traffic::TrafficReport;
+use swarm_problem::Check;
 use swarm_raft_store::StoreError;
 use tokio::time::advance;
 
@@ -97,7 +98,7 @@ async fn new_leader_measures_the_step_again() {
 #[tokio::test(start_paused = true)]
 async fn paused_release_can_only_fail() {
     let store = store(UpdateState::UpdatePaused).await;
-    assert_eq!(findings(&store.view()).len(), 1);
+    assert_eq!(problems::StalledCanaries.problems(&store.view(), 0).len(), 1);
     let leader = new_leader(&store).await;
     leader.report(0);
     assert_eq!(leader.verdict_after(INTERVAL).await, None);

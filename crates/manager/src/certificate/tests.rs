@@ -8,9 +8,11 @@ use swarm_api::time::{from_nanos, nanos, unix_nanos};
 use swarm_api::*;
 use swarm_ca::http::HttpAuthority;
 use swarm_dispatcher::{AssignmentKey, node_assignments};
+use swarm_problem::Check;
 use swarm_raft_store::{Store, Transaction};
 
-use super::{check_writes, findings, inventory, schedule, source};
+use super::problems::Certificates;
+use super::{check_writes, inventory, schedule, source};
 
 const HOST: &str = "shop.example.com";
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -131,10 +133,12 @@ async fn acme_state_survives_redeployment_until_retention_ends() {
     let error = AcmeError::new(CertificateProblem::Connection, "timeout");
     schedule::record_failure(&mut certificate, &error, now);
     world.write(|tx| Ok(tx.update(certificate.clone())?)).await.unwrap();
-    let [finding] = &findings(&world.store.view(), now)[..] else { panic!("expected one finding") };
-    assert!(finding.problem.contains("timeout") && finding.remedy.contains("next attempt"));
+    let [problem] = &Certificates.problems(&world.store.view(), now)[..] else {
+        panic!("expected one problem")
+    };
+    assert!(problem.cause.contains("timeout") && problem.remedy.contains("next attempt"));
     world.remove_route().await;
-    assert!(!world.is_assigned() && findings(&world.store.view(), now).is_empty());
+    assert!(!world.is_assigned() && Certificates.problems(&world.store.view(), now).is_empty());
     world.add_route(None).await.unwrap();
     assert_eq!(world.certificate().unwrap().failure, certificate.failure);
     world.remove_route().await;
@@ -156,7 +160,7 @@ async fn backoff_survives_another_issuer() {
     let issuer = CertificateIssuer::Cluster.into();
     world.add_route(Some(RouteCertificate { issuer, ..Default::default() })).await.unwrap();
     assert_eq!(world.certificate().unwrap().state(now), CertificateState::Valid);
-    assert!(findings(&world.store.view(), now).is_empty());
+    assert!(Certificates.problems(&world.store.view(), now).is_empty());
     world.remove_route().await;
     world.add_route(None).await.unwrap();
     assert_eq!(world.certificate().unwrap().active_failure(), failed.failure.as_ref());
@@ -201,8 +205,8 @@ async fn secret_is_validated_and_followed() {
     assert_eq!(world.current().serial, serial);
     assert!(!world.current().chain_pem.contains("PRIVATE KEY"));
     world.advance(80 * DAY).await;
-    let findings = findings(&world.store.view(), unix_nanos(world.now));
-    assert!(findings[0].problem.starts_with("it expires at"), "{findings:?}");
+    let problems = Certificates.problems(&world.store.view(), unix_nanos(world.now));
+    assert!(problems[0].cause.starts_with("it expires at"), "{problems:?}");
 }
 
 #[tokio::test]

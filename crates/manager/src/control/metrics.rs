@@ -49,6 +49,8 @@ pub struct Metrics {
     pub certificates: Vec<CertificateMetrics>,
     pub admission: AdmissionMetrics,
     /// Only available on the leader.
+    pub problems: Vec<swarm_api::Problem>,
+    /// Only available on the leader.
     pub vulnerabilities: Vec<ServiceVulnerabilities>,
     /// Build time of the vulnerability database in seconds since the epoch.
     pub scan_database_built_at: Option<i64>,
@@ -229,6 +231,7 @@ impl Metrics {
             (node.state(), availability.unwrap_or_default(), node.role())
         };
         Self {
+            problems: Vec::new(),
             controllers: Vec::new(),
             nodes: count_by_key(view.all::<Node>().map(node_key)),
             tasks: count_by_key(view.all::<Task>().map(Task::state)),

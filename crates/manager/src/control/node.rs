@@ -1,5 +1,6 @@
 //! Node handlers: labels, availability, desired role and removal. `membership` reconciles the actual role.
 
+pub(crate) mod problems;
 mod rpc;
 
 use std::collections::BTreeSet;

@@ -8,24 +8,25 @@ use swarm_access::error::ApiError;
 use swarm_api::limits::{MAX_NOTIFICATION_TARGETS, MAX_PENDING_NOTIFICATIONS};
 use swarm_api::object::Stored;
 use swarm_api::*;
-use swarm_raft_store::{Action, Subscription};
+use swarm_problem::Checks;
+use swarm_raft_store::{Action, Subscription, View};
 
 use super::context::ControlContext;
-use super::{incident, redact};
+use super::redact;
+use crate::notify::events::Events;
 
 /// Time allowed for a test, which may have to wait for one delivery in progress.
 const TEST_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(super) async fn create(
     context: &ControlContext,
+    checks: &Checks<View>,
     request: CreateNotificationTargetRequest,
 ) -> Result<CreateNotificationTargetResponse, ApiError> {
     let mut target = new_target(context.nth_new_id(0), request)?;
-    // Incidents that began before the target existed are not sent.
+    // Problems that began before the target existed are not sent.
     let (view, now) = (context.view().await?, context.clock.now_nanos());
-    let incidents = tokio::task::spawn_blocking(move || incident::find(&view, now)).await;
-    let incidents = incidents.map_err(|error| ApiError::Internal(error.to_string()))?;
-    target.known_incidents = incidents.into_keys().collect();
+    target.known_events = Events::find(checks, &view, now).await.fingerprints(&[]);
     let name = target.name();
     let commit = context.write_idempotent(|tx| {
         if tx.view().by_name::<NotificationTarget>(name).is_some() {

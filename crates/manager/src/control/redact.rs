@@ -56,7 +56,7 @@ pub fn secret(mut secret: Secret) -> Secret {
 
 /// Removes the endpoint of a notification target, and the state that only the leader uses.
 pub fn notification_target(target: &NotificationTarget) -> NotificationTarget {
-    NotificationTarget { endpoint: None, known_incidents: Vec::new(), ..target.clone() }
+    NotificationTarget { endpoint: None, known_events: Vec::new(), ..target.clone() }
 }
 
 /// Removes the private keys and challenge responses of a certificate, and a failure that has no effect.

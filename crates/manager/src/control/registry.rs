@@ -6,6 +6,7 @@ pub(crate) mod controller;
 mod files;
 mod hosts;
 mod instance;
+pub(crate) mod problems;
 mod rpc;
 mod service_spec;
 

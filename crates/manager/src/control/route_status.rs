@@ -1,5 +1,7 @@
 //! Status of routes, for `ListRoutes`, `doctor` and the warnings about a service.
 
+pub(crate) mod problems;
+
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
@@ -7,8 +9,8 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::{AuthResolver, effective_routes, redact_route};
 use swarm_api::{
-    Certificate, Cluster, Finding, HttpBackend, HttpRoute, ListRoutesRequest, ListRoutesResponse,
-    Node, RouteEndpoint, RouteState, RouteStatus, Service, Task, certificate,
+    Certificate, Cluster, HttpBackend, HttpRoute, ListRoutesRequest, ListRoutesResponse, Node,
+    RouteEndpoint, RouteState, RouteStatus, Service, Task, certificate,
 };
 use swarm_dispatcher::http_backends;
 use swarm_raft_store::View;
@@ -17,8 +19,6 @@ use swarm_route_state::has_routers;
 use crate::control::context::ControlContext;
 use crate::control::operator::ownership::stack_name;
 
-/// Maximum number of findings about routes.
-const MAX_FINDINGS: usize = 20;
 /// Maximum number of nodes whose proxy errors are reported as warnings.
 const MAX_PROXY_WARNINGS: usize = 5;
 const NO_PROXY: &str = "no node matches the HTTP constraints, so no route is served";
@@ -219,42 +219,4 @@ pub fn settings_warnings(before: &View, after: &View) -> Vec<String> {
         warnings.extend(services.into_iter().flat_map(named_label_warnings));
     }
     warnings
-}
-
-/// Reports the routes that cannot serve requests.
-pub fn findings(view: &View, now: i64) -> Vec<Finding> {
-    let inspector = Inspector::new(view);
-    let statuses =
-        view.all::<Service>().flat_map(|service| inspector.statuses(service, now, false));
-    let mut findings: Vec<Finding> = statuses.filter_map(finding).take(MAX_FINDINGS).collect();
-    if !has_proxy_node(view) && view.all::<Service>().any(Service::is_proxied) {
-        findings.push(Finding {
-            subject: "HTTP ingress".into(),
-            problem: NO_PROXY.into(),
-            remedy: "label a node, or change 'swarmctl update --http-constraint'".into(),
-        });
-    }
-    findings
-}
-
-fn finding(status: RouteStatus) -> Option<Finding> {
-    let name = &status.service_name;
-    let (problem, remedy) = match status.state() {
-        RouteState::NoEndpoints => (
-            format!("service {name} has no ready task, so requests receive status 503"),
-            format!(
-                "check 'swarmctl service ps {name}', scale the service up, or remove the route"
-            ),
-        ),
-        RouteState::Disabled if status.from_labels => (
-            format!("disabled: {}", status.warnings.join("; ")),
-            format!("correct the Traefik labels of service {name}"),
-        ),
-        RouteState::Disabled => (
-            format!("disabled: {}", status.warnings.join("; ")),
-            format!("correct the middleware of service {name}"),
-        ),
-        RouteState::Ready | RouteState::Sleeping | RouteState::Maintenance => return None,
-    };
-    Some(Finding { subject: format!("route {}", status.route.as_ref()?.name()), problem, remedy })
 }

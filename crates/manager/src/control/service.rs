@@ -24,6 +24,7 @@ pub(super) mod canonical;
 pub(super) mod declarative;
 pub(super) mod image_access;
 pub(super) mod ports;
+pub(crate) mod problems;
 mod resolve;
 mod rpc;
 mod validate;

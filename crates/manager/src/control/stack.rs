@@ -15,6 +15,7 @@ pub mod follow;
 mod gc;
 mod manifest;
 mod network;
+pub(crate) mod problems;
 mod query;
 mod remove;
 mod revision;

@@ -2,6 +2,7 @@
 
 pub mod evidence;
 pub mod nodes;
+pub(crate) mod problems;
 mod rpc;
 pub mod status;
 mod validate;

@@ -7,6 +7,7 @@ pub(super) mod list;
 mod lookup;
 pub(super) mod movement;
 pub(crate) mod operation;
+pub(crate) mod problems;
 pub(super) mod removal;
 pub(super) mod reported;
 pub(super) mod repository;

@@ -21,6 +21,7 @@ use crate::file_replication::FileReplication;
 use crate::leader::audit_forwarder::AuditForwarder;
 use crate::leader::term::{Term, TermControllers};
 use crate::notify::{Delivery, Detector};
+use crate::problems::monitor::Monitor;
 use crate::raft::log_limits::LogLimitSync;
 
 impl Manager {
@@ -67,6 +68,7 @@ impl Manager {
     pub(super) fn term_controllers(&self, storage: Option<NodeStorage>) -> TermControllers {
         let manager = self.clone();
         Arc::new(move |term, controllers| {
+            controllers.add(Monitor::new(manager.0.problems.clone()));
             if let Some(storage) = &storage {
                 manager.add_feature_controllers(storage, term, controllers);
             }
@@ -94,7 +96,11 @@ impl Manager {
             self.0.canaries.clone(),
         ));
 
-        controllers.add(Detector { store: store.clone(), clock: clock.clone() });
+        controllers.add(Detector {
+            store: store.clone(),
+            clock: clock.clone(),
+            checks: self.0.problems.checks.clone(),
+        });
         controllers.add(Delivery {
             store: store.clone(),
             clock: clock.clone(),

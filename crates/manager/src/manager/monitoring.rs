@@ -1,11 +1,10 @@
-//! Metrics and `doctor` findings of a manager.
+//! Metrics and problems of a manager.
 
-use swarm_api::Finding;
+use swarm_controller::Statuses;
+use swarm_problem::{Depth, Problem};
 
 use super::Manager;
 use crate::control::metrics::{Metrics, RaftMetrics};
-use crate::control::volume::health;
-use crate::{auto_update, notify};
 
 impl Manager {
     /// Collects cluster metrics. Takes time linear in the number of tasks and accesses the disk.
@@ -30,23 +29,13 @@ impl Manager {
         metrics
     }
 
-    /// Returns the cluster-wide problems if this manager is the leader, so that only one node reports them.
-    pub fn findings(&self) -> Vec<Finding> {
-        let is_leader = self.0.leader_state.borrow().services().is_some();
-        let (view, now) = (self.0.replica.store().view(), self.0.clock.now_nanos());
-        if !is_leader {
-            return Vec::new();
-        }
-        [
-            health::findings(&view, now),
-            auto_update::findings(&view),
-            crate::canary::findings(&view),
-            crate::certificate::findings(&view, now),
-            crate::control::route_status::findings(&view, now),
-            notify::findings(&view),
-            self.0.inventory.findings(&view),
-            Vec::from_iter(crate::control::registry_content::collection::finding(&view)),
-        ]
-        .concat()
+    /// Returns the problems of the cluster and its nodes, if this manager is the leader.
+    pub async fn problems(&self) -> Option<Vec<Problem>> {
+        self.0.problems.current(Depth::Checks).await
+    }
+
+    /// Returns the statuses of this manager's controllers.
+    pub fn controller_statuses(&self) -> Statuses {
+        self.0.controller_statuses.clone()
     }
 }

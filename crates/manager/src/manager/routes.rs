@@ -26,6 +26,7 @@ use swarm_api::node_trust_server::NodeTrustServer;
 use swarm_api::node_volumes_server::NodeVolumesServer;
 use swarm_api::nodes_server::NodesServer;
 use swarm_api::notifications_server::NotificationsServer;
+use swarm_api::problems_server::ProblemsServer;
 use swarm_api::raft_membership_server::RaftMembershipServer;
 use swarm_api::raft_server::RaftServer;
 use swarm_api::registry_server::RegistryServer;
@@ -60,6 +61,7 @@ use crate::leader::dispatcher::DispatcherService;
 use crate::leader::logs::{LogBrokerService, LogsService};
 use crate::leader::proxy::LeaderProxy;
 use crate::leader::usage::UsageService;
+use crate::problems::rpc::ProblemService;
 use crate::raft::membership::MembershipService;
 use crate::raft::service::{MAX_MESSAGE_SIZE, RaftService};
 use crate::scanner::ClusterScanner;
@@ -106,6 +108,7 @@ pub fn routes(inner: &ManagerInner, scanner: Option<ClusterScanner>) -> Routes {
     let attachments = AttachmentService::new(store.clone(), clock.clone());
     let volumes = NodeVolumesService::new(store.clone(), managers.clone(), clock.clone());
     let images = ImageAuthorizationService { store: store.clone() };
+    let problems = ProblemService { list: inner.problems.clone(), managers: managers.clone() };
     let watch = WatchService::new(store, managers.clone());
     let dispatcher = DispatcherService::new(leader_state.clone());
     let logs = LogsService::new(leader_state.clone(), managers);
@@ -150,6 +153,7 @@ pub fn routes(inner: &ManagerInner, scanner: Option<ClusterScanner>) -> Routes {
         .add_service(proxies.wrap(AttachmentsServer::new(attachments)))
         .add_service(proxies.wrap(NodeVolumesServer::new(volumes)))
         .add_service(proxies.wrap(ImageAuthorizationServer::new(images)))
+        .add_service(proxies.wrap(ProblemsServer::new(problems)))
         .add_service(proxies.wrap(UsageServer::new(usage)))
         .add_service(proxies.wrap(VulnerabilitiesServer::new(vulnerabilities)))
         .add_service(proxies.wrap(LogsServer::new(logs)))
@@ -172,6 +176,7 @@ fn control(inner: &ManagerInner) -> Control {
     let control = control.with_sops(inner.sops.clone()).with_canaries(inner.canaries.clone());
     let control = control.with_admission(inner.admission.clone());
     let control = control.with_key_codec(inner.key_codec.clone());
+    let control = control.with_checks(inner.problems.checks.clone());
     control.with_credentials(inner.credentials.clone())
 }
 

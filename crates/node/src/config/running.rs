@@ -1,16 +1,15 @@
 //! The configuration of the running daemon, and its reload.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
 use parking_lot::Mutex;
-use swarm_api::Finding;
 use swarm_image::{ImageStore, RegistryAccess};
 use swarm_logging::Log;
 use tokio::sync::watch;
 
-use super::error::ConfigError;
 use super::load::{CommandLine, Config, Values};
 use crate::logging;
 
@@ -135,34 +134,14 @@ impl RunningConfig {
         Ok(tokio::task::spawn_blocking(move || inner.command_line.load()).await??)
     }
 
-    /// Returns findings if the file is invalid or differs from the running configuration. They contain no values, which
-    /// can be credentials, because other nodes can read them.
-    pub async fn findings(&self) -> Vec<Finding> {
-        let path = self.0.command_line.path().display();
-        let finding = |problem: String, remedy: String| Finding {
-            subject: format!("configuration file {path}"),
-            problem,
-            remedy,
-        };
-        let config = match self.load().await {
-            Ok(config) => config,
-            Err(error) => {
-                let state =
-                    match error.downcast_ref::<ConfigError>().and_then(ConfigError::location) {
-                        Some(location) => format!("line {} is invalid", location.line),
-                        None => "the file is invalid or unreadable".to_owned(),
-                    };
-                let remedy = format!("run 'swarmd --validate --config {path}' on that node");
-                return vec![finding(format!("{state}, so swarmd cannot restart"), remedy)];
-            }
-        };
-        let changes = Changes::between(&self.0.values.lock(), &config.values);
-        let pending = [("reload", changes.reloadable), ("restart", changes.require_restart)];
-        let to_finding = |(action, keys): (&str, Vec<String>)| {
-            let problem = format!("differs from the running configuration: {}", keys.join(", "));
-            finding(problem, format!("run 'systemctl {action} swarmd' on that node"))
-        };
-        pending.into_iter().filter(|(_, keys)| !keys.is_empty()).map(to_finding).collect()
+    pub(super) fn path(&self) -> &Path {
+        self.0.command_line.path()
+    }
+
+    /// Reads the file, and compares it with the running configuration.
+    pub(super) async fn pending_changes(&self) -> Result<Changes> {
+        let config = self.load().await?;
+        Ok(Changes::between(&self.0.values.lock(), &config.values))
     }
 }
 

@@ -1,10 +1,6 @@
 //! Tracks the known managers: addresses reported by the cluster, addresses announced since, and the local manager.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use swarm_access::managers::address_book::AddressBook;
-use swarm_agent::doctor::ManagerCheck;
 use swarm_api::{ManagerPeer, SessionMessage};
 use swarm_ca::{Caller, Credentials};
 use swarm_manager::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
@@ -14,9 +10,6 @@ use tonic::Status;
 
 use crate::state::StateDir;
 use crate::state::settings::Settings;
-
-/// Time for which a diagnosis waits for the local manager.
-const MANAGER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Manager addresses, shared by all components on this node that call the managers.
 pub struct KnownManagers {
@@ -65,19 +58,6 @@ impl KnownManagers {
     /// Returns the local manager, if any. Waits if it is starting.
     pub async fn local_manager(&self) -> Option<Manager> {
         self.local_manager.lock().await.clone()
-    }
-
-    /// Returns the check that reports the local manager's findings. It does not wait for a manager that is starting.
-    pub fn doctor_check(self: &Arc<Self>) -> ManagerCheck {
-        let managers = Arc::clone(self);
-        Box::new(move || {
-            let managers = Arc::clone(&managers);
-            Box::pin(async move {
-                let manager =
-                    tokio::time::timeout(MANAGER_CHECK_TIMEOUT, managers.local_manager()).await;
-                manager.ok().flatten().map(|manager| manager.findings()).unwrap_or_default()
-            })
-        })
     }
 
     /// Starts the local manager. Calls to [`Self::local_manager`] wait until startup completes.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use swarm_agent::doctor::{Doctor, ManagerCheck};
+use swarm_agent::doctor::Doctor;
 use swarm_agent::images::fetch::Fetcher;
 use swarm_agent::session_state::SessionState;
 use swarm_agent::{Agent, AgentConfig, NodeInfo, PeerService};
@@ -162,12 +162,10 @@ impl Member {
             docker_sockets: docker::task_sockets(&host.args),
             volume_program: host.volume_program.clone(),
             http_proxy: host.network.http_proxy.clone(),
+            host_checks: crate::problems::for_agent(host.clone()),
         })
         .await?;
         host.exit_on_failure(agent.fatal_error());
-        let check = crate::logs::with_doctor_check(host.logs.clone(), managers.doctor_check());
-        let check = crate::reload::with_doctor_check(host.config.clone(), check);
-        agent.doctor().set_manager_check(with_container_check(host.clone(), check));
         host.traces.trace_tasks(&agent.local_state());
         let renewer = CertificateRenewer::new(credentials.clone(), host.state_dir.clone());
         let inner = MemberInner {
@@ -339,6 +337,7 @@ impl MemberInner {
         };
         let manager = self.managers.start_local_manager(config, mode).await?;
         self.host.manager_routes.set(manager.routes());
+        self.host.controllers.send_replace(manager.controller_statuses());
         self.host.exit_on_failure(manager.watch_fatal_error());
         self.host.traces.trace_cluster(&manager);
         Ok(())
@@ -412,15 +411,6 @@ impl MemberInner {
         tracing::info!(?role, "node role changed");
         Ok(())
     }
-}
-
-/// Adds the problems of standalone containers to `check`.
-fn with_container_check(host: Arc<Host>, check: ManagerCheck) -> ManagerCheck {
-    Box::new(move || {
-        let findings = host.containers.get().map(|c| c.findings()).unwrap_or_default();
-        let others = check();
-        Box::pin(async move { [others.await, findings].concat() })
-    })
 }
 
 /// Binds the listener for other nodes.

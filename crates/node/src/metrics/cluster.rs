@@ -30,6 +30,7 @@ pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     metrics.extend(admission_metrics(&stats.admission));
     metrics.extend(super::vulnerability::metrics(stats));
     metrics.extend(super::controller::metrics(&stats.controllers));
+    metrics.push(super::problems::metric(&stats.problems));
     metrics.extend(raft_metrics(stats));
     metrics
 }

@@ -79,6 +79,13 @@ impl<S: Clone + Send + Sync + 'static> Checks<S> {
         self.probes.push((Arc::new(probe), source));
     }
 
+    /// Returns the checks that can cause a notification.
+    pub fn notifying(&self) -> Self {
+        let mut checks = self.checks.clone();
+        checks.retain(|(_, source)| source.kinds.iter().any(|kind| kind.event.is_some()));
+        Self { checks, probes: Vec::new() }
+    }
+
     /// Returns the declared kinds, each with the depth that finds it.
     pub fn kinds(&self) -> Vec<(Kind, Depth)> {
         let mut kinds = Vec::new();
@@ -142,7 +149,7 @@ async fn run_probe<S: 'static>(
     source.finish(outcome.map(Result::ok), now)
 }
 
-/// What is remembered about a check or a probe between its runs.
+/// The state of a check or a probe between its runs.
 struct Source {
     kinds: &'static [Kind],
     /// Held by the thread of a check, so that one that hangs does not take a thread in every run.

@@ -6,6 +6,8 @@
 
 mod check;
 mod kind;
+pub mod list;
+pub mod node;
 mod report;
 
 pub use check::{CHECK_FAILED, Check, Checks, Depth, Probe};

@@ -1,11 +1,11 @@
-//! `swarmctl doctor`: runs network diagnostics on every node and reports problems.
+//! `swarmctl doctor`: shows the problems of the cluster and of every node.
 
 use std::collections::BTreeMap;
 
 use anyhow::Result;
 use clap::Args;
 use swarm_api::sanitize::escape_control;
-use swarm_api::{DiagnoseResponse, Finding, NodeDiagnosis};
+use swarm_api::{DiagnoseResponse, NodeDiagnosis, Problem};
 use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts, is_healthy};
 use tonic::Response;
 
@@ -17,7 +17,7 @@ use crate::view::inspect::FormatFlags;
 
 /// Exit code if problems are found.
 const EXIT_UNHEALTHY: u8 = 1;
-/// Maximum number of nodes under which the same finding is printed. If more nodes report it, it is printed once.
+/// Maximum number of nodes under which the same problem is printed. If more nodes report it, it is printed once.
 const MAX_REPETITIONS: usize = 3;
 
 #[derive(Args, Debug)]
@@ -59,9 +59,9 @@ async fn diagnose(client: &Client, task_errors: TaskErrors) -> Result<Diagnosis>
 }
 
 fn format_report(report: &DiagnoseResponse) -> String {
-    let (mut lines, common) = (Vec::new(), common_findings(report));
+    let (mut lines, common) = (Vec::new(), common_problems(report));
     for node in &report.nodes {
-        let state = match node.findings.len() {
+        let state = match node.problems.len() {
             0 => "healthy".to_owned(),
             1 => "1 problem".to_owned(),
             count => format!("{count} problems"),
@@ -70,65 +70,69 @@ fn format_report(report: &DiagnoseResponse) -> String {
         if !node.repairs.is_empty() {
             lines.push(format!("  repaired since startup: {}", format_counts(&node.repairs)));
         }
-        let specific = node.findings.iter().filter(|f| !common.contains_key(&finding_key(f)));
-        specific.for_each(|finding| push_finding(&mut lines, finding));
+        let specific =
+            node.problems.iter().filter(|problem| !common.contains_key(&problem_key(problem)));
+        specific.for_each(|problem| push_problem(&mut lines, problem));
     }
-    for (finding, hostnames) in common.values() {
+    for (problem, hostnames) in common.values() {
         lines.push(format!("{} nodes ({}):", hostnames.len(), hostnames.join(", ")));
-        push_finding(&mut lines, finding);
+        push_problem(&mut lines, problem);
     }
-    if !report.findings.is_empty() {
+    if !report.problems.is_empty() {
         lines.push("cluster:".to_owned());
-        report.findings.iter().for_each(|finding| push_finding(&mut lines, finding));
+        report.problems.iter().for_each(|problem| push_problem(&mut lines, problem));
     }
     lines.extend(report.skipped_checks.iter().map(|check| format!("not checked: {check}")));
     lines.join("\n")
 }
 
-/// Returns the findings that many nodes report, each with the hostnames of those nodes.
-fn common_findings(report: &DiagnoseResponse) -> BTreeMap<[&str; 3], (&Finding, Vec<&str>)> {
-    let mut findings = BTreeMap::new();
+/// Returns the problems that many nodes report, each with the hostnames of those nodes.
+fn common_problems(report: &DiagnoseResponse) -> BTreeMap<[String; 3], (&Problem, Vec<&str>)> {
+    let mut problems = BTreeMap::new();
     for node in &report.nodes {
-        for finding in &node.findings {
-            let entry = findings.entry(finding_key(finding)).or_insert((finding, Vec::new()));
+        for problem in &node.problems {
+            let entry = problems.entry(problem_key(problem)).or_insert((problem, Vec::new()));
             entry.1.push(node.hostname.as_str());
         }
     }
-    findings.retain(|_, (_, hostnames)| hostnames.len() > MAX_REPETITIONS);
-    findings
+    problems.retain(|_, (_, hostnames)| hostnames.len() > MAX_REPETITIONS);
+    problems
 }
 
-fn finding_key(finding: &Finding) -> [&str; 3] {
-    [&finding.subject, &finding.problem, &finding.remedy]
+fn problem_key(problem: &Problem) -> [String; 3] {
+    [problem.subject(), problem.cause.clone(), problem.remedy.clone()]
 }
 
-fn push_finding(lines: &mut Vec<String>, finding: &Finding) {
-    lines.push(format!("  {}: {}", finding.subject, finding.problem));
-    lines.push(format!("    {}", finding.remedy));
+fn push_problem(lines: &mut Vec<String>, problem: &Problem) {
+    lines.push(format!("  {}: {}", problem.subject(), problem.cause));
+    lines.push(format!("    {}", problem.remedy));
 }
 
 fn to_json(report: &DiagnoseResponse) -> Record {
-    let findings = |findings: &[Finding]| -> Vec<Record> {
-        let entry = |f: &Finding| {
+    let problems = |problems: &[Problem]| -> Vec<Record> {
+        let entry = |problem: &Problem| {
             Record::new()
-                .set("Subject", &f.subject)
-                .set("Problem", &f.problem)
-                .set("Remediation", &f.remedy)
+                .set("Code", &problem.code)
+                .set("Severity", problem.severity().name())
+                .set("StartedAt", problem.started_at.map(|time| time.to_string()))
+                .set("Subject", problem.subject())
+                .set("Problem", &problem.cause)
+                .set("Remediation", &problem.remedy)
         };
-        findings.iter().map(entry).collect()
+        problems.iter().map(entry).collect()
     };
     let node = |node: &NodeDiagnosis| {
         Record::new()
             .set("ID", &node.node_id)
             .set("Hostname", &node.hostname)
-            .set("Findings", findings(&node.findings))
+            .set("Findings", problems(&node.problems))
             .set("Checks", &node.checks)
             .set("Repairs", &node.repairs)
     };
     Record::new()
         .set("Healthy", is_healthy(report))
         .set("Nodes", report.nodes.iter().map(node).collect::<Vec<_>>())
-        .set("Findings", findings(&report.findings))
+        .set("Findings", problems(&report.problems))
         .set("SkippedChecks", &report.skipped_checks)
 }
 
@@ -137,11 +141,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prints_a_finding_of_many_nodes_once() {
-        let finding = Finding { subject: "path to w9".into(), ..Finding::default() };
+    fn prints_a_problem_of_many_nodes_once() {
+        let problem = Problem {
+            object: Some(swarm_api::ProblemObject::only("path to w9")),
+            ..Problem::default()
+        };
         let node = |n: u8| NodeDiagnosis {
             hostname: format!("w{n}"),
-            findings: vec![finding.clone()],
+            problems: vec![problem.clone()],
             ..NodeDiagnosis::default()
         };
         let nodes = (1..5).map(node).collect();
@@ -151,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn prints_findings_with_node_and_remediation() {
+    fn prints_problems_with_node_and_remediation() {
         let mut node = NodeDiagnosis { hostname: "w1".into(), ..NodeDiagnosis::default() };
         node.checks.insert("names".into(), 4);
         node.checks.insert("addresses".into(), 12);
@@ -159,10 +166,11 @@ mod tests {
         assert!(is_healthy(&report));
         assert_eq!(format_report(&report), "w1: healthy (checked 12 addresses, 4 names)");
         report.nodes[0].repairs.insert("route".into(), 2);
-        report.nodes[0].findings.push(Finding {
-            subject: "name web.net".into(),
-            problem: "no response".into(),
+        report.nodes[0].problems.push(Problem {
+            object: Some(swarm_api::ProblemObject::only("name web.net")),
+            cause: "no response".into(),
             remedy: "restart swarmd".into(),
+            ..Problem::default()
         });
         report.skipped_checks.push("node w2".into());
         assert!(!is_healthy(&report));

@@ -6,7 +6,7 @@ crate::control_service! {
     impl notifications_server::Notifications for Control;
 
     create_notification_target(CreateNotificationTargetRequest)
-        -> CreateNotificationTargetResponse = notification::create,
+        -> CreateNotificationTargetResponse = notification::create(checks),
         audit |request, _| format!("notification target {}", request.name);
     list_notification_targets(ListNotificationTargetsRequest) -> ListNotificationTargetsResponse =
         notification::list;

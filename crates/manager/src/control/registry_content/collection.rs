@@ -8,7 +8,7 @@ use swarm_access::managers::Managers;
 use swarm_api::audit::OUTCOME_DONE;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::{
-    AuditEvent, Cluster, ExpireImagesRequest, Finding, Node, RegistryCollection, RegistryGarbage,
+    AuditEvent, Cluster, ExpireImagesRequest, Node, RegistryCollection, RegistryGarbage,
     RegistryRetention, sanitize,
 };
 use swarm_ca::Credentials;
@@ -84,24 +84,13 @@ pub(crate) fn next_due(retention: &RegistryRetention) -> Option<i64> {
 }
 
 /// Returns the retention settings if the registry exists.
-fn active_retention(view: &View) -> Option<&RegistryRetention> {
+pub(crate) fn active_retention(view: &View) -> Option<&RegistryRetention> {
     view.cluster().filter(|cluster| cluster.registry.is_some())?.registry_retention.as_ref()
 }
 
 /// Returns the last garbage collection of the registry.
 pub(crate) fn last(view: &View) -> Option<&RegistryCollection> {
     active_retention(view)?.last_collection.as_ref()
-}
-
-/// Returns a `doctor` finding if the last scheduled collection failed.
-pub(crate) fn finding(view: &View) -> Option<Finding> {
-    active_retention(view)?.period()?;
-    let error = &last(view).filter(|last| !last.error.is_empty())?.error;
-    Some(Finding {
-        subject: "registry".into(),
-        problem: format!("garbage collection failed: {error}"),
-        remedy: "fix the cause, then run 'swarmctl registry gc'".into(),
-    })
 }
 
 /// The job that runs scheduled collections.

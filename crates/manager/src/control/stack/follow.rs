@@ -1,6 +1,7 @@
 //! Handlers for stacks that follow a Git repository. The leader's controller performs the syncs as an API client.
 
 mod authorize;
+pub(crate) mod problems;
 mod rpc;
 
 use swarm_access::error::ApiError;

@@ -7,6 +7,8 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use swarm_problem::Check;
+
 use super::*;
 use crate::notify::{self, Delivery, SendError, WebhookSender};
 
@@ -38,6 +40,12 @@ impl FakeReceiver {
     }
 }
 
+fn checks() -> swarm_problem::Checks<swarm_raft_store::View> {
+    let mut checks = crate::problems::core_checks();
+    checks.add(crate::backup::problems::VolumeBackups);
+    checks
+}
+
 /// Runs the leader's components until the result is dropped.
 fn lead(context: &ControlContext, receiver: &Arc<FakeReceiver>) -> JoinSet<()> {
     let (store, clock) = (context.store.clone(), context.clock.clone());
@@ -45,7 +53,11 @@ fn lead(context: &ControlContext, receiver: &Arc<FakeReceiver>) -> JoinSet<()> {
         Delivery { store: store.clone(), clock: clock.clone(), sender: receiver.clone() };
     let mut controllers = swarm_controller::Controllers::default();
     controllers.add(delivery);
-    controllers.add(notify::Detector { store: store.clone(), clock: clock.clone() });
+    controllers.add(notify::Detector {
+        store: store.clone(),
+        clock: clock.clone(),
+        checks: checks(),
+    });
 
     let mut tasks = JoinSet::new();
     tasks.spawn(controllers.run(store, clock, Default::default(), Default::default()));
@@ -60,7 +72,7 @@ async fn create_target(context: &ControlContext, events: &[EventType]) {
         events: events.iter().map(|event| (*event).into()).collect(),
         ..Default::default()
     };
-    notification::create(context, request).await.unwrap();
+    notification::create(context, &checks(), request).await.unwrap();
 }
 
 async fn target(context: &ControlContext) -> NotificationTarget {
@@ -78,12 +90,12 @@ async fn set_node(context: &ControlContext, id: &str, state: NodeState) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_incident_is_sent_once_across_leader_changes() {
+async fn each_problem_is_sent_once_across_leader_changes() {
     let (context, receiver) = (test_context().await, Arc::<FakeReceiver>::default());
     set_node(&context, "old", NodeState::NodeDown).await;
     create_target(&context, &[]).await;
     assert_eq!(target(&context).await.endpoint, None);
-    // The incident begins while no leader is running.
+    // The problem begins while no leader is running.
     set_node(&context, "w1", NodeState::NodeDown).await;
     for expected in [&["w1"][..], &[]] {
         let _leader = lead(&context, &receiver);
@@ -107,7 +119,7 @@ async fn outage_is_retried_with_backoff_and_rejection_is_not() {
     set_node(&context, "w1", NodeState::NodeDown).await;
     sleep(SETTLE).await;
     assert_eq!(receiver.take_names().len(), 10);
-    assert_eq!(notify::findings(&context.store.view()).len(), 1);
+    assert_eq!(notify::problems::Deliveries.problems(&context.store.view(), 0).len(), 1);
     let request = TestNotificationTargetRequest { target: "ops".into() };
     let error = notification::test(&context, request).await.unwrap_err();
     assert_eq!(error.to_string(), "failed to notify ops: connection refused");
@@ -138,5 +150,5 @@ async fn only_selected_events_are_sent() {
     sleep(SETTLE).await;
     let summaries: Vec<String> =
         receiver.attempts.lock().iter().map(Notification::summary).collect();
-    assert_eq!(summaries, ["volume db: the backup failed: no space\\nleft"]);
+    assert_eq!(summaries, ["volume db: the last backup failed: no space\\nleft"]);
 }

@@ -4,6 +4,8 @@ mod authorization;
 mod restores;
 mod targets;
 
+use swarm_problem::Check;
+
 use super::services::{create_service, spec};
 use super::*;
 use crate::control::volume::{abandon, backup, list, movement, operation, removal};
@@ -201,8 +203,11 @@ async fn data_is_given_up_only_on_request() {
     let request = AbandonVolumeRequest { volume: "data".into(), force: false };
     assert!(message(abandon::abandon(&context, request.clone()).await).contains("use --force"));
     set_down(&context, "a").await;
-    let findings = volume::health::findings(&context.store.view(), 0);
-    assert!(matches!(&findings[..], [finding] if finding.subject == "volume data"), "{findings:?}");
+    let problems = volume::problems::VolumePlacement.problems(&context.store.view(), 0);
+    assert!(
+        matches!(&problems[..], [problem] if problem.subject() == "volume data"),
+        "{problems:?}"
+    );
     let remove_node = RemoveNodeRequest { node: "a".into(), force: false };
     let error = message(node::remove(&context, remove_node.clone()).await);
     assert!(error.contains("only current copy of volume data"), "{error}");

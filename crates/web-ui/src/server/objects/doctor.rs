@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use axum::extract::Extension;
 use maud::{Markup, html};
 use swarm_api::time::timestamp;
-use swarm_api::{Finding, InfoRequest, NodeDiagnosis};
+use swarm_api::{InfoRequest, NodeDiagnosis, Problem};
 use swarm_client::Client;
 use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts};
 use swarm_client::engine::api_path;
@@ -32,9 +32,11 @@ async fn diagnose(client: &Client) -> Result<Diagnosis, Status> {
 }
 
 fn render(Diagnosis { report, notes }: &Diagnosis, now: SystemTime) -> Markup {
-    let mut problems: Vec<Markup> = report.findings.iter().map(|f| problem("cluster", f)).collect();
+    let mut problems: Vec<Markup> =
+        report.problems.iter().map(|problem| render_problem("cluster", problem)).collect();
     for node in &report.nodes {
-        problems.extend(node.findings.iter().map(|finding| problem(&node.hostname, finding)));
+        problems
+            .extend(node.problems.iter().map(|problem| render_problem(&node.hostname, problem)));
     }
     let list = |title: &str, items: &[String]| {
         let content = html! { ul.findings { @for item in items { li { (item) } } } };
@@ -57,12 +59,16 @@ fn render(Diagnosis { report, notes }: &Diagnosis, now: SystemTime) -> Markup {
     }
 }
 
-fn problem(place: &str, finding: &Finding) -> Markup {
+fn render_problem(place: &str, problem: &Problem) -> Markup {
     html! {
         li.problem {
-            p { b { (finding.subject) } " " span.badge.muted { (place) } }
-            p { (finding.problem) }
-            p { span.muted { "Remedy: " } (finding.remedy) }
+            p { b { (problem.subject()) } " " span.badge.muted { (place) } }
+            p.muted {
+                (problem.severity().name()) " " code { (problem.code) }
+                @if let Some(time) = &problem.started_at { ", began " (ago(Some(time))) }
+            }
+            p { (problem.cause) }
+            p { span.muted { "Remedy: " } (problem.remedy) }
         }
     }
 }
@@ -70,7 +76,7 @@ fn problem(place: &str, finding: &Finding) -> Markup {
 fn node_row(node: &NodeDiagnosis) -> [Markup; 4] {
     [
         html! { a href=(api_path(&["node", &node.node_id], &[])) { (node.hostname) } },
-        match node.findings.len() {
+        match node.problems.len() {
             0 => html! { span.success { "healthy" } },
             count => html! { span.danger { (pluralize(count, "problem")) } },
         },
@@ -84,11 +90,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shows_escaped_findings_with_remedies() {
+    fn shows_escaped_problems_with_remedies() {
         let mut diagnosis = Diagnosis::default();
         assert!(render(&diagnosis, SystemTime::UNIX_EPOCH).0.contains("No problems found"));
-        let findings = vec![Finding { remedy: "<restart>".into(), ..Finding::default() }];
-        diagnosis.report.nodes.push(NodeDiagnosis { findings, ..NodeDiagnosis::default() });
+        let problems = vec![Problem { remedy: "<restart>".into(), ..Problem::default() }];
+        diagnosis.report.nodes.push(NodeDiagnosis { problems, ..NodeDiagnosis::default() });
         let html = render(&diagnosis, SystemTime::UNIX_EPOCH).0;
         assert!(html.contains("1 problem found") && html.contains("&lt;restart&gt;"), "{html}");
     }

@@ -7,9 +7,11 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_access::audit::Recorder;
 use swarm_controller::Controller as _;
+use swarm_problem::Check;
 
 use super::*;
-use crate::auto_update::{ImageRegistry, ImageUpdater, findings};
+use crate::auto_update::problems::ImageUpdates;
+use crate::auto_update::{ImageRegistry, ImageUpdater};
 use crate::image_query::ImageQuery;
 
 /// Maps each tag to the digit that makes up its digest.
@@ -137,9 +139,9 @@ async fn failed_check_is_reported_until_one_succeeds() {
     let context = test_context().await;
     deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
     assert_eq!(check(&context, &[]).await, pinned("1", 'a'));
-    assert!(findings(&context.store.view())[0].problem.ends_with("manifest unknown"));
+    assert!(ImageUpdates.problems(&context.store.view(), 0)[0].cause.ends_with("manifest unknown"));
     check(&context, &[("1", 'a')]).await;
-    assert!(findings(&context.store.view()).is_empty());
+    assert!(ImageUpdates.problems(&context.store.view(), 0).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,9 +187,9 @@ async fn unsigned_image_is_reported_and_deployed_once_it_is_signed() {
     let context = &fixture.root;
     deploy(context, following("digest", pinned("1", 'a'))).await.unwrap();
     assert_eq!(check(context, &[("1", 'c')]).await, pinned("1", 'a'));
-    let problem = findings(&context.store.view()).remove(0).problem;
+    let problem = ImageUpdates.problems(&context.store.view(), 0).remove(0).cause;
     assert!(problem.starts_with("cannot deploy the new image: image app:1@sha256:c"), "{problem}");
     fixture.registry.0.lock().signed.insert('c');
     assert_eq!(check(context, &[("1", 'c')]).await, pinned("1", 'c'));
-    assert!(findings(&context.store.view()).is_empty());
+    assert!(ImageUpdates.problems(&context.store.view(), 0).is_empty());
 }

@@ -1,6 +1,7 @@
 //! Admission of HTTP routes.
 
 use swarm_api::route::{effective_routes, parse};
+use swarm_problem::Check;
 
 use super::super::operators::root_and_operator;
 use super::*;
@@ -307,7 +308,10 @@ async fn labels_are_translated_atomically_and_follow_shared_middleware() {
     assert!(routes_of(&root, "shop_web").is_empty(), "an operator cannot match every host");
     let is_disabled = || routes_of(&root, "blog_web")[0].disabled_reason().is_some();
     assert!(is_disabled());
-    assert_contains(&route_status::findings(&root.store.view(), 0)[0].problem, "disabled");
+    assert_contains(
+        &route_status::problems::Routes.problems(&root.store.view(), 0)[0].cause,
+        "disabled",
+    );
 
     let users = format!("ann:{HASH}");
     let definition = [("http.middlewares.auth.basicauth.users", users.as_str())];

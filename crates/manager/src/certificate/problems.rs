@@ -1,28 +1,69 @@
-//! Describes failed and expiring certificates, for `doctor` and notifications.
+//! Reports failed and expiring certificates.
 
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
-use swarm_api::{Certificate, CertificateIssuer, CertificateProblem, Finding};
+use swarm_api::{Certificate, CertificateIssuer, CertificateProblem, EventType};
+use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
-/// Maximum number of certificates with their own finding.
-const MAX_FINDINGS: usize = 20;
 /// Number of attempts for which an unavailable server or proxy counts as transient.
 const MAX_TRANSIENT_ATTEMPTS: u32 = 3;
 
+const CERTIFICATE_INVALID: Kind = Kind::new(
+    "certificate-invalid",
+    Severity::Error,
+    "Clients reject the certificate of a route: it has expired or was not issued.",
+)
+.notifies(EventType::CertificateFailed);
+const CERTIFICATE_NOT_RENEWED: Kind = Kind::new(
+    "certificate-not-renewed",
+    Severity::Warning,
+    "The certificate of a route is still valid, but has not been renewed.",
+)
+.notifies(EventType::CertificateFailed);
+const CERTIFICATE_DELAYED: Kind = Kind::new(
+    "certificate-delayed",
+    Severity::Warning,
+    "Issuance failed for a reason that the next attempts are likely to solve.",
+);
+
+pub(crate) struct Certificates;
+
+impl Check<View> for Certificates {
+    fn kinds(&self) -> &'static [Kind] {
+        &[CERTIFICATE_INVALID, CERTIFICATE_NOT_RENEWED, CERTIFICATE_DELAYED]
+    }
+
+    fn check(&self, view: &View, now: i64, report: &mut Report) {
+        for certificate in view.all::<Certificate>() {
+            let Some(problem) = problem(certificate, now) else { continue };
+            let kind = if problem.is_transient {
+                CERTIFICATE_DELAYED
+            } else if problem.is_outage {
+                CERTIFICATE_INVALID
+            } else {
+                CERTIFICATE_NOT_RENEWED
+            };
+            report
+                .add(&kind, Object::of(certificate), problem.message, problem.remedy)
+                .occurrence(problem.key);
+        }
+    }
+}
+
 /// A problem of a certificate that is in use.
-pub(crate) struct Problem {
+struct Problem {
     /// Distinguishes the problem from the other problems that the certificate can have.
-    pub key: &'static str,
-    pub message: String,
+    key: &'static str,
+    message: String,
     /// Whether the next few attempts are likely to solve it.
-    pub is_transient: bool,
+    is_transient: bool,
     remedy: String,
     is_outage: bool,
 }
 
 /// Returns the problem of a certificate at `now`, if it has any.
-pub(crate) fn problem(certificate: &Certificate, now: i64) -> Option<Problem> {
+fn problem(certificate: &Certificate, now: i64) -> Option<Problem> {
     let current = certificate.current.as_ref().filter(|_| certificate.unused_since.is_none())?;
     let (expires_at, is_expired) = (from_nanos(current.expires_at()), current.expires_at() <= now);
     let (key, expiry) = match is_expired {
@@ -61,24 +102,4 @@ pub(crate) fn problem(certificate: &Certificate, now: i64) -> Option<Problem> {
         && matches!(failure.problem(), CertificateProblem::Server | CertificateProblem::Proxy)
         && failure.attempts <= MAX_TRANSIENT_ATTEMPTS;
     Some(Problem { key, message, is_transient, remedy, is_outage: is_expired || is_untrusted })
-}
-
-/// Returns the findings for `doctor`, outages first.
-pub(crate) fn findings(view: &View, now: i64) -> Vec<Finding> {
-    let with_problem =
-        |certificate| Some((Certificate::name(certificate), problem(certificate, now)?));
-    let mut problems: Vec<_> = view.all::<Certificate>().filter_map(with_problem).collect();
-    problems.sort_by_key(|(name, problem)| (!problem.is_outage, *name));
-    let omitted = problems.len().saturating_sub(MAX_FINDINGS);
-    let listed = problems.into_iter().take(MAX_FINDINGS).map(|(name, problem)| Finding {
-        subject: format!("certificate {name}"),
-        problem: problem.message,
-        remedy: problem.remedy,
-    });
-    let summary = (omitted > 0).then(|| Finding {
-        subject: "certificates".into(),
-        problem: format!("{omitted} more have a problem"),
-        remedy: "run `swarmctl certificate ls`".into(),
-    });
-    listed.chain(summary).collect()
 }

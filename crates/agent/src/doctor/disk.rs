@@ -1,0 +1,55 @@
+//! Reports the node's disk pressure.
+
+use swarm_api::DiskPressure;
+use swarm_api::disk_pressure::Level;
+use swarm_problem::{Check, Kind, Object, Report, Severity};
+
+use super::Doctor;
+
+const DISK_LOW: Kind =
+    Kind::new("disk-low", Severity::Warning, "The disk of a node is almost full.");
+const DISK_FULL: Kind = Kind::new(
+    "disk-full",
+    Severity::Error,
+    "A node has stopped storing data for lack of disk space.",
+);
+
+pub(super) struct DiskSpace;
+
+impl Check<Doctor> for DiskSpace {
+    fn kinds(&self) -> &'static [Kind] {
+        &[DISK_LOW, DISK_FULL]
+    }
+
+    fn check(&self, node: &Doctor, _now: i64, report: &mut Report) {
+        check_pressure(&node.disk_pressure.borrow(), report);
+    }
+}
+
+fn check_pressure(disk: &DiskPressure, report: &mut Report) {
+    let (kind, impact) = match disk.level() {
+        Level::None => return,
+        Level::Warning => (DISK_LOW, ""),
+        Level::Critical => (DISK_FULL, "; new images and container logs are no longer stored"),
+        Level::Full => (DISK_FULL, "; no new data is stored"),
+    };
+    let remedy =
+        "free disk space on that node: run 'swarmctl image rm' or delete other files on this disk";
+    report.add(&kind, Object::only("disk"), format!("{}{impact}", disk.available), remedy);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn describes_the_impact() {
+        let mut report = Report::default();
+        for level in [Level::None, Level::Warning, Level::Full] {
+            let disk = DiskPressure { level: level.into(), available: "1 MB left".into() };
+            check_pressure(&disk, &mut report);
+        }
+        let causes: Vec<_> = report.problems.into_iter().map(|problem| problem.cause).collect();
+        assert_eq!(causes, ["1 MB left", "1 MB left; no new data is stored"]);
+    }
+}

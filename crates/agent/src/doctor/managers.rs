@@ -1,0 +1,96 @@
+//! Problems of the node's session with the managers.
+
+use std::time::Duration;
+
+use swarm_problem::{Check, Kind, Object, Report, Severity};
+use tokio::time::Instant;
+
+use super::Doctor;
+use crate::assignment::Assignments;
+use crate::tasks::status_queue::DeliveryProblems;
+
+/// Duration after which failing status reports are flagged. Longer than a leader election.
+const STATUS_FAILURE_THRESHOLD: Duration = Duration::from_secs(15);
+
+const MANAGERS_UNREACHABLE: Kind =
+    Kind::new("managers-unreachable", Severity::Error, "A node has no session with a manager.");
+const TASK_STATUS_UNDELIVERED: Kind = Kind::new(
+    "task-status-undelivered",
+    Severity::Error,
+    "The managers accept no task status from a node.",
+);
+const TASK_STATUS_REJECTED: Kind = Kind::new(
+    "task-status-rejected",
+    Severity::Error,
+    "The managers rejected the status of a task.",
+);
+
+pub(super) struct ManagerSession;
+
+impl Check<Doctor> for ManagerSession {
+    fn kinds(&self) -> &'static [Kind] {
+        &[MANAGERS_UNREACHABLE, TASK_STATUS_UNDELIVERED, TASK_STATUS_REJECTED]
+    }
+
+    fn check(&self, node: &Doctor, _now: i64, report: &mut Report) {
+        if node.session.borrow().connection.is_none() {
+            let cause = "no manager is reachable from this node";
+            let remedy = "check that a majority of the managers are running and that their ports \
+                          are reachable";
+            report.add(&MANAGERS_UNREACHABLE, Object::only("managers"), cause, remedy);
+        }
+
+        let delivery = node.status_queue.problems();
+        check_delivery(&delivery, &node.current_assignments(), Instant::now(), report);
+    }
+}
+
+fn check_delivery(
+    delivery: &DeliveryProblems,
+    assignments: &Assignments,
+    now: Instant,
+    report: &mut Report,
+) {
+    if let Some((since, reason)) = &delivery.failing
+        && now.duration_since(*since) > STATUS_FAILURE_THRESHOLD
+    {
+        let secs = now.duration_since(*since).as_secs();
+        let object = Object::only("task status updates");
+        let cause =
+            format!("the managers have accepted no update from this node for {secs} s: {reason}");
+        report
+            .add(&TASK_STATUS_UNDELIVERED, object, cause, "check the swarmd log on this node")
+            .caused_by(&MANAGERS_UNREACHABLE, "");
+    }
+
+    for (id, reason) in &delivery.rejected {
+        if assignments.tasks.contains_key(id) {
+            let cause = format!("the managers rejected the latest status: {reason}");
+            let remedy = "remove or redeploy the service";
+            report.add(&TASK_STATUS_REJECTED, Object::named("task", id), cause, remedy);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_lasting_failures_and_rejections_of_assigned_tasks() {
+        let start = Instant::now();
+        let mut delivery =
+            DeliveryProblems { failing: Some((start, "no".into())), ..Default::default() };
+        delivery.rejected.insert("t1".into(), "too large".into());
+        let mut assignments = Assignments::default();
+        let mut report = Report::default();
+
+        check_delivery(&delivery, &assignments, start + STATUS_FAILURE_THRESHOLD, &mut report);
+        assert!(report.problems.is_empty());
+
+        assignments.tasks.insert("t1".into(), Default::default());
+        check_delivery(&delivery, &assignments, start + Duration::from_secs(40), &mut report);
+        assert!(report.problems[0].cause.ends_with("for 40 s: no"));
+        assert_eq!(report.problems[1].subject(), "task t1");
+    }
+}

@@ -1,0 +1,257 @@
+//! Collects the diagnoses of all nodes, and compares them. It needs no manager.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures::StreamExt;
+use prost::Message;
+use swarm_api::peer_client::PeerClient;
+use swarm_api::time::{timestamp, unix_nanos};
+use swarm_api::{DiagnoseNodeRequest, DiagnoseResponse, NodeDiagnosis, PeerAssignment};
+use swarm_problem::node::{NODE_DOWN, incoming};
+use swarm_problem::{Kind, Object, Problem, Report, Severity};
+use tokio::time::{sleep, timeout};
+
+use super::{Doctor, RECHECK_DELAY};
+use crate::assignment::Assignments;
+
+/// Timeout for a peer's response. An unhealthy node runs its checks twice, and a slow network extends its probes. An
+/// unreachable node is detected earlier, by the timeouts of the connection.
+const PEER_TIMEOUT: Duration = Duration::from_secs(45);
+/// Number of peers that run their checks concurrently, because each one probes all other nodes.
+const MIN_CONCURRENT_PEERS: usize = 12;
+/// In a large cluster, the concurrency is raised so that the peers form at most this many groups.
+const MAX_PEER_GROUPS: usize = 4;
+/// Maximum tolerated clock skew. Larger values complicate log correlation and certificate validation.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
+/// Maximum size of a peer's response in bytes.
+const MAX_RESPONSE_SIZE: usize = 512 << 10;
+
+const NODE_UNREACHABLE: Kind = Kind::new(
+    "node-unreachable",
+    Severity::Unknown,
+    "A node does not respond to the node that runs `doctor`.",
+);
+const CLOCK_SKEW: Kind = Kind::new(
+    "clock-skew",
+    Severity::Warning,
+    "The clocks of two nodes differ by more than two seconds.",
+);
+const ENDPOINTS_DIFFER: Kind = Kind::new(
+    "endpoints-differ",
+    Severity::Error,
+    "Two nodes have different endpoints for a network.",
+);
+
+/// The kinds that [`Doctor::diagnose_cluster`] finds by comparing nodes.
+pub const PEER_KINDS: [Kind; 3] = [NODE_UNREACHABLE, CLOCK_SKEW, ENDPOINTS_DIFFER];
+
+/// A peer's diagnosis with its clock skew, or the reason why there is none.
+type PeerResult = Result<(NodeDiagnosis, Duration), String>;
+
+impl Doctor {
+    /// Runs diagnostics on this node and requests diagnostics from all peers.
+    pub async fn diagnose_cluster(&self) -> DiagnoseResponse {
+        let assignments = self.current_assignments();
+        let peers = assignments.peers.values().cloned().collect();
+        let (mut local, mut results) = tokio::join!(self.diagnose(), self.diagnose_peers(peers));
+        let has_problems = |(peer, result): &&(Arc<PeerAssignment>, PeerResult)| {
+            !compare_peer(&assignments, &local, peer, result).is_empty()
+        };
+        let suspects: Vec<String> =
+            results.values().filter(has_problems).map(|(peer, _)| peer.id.clone()).collect();
+        if !suspects.is_empty() {
+            sleep(RECHECK_DELAY).await;
+            let current = self.current_assignments();
+            results.retain(|id, _| !suspects.contains(id));
+            let peers = suspects.iter().filter_map(|id| current.peers.get(id).cloned()).collect();
+            let rechecked = self.diagnose_peers(peers).await;
+            local.network_digests = network_digests(&self.current_assignments());
+            results.extend(rechecked);
+        }
+        let mut response = DiagnoseResponse::default();
+        for (id, (peer, result)) in results {
+            if suspects.contains(&id) {
+                response.problems.extend(compare_peer(&assignments, &local, &peer, &result));
+            }
+            match result {
+                Ok((diagnosis, _)) => response.nodes.push(diagnosis),
+                Err(_) => {
+                    response.skipped_checks.push(format!("all checks on node {}", peer.hostname));
+                }
+            }
+        }
+        for problem in &mut response.problems {
+            problem.started_at = Some(timestamp(SystemTime::now()));
+        }
+        response.nodes.insert(0, local);
+        if self.session.borrow().connection.is_none() {
+            let reason =
+                "whether the state cached on the nodes is current: no manager is reachable";
+            response.skipped_checks.push(reason.into());
+        }
+        response
+    }
+
+    /// Requests the diagnoses of `peers`, a few at a time. Returns them by node ID.
+    async fn diagnose_peers(
+        &self,
+        peers: Vec<Arc<PeerAssignment>>,
+    ) -> BTreeMap<String, (Arc<PeerAssignment>, PeerResult)> {
+        let concurrency = peers.len().div_ceil(MAX_PEER_GROUPS).max(MIN_CONCURRENT_PEERS);
+        let mut requests = Vec::new();
+        for peer in peers {
+            let doctor = self.clone();
+            requests.push(async move {
+                let result = doctor.diagnose_peer(&peer).await;
+                (peer.id.clone(), (peer, result))
+            });
+        }
+        futures::stream::iter(requests).buffer_unordered(concurrency).collect().await
+    }
+
+    /// Requests a peer's diagnosis and returns it with the clock skew between the two nodes.
+    async fn diagnose_peer(&self, peer: &PeerAssignment) -> PeerResult {
+        if !peer.ready {
+            return Err("the managers report the node as down".into());
+        }
+        let channel = self.credentials.peer_channel(&peer.listen_addr, &peer.id);
+        let channel = channel.map_err(|error| error.to_string())?;
+        let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
+
+        let sent = SystemTime::now();
+        let response = timeout(PEER_TIMEOUT, client.diagnose_node(DiagnoseNodeRequest {})).await;
+        let received = SystemTime::now();
+        let response = response.map_err(|_| format!("no response within {PEER_TIMEOUT:?}"))?;
+        let diagnosis = response.map_err(|status| status.message().to_owned())?.into_inner();
+
+        // Use the identity verified by TLS, because the response could claim to be from any node.
+        let diagnosis = NodeDiagnosis {
+            node_id: peer.id.clone(),
+            hostname: peer.hostname.clone(),
+            problems: incoming(&diagnosis.problems, &peer.id, unix_nanos(received)),
+            ..diagnosis
+        };
+        let clock = diagnosis.clock.and_then(|clock| clock.try_into().ok()).unwrap_or(sent);
+        Ok((diagnosis, clock_skew(clock, sent, received)))
+    }
+}
+
+/// Returns how far the peer's `clock` is outside the interval in which the request was in flight, so that latency is not
+/// counted as skew.
+fn clock_skew(clock: SystemTime, sent_at: SystemTime, received_at: SystemTime) -> Duration {
+    let ahead = clock.duration_since(received_at).unwrap_or_default();
+    ahead.max(sent_at.duration_since(clock).unwrap_or_default())
+}
+
+/// Returns the problems that involve both this node and `peer`.
+fn compare_peer(
+    assignments: &Assignments,
+    local: &NodeDiagnosis,
+    peer: &PeerAssignment,
+    result: &PeerResult,
+) -> Vec<Problem> {
+    let mut report = Report::default();
+    match result {
+        Ok((diagnosis, skew)) => {
+            check_clock_skew(peer, *skew, &mut report);
+            compare_endpoints(assignments, local, diagnosis, &mut report);
+        }
+        Err(cause) => {
+            let kind = if peer.ready { NODE_UNREACHABLE } else { NODE_DOWN };
+            let object = Object { id: peer.id.clone(), ..Object::named("node", &peer.hostname) };
+            let remedy = format!(
+                "check that swarmd is running on that node and that TCP {} is reachable",
+                peer.listen_addr
+            );
+            let entry = report.add(&kind, object, cause, remedy);
+            if peer.ready {
+                entry.caused_by(&NODE_DOWN, &peer.id);
+            }
+        }
+    }
+    report.problems
+}
+
+fn check_clock_skew(peer: &PeerAssignment, skew: Duration, report: &mut Report) {
+    if skew > MAX_CLOCK_SKEW {
+        let object = Object::named("clock", format!("of node {}", peer.hostname));
+        let cause = format!("differs from this node's clock by {:.1} s", skew.as_secs_f64());
+        report.add(&CLOCK_SKEW, object, cause, "synchronize both nodes with the same time server");
+    }
+}
+
+/// Reports each network with different endpoints on the two nodes.
+fn compare_endpoints(
+    assignments: &Assignments,
+    local: &NodeDiagnosis,
+    other: &NodeDiagnosis,
+    report: &mut Report,
+) {
+    for (id, digest) in &local.network_digests {
+        if other.network_digests.get(id).is_none_or(|other| other == digest) {
+            continue;
+        }
+        let name = assignments.networks.get(id).map_or(id, |network| &network.name);
+        let cause = format!(
+            "{} and {} have different endpoints for this network",
+            local.hostname, other.hostname
+        );
+        let remedy = "check which node has no manager connection: swarmctl node ls";
+        report
+            .add(&ENDPOINTS_DIFFER, Object::named("network", name), cause, remedy)
+            .caused_by(&NODE_DOWN, &other.node_id);
+    }
+}
+
+pub(super) fn network_digests<M: FromIterator<(String, u64)>>(assignments: &Assignments) -> M {
+    assignments.networks.keys().map(|id| (id.clone(), endpoints_digest(assignments, id))).collect()
+}
+
+/// Computes a digest of this node's view of a network's endpoints.
+fn endpoints_digest(assignments: &Assignments, network_id: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for endpoint in assignments.endpoints_on(network_id) {
+        endpoint.encode_to_vec().hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clock_skew_excludes_request_latency() {
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        assert_eq!(clock_skew(at(11), at(10), at(12)), Duration::ZERO);
+        assert_eq!(clock_skew(at(17), at(10), at(12)), Duration::from_secs(5));
+        assert_eq!(clock_skew(at(7), at(10), at(12)), Duration::from_secs(3));
+        let peer = PeerAssignment { hostname: "w1".into(), ..PeerAssignment::default() };
+        let mut report = Report::default();
+        check_clock_skew(&peer, Duration::from_secs(1), &mut report);
+        check_clock_skew(&peer, Duration::from_secs(5), &mut report);
+        assert_eq!(report.problems[0].cause, "differs from this node's clock by 5.0 s");
+    }
+
+    #[test]
+    fn compares_only_shared_networks() {
+        let node = |hostname: &str, digests: &[(&str, u64)]| NodeDiagnosis {
+            hostname: hostname.into(),
+            network_digests: digests.iter().map(|(id, digest)| ((*id).into(), *digest)).collect(),
+            ..NodeDiagnosis::default()
+        };
+        let (a, b) =
+            (node("a", &[("n1", 1), ("n2", 2), ("n3", 3)]), node("b", &[("n1", 1), ("n2", 9)]));
+        let mut report = Report::default();
+        compare_endpoints(&Assignments::default(), &a, &b, &mut report);
+        let problems = report.problems;
+        assert_eq!(problems.len(), 1);
+        assert_eq!(
+            (problems[0].subject().as_str(), problems[0].cause.as_str()),
+            ("network n2", "a and b have different endpoints for this network")
+        );
+    }
+}

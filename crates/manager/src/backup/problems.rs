@@ -1,0 +1,108 @@
+//! Problems of volume backups and of the uploads of cluster snapshots.
+
+use swarm_api::object::Stored;
+use swarm_api::{EventType, Volume, VolumeOperationKind, duration};
+use swarm_problem::{Check, Kind, Object, Report, Severity};
+use swarm_raft_store::View;
+
+use crate::control::volume::health::{self, Health};
+use crate::control::volume::problems::VOLUME_UNAVAILABLE;
+
+const SNAPSHOT_UPLOAD_FAILED: Kind = Kind::new(
+    "snapshot-upload-failed",
+    Severity::Error,
+    "The last upload of a cluster snapshot to a backup target failed.",
+)
+.notifies(EventType::BackupFailed);
+
+pub(crate) struct SnapshotUploads;
+
+impl Check<View> for SnapshotUploads {
+    fn kinds(&self) -> &'static [Kind] {
+        &[SNAPSHOT_UPLOAD_FAILED]
+    }
+
+    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+        let Some(cluster) = view.cluster() else { return };
+        for target in &cluster.backup_targets {
+            let error = &target.snapshot_error;
+            if error.is_empty() {
+                continue;
+            }
+            let object = Object::named("backup target", &target.name);
+            let cause = format!("the last upload of a cluster snapshot failed: {error}");
+            let remedy =
+                "check that the managers can reach the target and that its credentials are valid";
+            report.add(&SNAPSHOT_UPLOAD_FAILED, object, cause, remedy).occurrence(&target.name);
+        }
+    }
+}
+
+const BACKUP_FAILED: Kind = Kind::new(
+    "backup-failed",
+    Severity::Error,
+    "The last backup of a volume, or its verification, failed.",
+)
+.notifies(EventType::BackupFailed);
+const BACKUP_OVERDUE: Kind = Kind::new(
+    "backup-overdue",
+    Severity::Warning,
+    "A scheduled backup or verification has not started.",
+);
+const BACKUP_RETENTION_FAILED: Kind = Kind::new(
+    "backup-retention-failed",
+    Severity::Warning,
+    "Old backups of a volume could not be deleted.",
+);
+
+pub(crate) struct VolumeBackups;
+
+impl Check<View> for VolumeBackups {
+    fn kinds(&self) -> &'static [Kind] {
+        &[BACKUP_FAILED, BACKUP_OVERDUE, BACKUP_RETENTION_FAILED]
+    }
+
+    fn check(&self, view: &View, now: i64, report: &mut Report) {
+        for volume in view.all::<Volume>() {
+            let backups = health::of_backups(volume, now);
+            check_operation(volume, VolumeOperationKind::Backup, backups, report);
+
+            let verifications = health::of_verifications(volume, now);
+            check_operation(volume, VolumeOperationKind::Verify, verifications, report);
+
+            if let Some(cause) = health::retention_error(volume) {
+                let remedy = remedy(volume, VolumeOperationKind::Backup);
+                report.add(&BACKUP_RETENTION_FAILED, Object::of(volume), cause, remedy);
+            }
+        }
+    }
+}
+
+fn check_operation(
+    volume: &Volume,
+    kind: VolumeOperationKind,
+    health: Health,
+    report: &mut Report,
+) {
+    let noun = kind.noun();
+    if let Some(error) = health.error {
+        let last = volume.history.iter().rfind(|operation| operation.kind() == kind);
+        let cause = format!("the last {noun} failed: {error}");
+        report
+            .add(&BACKUP_FAILED, Object::of(volume), cause, remedy(volume, kind))
+            .since(last.and_then(|last| last.phase_changed_at))
+            .occurrence(format!("{noun}/{}", last.map_or("", |last| &last.id)));
+    }
+    if let Some(delay) = health.overdue_by {
+        let cause = format!("the {noun} is overdue by {}", duration::format(delay));
+        report
+            .add(&BACKUP_OVERDUE, Object::of(volume), cause, remedy(volume, kind))
+            .occurrence(noun)
+            .caused_by(&VOLUME_UNAVAILABLE, &volume.id);
+    }
+}
+
+fn remedy(volume: &Volume, kind: VolumeOperationKind) -> String {
+    let verb = if kind == VolumeOperationKind::Verify { "verify" } else { "backup" };
+    format!("resolve the cause, then run 'swarmctl volume {verb} {}'", volume.name())
+}

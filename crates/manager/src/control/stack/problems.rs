@@ -1,0 +1,95 @@
+//! Problems of stacks.
+
+use swarm_api::object::Stored;
+use swarm_api::quota::Resource;
+use swarm_api::{EventType, Stack, StackQuotaStatus};
+use swarm_problem::{Check, Kind, Object, Report, Severity};
+use swarm_raft_store::View;
+
+use crate::control::operator::quota;
+
+const STACK_ROLLED_BACK: Kind = Kind::new(
+    "stack-rolled-back",
+    Severity::Event,
+    "A stack was rolled back to an earlier revision.",
+)
+.notifies(EventType::Rollback);
+
+pub(crate) struct Rollbacks;
+
+impl Check<View> for Rollbacks {
+    fn kinds(&self) -> &'static [Kind] {
+        &[STACK_ROLLED_BACK]
+    }
+
+    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+        for stack in view.all::<Stack>() {
+            for revision in stack.revisions.iter().filter(|revision| revision.restored > 0) {
+                let cause =
+                    format!("rolled back to revision {} by {}", revision.restored, revision.author);
+                let remedy = format!("run 'swarmctl stack history {}' for details", stack.name());
+                report
+                    .add(&STACK_ROLLED_BACK, Object::of(stack), cause, remedy)
+                    .occurrence(revision.number);
+            }
+        }
+    }
+}
+
+const QUOTA_EXCEEDED: Kind =
+    Kind::new("quota-exceeded", Severity::Warning, "A stack uses more than its quota.");
+
+pub(crate) struct Quotas;
+
+impl Check<View> for Quotas {
+    fn kinds(&self) -> &'static [Kind] {
+        &[QUOTA_EXCEEDED]
+    }
+
+    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+        for status in quota::statuses(view) {
+            check_quota(&status, report);
+        }
+    }
+}
+
+fn check_quota(quota: &StackQuotaStatus, report: &mut Report) {
+    // The shared quota limits only operators, but its usage also counts the services of admins.
+    let stack = &quota.stack;
+    if stack.is_empty() {
+        return;
+    }
+
+    for resource in Resource::ALL {
+        if quota.usage(resource) <= quota.limit(resource) {
+            continue;
+        }
+        let name = resource.name();
+        let used = resource.format(quota.usage(resource));
+        let limit = resource.format(quota.limit(resource));
+        let cause =
+            format!("{name} {used} exceeds its quota of {limit}: operators cannot add more");
+        let remedy = format!("reduce it, or run 'swarmctl stack quota set --{name} LIMIT {stack}'");
+        report.add(&QUOTA_EXCEEDED, Object::named("stack", stack), cause, remedy).occurrence(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::StackQuota;
+
+    use super::*;
+
+    #[test]
+    fn reports_stack_over_quota() {
+        let replicas = |count| Some(StackQuota { replicas: Some(count), ..Default::default() });
+        let mut report = Report::default();
+        for (stack, used) in [("shop", 2), ("", 3), ("shop", 3)] {
+            let quota =
+                StackQuotaStatus { stack: stack.into(), limits: replicas(2), used: replicas(used) };
+            check_quota(&quota, &mut report);
+        }
+        assert_eq!(report.problems.len(), 1);
+        assert!(report.problems[0].cause.starts_with("replicas 3 exceeds its quota of 2"));
+    }
+}

@@ -1,0 +1,89 @@
+//! Problems of the placement of managed volumes.
+
+use std::time::Duration;
+
+use swarm_api::object::Stored;
+use swarm_api::time::{nanos, to_nanos};
+use swarm_api::{Node, NodeAvailability, Volume, VolumeCondition, VolumeOperation, VolumePhase};
+use swarm_orchestrator::volume::unavailable_reason;
+use swarm_problem::{Check, Kind, Object, Report, Severity};
+use swarm_raft_store::View;
+
+use crate::control::in_use::bound_tasks;
+
+/// Time for which a failed automatic move is reported. A move that is still needed is retried sooner.
+const FAILED_MOVE_PERIOD: Duration = Duration::from_secs(3600);
+
+pub(crate) const VOLUME_UNAVAILABLE: Kind = Kind::new(
+    "volume-unavailable",
+    Severity::Error,
+    "The data of a volume is missing or on an unavailable node.",
+);
+const VOLUME_MOVE_FAILED: Kind = Kind::new(
+    "volume-move-failed",
+    Severity::Error,
+    "An automatic move of a volume failed within the last hour.",
+);
+const VOLUME_BLOCKS_DRAIN: Kind = Kind::new(
+    "volume-blocks-drain",
+    Severity::Warning,
+    "A task keeps using a volume on a draining node.",
+);
+
+pub(crate) struct VolumePlacement;
+
+impl Check<View> for VolumePlacement {
+    fn kinds(&self) -> &'static [Kind] {
+        &[VOLUME_UNAVAILABLE, VOLUME_MOVE_FAILED, VOLUME_BLOCKS_DRAIN]
+    }
+
+    fn check(&self, view: &View, now: i64, report: &mut Report) {
+        for volume in view.all::<Volume>() {
+            check_availability(view, volume, report);
+
+            if let Some(operation) = failed_move(volume, now) {
+                let cause = format!("the automatic move failed: {}", operation.error);
+                let name = volume.name();
+                let remedy =
+                    format!("resolve the cause, then run 'swarmctl volume move {name} NODE'");
+                report
+                    .add(&VOLUME_MOVE_FAILED, Object::of(volume), cause, remedy)
+                    .since(operation.phase_changed_at);
+            } else {
+                check_drain(view, volume, report);
+            }
+        }
+    }
+}
+
+/// A down node does not hide this problem, because it has a remedy of its own.
+fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
+    let Some(cause) = unavailable_reason(view, volume) else { return };
+    let is_node_down = view.get::<Node>(&volume.node_id).is_some_and(Node::is_down);
+    let can_return = is_node_down && volume.condition() != VolumeCondition::Missing;
+    let alternative = if can_return { "bring its node back, or " } else { "" };
+    let remedy = format!("{alternative}run 'swarmctl volume restore {}'", volume.name());
+    report.add(&VOLUME_UNAVAILABLE, Object::of(volume), cause, remedy);
+}
+
+fn check_drain(view: &View, volume: &Volume, report: &mut Report) {
+    let Some(node) = view.get::<Node>(&volume.node_id) else { return };
+    let is_draining = node.is_ready() && node.availability() == NodeAvailability::Drain;
+    if !is_draining || volume.operation.is_some() {
+        return;
+    }
+    let Some(task) = bound_tasks(view, volume).find(|task| task.should_run()) else { return };
+
+    let service = task.service_name();
+    let cause = format!("in use on the draining node {}, and not being moved", node.hostname());
+    let remedy = format!("run 'swarmctl explain {service}' to see why its task cannot move");
+    report.add(&VOLUME_BLOCKS_DRAIN, Object::of(volume), cause, remedy);
+}
+
+/// Returns the volume's last move if the managers started it and it failed recently.
+fn failed_move(volume: &Volume, now: i64) -> Option<&VolumeOperation> {
+    let last = volume.history.iter().rfind(|operation| operation.kind().creates_generation())?;
+    let age = now.saturating_sub(last.phase_changed_at.as_ref().map_or(0, to_nanos));
+    let is_recent = age < nanos(FAILED_MOVE_PERIOD);
+    (last.automatic && last.phase() == VolumePhase::Failed && is_recent).then_some(last)
+}

@@ -1,0 +1,49 @@
+//! Generates the reference page of problem codes.
+
+use std::collections::BTreeMap;
+
+use expect_test::expect_file;
+use swarm_agent::doctor::PEER_KINDS;
+use swarm_api::EventType;
+use swarm_problem::node::NODE_NOT_REPORTING;
+use swarm_problem::{CHECK_FAILED, Depth, Kind};
+
+const HEADER: &str = "\
+# Problems
+
+This page is generated from the registered checks. `swarmctl doctor`, the web UI, the metric
+`swarm_problems` and [notifications](../guide/notifications.md) show these problems.
+
+The severities `error`, `warning` and `unknown` make `doctor` fail, and a `note` does not. An
+`event` may be over, so only notifications report it. A problem that is checked on demand needs
+probes, which only `doctor` and the web UI run.
+
+| Code | Severity | Checked | Notification | Description |
+|---|---|---|---|---|
+";
+
+#[tokio::test]
+async fn page_lists_each_code_once() {
+    let mut kinds = vec![(CHECK_FAILED, Depth::Checks), (NODE_NOT_REPORTING, Depth::Checks)];
+    kinds.extend(PEER_KINDS.map(|kind| (kind, Depth::ChecksAndProbes)));
+    kinds.extend(super::node_kinds());
+    assert!(kinds.iter().all(|(kind, _)| kind.event.is_none()), "nodes cannot notify");
+    kinds.extend(swarm_manager::problems::kinds());
+
+    let mut rows = BTreeMap::new();
+    for (kind, depth) in kinds {
+        let code = kind.code;
+        assert!(code.chars().all(|c| c.is_ascii_lowercase() || c == '-'), "invalid code {code}");
+        assert!(rows.insert(code, row(kind, depth)).is_none(), "duplicate code {code}");
+    }
+
+    let page = HEADER.to_owned() + &rows.into_values().collect::<String>();
+    expect_file!["../../../../docs/reference/problems.md"].assert_eq(&page);
+}
+
+fn row(kind: Kind, depth: Depth) -> String {
+    let Kind { code, severity, description, event } = kind;
+    let checked = if depth == Depth::Checks { "always" } else { "on demand" };
+    let event = event.map_or("", EventType::name);
+    format!("| `{code}` | {} | {checked} | {event} | {description} |\n", severity.name())
+}
