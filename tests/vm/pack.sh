@@ -11,7 +11,6 @@ script_dir=$(cd "$(dirname "$0")" && pwd)
 [ $# -gt 4 ] || { echo "usage: pack.sh BIN_DIR TESTS KERNEL OUT BINARY..." >&2; exit 2; }
 bin_dir=$(cd "$1" && pwd)
 tests=$(realpath "$2")
-build_dir=$(cd "$(dirname "$2")/.." && pwd)
 kernel=$(realpath "$3")
 mkdir -p "$4"
 out=$(realpath "$4")
@@ -40,9 +39,6 @@ for name in "$@"; do
     add_binary "$bin_dir/$name" "usr/local/bin/$name"
 done
 add_binary "$tests" vm/engine-tests
-# The test binary has the build path of the shim compiled in.
-mkdir -p "./$build_dir"
-ln -s /usr/local/bin/swarmd-shim "./$build_dir/swarmd-shim"
 
 add_modules
 sh "$script_dir/../../deploy/demo/busybox.sh" vm/busybox.tar

@@ -87,6 +87,9 @@ impl<'a> TestRun<'a> {
         if self.selection.needs_binaries {
             let mut build = self.compiler.configure(cargo());
             process::run(build.args(["build", "--locked"]).args(self.metadata.binary_flags()))?;
+        } else if self.selection.needs_shim {
+            let mut build = self.compiler.configure(cargo());
+            process::run(build.args(["build", "--locked", "--workspace", "--bin=swarmd-shim"]))?;
         }
 
         let mut build = self.compiler.configure(cargo());

@@ -1,7 +1,6 @@
 //! Computes a container's filesystem changes relative to its image. The changes are read from the overlayfs upper
 //! directory, in which a deleted file is a character device with device number 0 (a whiteout).
 
-pub mod entries;
 pub mod layer;
 mod upper;
 

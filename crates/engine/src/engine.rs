@@ -8,6 +8,7 @@ mod attach;
 mod client;
 mod commit;
 mod create;
+mod devices;
 mod docker_config;
 mod events;
 mod exec;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use swarm_shim::exit::ExitStatus;
 
 use crate::cdi::Edits;
 use crate::plan::{Plan, PlanMount};
@@ -40,27 +41,6 @@ impl Phase {
             Self::Exited(_) => "exited",
         }
     }
-}
-
-/// Exit status of a container's main process.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExitStatus {
-    /// The exit code, or 128 plus the number of the signal that killed the process.
-    pub code: i32,
-    /// The signal that killed the process, if any.
-    pub signal: Option<i32>,
-    /// Whether the OOM killer killed a process in the container.
-    pub oom_killed: bool,
-    /// Number of processes that the OOM killer killed.
-    pub oom_kills: u64,
-    /// Exit time in nanoseconds since the Unix epoch.
-    pub finished_at: u64,
-    /// Reason that the engine terminated the container or could not observe its exit, such as a reboot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-    /// Whether the node rebooted before the engine observed the exit. If so, the shutdown may have stopped the container.
-    #[serde(skip)]
-    pub node_restarted: bool,
 }
 
 /// The result of the health checks.
@@ -180,12 +160,6 @@ impl ContainerState {
     pub fn stop_signal(&self) -> i32 {
         self.record.stop_signal
     }
-}
-
-/// Returns the current time in nanoseconds since the Unix epoch.
-pub(crate) fn now_nanos() -> u64 {
-    let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Persistent container record (`record.json`), used to restore the container after a daemon restart.

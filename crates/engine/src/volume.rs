@@ -36,13 +36,12 @@ pub(crate) use self::plugin_mount::PluginMounts;
 pub use self::scratch::ScratchDir;
 use crate::EngineError;
 use crate::disk_usage::{acquire_scan_permit, dir_size};
+use crate::plan::VOLUME_DATA_DIR;
 pub use crate::plugin::{LOCAL_DRIVER, is_local_driver};
 pub use crate::spec::CopyId;
 
 /// Maximum length of a volume name, which is the file name limit.
 const MAX_NAME_LEN: usize = 255;
-/// Name of a volume's data directory or mount point.
-pub(crate) const DATA_DIR: &str = "_data";
 /// Number of events buffered for a slow subscriber.
 const EVENT_BUFFER_SIZE: usize = 256;
 /// Directory name prefix for volumes that are being removed. It is not valid in a volume name.
@@ -232,7 +231,7 @@ impl VolumeStore {
                 || tempfile::Builder::new().prefix(TRASH_PREFIX).tempdir_in(&self.root);
             let trash =
                 swarm_disk::with_reserved_space(&self.root, create_trash).map_err(context())?;
-            swarm_disk::rename(&self.root.join(name), &trash.path().join(DATA_DIR))
+            swarm_disk::rename(&self.root.join(name), &trash.path().join(VOLUME_DATA_DIR))
                 .map_err(context())?;
             (trash, volume.driver)
         };
@@ -303,10 +302,10 @@ impl VolumeStore {
                 driver: local_driver(),
                 labels,
                 options,
-                created_at: crate::state::now_nanos(),
+                created_at: swarm_shim::exit::now_nanos(),
                 anonymous,
                 copy: None,
-                mountpoint: self.root.join(name).join(DATA_DIR),
+                mountpoint: self.root.join(name).join(VOLUME_DATA_DIR),
             },
         };
         self.write(&volume).map_err(EngineError::io(format!("create volume {name}")))?;
@@ -415,7 +414,7 @@ impl VolumeStore {
         if !self.containers_using(name).is_empty() {
             return Ok(());
         }
-        device::unmount(&self.root.join(name).join(DATA_DIR))
+        device::unmount(&self.root.join(name).join(VOLUME_DATA_DIR))
             .map_err(EngineError::io(format!("unmount volume {name}")))
     }
 }

@@ -92,7 +92,8 @@ within() {
 
 # engine_tests [FILTER...]: runs the engine's test binary and reports each test as a check.
 engine_tests() {
-    /vm/engine-tests --include-ignored --test-threads 2 "$@" >/tmp/engine-tests.log 2>&1
+    SWARM_BIN_DIR=/usr/local/bin \
+        /vm/engine-tests --include-ignored --test-threads 2 "$@" >/tmp/engine-tests.log 2>&1
     engine_status=$?
     sed -n 's/^test \(.*\) \.\.\. ok$/PASS engine: \1/p' /tmp/engine-tests.log
     if [ $engine_status -ne 0 ] || ! grep -q '^test .* ok$' /tmp/engine-tests.log; then

@@ -25,7 +25,7 @@ const FEATURES: &[Feature] = &[
     },
     Feature {
         name: "BPF system call",
-        filter: "package(swarm-engine) & test(=cgroup::device::tests::kernel_accepts_filter)",
+        filter: "package(swarm-shim) & test(=cgroup::device::tests::kernel_accepts_filter)",
         probe: || exists("/proc/sys/kernel/unprivileged_bpf_disabled"),
     },
     Feature {

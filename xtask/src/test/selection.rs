@@ -10,12 +10,15 @@ use crate::workspace::{Target, TargetKind};
 
 /// The target whose tests run the binaries of other packages, which Cargo cannot express.
 const END_TO_END_TARGET: &str = "e2e";
+/// The target whose tests need only `swarmd-shim` from another package.
+const ENGINE_TARGET: &str = "engine";
 
 /// The requirements of a set of tests.
 #[derive(Debug, Default)]
 pub struct Selection {
     pub needs_root: bool,
     pub needs_binaries: bool,
+    pub needs_shim: bool,
     pub tools: BTreeSet<&'static str>,
     /// The flags that make Cargo build the targets of the tests.
     pub cargo_flags: BTreeSet<String>,
@@ -60,6 +63,7 @@ impl Selection {
         });
 
         self.needs_binaries |= name == END_TO_END_TARGET;
+        self.needs_shim |= name == ENGINE_TARGET;
         self.tools.extend(&test.needs.tools);
         if test.needs.root {
             self.needs_root = true;

@@ -27,7 +27,7 @@ use super::entries;
 use super::error::{ImageError, IoContext, Result};
 use super::json::{MAX_JSON_SIZE, parse_json};
 use super::{ImageStore, Inner, Names, Platform};
-use crate::excerpt::excerpt;
+use crate::excerpt;
 
 /// Maximum number of files in an archive. Real archives have far fewer.
 const MAX_FILES: usize = 20_000;

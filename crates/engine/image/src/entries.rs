@@ -11,7 +11,7 @@ use std::rc::Rc;
 use tar::Entry;
 
 use super::error::{ImageError, Result};
-use crate::excerpt::excerpt;
+use crate::excerpt;
 
 /// Maximum total header size per entry. Typical entries use a few hundred bytes, or about 64 KiB with the largest
 /// extended attributes that Linux supports.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarm_reference::ImageRefError;
 
-use crate::excerpt::excerpt;
+use crate::excerpt;
 
 /// Error returned by image operations. Messages are displayed to users verbatim, so they include the image, the registry
 /// and any expected and actual values.

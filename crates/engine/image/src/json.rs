@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::error::{ImageError, Result};
-use crate::excerpt::excerpt;
+use crate::excerpt;
 
 /// Maximum size in bytes of a manifest, index or config that is loaded into memory.
 pub const MAX_JSON_SIZE: u64 = 8 << 20;

@@ -20,7 +20,6 @@ mod disk_pressure;
 mod distribution;
 mod entries;
 mod error;
-mod excerpt;
 mod gc;
 mod import;
 mod index;
@@ -80,7 +79,6 @@ pub use self::compression::decompress_any;
 pub use self::config::{Empty, Healthcheck, History, ImageConfig};
 pub use self::distribution::Distribution;
 pub use self::error::{ImageError, Result};
-pub use self::excerpt::excerpt;
 pub use self::gc::GcCandidate;
 pub use self::index::IndexEntrySpec;
 pub use self::json::MAX_JSON_SIZE;
@@ -102,6 +100,7 @@ pub use self::restriction::Restriction;
 pub use self::summary::ImageSummary;
 pub use self::temp_dir::{TempDir, is_archive};
 pub use self::tree::{Node, Resolution, Tree};
+pub use swarm_logging::excerpt;
 
 /// Retention period for unreferenced blobs, so that an interrupted pull can resume.
 const ORPHAN_RETENTION: Duration = Duration::from_secs(24 * 3600);

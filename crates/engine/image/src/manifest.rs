@@ -13,7 +13,7 @@ use super::config::{ConfigFile, History, ImageConfig, host_architecture, or_defa
 use super::digest;
 use super::error::{ImageError, Result};
 use super::json::parse_json;
-use crate::excerpt::excerpt;
+use crate::excerpt;
 
 /// Media type of an OCI manifest.
 pub const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";

@@ -8,7 +8,7 @@ use super::error::{ImageError, Result};
 use super::manifest::{Descriptor, Document, Manifest, OCI_INDEX, OCI_MANIFEST};
 use super::registry::{Registry, RegistryAuth, retry};
 use super::{ImageStore, Names, digest};
-use crate::excerpt::excerpt;
+use crate::excerpt;
 
 /// Maximum number of concurrent layer uploads. Matches Docker.
 const MAX_CONCURRENT_LAYERS: usize = 5;

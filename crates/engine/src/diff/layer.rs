@@ -5,8 +5,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use swarm_image::MAX_BLOB_SIZE;
+use swarm_shim::layer_writer::LayerWriter;
 
-use super::entries::LayerWriter;
 use super::upper::{self, UpperDir};
 use super::{Change, ChangeKind, changes};
 use crate::plan::Plan;

@@ -7,8 +7,8 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
+use swarm_shim::inode::{Inode, descriptor_path};
 
-use crate::inode::{Inode, descriptor_path};
 use crate::plan::Plan;
 
 /// Open handle to a container's upper directory.

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_disk::Level;
 use swarm_image::{Image, ImageConfig, ImageError};
+use swarm_shim::exit::now_nanos;
+use swarm_shim::overwrite::overwrite;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 
@@ -19,14 +21,13 @@ use super::hosts_file::hosts_file;
 use super::plugin_volumes::ContainerVolumes;
 use super::{ContainerEntry, Engine};
 use super::{docker_config, ipc, masked_paths, resolv_conf, resolve};
-use crate::overwrite::overwrite;
 use crate::plan::{
     CANCEL_MARKER, Plan, PlanMount, SeccompFilter, SetupReport, StandardStreams, USERNS_ERROR_CODE,
     file,
 };
 use crate::profile;
 use crate::spec::{ContainerSpec, Owner, Seccomp, SecretEnv, SecretFile};
-use crate::state::{Record, now_nanos};
+use crate::state::Record;
 use crate::{Container, EngineError, Phase, cdi, cgroup};
 
 /// Root filesystem for a container.
@@ -189,7 +190,8 @@ impl Engine {
 
     /// Returns the cgroup of a container that has no record. The shim stores the path in the run directory.
     pub(super) fn orphan_cgroup(&self, id: &str) -> String {
-        let stored = fs::read_to_string(self.run_dir(id).join(crate::shim::CGROUP_FILE)).ok();
+        let stored =
+            fs::read_to_string(self.run_dir(id).join(swarm_shim::runtime::CGROUP_FILE)).ok();
         stored
             .filter(|path| path.ends_with(id))
             .unwrap_or_else(|| self.cgroups().default_cgroup(id))
@@ -218,7 +220,7 @@ impl Engine {
         let invalid = |message| EngineError::InvalidSpec { container: name.clone(), message };
         resolve::validate(&spec).map_err(&invalid)?;
         if spec.owner == Owner::Task {
-            profile::device::check_sources(&spec).map_err(&invalid)?;
+            super::devices::check_sources(&spec).map_err(&invalid)?;
         }
         self.configure_log(&mut spec).map_err(&invalid)?;
         let cdi_edits = self.cdi_edits(&spec)?;
@@ -322,7 +324,7 @@ impl Engine {
             writable_cgroups: spec.writable_cgroups,
             shm: Default::default(),
             resources: spec.resources.clone(),
-            devices: profile::device::from_spec(spec, &capabilities),
+            devices: super::devices::from_spec(spec, &capabilities),
             capabilities,
             ulimits: crate::ulimit::container_limits(&spec.ulimits, &runtime.default_ulimits),
             sysctls: spec.sysctls.clone(),

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use swarm_shim::exit::now_nanos;
 use tokio::sync::broadcast;
 
 use super::{ContainerEntry, Engine};
-use crate::state::now_nanos;
 use crate::{EngineError, HealthState};
 
 /// Number of events buffered for a slow subscriber. Large enough for all containers on a typical node to exit simultaneously.

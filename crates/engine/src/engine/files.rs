@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_shim::runtime::FILES_SUBCOMMAND;
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -18,7 +19,6 @@ use self::relay::Transfer;
 use super::exec::Process;
 use super::{ContainerEntry, Engine, Session, SessionInput};
 use crate::diff::{Change, changes};
-use crate::shim::FILES_SUBCOMMAND;
 use crate::wire::{FileAction, Request};
 use crate::{EngineError, Phase};
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_image::excerpt;
+use swarm_shim::exit::now_nanos;
 use tokio::time::Instant;
 
 use super::events::{ContainerAction, emit};
 use super::{ContainerEntry, Engine};
 use crate::spec::{ExecResult, ExecSpec, Healthcheck};
-use crate::state::now_nanos;
 use crate::{CheckResult, EngineError, HealthLog, HealthState, Phase};
 
 /// Defaults that match Docker.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, mem};
 
+use swarm_shim::exit::now_nanos;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -15,9 +16,9 @@ use super::events::{ContainerAction, emit};
 use super::{ContainerEntry, Engine, LiveState, ipc};
 use crate::plan::file;
 use crate::spec::{RemoveVolumes, SecretEnv, StartOptions};
-use crate::state::{Record, now_nanos};
+use crate::state::Record;
 use crate::wire::Request;
-use crate::{EngineError, ExitStatus, Phase, cgroup, profile};
+use crate::{EngineError, ExitStatus, Phase, cgroup};
 
 /// Default grace period for stopping a container.
 pub const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -113,7 +114,7 @@ impl Engine {
         let prepared = spawn_blocking(move || {
             // Resolve CDI devices again, because a driver update may have changed the library paths.
             record.edits = engine.cdi_edits(&record.spec)?;
-            profile::device::check_sources(&record.spec).map_err(|message| {
+            super::devices::check_sources(&record.spec).map_err(|message| {
                 EngineError::InvalidSpec { container: record.name.clone(), message }
             })?;
             engine.apply_cgroup_driver(&mut record);

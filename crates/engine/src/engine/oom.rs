@@ -1,11 +1,13 @@
 //! Emits an event each time a container runs out of memory, including while its main process keeps running.
 
+mod watcher;
+
 use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
+use self::watcher::OomWatcher;
 use crate::ExitStatus;
-use crate::cgroup::oom::OomWatcher;
 
 /// Delay between a notification and reading the state. The kernel notifies before it kills a process. The delay also limits
 /// the rate of events.

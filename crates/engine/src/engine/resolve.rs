@@ -79,7 +79,7 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
         }
     }
     if let Some(profile) = &spec.apparmor {
-        crate::apparmor::check_profile(profile)?;
+        swarm_shim::apparmor::check_profile(profile)?;
     }
     for limit in &spec.ulimits {
         if ulimit::resource(&limit.name).is_none() {
@@ -90,7 +90,7 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
         let Ulimit { name, soft, hard } = limit;
         return Err(format!("invalid ulimit {name}: soft limit {soft} exceeds hard limit {hard}"));
     }
-    crate::shim::check_sysctls(&spec.sysctls)?;
+    swarm_shim::runtime::check_sysctls(&spec.sysctls)?;
     for mount in &spec.mounts {
         let target = mount.target.display();
         if !mount.target.is_absolute() {

@@ -5,6 +5,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use swarm_shim::exit::now_nanos;
+use swarm_shim::runtime::write_exit;
 use tokio::sync::broadcast;
 use tokio::task::spawn_blocking;
 
@@ -13,9 +15,8 @@ use super::events::{ContainerAction, ContainerEvent, emit};
 use super::oom::OomReporter;
 use super::{ContainerEntry, Engine, health};
 use crate::plan::file;
-use crate::shim::write_exit;
 use crate::spec::Owner;
-use crate::state::{Record, now_nanos};
+use crate::state::Record;
 use crate::volume::VolumeStore;
 use crate::wire::Request;
 use crate::{EngineError, ExitStatus, Phase, cgroup};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use swarm_shim::spec::Propagation;
 
 /// A mount and its path in the container.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -88,50 +89,6 @@ impl MountKind {
             labels: BTreeMap::new(),
             driver: driver.to_owned(),
             options: BTreeMap::new(),
-        }
-    }
-}
-
-/// The propagation of a bind mount.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Propagation {
-    #[default]
-    Rprivate,
-    Private,
-    Rslave,
-    Slave,
-    Rshared,
-    Shared,
-}
-
-impl Propagation {
-    /// Returns whether mounts created by the container propagate to the host.
-    pub fn is_shared(self) -> bool {
-        matches!(self, Self::Shared | Self::Rshared)
-    }
-
-    /// Returns whether mounts created on the host propagate to the container, but not in the other direction.
-    pub fn is_slave(self) -> bool {
-        matches!(self, Self::Slave | Self::Rslave)
-    }
-
-    /// Parses the name of a mount option.
-    pub fn from_mount_option(name: &str) -> Option<Self> {
-        use Propagation::{Private, Rprivate, Rshared, Rslave, Shared, Slave};
-        let modes = [Private, Rprivate, Rshared, Rslave, Shared, Slave];
-        modes.into_iter().find(|propagation| propagation.as_mount_option() == name)
-    }
-
-    /// Returns the name of the mount option.
-    pub fn as_mount_option(self) -> &'static str {
-        match self {
-            Self::Rprivate => "rprivate",
-            Self::Private => "private",
-            Self::Rslave => "rslave",
-            Self::Slave => "slave",
-            Self::Rshared => "rshared",
-            Self::Shared => "shared",
         }
     }
 }

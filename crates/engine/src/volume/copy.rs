@@ -9,14 +9,15 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use swarm_shim::exit::now_nanos;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::{
-    CopyId, DATA_DIR, MAX_NAME_LEN, Volume, VolumeAction, VolumeStore, check_name, device, record,
+    CopyId, MAX_NAME_LEN, VOLUME_DATA_DIR, Volume, VolumeAction, VolumeStore, check_name, device,
+    record,
 };
 use crate::EngineError;
-use crate::state::now_nanos;
 
 const COPIES_DIR: &str = ".copies";
 /// Suffixes of the directories in [`COPIES_DIR`], which are named `VOLUME_ID.GENERATION.SUFFIX`.
@@ -111,7 +112,7 @@ impl VolumeStore {
             }
             labels.append(&mut volume.labels);
             let volume = Volume { labels, copy: Some(id), anonymous: false, ..volume };
-            swarm_disk::with_reserved_space(&dir, || fs::create_dir_all(dir.join(DATA_DIR)))
+            swarm_disk::with_reserved_space(&dir, || fs::create_dir_all(dir.join(VOLUME_DATA_DIR)))
                 .and_then(|()| record::write(&dir, &volume))
                 .and_then(|()| sync_dir(&store.root))
                 .map_err(EngineError::io(format!("create volume {name}")))?;
@@ -135,8 +136,8 @@ impl VolumeStore {
                     store.discard(&dir)?;
                 }
                 store.create_copies_dir()?;
-                fs::create_dir_all(dir.join(DATA_DIR))?;
-                Ok(StagedCopy { data_dir: dir.join(DATA_DIR), is_sealed })
+                fs::create_dir_all(dir.join(VOLUME_DATA_DIR))?;
+                Ok(StagedCopy { data_dir: dir.join(VOLUME_DATA_DIR), is_sealed })
             };
             create().map_err(EngineError::io("create staging directory"))
         })
@@ -211,7 +212,7 @@ impl VolumeStore {
     fn move_volume(&self, name: &str, destination: &Path) -> io::Result<()> {
         let dir = self.root.join(name);
         // A mounted filesystem is external to the volume and must not be deleted with it.
-        device::unmount(&dir.join(DATA_DIR))?;
+        device::unmount(&dir.join(VOLUME_DATA_DIR))?;
         rename(&dir, destination)?;
         self.emit(VolumeAction::Destroy, name);
         Ok(())

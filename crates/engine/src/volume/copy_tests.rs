@@ -92,7 +92,7 @@ async fn stamp_and_fence_survive_corrupt_record() {
 async fn copy_without_data_directory_is_missing() {
     let (dir, store) = open();
     store.adopt("data", &id(1), None, BTreeMap::new()).await.unwrap();
-    fs::remove_dir(dir.path().join("data").join(DATA_DIR)).unwrap();
+    fs::remove_dir(dir.path().join("data").join(VOLUME_DATA_DIR)).unwrap();
     assert!(store.copies().await.unwrap().active.is_empty());
     assert!(store.check_access("data", Some(id(1))).await.is_err());
 }

@@ -14,7 +14,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use super::{DATA_DIR, Volume, VolumeAction, VolumeStore, check_name, is_local_driver};
+use super::{VOLUME_DATA_DIR, Volume, VolumeAction, VolumeStore, check_name, is_local_driver};
 use crate::EngineError;
 use crate::plugin::{Plugin, PluginError, Registry};
 
@@ -118,7 +118,7 @@ impl VolumeStore {
             labels: request.labels.clone(),
             options: request.options.clone(),
             anonymous: request.anonymous,
-            created_at: crate::state::now_nanos(),
+            created_at: swarm_shim::exit::now_nanos(),
             ..self.unrecorded_volume(request.name, &plugin)
         };
         let store = self.clone();
@@ -156,7 +156,7 @@ impl VolumeStore {
             created_at: 0,
             anonymous: false,
             copy: None,
-            mountpoint: self.root.join(name).join(DATA_DIR),
+            mountpoint: self.root.join(name).join(VOLUME_DATA_DIR),
         }
     }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::mount::{OpenTreeFlags, open_tree};
+use swarm_shim::open_tree::{Attributes, DetachedMount};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -22,7 +23,6 @@ use tokio::time::{sleep, timeout};
 use super::plugin::{CLEANUP_WAIT, MountId};
 use super::{MountSource, VolumeStore, device};
 use crate::EngineError;
-use crate::open_tree::{Attributes, DetachedMount};
 use crate::plugin::volume_driver::HostPath;
 use crate::plugin::{Plugin, PluginError};
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use super::{CopyId, DATA_DIR, Volume, check_name, device};
+use super::{CopyId, VOLUME_DATA_DIR, Volume, check_name, device};
 
 const RECORD_FILE: &str = "volume.json";
 const STAMP_FILE: &str = "copy.json";
@@ -20,7 +20,7 @@ pub fn read(dir: &Path) -> io::Result<Volume> {
     let volume: Volume = volume.map_err(|e| io::Error::new(ErrorKind::InvalidData, e))?;
     // The directory determines the name, so that a volume can be renamed atomically.
     let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    Ok(Volume { name, mountpoint: dir.join(DATA_DIR), ..volume })
+    Ok(Volume { name, mountpoint: dir.join(VOLUME_DATA_DIR), ..volume })
 }
 
 /// Writes the record. Only root can read it, because options may contain a password.
@@ -57,7 +57,7 @@ pub fn repair(dir: &Path, name: &str) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         other => return other.map(drop),
     }
-    let data_dir = dir.join(DATA_DIR);
+    let data_dir = dir.join(VOLUME_DATA_DIR);
     let stamp = fs::read(dir.join(STAMP_FILE)).ok();
     let copy: Option<CopyId> = stamp.and_then(|json| serde_json::from_slice(&json).ok());
     // A volume without local data is recreated, with its labels and options, by the next container that uses it.
@@ -75,11 +75,11 @@ pub fn new(dir: &Path, name: &str) -> Volume {
         driver: super::local_driver(),
         labels: BTreeMap::new(),
         options: BTreeMap::new(),
-        created_at: crate::state::now_nanos(),
+        created_at: swarm_shim::exit::now_nanos(),
         // Treat the volume as named, because an anonymous volume would be removed with its container.
         anonymous: false,
         copy: None,
-        mountpoint: dir.join(DATA_DIR),
+        mountpoint: dir.join(VOLUME_DATA_DIR),
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::task::spawn_blocking;
 
-use super::{DATA_DIR, TRASH_PREFIX, VolumeStore};
+use super::{TRASH_PREFIX, VOLUME_DATA_DIR, VolumeStore};
 use crate::EngineError;
 
 /// A temporary directory that containers cannot access.
@@ -18,7 +18,7 @@ pub struct ScratchDir {
 
 impl ScratchDir {
     pub fn path(&self) -> PathBuf {
-        self.parent.join(DATA_DIR)
+        self.parent.join(VOLUME_DATA_DIR)
     }
 }
 

@@ -53,7 +53,7 @@ pub async fn node() -> TestNode {
     let config = EngineConfig {
         root: dir.path().join("root"),
         run_dir: dir.path().join("run"),
-        shim_path: env!("CARGO_BIN_EXE_swarmd-shim").into(),
+        shim_path: shim_path(),
         runtime: Default::default(),
         cgroup_parent: format!("swarm-engine-test-{}-{number}", std::process::id()),
         registries: RegistryAccess::default(),
@@ -172,4 +172,16 @@ impl Drop for TestNode {
 pub fn sh(script: &str) -> ContainerSpec {
     let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
     ContainerSpec { cmd, ..ContainerSpec::default() }
+}
+
+/// Returns the shim in `$SWARM_BIN_DIR`, or in the target directory of this test.
+pub fn shim_path() -> PathBuf {
+    let dir = match std::env::var_os("SWARM_BIN_DIR") {
+        Some(dir) => PathBuf::from(dir),
+        None => std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned(),
+    };
+
+    let path = dir.join("swarmd-shim");
+    assert!(path.exists(), "{} is missing: run cargo xtask test", path.display());
+    path
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_engine::{Engine, EngineConfig, ExecSpec, Phase};
 use swarm_image::RegistryAccess;
 
-use crate::node::{STEP_TIMEOUT, node, sh};
+use crate::node::{STEP_TIMEOUT, node, sh, shim_path};
 
 #[tokio::test]
 #[ignore = "needs root"]
@@ -108,7 +108,7 @@ fn daemon_config(dir: &std::path::Path) -> EngineConfig {
     EngineConfig {
         root: dir.join("root"),
         run_dir: dir.join("run"),
-        shim_path: env!("CARGO_BIN_EXE_swarmd-shim").into(),
+        shim_path: shim_path(),
         runtime: Default::default(),
         cgroup_parent: std::fs::read_to_string(dir.join("cgroup")).unwrap(),
         registries: RegistryAccess::default(),

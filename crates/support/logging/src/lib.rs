@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod buffer;
+mod excerpt;
 mod format;
 mod queue;
 
@@ -28,6 +29,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
+pub use self::excerpt::excerpt;
 use crate::buffer::{Line, LineBuffer};
 pub use crate::format::Format;
 use crate::queue::Queue;

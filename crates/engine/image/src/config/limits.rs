@@ -2,7 +2,7 @@
 
 use super::{ConfigFile, ImageConfig};
 use crate::error::{ImageError, Result};
-use crate::excerpt::excerpt;
+use crate::excerpt;
 
 /// Maximum length in bytes of a path, user, signal, port or label key. Matches the kernel's path length limit.
 const MAX_FIELD_LEN: usize = 4096;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use rustls::{CertificateError, InvalidMessage};
 use swarm_http_client::Error as HttpError;
 
-use crate::excerpt::excerpt;
+use crate::excerpt;
 
 /// Context for TLS troubleshooting hints.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use crate::error::{ImageError, Result};
-use crate::excerpt::excerpt;
+use crate::excerpt;
 
 /// Kernel limits on the length of a path and of a path component, in bytes.
 const MAX_PATH_LEN: usize = 4095;

@@ -1,0 +1,200 @@
+//! Device access rules. Containers can use the standard safe devices in `/dev` and any explicitly granted devices. They
+//! can also create device nodes, but that does not grant access to the devices. `cgroup::device` enforces the rules.
+
+use std::fs;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use crate::plan::Devices;
+use crate::spec::{Device, DeviceFile, DeviceRule};
+
+/// Device cgroup allow rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rule {
+    /// `b` for block devices, `c` for character devices.
+    pub kind: char,
+    /// Major number, or `None` to match any.
+    pub major: Option<u32>,
+    /// Minor number, or `None` to match any.
+    pub minor: Option<u32>,
+    /// Any of `m` (create a node), `r` (read) and `w` (write).
+    pub access: &'static str,
+}
+
+/// Default rules for all containers. Access to other devices is denied.
+pub const DEFAULT_RULES: &[Rule] = &[
+    Rule { kind: 'c', major: None, minor: None, access: "m" },
+    Rule { kind: 'b', major: None, minor: None, access: "m" },
+    char_device(1, Some(3)),
+    char_device(1, Some(5)),
+    char_device(1, Some(7)),
+    char_device(1, Some(8)),
+    char_device(1, Some(9)),
+    char_device(5, Some(0)),
+    char_device(5, Some(1)),
+    char_device(5, Some(2)),
+    char_device(136, None),
+];
+
+const fn char_device(major: u32, minor: Option<u32>) -> Rule {
+    Rule { kind: 'c', major: Some(major), minor, access: "rwm" }
+}
+
+/// Device nodes created in every container.
+const DEFAULT_DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
+
+/// Valid access strings in the kernel's order.
+const ACCESS_MODES: [&str; 7] = ["r", "w", "m", "rw", "rm", "wm", "rwm"];
+
+/// Returns the devices below `device` if it is a directory such as `/dev/dri`, and otherwise the device itself.
+pub fn expand(device: &Device) -> Vec<Device> {
+    if !device.source.is_dir() {
+        return vec![device.clone()];
+    }
+    let child = |source: PathBuf| {
+        let target = device.target.join(source.strip_prefix(&device.source).ok()?);
+        Some(Device { source, target, ..device.clone() })
+    };
+    find_nodes(&device.source, &[]).into_iter().filter_map(child).collect()
+}
+
+/// Returns the default rules plus the rules for the container's devices.
+pub fn rules(devices: &Devices) -> Vec<Rule> {
+    let all = |kind| Rule { kind, major: None, minor: None, access: "rwm" };
+    match devices {
+        Devices::All(_) => vec![all('c'), all('b')],
+        Devices::Some(listed, rules) => {
+            let listed = listed.iter().flat_map(expand).filter_map(|device| device_rule(&device));
+            let extra = listed.chain(rules.iter().flat_map(expand_rule));
+            DEFAULT_RULES.iter().copied().chain(extra).collect()
+        }
+    }
+}
+
+/// Normalizes an access string to the kernel's order. Returns `None` if it is empty or contains an invalid flag.
+pub fn normalize_access(flags: &str) -> Option<&'static str> {
+    let is_valid = !flags.is_empty() && flags.chars().all(|flag| "rwm".contains(flag));
+    let is_same = |mode: &&str| "rwm".chars().all(|l| mode.contains(l) == flags.contains(l));
+    ACCESS_MODES.into_iter().find(is_same).filter(|_| is_valid)
+}
+
+fn device_rule(device: &Device) -> Option<Rule> {
+    let DeviceNode { kind, major, minor, .. } = resolve_node(device)?;
+    Some(Rule {
+        kind,
+        major: Some(major),
+        minor: Some(minor),
+        access: normalize_access(&device.access)?,
+    })
+}
+
+/// Attributes of a device node inside a container.
+pub struct DeviceNode {
+    pub kind: char,
+    pub major: u32,
+    pub minor: u32,
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+}
+
+/// Resolves a node's attributes, using the host device for unspecified values. Returns `None` if the type or numbers are
+/// unspecified and the source is not a device.
+pub fn resolve_node(device: &Device) -> Option<DeviceNode> {
+    let requested = &device.file;
+    let metadata = fs::metadata(&device.source).ok();
+    let metadata = metadata.filter(|metadata| {
+        metadata.file_type().is_block_device() || metadata.file_type().is_char_device()
+    });
+    let host_device = metadata.as_ref().map(|metadata| {
+        let kind = if metadata.file_type().is_block_device() { 'b' } else { 'c' };
+        (kind, major_minor(metadata.rdev()))
+    });
+    Some(DeviceNode {
+        kind: requested.kind.or(host_device.map(|(kind, _)| kind))?,
+        major: requested.major.or(host_device.map(|(_, (major, _))| major))?,
+        minor: requested.minor.or(host_device.map(|(_, (_, minor))| minor))?,
+        mode: requested.mode.or(metadata.as_ref().map(|metadata| metadata.mode())).unwrap_or(0o666)
+            & 0o7777,
+        uid: requested.uid.or(metadata.as_ref().map(|metadata| metadata.uid())).unwrap_or(0),
+        gid: requested.gid.or(metadata.as_ref().map(|metadata| metadata.gid())).unwrap_or(0),
+    })
+}
+
+/// Splits a device ID into its major and minor numbers.
+pub fn major_minor(device: u64) -> (u32, u32) {
+    (libc::major(device), libc::minor(device))
+}
+
+/// Entries in `/dev` that are specific to a process or container.
+const EXCLUDED_ENTRIES: [&str; 6] = ["pts", "shm", "mqueue", "fd", "console", "ptmx"];
+
+/// Returns all host devices except the ones that every container already has.
+pub fn host_devices() -> Vec<Device> {
+    let device = |path: PathBuf| {
+        let (target, access) = (path.clone(), "rwm".to_owned());
+        Device { source: path, target, access, file: DeviceFile::default() }
+    };
+    let excluded = [EXCLUDED_ENTRIES, DEFAULT_DEVICES].concat();
+    find_nodes(Path::new("/dev"), &excluded).into_iter().map(device).collect()
+}
+
+/// Returns the device nodes below `root`. Skips symlinks and the entries named in `excluded`.
+fn find_nodes(root: &Path, excluded: &[&str]) -> Vec<PathBuf> {
+    let (mut nodes, mut dirs) = (Vec::new(), vec![root.to_owned()]);
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            match entry.file_type() {
+                _ if excluded.iter().any(|name| entry.file_name() == *name) => {}
+                Ok(kind) if kind.is_dir() => dirs.push(entry.path()),
+                Ok(kind) if kind.is_char_device() || kind.is_block_device() => {
+                    nodes.push(entry.path());
+                }
+                _ => {}
+            }
+        }
+    }
+    nodes
+}
+
+/// Converts a user-supplied rule. The device type `a` (all) yields one rule for character devices and one for block devices.
+fn expand_rule(rule: &DeviceRule) -> Vec<Rule> {
+    let kinds: &[char] = if rule.kind == 'a' { &['c', 'b'] } else { &[rule.kind] };
+    let Some(access) = normalize_access(&rule.access) else { return Vec::new() };
+    let for_kind = |kind: &char| Rule { kind: *kind, major: rule.major, minor: rule.minor, access };
+    kinds.iter().map(for_kind).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn normalizes_access_flag_order() {
+        assert_eq!(
+            (normalize_access("mwr"), normalize_access("r"), normalize_access("wr")),
+            (Some("rwm"), Some("r"), Some("rw"))
+        );
+        assert_eq!((normalize_access(""), normalize_access("rx")), (None, None));
+    }
+
+    fn device(source: &str, target: &str) -> Device {
+        let (access, file) = ("r".to_owned(), DeviceFile::default());
+        Device { source: source.into(), target: target.into(), access, file }
+    }
+
+    #[test]
+    fn directory_expands_to_its_devices() {
+        assert!(
+            expand(&device("/dev", "/dev/host")).contains(&device("/dev/null", "/dev/host/null"))
+        );
+    }
+
+    #[test]
+    fn rules_include_defaults_and_extra_devices() {
+        let rule = |kind| DeviceRule { kind, major: Some(10), minor: None, access: "r".into() };
+        let actual = rules(&Devices::Some(Vec::new(), vec![rule('c'), rule('a')]));
+        assert_eq!(actual.len(), DEFAULT_RULES.len() + 3);
+        assert_eq!(rules(&Devices::All(Vec::new())).len(), 2);
+    }
+}

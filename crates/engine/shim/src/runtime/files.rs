@@ -1,0 +1,158 @@
+//! Copies files between a container and the standard streams of this process (`cp` and `export`).
+//!
+//! Running and stopped containers use the same confinement. The process is in a cgroup with the container's device rules and in
+//! a mount namespace that contains only the container's mounts, and [`confine`] leaves it only the capabilities for file
+//! access. No path can therefore reach the host, and the kernel enforces read-only mounts. Files are read through [`Inode`], so
+//! only regular files are opened.
+
+mod pack;
+mod unpack;
+
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, ErrorKind, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::CWD;
+use rustix::io::Errno;
+use rustix::mount::{OpenTreeFlags, open_tree};
+use rustix::process::fchdir;
+
+use super::process::Confinement;
+use super::user::User;
+use crate::inode::Inode;
+use crate::layer_writer::LayerWriter;
+use crate::wire::{EXIT_NOT_FOUND, EXIT_READ_ONLY, Failure, FileAction, FileInfo};
+
+/// Capabilities for reading and writing all files.
+const FILE_CAPABILITIES: [&str; 4] = ["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID"];
+
+/// Maximum number of symlinks in a path, as in the kernel.
+const MAX_SYMLINKS: usize = 40;
+
+/// File action that is ready to run in a confined process.
+pub struct ConfinedAction<'a> {
+    action: &'a FileAction,
+    /// Keeps the detached root mount of an export alive.
+    _bare_root: Option<OwnedFd>,
+}
+
+/// Switches to the container's root user with only the file capabilities, and loads the seccomp filter from `container`.
+/// The process must already be in the container's cgroup and mount namespace.
+pub fn confine(action: &FileAction, container: Confinement) -> Result<ConfinedAction<'_>, Failure> {
+    let bare_root = if matches!(action, FileAction::Export) { enter_bare_root() } else { None };
+    // This process never calls exec, so `no_new_privileges` would have no effect.
+    let capabilities = FILE_CAPABILITIES.map(str::to_owned).to_vec();
+    let confinement = Confinement { capabilities, no_new_privileges: false, ..container };
+    confinement.apply(|| User::root().apply())?;
+    Ok(ConfinedAction { action, _bare_root: bare_root })
+}
+
+impl ConfinedAction<'_> {
+    /// Performs the action and returns the exit code. Errors are written to standard error.
+    pub fn run(self) -> i32 {
+        let (path, result) = match self.action {
+            FileAction::Describe { path } => (path.as_path(), write_file_info(&from_root(path))),
+            FileAction::Pack { path, name } => {
+                (path.as_path(), output().and_then(|to| pack::pack(&from_root(path), name, to)))
+            }
+            FileAction::Export => (Path::new("/"), export()),
+            FileAction::Unpack { dir, keep_owners, options } => {
+                let unpack = |from| unpack::unpack(from, &from_root(dir), *keep_owners, options);
+                (dir.as_path(), input().and_then(unpack))
+            }
+        };
+        result.map_or_else(|error| report_error(path, &error), |()| 0)
+    }
+}
+
+/// Writes an error to standard error and returns its exit code.
+fn report_error(path: &Path, error: &io::Error) -> i32 {
+    // Errors of the tar crate name the file and have the cause as their source.
+    let cause = error.get_ref().and_then(std::error::Error::source);
+    let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
+    // Docker clients match on Go's lowercase descriptions.
+    let describe = |code| nix::errno::Errno::from_raw(code).desc().to_lowercase();
+    let reason = error.raw_os_error().map_or_else(|| error.to_string(), describe);
+    let _ = writeln!(io::stderr(), "{}: {reason}{cause}", path.display());
+    match error.kind() {
+        ErrorKind::NotFound => EXIT_NOT_FOUND,
+        ErrorKind::ReadOnlyFilesystem => EXIT_READ_ONLY,
+        _ => 1,
+    }
+}
+
+/// Resolves a path against the root so that it does not depend on the working directory.
+fn from_root(path: &Path) -> PathBuf {
+    Path::new("/").join(path)
+}
+
+fn input() -> io::Result<BufReader<File>> {
+    Ok(BufReader::new(File::from(io::stdin().as_fd().try_clone_to_owned()?)))
+}
+
+/// Returns standard output without line buffering.
+fn output() -> io::Result<BufWriter<File>> {
+    Ok(BufWriter::new(File::from(io::stdout().as_fd().try_clone_to_owned()?)))
+}
+
+fn write_file_info(path: &Path) -> io::Result<()> {
+    let inode = Inode::lookup(path)?;
+    let metadata = inode.metadata();
+    let text = |path: &Path| path.to_string_lossy().into_owned();
+    let info = FileInfo {
+        name: path.file_name().map_or_else(|| "/".to_owned(), |name| text(Path::new(name))),
+        size: metadata.len(),
+        mode: metadata.mode(),
+        modified: metadata.mtime(),
+        link: if metadata.is_symlink() { text(&resolve_link(path)) } else { String::new() },
+        is_dir: path.is_dir(),
+    };
+    let mut output = output()?;
+    serde_json::to_writer(&mut output, &info)?;
+    output.flush()
+}
+
+/// Resolves all symlinks in `path`. The result may not exist.
+fn resolve_link(path: &Path) -> PathBuf {
+    let mut path = path.to_owned();
+    for _ in 0..MAX_SYMLINKS {
+        let ancestors: Vec<&Path> = path.ancestors().collect();
+        let follow = |link: &Path| {
+            let target = link.parent()?.join(std::fs::read_link(link).ok()?);
+            Some(target.components().chain(path.strip_prefix(link).ok()?.components()).collect())
+        };
+        match ancestors.into_iter().rev().find_map(follow) {
+            Some(followed) => path = followed,
+            None => break,
+        }
+    }
+    crate::path::clean_path(path)
+}
+
+/// Changes the working directory to a copy of the root mount without its submounts. Requires `CAP_SYS_ADMIN`.
+fn enter_bare_root() -> Option<OwnedFd> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    let root = open_tree(CWD, "/", flags).ok();
+    // The kernel denies the copy if submounts are locked. Files hidden by volumes are then missing from the export.
+    let entered = root.as_ref().map_or(Err(Errno::PERM), fchdir);
+    if entered.is_err() {
+        let _ = std::env::set_current_dir("/");
+    }
+    root
+}
+
+/// Archives the working directory without crossing mount points.
+fn export() -> io::Result<()> {
+    let root = Inode::lookup(Path::new("."))?;
+    let device = root.metadata().dev();
+    let mut archive = LayerWriter::new(output()?, None, None);
+    root.walk(PathBuf::new(), |inode, name| {
+        if !name.as_os_str().is_empty() {
+            archive.add(name, inode)?;
+        }
+        Ok(inode.metadata().dev() == device)
+    })?;
+    archive.finish()
+}

@@ -1,0 +1,238 @@
+//! Final setup of a container process: resolves the executable, drops capabilities, loads the seccomp filter and calls
+//! exec. The main process and exec processes share this code, so they are confined identically.
+
+pub mod init;
+
+use std::ffi::CString;
+use std::io;
+use std::os::fd::RawFd;
+use std::path::{Path, PathBuf};
+
+use nix::sys::signal::{SigSet, SigmaskHow};
+use swarm_logging::excerpt;
+
+use super::pipe::send_descriptors;
+use super::seccomp::bpf;
+use super::status::{EXIT_NOT_EXECUTABLE, NOT_FOUND};
+use super::user::User;
+use super::{capabilities, failure};
+use crate::plan::Plan;
+use crate::spec::Ulimit;
+use crate::wire::Failure;
+
+/// Returns the container's environment with the `extra` variables and defaults for `HOME` and `TERM`.
+pub fn environment(plan: &Plan, extra: &[String], user: &User, has_terminal: bool) -> Vec<String> {
+    let mut env = plan.environment();
+    env.extend(extra.iter().cloned());
+    // runc also replaces an empty value.
+    if env.iter().rev().find_map(|entry| entry.strip_prefix("HOME=")).is_none_or(str::is_empty) {
+        env.retain(|entry| !entry.starts_with("HOME="));
+        env.push(format!("HOME={}", user.home));
+    }
+    if has_terminal && !env.iter().any(|entry| entry.starts_with("TERM=")) {
+        env.push("TERM=xterm".to_owned());
+    }
+    env
+}
+
+/// Replaces the environment of this process, which must be single-threaded.
+pub fn set_environment(env: &[String]) {
+    for (name, _) in std::env::vars_os() {
+        // SAFETY: this process has one thread.
+        unsafe { std::env::remove_var(name) };
+    }
+    for (name, value) in env.iter().filter_map(|entry| entry.split_once('=')) {
+        if !name.is_empty() {
+            // SAFETY: this process has one thread.
+            unsafe { std::env::set_var(name, value) };
+        }
+    }
+}
+
+/// Sets a resource limit of this process.
+pub fn set_ulimit(limit: &Ulimit) -> Result<(), Failure> {
+    crate::ulimit::raise_hard_limit(limit).map_err(failure)?;
+    let Some(resource) = crate::ulimit::resource(&limit.name) else { return Ok(()) };
+    nix::sys::resource::setrlimit(resource, limit.soft, limit.hard)
+        .map_err(|e| failure(format!("failed to set ulimit {}: {e}", limit.name)))
+}
+
+/// Changes the working directory. Failures use the shell exit codes for commands that cannot be executed.
+pub fn change_directory(workdir: &str) -> Result<(), Failure> {
+    let invalid = |reason: &str, code| {
+        let message = format!("working directory \"{}\" {reason}", excerpt(workdir));
+        Failure { message, code }
+    };
+    if !workdir.starts_with('/') {
+        return Err(invalid("must be an absolute path", EXIT_NOT_EXECUTABLE));
+    }
+    // `current_dir` fails if the directory is outside the container's root.
+    let entered = std::env::set_current_dir(workdir).and_then(|()| std::env::current_dir());
+    entered.map(drop).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => invalid("does not exist", NOT_FOUND),
+        _ => invalid(&format!("is not accessible: {error}"), EXIT_NOT_EXECUTABLE),
+    })
+}
+
+/// Returns the value of `PATH` in `env`.
+pub fn search_path(env: &[String]) -> &str {
+    env.iter().rev().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or("")
+}
+
+/// Resolves an executable like a shell, with the same exit codes on failure.
+pub fn find_executable(name: &str, search_path: &str) -> Result<PathBuf, Failure> {
+    if name.contains('/') {
+        return match check_executable(Path::new(name)) {
+            Ok(()) => Ok(PathBuf::from(name)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let message = format!("no such file or directory: \"{}\"", excerpt(name));
+                Err(Failure { message, code: NOT_FOUND })
+            }
+            Err(_) => Err(permission_denied(name)),
+        };
+    }
+    let mut found_denied = false;
+    for dir in search_path.split(':') {
+        let path = Path::new(if dir.is_empty() { "." } else { dir }).join(name);
+        match check_executable(&path) {
+            Ok(()) => return Ok(path),
+            Err(error) => found_denied |= error.kind() == io::ErrorKind::PermissionDenied,
+        }
+    }
+    if found_denied {
+        return Err(permission_denied(name));
+    }
+    // An option specified after the image or container name is interpreted as the command.
+    let hint = if name.starts_with('-') {
+        ": options must precede the image or container name"
+    } else {
+        ""
+    };
+    let message = format!("executable file not found in $PATH: \"{}\"{hint}", excerpt(name));
+    Err(Failure { message, code: NOT_FOUND })
+}
+
+fn permission_denied(name: &str) -> Failure {
+    Failure {
+        message: format!("permission denied: \"{}\"", excerpt(name)),
+        code: EXIT_NOT_EXECUTABLE,
+    }
+}
+
+fn check_executable(path: &Path) -> io::Result<()> {
+    if std::fs::metadata(path)?.is_dir() {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    nix::unistd::access(path, nix::unistd::AccessFlags::X_OK).map_err(io::Error::from)
+}
+
+/// Sets the OOM score adjustment. Defaults to 0 so that containers do not inherit the daemon's OOM protection.
+pub fn set_oom_score(requested: Option<i32>) -> Result<(), Failure> {
+    let score = requested.unwrap_or(0);
+    match std::fs::write("/proc/self/oom_score_adj", score.to_string()) {
+        Err(error) if requested.is_some() => {
+            let message = format!("failed to set OOM score adjustment to {score}: {error}");
+            Err(Failure { message, code: 0 })
+        }
+        // The host may not permit lowering the current value.
+        _ => Ok(()),
+    }
+}
+
+/// Security restrictions for a container process.
+#[derive(Clone)]
+pub struct Confinement {
+    pub capabilities: Vec<String>,
+    /// Compiled seccomp filter. Empty if seccomp is disabled.
+    pub filter: Vec<u8>,
+    /// Whether to prevent privilege escalation through binaries such as `sudo`.
+    pub no_new_privileges: bool,
+    /// Close-on-exec socket for sending the seccomp listener to the shim.
+    pub notifier_socket: Option<RawFd>,
+}
+
+impl Confinement {
+    /// Irreversibly confines this process, which must still be privileged. `become_user` is called before the final
+    /// capabilities are set.
+    pub fn apply(&self, become_user: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+        let mask = capabilities::to_mask(&self.capabilities);
+        capabilities::restrict_bounding_set(mask);
+        // Loading a filter requires privileges or `no_new_privileges`. With the latter, load it last so that the filter
+        // does not have to allow the intermediate system calls.
+        if !self.no_new_privileges {
+            self.load_filter()?;
+        }
+        become_user()?;
+        capabilities::set(mask).map_err(|()| last_os_failure("failed to set capabilities"))?;
+        if self.no_new_privileges { self.load_filter() } else { Ok(()) }
+    }
+
+    fn load_filter(&self) -> Result<(), Failure> {
+        match self.filter.as_slice() {
+            [] => Ok(()),
+            filter => load_filter(filter, self.notifier_socket)
+                .map_err(|()| last_os_failure("failed to load seccomp filter")),
+        }
+    }
+}
+
+fn last_os_failure(message: &str) -> Failure {
+    Failure { message: format!("{message}: {}", io::Error::last_os_error()), code: 0 }
+}
+
+/// Installs a compiled BPF filter. If `notifier` is set, also creates a seccomp listener and sends it to the shim on
+/// that socket.
+fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> Result<(), ()> {
+    let program: Vec<libc::sock_filter> = bpf::decode(filter)
+        .into_iter()
+        .map(|bpf::Instruction(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k })
+        .collect();
+    let Ok(len) = u16::try_from(program.len()) else { return Err(()) };
+    let program = libc::sock_fprog { len, filter: program.as_ptr().cast_mut() };
+    // SAFETY: the `sock_fprog` and its instructions outlive the call, which copies them.
+    let load = |flags: libc::c_ulong| unsafe {
+        let program = std::ptr::from_ref(&program);
+        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, program)
+    };
+    if let Some(notifier) = notifier
+        && let Ok(listener) = i32::try_from(load(libc::SECCOMP_FILTER_FLAG_NEW_LISTENER))
+        && listener >= 0
+    {
+        // If the shim does not receive the listener, the intercepted system calls fail.
+        let _ = send_descriptors(notifier, b"?", &[listener]);
+        let _ = nix::unistd::close(listener);
+        return Ok(());
+    }
+    // A process can have only one filter with a listener. Without a listener, the intercepted system calls fail.
+    if load(0) == 0 { Ok(()) } else { Err(()) }
+}
+
+/// Replaces this process with the command. Returns only on failure.
+pub fn execute(path: &Path, args: &[String]) -> Failure {
+    reset_signals();
+    let c_string = |bytes: &[u8]| CString::new(bytes).unwrap_or_default();
+    let executable = c_string(path.as_os_str().as_encoded_bytes());
+    let args: Vec<CString> = args.iter().map(|arg| c_string(arg.as_bytes())).collect();
+    let Err(error) = nix::unistd::execv(&executable, &args);
+    let code = if error == nix::errno::Errno::ENOENT { NOT_FOUND } else { EXIT_NOT_EXECUTABLE };
+    Failure {
+        message: format!("exec {}: {}", excerpt(path.as_os_str().as_encoded_bytes()), error.desc()),
+        code,
+    }
+}
+
+/// Restores the default disposition of all signals and unblocks them. An ignored signal stays ignored across `exec`: the
+/// Rust runtime ignores SIGPIPE, and a shell that starts the daemon in the background ignores SIGINT and SIGQUIT.
+pub fn reset_signals() {
+    // The kernel's `struct sigaction` with `SIG_DFL`, no flags and an empty mask. The C library's wrapper would skip the
+    // signals that it reserves.
+    let default = [0_u64; 4];
+    let (previous, mask_size) = (std::ptr::null_mut::<u64>(), size_of::<u64>());
+    for signal in 1..=libc::SIGRTMAX() {
+        // SAFETY: `default` is at least as large as the structure, and the default disposition runs no handler.
+        unsafe {
+            libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), previous, mask_size)
+        };
+    }
+    let _ = nix::sys::signal::sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
+}

@@ -1,0 +1,455 @@
+//! Shim event loop: writes container output to the log, serves socket requests and reaps processes. Returns after the
+//! container has exited and all output is flushed.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::Pid;
+use rustix::process::{WaitOptions, wait};
+
+use super::exec::ExecKind;
+use super::pipe::{read_some, set_nonblocking};
+use super::streams::Streams;
+use super::terminal::resize;
+use crate::exit::{ExitStatus, now_nanos};
+use crate::log::writer::Writer;
+use crate::log::{LineSplitter, LogStream};
+use crate::plan::file;
+use crate::wire::{self, Failure, FrameKind, Request, ShimState};
+
+mod client;
+mod command;
+mod hook;
+mod seccomp_notifier;
+
+use client::{Client, ClientState};
+use command::{OutputReader, RunningExec};
+use hook::HookRun;
+pub use seccomp_notifier::SeccompNotifier;
+
+/// Read buffer size in bytes. Matches the default pipe capacity.
+const CHUNK_SIZE: usize = 64 << 10;
+
+/// Number of reads required to drain a terminal, which has much smaller buffers than a pipe.
+const TERMINAL_DRAIN_READS: usize = 64;
+
+/// Delay after a failed accept, to avoid spinning while descriptors or memory are exhausted.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Delay before code pages are released, so that the release neither competes with an operation nor precedes the next one.
+const RELEASE_DELAY: Duration = Duration::from_millis(100);
+
+/// Error reported for a container that was killed because its lease expired.
+const LEASE_EXPIRED: &str = "lease expired";
+
+/// Container managed by the shim.
+pub struct Container {
+    /// Persistent container directory.
+    pub dir: PathBuf,
+    pub cgroup: String,
+    pub init_pid: Pid,
+    /// `None` once the container has started.
+    pub start_pipes: Option<StartPipes>,
+    pub started_at: Option<u64>,
+}
+
+/// The shim's ends of [`super::setup::ControlPipes`].
+pub struct StartPipes {
+    pub start: OwnedFd,
+    pub status: OwnedFd,
+}
+
+struct Output {
+    pipe: Option<OwnedFd>,
+    line_splitter: LineSplitter,
+}
+
+struct Server {
+    container: Container,
+    outputs: [Output; 2],
+    /// Stdin pipe or terminal that attached clients write to.
+    input: Option<OwnedFd>,
+    is_terminal: bool,
+    log: Writer,
+    clients: Vec<Client>,
+    execs: Vec<RunningExec>,
+    hooks: Vec<HookRun>,
+    notifier: SeccompNotifier,
+    exit_status: Option<ExitStatus>,
+    /// Deadline at which the container is killed unless its lease is renewed. Ensures that the container never runs on
+    /// two nodes at once, even while the local daemon is down.
+    lease_deadline: Option<Instant>,
+    lease_expired: bool,
+    /// Time at which the code pages of the last operation are released.
+    release_deadline: Option<Instant>,
+    /// Data of the last read. It is not initialized, so that it occupies only the pages that a read has filled.
+    buffer: Vec<u8>,
+}
+
+/// Runs the event loop until the container exits.
+pub fn run(
+    container: Container,
+    listener: UnixListener,
+    streams: Streams,
+    log: Writer,
+    notifier: SeccompNotifier,
+) -> Result<(), String> {
+    let mut chld = SigSet::empty();
+    chld.add(Signal::SIGCHLD);
+    let signals = SignalFd::with_flags(&chld, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
+        .map_err(|e| format!("signalfd: {e}"))?;
+    let Streams { input, outputs: [out, err] } = streams;
+    for output in out.iter().chain(&err) {
+        set_nonblocking(output).map_err(|e| format!("failed to configure output pipe: {e}"))?;
+    }
+    let is_terminal = err.is_none();
+    let mut server = Server {
+        container,
+        outputs: [
+            Output { pipe: out, line_splitter: LineSplitter::new(LogStream::Stdout) },
+            Output { pipe: err, line_splitter: LineSplitter::new(LogStream::Stderr) },
+        ],
+        is_terminal,
+        input,
+        log,
+        clients: Vec::new(),
+        execs: Vec::new(),
+        hooks: Vec::new(),
+        notifier,
+        exit_status: None,
+        lease_deadline: None,
+        lease_expired: false,
+        release_deadline: None,
+        buffer: Vec::with_capacity(CHUNK_SIZE),
+    };
+    server.release_code_pages_later();
+    // The container may have exited before the signalfd was created.
+    server.reap();
+    while server.exit_status.is_none() {
+        server.handle_events(&listener, &signals)?;
+    }
+    server.finish();
+    Ok(())
+}
+
+/// Owner of a poll entry.
+#[derive(Clone, Copy)]
+enum PollSource {
+    Signals,
+    Listener,
+    Output(usize),
+    Client(usize),
+    ExecStatus(usize),
+    /// Index of the exec process and index of its output.
+    ExecOutput(usize, usize),
+    Notifier(usize),
+}
+
+impl Server {
+    fn handle_events(&mut self, listener: &UnixListener, signals: &SignalFd) -> Result<(), String> {
+        let ready = self.poll_events(listener, signals)?;
+        for (source, events) in ready {
+            match source {
+                PollSource::Signals => while matches!(signals.read_signal(), Ok(Some(_))) {},
+                PollSource::Listener => self.accept(listener),
+                PollSource::Output(index) => self.read_output(index),
+                PollSource::Client(index) => self.serve_client(index, events),
+                PollSource::ExecStatus(index) => self.report_exec_status(index),
+                PollSource::ExecOutput(index, output) => self.read_exec_output(index, output),
+                PollSource::Notifier(index) => {
+                    self.notifier.handle_event(index, events, &self.container);
+                }
+            }
+        }
+        self.kill_if_lease_expired();
+        self.reap();
+        self.kill_expired_hooks();
+        self.cleanup();
+        if self.release_deadline.take_if(|deadline| *deadline <= Instant::now()).is_some() {
+            super::release_code_pages();
+        }
+        Ok(())
+    }
+
+    fn release_code_pages_later(&mut self) {
+        self.release_deadline = Some(Instant::now() + RELEASE_DELAY);
+    }
+
+    fn kill_if_lease_expired(&mut self) {
+        if self.lease_deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            self.lease_deadline = None;
+            self.lease_expired = true;
+            let _ = kill(self.container.init_pid, Signal::SIGKILL);
+        }
+    }
+
+    fn poll_events(
+        &self,
+        listener: &UnixListener,
+        signals: &SignalFd,
+    ) -> Result<Vec<(PollSource, PollFlags)>, String> {
+        let mut sources = vec![PollSource::Signals, PollSource::Listener];
+        let mut fds = vec![poll_readable(signals.as_fd()), poll_readable(listener.as_fd())];
+        // Apply backpressure: stop reading output while an attached client's buffer is full.
+        let clients_have_capacity =
+            self.clients.iter().all(|c| c.state != ClientState::Attached || c.has_capacity());
+        for (index, output) in self.outputs.iter().enumerate() {
+            if let Some(pipe) = output.pipe.as_ref().filter(|_| clients_have_capacity) {
+                sources.push(PollSource::Output(index));
+                fds.push(poll_readable(pipe.as_fd()));
+            }
+        }
+        for (index, client) in self.clients.iter().enumerate() {
+            sources.push(PollSource::Client(index));
+            fds.push(PollFd::new(client.stream.as_fd(), client.interest()));
+        }
+        for (index, command) in self.execs.iter().enumerate() {
+            if let Some(status) = &command.status_pipe {
+                sources.push(PollSource::ExecStatus(index));
+                fds.push(poll_readable(status.as_fd()));
+            }
+            let should_read = match command.reader {
+                OutputReader::Shim => self
+                    .clients
+                    .iter()
+                    .any(|c| c.state == ClientState::Exec(command.pid) && c.has_capacity()),
+                OutputReader::Client => false,
+                OutputReader::Discard => true,
+            };
+            for (number, output) in command.streams.outputs.iter().enumerate() {
+                if let Some(output) = output.as_ref().filter(|_| should_read) {
+                    sources.push(PollSource::ExecOutput(index, number));
+                    fds.push(poll_readable(output.as_fd()));
+                }
+            }
+        }
+        for (index, fd) in self.notifier.sources().enumerate() {
+            sources.push(PollSource::Notifier(index));
+            fds.push(poll_readable(fd));
+        }
+        let deadline = self.hooks.iter().filter_map(HookRun::deadline).chain(self.lease_deadline);
+        let deadline = deadline.chain(self.release_deadline);
+        let timeout = deadline.min().map(|time| time.saturating_duration_since(Instant::now()));
+        // Round up, because a sub-millisecond timeout would cause a busy loop.
+        let timeout = timeout.map(|timeout| timeout + Duration::from_millis(1));
+        let timeout = timeout
+            .map_or(PollTimeout::NONE, |timeout| timeout.try_into().unwrap_or(PollTimeout::MAX));
+        match poll(&mut fds, timeout) {
+            Ok(_) | Err(nix::errno::Errno::EINTR) => {}
+            Err(error) => return Err(format!("poll: {error}")),
+        }
+        let events = fds.iter().map(|fd| fd.revents().unwrap_or(PollFlags::empty()));
+        Ok(sources.into_iter().zip(events).filter(|(_, events)| !events.is_empty()).collect())
+    }
+
+    fn accept(&mut self, listener: &UnixListener) {
+        loop {
+            match listener.accept() {
+                Ok((stream, _)) => self.clients.extend(Client::new(stream)),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                Err(_) => {
+                    // Back off; the pending connection is accepted on a later iteration.
+                    std::thread::sleep(ACCEPT_RETRY_DELAY);
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Reads available output and forwards it to the log and attached clients.
+    fn read_output(&mut self, index: usize) {
+        let output = &mut self.outputs[index];
+        let Some(pipe) = &output.pipe else { return };
+        let time = now_nanos();
+        match read_some(pipe, &mut self.buffer) {
+            Some(0) => return,
+            Some(_) => {
+                output.line_splitter.feed(&self.buffer, time, &mut self.log);
+                let kind = if index == 0 { FrameKind::Output } else { FrameKind::Stderr };
+                for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Attached) {
+                    client.send_output(kind, &self.buffer);
+                }
+            }
+            // Reading a terminal fails once all processes have closed it.
+            None => {
+                output.line_splitter.finish(time, &mut self.log);
+                output.pipe = None;
+            }
+        }
+        self.log.flush();
+    }
+
+    fn serve_client(&mut self, index: usize, events: PollFlags) {
+        let client = &mut self.clients[index];
+        if events.contains(PollFlags::POLLOUT) {
+            client.flush();
+        }
+        if events.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
+            match client.read_request() {
+                Ok(Some(request)) => self.handle_request(index, request),
+                Ok(None) if client.detach_requested => self.detach_exec(index),
+                Ok(None) => {}
+                Err(failure) => client.send_error(&failure),
+            }
+        }
+    }
+
+    fn handle_request(&mut self, index: usize, request: Request) {
+        match request {
+            Request::Start => {
+                let result = self.start();
+                self.clients[index].send_result(result);
+                self.release_code_pages_later();
+            }
+            Request::Kill { signal } => {
+                // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time signals.
+                let result = unsafe { libc::kill(self.container.init_pid.as_raw(), signal) };
+                let result = nix::errno::Errno::result(result).map(drop);
+                self.clients[index].send_result(result.map_err(|e| super::failure(e.to_string())));
+            }
+            Request::Lease { within } => {
+                self.lease_deadline = Some(Instant::now() + Duration::from_millis(within));
+                self.clients[index].send_result(Ok(()));
+            }
+            Request::State => {
+                let state = ShimState {
+                    pid: self.container.init_pid.as_raw(),
+                    started_at: self.container.started_at,
+                    dropped: self.log.dropped_bytes(),
+                };
+                self.clients[index].send_state(&state);
+            }
+            Request::Wait => self.clients[index].state = ClientState::Waiting,
+            Request::Attach => {
+                let input: Vec<_> = self.input.iter().map(AsRawFd::as_raw_fd).collect();
+                self.clients[index].state = ClientState::Attached;
+                self.clients[index].send_ok(&[], &input);
+            }
+            Request::CloseInput => {
+                // A terminal's input cannot be closed without affecting other clients.
+                drop(self.input.take_if(|_| !self.is_terminal));
+                self.clients[index].send_result(Ok(()));
+            }
+            Request::Resize(size) => {
+                if let Some(terminal) = self.input.as_ref().filter(|_| self.is_terminal) {
+                    resize(terminal, size);
+                }
+                self.clients[index].send_result(Ok(()));
+            }
+            Request::CheckUser(user) => self.check_user(index, &user),
+            Request::Exec(command) => self.exec(index, ExecKind::Command(&command), None),
+            Request::Open { command, streams } => {
+                self.exec(index, ExecKind::Command(&command), Some(streams));
+            }
+            Request::Hook { name, hook } => self.request_hook(index, name, &hook),
+            Request::Files(action) => {
+                let streams = wire::StreamOptions { stdin: true, ..wire::StreamOptions::default() };
+                self.exec(index, ExecKind::Files(&action), Some(streams));
+            }
+        }
+    }
+
+    /// Unblocks the main process and waits for its `execve` to succeed or fail.
+    fn start(&mut self) -> Result<(), Failure> {
+        let Some(StartPipes { start, status }) = self.container.start_pipes.take() else {
+            return Err(super::failure("container has already been started"));
+        };
+        nix::unistd::write(start, &[0])
+            .map_err(|e| super::failure(format!("failed to notify container process: {e}")))?;
+        let mut text = String::new();
+        // The pipe closes on a successful exec or when the process exits.
+        let _ = File::from(status).read_to_string(&mut text);
+        if !text.is_empty() {
+            let failure = serde_json::from_str(&text);
+            return Err(failure.unwrap_or_else(|_| super::failure(text)));
+        }
+        let time = now_nanos();
+        self.container.started_at = Some(time);
+        // Persist the start time for a daemon that restarts after the container has exited.
+        let path = Path::new(file::STARTED);
+        let _ = swarm_disk::with_reserved_space(path, || fs::write(path, time.to_string()));
+        Ok(())
+    }
+
+    /// Reaps exited child processes.
+    fn reap(&mut self) {
+        // The nix wrapper loses the status of a process that a real-time signal killed.
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            let pid = Pid::from_raw(pid.as_raw_nonzero().get());
+            let status = match status.terminating_signal() {
+                Some(signal) => exit_status(128 + signal, Some(signal)),
+                None => exit_status(status.exit_status().unwrap_or(0), None),
+            };
+            if pid == self.container.init_pid {
+                self.exit_status = Some(status);
+            } else if let Some(index) = self.execs.iter().position(|c| c.pid == pid) {
+                self.handle_exec_exit(index, &status);
+            } else {
+                self.notifier.handle_child_exit(pid, &status);
+            }
+        }
+    }
+
+    /// Removes finished and disconnected clients, and terminates abandoned commands.
+    fn cleanup(&mut self) {
+        self.kill_abandoned_execs();
+        self.clients.retain(|client| !client.disconnected && !client.is_finished());
+        self.notifier.cleanup();
+    }
+
+    /// Flushes the remaining output, writes the exit status and notifies all waiting clients.
+    fn finish(&mut self) {
+        for index in 0..self.outputs.len() {
+            for _ in 0..max_drain_reads(&self.outputs[index].pipe) {
+                self.read_output(index);
+            }
+            self.outputs[index].line_splitter.finish(now_nanos(), &mut self.log);
+        }
+        self.log.flush();
+        let mut status = self.exit_status.take().unwrap_or_default();
+        status.error = self.lease_expired.then(|| LEASE_EXPIRED.to_owned());
+        status.oom_kills = crate::cgroup::oom_kills(&self.container.cgroup);
+        status.oom_killed = status.oom_kills > 0;
+        // If the cgroup is still busy, it is removed later with the container.
+        let _ = crate::cgroup::remove(&self.container.cgroup);
+        let _ = write_exit(&self.container.dir, &status);
+        for client in &mut self.clients {
+            client.send_final_exit(&status);
+        }
+    }
+}
+
+fn exit_status(code: i32, signal: Option<i32>) -> ExitStatus {
+    ExitStatus { code, signal, finished_at: now_nanos(), ..ExitStatus::default() }
+}
+
+/// Atomically writes the exit status file. The file is not synced, because a busy disk would delay the exit
+/// notification. After a power loss, the container is treated as terminated by the reboot.
+pub fn write_exit(dir: &Path, status: &ExitStatus) -> io::Result<()> {
+    let (partial, text) = (dir.join("exit.partial"), serde_json::to_vec(status)?);
+    swarm_disk::with_reserved_space(dir, || fs::write(&partial, &text))?;
+    fs::rename(partial, dir.join(file::EXIT))
+}
+
+fn poll_readable(fd: BorrowedFd<'_>) -> PollFd<'_> {
+    PollFd::new(fd, PollFlags::POLLIN)
+}
+
+/// Returns the number of reads required to drain a pipe or terminal after its process exits. The limit is necessary
+/// because another process may have inherited the write end and write indefinitely.
+fn max_drain_reads(pipe: &Option<OwnedFd>) -> usize {
+    let Some(pipe) = pipe else { return 0 };
+    match fcntl(pipe, FcntlArg::F_GETPIPE_SZ).map(usize::try_from) {
+        Ok(Ok(size)) => size.div_ceil(CHUNK_SIZE),
+        // Terminal reads return less than a page at a time.
+        _ => TERMINAL_DRAIN_READS,
+    }
+}

@@ -1,0 +1,174 @@
+//! Forks a process into a container's PID namespace and cgroup.
+//!
+//! The child runs none of the caller's code until it is in the cgroup, with its limits and device rules applied.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixStream;
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::waitpid;
+use nix::unistd::{ForkResult, Pid};
+
+use super::namespaces::ChildPidNamespace;
+use crate::cgroup::running::Cgroup;
+use crate::plan::Plan;
+use crate::runtime::status::exit;
+
+/// The first file descriptor after standard error.
+const FIRST_EXTRA_DESCRIPTOR: RawFd = 3;
+/// Flag of clone3(2) that creates the child in a cgroup. The constant in `libc` has a type that is too small.
+const CLONE_INTO_CGROUP: u64 = 1 << 33;
+const EXITED: &str = "the container's process exited during setup";
+
+/// Synchronizes the parent and the child. Both operations fail if the other process has exited.
+pub struct Channel(UnixStream);
+
+impl Channel {
+    /// Lets the other process continue.
+    pub fn notify(&self) -> Result<(), String> {
+        (&self.0).write_all(&[0]).map_err(|e| format!("the container's process has exited: {e}"))
+    }
+
+    /// Blocks until the other process calls [`Self::notify`].
+    pub fn wait(&self) -> Result<(), String> {
+        let result = (&self.0).read_exact(&mut [0]);
+        result.map_err(|_| EXITED.to_owned())
+    }
+}
+
+impl AsRawFd for Channel {
+    fn as_raw_fd(&self) -> RawFd {
+        self.0.as_raw_fd()
+    }
+}
+
+/// Handle to the forked process.
+pub struct Child {
+    pub pid: Pid,
+    pub channel: Channel,
+}
+
+/// The result of a fork, in one of the two processes.
+enum Forked {
+    Child(Channel),
+    Parent(Child),
+}
+
+/// `struct clone_args`; see clone3(2).
+#[derive(Default)]
+#[repr(C)]
+struct CloneArgs {
+    flags: u64,
+    pidfd: u64,
+    child_tid: u64,
+    parent_tid: u64,
+    exit_signal: u64,
+    stack: u64,
+    stack_size: u64,
+    tls: u64,
+    set_tid: u64,
+    set_tid_size: u64,
+    cgroup: u64,
+}
+
+/// Forks a process that runs `body` and exits with its result. The calling process must be single-threaded.
+pub fn spawn(
+    plan: &Plan,
+    cgroup: &Cgroup,
+    body: impl FnOnce(Channel) -> i32,
+) -> Result<Child, String> {
+    // Other processes in a shared PID namespace must not reach the host through the child's entries in /proc.
+    nix::sys::prctl::set_dumpable(false).map_err(|e| format!("prctl: {e}"))?;
+    // Before Linux 6.3, a process that is created in a cgroup does not get the CPU affinity of its cpuset.
+    let has_cpuset = plan.resources.cpuset_cpus.is_some() || plan.resources.cpuset_mems.is_some();
+    let directory = cgroup.unified_directory().filter(|_| !has_cpuset);
+    // clone3 fails if the daemon's seccomp filter denies it, and some kernels kill the child if `cgroup.kill` was ever
+    // written in either cgroup. The slower migration works in both cases.
+    let cloned = directory.and_then(|path| fork(plan, cgroup, Some(File::open(path).ok()?)).ok());
+    match cloned.map_or_else(|| fork(plan, cgroup, None), Ok)? {
+        Forked::Child(channel) => exit(body(channel)),
+        Forked::Parent(child) => Ok(child),
+    }
+}
+
+/// Forks a child that is created in the cgroup v2 `directory`, or otherwise moves itself into `cgroup`.
+fn fork(plan: &Plan, cgroup: &Cgroup, directory: Option<File>) -> Result<Forked, String> {
+    let (parent_end, child_end) =
+        UnixStream::pair().map_err(|e| format!("failed to create socket pair: {e}"))?;
+    let namespace = ChildPidNamespace::set(&plan.pid)?;
+    let forked = match &directory {
+        Some(directory) => clone_into(directory),
+        // SAFETY: this process has one thread, so the child may use the heap.
+        None => unsafe { nix::unistd::fork() },
+    };
+    let pid = match forked {
+        Ok(ForkResult::Parent { child }) => child,
+        Ok(ForkResult::Child) => {
+            drop((parent_end, namespace));
+            let channel = Channel(child_end);
+            if directory.is_none()
+                && let Err(error) = cgroup.enter()
+            {
+                let _ = write!(&channel.0, "failed to join cgroup: {error}");
+                exit(1);
+            }
+            return if channel.notify().is_ok() { Ok(Forked::Child(channel)) } else { exit(1) };
+        }
+        Err(error) => return namespace.reset().and(Err(format!("fork: {error}"))),
+    };
+    drop(child_end);
+    let result = namespace.reset().and_then(|()| wait_until_joined(&parent_end));
+    if result.is_err() {
+        let _ = kill(pid, Signal::SIGKILL).and_then(|()| waitpid(pid, None));
+    }
+    result.map(|()| Forked::Parent(Child { pid, channel: Channel(parent_end) }))
+}
+
+/// Waits for the child's first notification. A child that fails sends the error instead, and exits.
+fn wait_until_joined(mut stream: &UnixStream) -> Result<(), String> {
+    let mut message = vec![0];
+    stream.read_exact(&mut message).map_err(|_| EXITED.to_owned())?;
+    if message == [0] {
+        return Ok(());
+    }
+    let _ = stream.read_to_end(&mut message);
+    Err(String::from_utf8_lossy(&message).into_owned())
+}
+
+/// Like fork(2), but creates the child in the cgroup v2 `directory`.
+fn clone_into(directory: &File) -> nix::Result<ForkResult> {
+    let args = CloneArgs {
+        flags: CLONE_INTO_CGROUP,
+        exit_signal: libc::SIGCHLD.unsigned_abs().into(),
+        cgroup: directory.as_raw_fd().unsigned_abs().into(),
+        ..CloneArgs::default()
+    };
+    // SAFETY: the kernel only reads `args`. Without a stack, the child continues on a copy of this one. This process has
+    // one thread, so no lock of the C library is held, and its fork handlers are not needed.
+    let pid = unsafe { libc::syscall(libc::SYS_clone3, &raw const args, size_of::<CloneArgs>()) };
+    Ok(match i32::try_from(Errno::result(pid)?).map_err(|_| Errno::ERANGE)? {
+        0 => ForkResult::Child,
+        pid => ForkResult::Parent { child: Pid::from_raw(pid) },
+    })
+}
+
+/// Closes all file descriptors except the standard streams and `keep`.
+///
+/// Close-on-exec is not sufficient for host directories: the kernel resolves the working directory, the command and its
+/// interpreter before `execve` closes them, and an image can point those paths at `/proc/self/fd`. The caller must be a
+/// child of [`spawn`], which exits without dropping the owners of the closed descriptors.
+pub fn close_descriptors_except(keep: &[RawFd]) {
+    let mut keep = keep.to_vec();
+    keep.sort_unstable();
+    let mut first = FIRST_EXTRA_DESCRIPTOR;
+    for next in keep.into_iter().chain([RawFd::MAX]) {
+        if first < next {
+            // SAFETY: the caller neither uses nor drops the closed descriptors.
+            unsafe { libc::syscall(libc::SYS_close_range, first, next - 1, 0_u32) };
+        }
+        first = first.max(next.saturating_add(1));
+    }
+}

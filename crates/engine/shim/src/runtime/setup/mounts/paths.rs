@@ -1,0 +1,249 @@
+//! Path resolution beneath a container's root, and validation of mount targets.
+
+use std::fs;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use pathrs::Root;
+use pathrs::error::{Error, ErrorKind};
+use pathrs::flags::OpenFlags;
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, mkdirat, mknodat, openat2};
+use rustix::io::Errno;
+
+use crate::inode::descriptor_path;
+use crate::path::clean_path;
+
+/// Mount points that every container has.
+const SYSTEM_DIRS: &[&str] = &["/dev", "/proc", "/sys"];
+/// Files in `/dev` that the shim opens or that applications depend on.
+const RESERVED_DEVICES: &[&str] =
+    &["console", "full", "null", "pts/ptmx", "random", "tty", "urandom", "zero"];
+/// The informational files in `/proc` that a mount may replace, as lxcfs does.
+const OVERRIDABLE_PROC_FILES: &[&str] = &[
+    "/proc/cpuinfo",
+    "/proc/diskstats",
+    "/proc/loadavg",
+    "/proc/meminfo",
+    "/proc/slabinfo",
+    "/proc/stat",
+    "/proc/swaps",
+    "/proc/uptime",
+];
+
+/// Maximum number of symlinks in a path, as in the kernel.
+const MAX_SYMLINKS: usize = 40;
+
+/// Rejects a mount target that would replace the root, `/dev`, a default device, or a part of `/proc` that the shim or the
+/// confinement relies on. `path` must contain no symlinks.
+pub fn check_target(path: &Path) -> Result<(), String> {
+    if path == Path::new("/") {
+        return Err("the target resolves to the root directory".to_owned());
+    }
+    let in_proc = path.starts_with("/proc") && !is_overridable_proc_file(path);
+    let is_device = RESERVED_DEVICES.iter().any(|name| path == Path::new("/dev").join(name));
+    if in_proc || path == Path::new("/dev") || is_device {
+        return Err(format!("the target resolves to {}, which is reserved", path.display()));
+    }
+    Ok(())
+}
+
+fn is_overridable_proc_file(path: &Path) -> bool {
+    // /proc/net is a symlink into the directory of the calling process.
+    let network = format!("/proc/{}/net/dev", std::process::id());
+    OVERRIDABLE_PROC_FILES.iter().chain([&network.as_str()]).any(|file| path == Path::new(file))
+}
+
+/// Rejects an image in which `/dev`, `/proc` or `/sys` is not a directory.
+pub fn check_image(root: &Root) -> Result<(), String> {
+    let is_invalid = |path: &&&str| root.resolve_nofollow(path).is_ok_and(|fd| !is_directory(&fd));
+    match SYSTEM_DIRS.iter().find(is_invalid) {
+        Some(path) => Err(format!("{path} in the image must be a directory")),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether an open file is a directory. Returns `false` if `fstat` fails.
+pub fn is_directory(file: &impl AsFd) -> bool {
+    fstat(file).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
+}
+
+/// Opens `path` with `O_PATH`. Returns `None` if it is missing or contains a symlink.
+pub fn open_no_symlinks(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>> {
+    match open_literal(root, path) {
+        Ok(fd) => Ok(Some(fd)),
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Opens `path` beneath `dir` with `O_PATH`. Fails with `ELOOP` at the first symlink.
+fn open_literal(dir: impl AsFd, path: &Path) -> Result<OwnedFd, Errno> {
+    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
+    openat2(dir, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)
+}
+
+/// Opens `path` with `O_PATH`, and follows symlinks within the container.
+pub fn open(root: &Root, path: &Path) -> Option<OwnedFd> {
+    match open_literal(root, path) {
+        Ok(fd) => Some(fd),
+        Err(Errno::NOENT) => None,
+        Err(_) => root.resolve(path).ok().map(OwnedFd::from),
+    }
+}
+
+/// Like [`open_no_symlinks`], but creates a missing directory.
+pub fn open_or_create_dir(root: &Root, path: &Path) -> io::Result<OwnedFd> {
+    if let Some(fd) = open_no_symlinks(root, path)? {
+        return Ok(fd);
+    }
+    create(root, path, true).map_err(io::Error::other)?;
+    open_no_symlinks(root, path)?.ok_or_else(|| io::Error::other("the path contains a symlink"))
+}
+
+/// Creates a directory or an empty file, and its parents. Returns an `O_PATH` file descriptor for it.
+pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, String> {
+    if let Some(fd) = create_in_parent(root, path, is_directory) {
+        return Ok(fd);
+    }
+    let mode = fs::Permissions::from_mode(0o755);
+    let flags =
+        OpenFlags::O_CREAT | OpenFlags::O_EXCL | OpenFlags::O_NOFOLLOW | OpenFlags::O_CLOEXEC;
+    let created = if is_directory {
+        root.mkdir_all(path, &mode)
+    } else {
+        root.mkdir_all(path.parent().unwrap_or(Path::new("/")), &mode)
+            .and_then(|_| root.create_file(path, flags, &fs::Permissions::from_mode(0o644)))
+            .and_then(|_| root.resolve(path))
+    };
+    created.map(OwnedFd::from).map_err(|error| error_reason(&error))
+}
+
+/// The common case of [`create`], in which the parent exists and its path contains no symlinks. It takes 4 system calls,
+/// whereas pathrs takes about 60 to reopen a directory through procfs.
+fn create_in_parent(root: &Root, path: &Path, is_directory: bool) -> Option<OwnedFd> {
+    let (parent, name) = (open_literal(root, path.parent()?).ok()?, Path::new(path.file_name()?));
+    // Neither call follows a symlink at `name`.
+    let created = if is_directory {
+        mkdirat(&parent, name, Mode::from_raw_mode(0o755))
+    } else {
+        mknodat(&parent, name, FileType::RegularFile, Mode::from_raw_mode(0o644), 0)
+    };
+    created.and_then(|()| open_literal(&parent, name)).ok()
+}
+
+/// Resolves the symlinks in a path within the container. Dangling symlinks are followed too, because many images have one at
+/// `/etc/resolv.conf`. Missing trailing components are kept. Magic links in `/proc` are not followed.
+pub fn resolve_path(root: &Root, path: &Path) -> Result<PathBuf, String> {
+    let mut path = clean_path(path);
+    if matches!(open_literal(root, &path), Ok(_) | Err(Errno::NOENT)) {
+        return Ok(path);
+    }
+    for _ in 0..MAX_SYMLINKS {
+        let (existing, missing) = split_existing(root, &path)?;
+        let mut names = missing.components();
+        let next = names.next().filter(|_| !existing.starts_with("/proc"));
+        match next.and_then(|name| root.readlink(existing.join(name)).ok()) {
+            Some(link) => path = clean_path(existing.join(link).join(names.as_path())),
+            None => return Ok(existing.components().chain(missing.components()).collect()),
+        }
+    }
+    Ok(path)
+}
+
+/// Splits a path into its existing prefix, with symlinks resolved, and the remainder.
+fn split_existing(root: &Root, path: &Path) -> Result<(PathBuf, PathBuf), String> {
+    for existing in path.ancestors() {
+        if let Ok(fd) = root.resolve(existing) {
+            let missing = path.strip_prefix(existing).unwrap_or(Path::new(""));
+            return Ok((container_path(root, &fd)?, missing.to_owned()));
+        }
+    }
+    Err(format!("failed to resolve {}", path.display()))
+}
+
+/// Returns the path of an open file within the container.
+pub fn container_path(root: &Root, fd: &impl AsFd) -> Result<PathBuf, String> {
+    let (root_path, path) = fs::read_link(descriptor_path(root))
+        .and_then(|root_path| Ok((root_path, fs::read_link(descriptor_path(fd))?)))
+        .map_err(|e| format!("failed to resolve container path: {e}"))?;
+    let relative = path
+        .strip_prefix(&root_path)
+        .map_err(|_| format!("{} is outside of the image", path.display()))?;
+    Ok(Path::new("/").join(relative))
+}
+
+/// Returns the OS error description without the path.
+fn error_reason(error: &Error) -> String {
+    match error.kind() {
+        ErrorKind::OsError(Some(number)) => {
+            nix::errno::Errno::from_raw(number).desc().to_lowercase()
+        }
+        _ => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn reserved_targets_are_rejected() {
+        let check = |path: &str| check_target(Path::new(path));
+        for allowed in ["/data", "/device", "/dev/shm", "/dev/net/null", "/sys", "/proc/cpuinfo"] {
+            assert_eq!(check(allowed), Ok(()));
+        }
+        for rejected in ["/", "/dev", "/dev/null", "/proc", "/proc/sys", "/proc/1/attr"] {
+            assert!(check(rejected).is_err(), "{rejected}");
+        }
+    }
+
+    #[test]
+    fn resolves_symlinks_within_root() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("dev")).unwrap();
+        symlink("/dev", dir.path().join("data")).unwrap();
+        symlink("../../..", dir.path().join("up")).unwrap();
+        let root = Root::open(dir.path()).unwrap();
+        let resolve = |path: &str| resolve_path(&root, Path::new(path)).unwrap();
+        assert_eq!(resolve("/data/new/one"), Path::new("/dev/new/one"));
+        assert_eq!(resolve("/up"), Path::new("/"));
+        assert_eq!(resolve("/x/../data/."), Path::new("/dev"));
+        fs::create_dir(dir.path().join("etc")).unwrap();
+        symlink("../run/dns/conf", dir.path().join("etc/conf")).unwrap();
+        assert_eq!(resolve("/etc/conf"), Path::new("/run/dns/conf"));
+        symlink("loop", dir.path().join("loop")).unwrap();
+        assert_eq!(resolve("/loop/x"), Path::new("/loop/x"));
+    }
+
+    #[test]
+    fn creates_mount_points_only_within_root() {
+        let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        symlink(outside.path(), dir.path().join("parent")).unwrap();
+        symlink(outside.path().join("file"), dir.path().join("dangling")).unwrap();
+        let root = Root::open(dir.path()).unwrap();
+        for (path, is_dir) in [("/a", true), ("/a/file", false), ("/b/c/file", false)] {
+            let fd = create(&root, Path::new(path), is_dir).unwrap();
+            assert_eq!(is_directory(&fd), is_dir, "{path}");
+            assert_eq!(container_path(&root, &fd).unwrap(), Path::new(path));
+        }
+        for (path, is_dir) in [("/parent/new", true), ("/parent/new", false), ("/dangling", false)]
+        {
+            assert!(create(&root, Path::new(path), is_dir).is_err(), "{path}");
+        }
+        assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn rejects_image_with_symlinked_system_dir() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = Root::open(dir.path()).unwrap();
+        assert_eq!(check_image(&root), Ok(()));
+        symlink("/tmp", dir.path().join("dev")).unwrap();
+        let expected = "/dev in the image must be a directory";
+        assert_eq!(check_image(&root), Err(expected.to_owned()));
+    }
+}

@@ -1,0 +1,335 @@
+//! Creates the mounts that a container's plan requests: bind mounts, volumes, tmpfs mounts, secrets, configs, and the
+//! generated files in `/etc`.
+//!
+//! Symlinks in a target are followed within the container, including symlinks in earlier mounts. [`paths::check_target`]
+//! is applied to the file descriptor that the mount is attached to. A nested target is resolved relative to its parent
+//! mount.
+
+use std::fs;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use pathrs::Root;
+
+use super::system::{self, ATTR_NOSUID_NODEV_NOEXEC};
+use super::tmpfs::Tmpfs;
+use super::{paths, subpath};
+use crate::inode::descriptor_path;
+use crate::open_tree::{Attributes, DetachedMount, SharedMounts};
+use crate::plan::{MaskedPath, Plan, PlanMount};
+use crate::runtime::setup::secrets::SecretFile;
+use crate::runtime::user_namespace::UserNamespace;
+use crate::spec::Propagation;
+
+/// The generated files: their names in the container's state directory, and their targets.
+const GENERATED_FILES: &[(&str, &str)] =
+    &[("hosts", "/etc/hosts"), ("hostname", "/etc/hostname"), ("resolv.conf", "/etc/resolv.conf")];
+
+/// The mount sources that are not part of the plan.
+pub struct Sources<'a> {
+    pub secrets: Vec<SecretFile>,
+    /// The user namespace for ID-mapped mounts.
+    pub userns: Option<&'a UserNamespace>,
+    pub shared: &'a SharedMounts,
+}
+
+struct Mount {
+    target: PathBuf,
+    /// Description for messages, such as "the file /etc/motd".
+    description: String,
+    source: Source,
+    /// Whether the mount is skipped if its target is not allowed or cannot be created.
+    optional: bool,
+    /// Whether the target may be `/dev` or a default device; see [`binds_host_devices`].
+    binds_host_devices: bool,
+}
+
+enum Source {
+    Bind {
+        path: PathBuf,
+        recursive: bool,
+        attributes: Attributes,
+    },
+    /// A bind mount in the same peer group as the host's mount.
+    SharedBind {
+        root: OwnedFd,
+        is_directory: bool,
+        attributes: Attributes,
+    },
+    /// A bind mount of an open file or directory.
+    Subpath {
+        file: OwnedFd,
+        recursive: bool,
+        attributes: Attributes,
+    },
+    Tmpfs(Tmpfs),
+    /// Hides the target. A missing target is not created, because it would be created on the host.
+    Mask,
+}
+
+/// The requested and the actual location of an attached mount.
+#[derive(Clone)]
+struct Location {
+    requested: PathBuf,
+    resolved: PathBuf,
+}
+
+/// Mounts attached so far, used to resolve and check later targets.
+#[derive(Default)]
+struct AttachedMounts {
+    /// The mounts above the current target, outermost first.
+    parents: Vec<Location>,
+    /// Bind mounts that propagate their submounts to the host.
+    shared: Vec<Location>,
+}
+
+impl AttachedMounts {
+    /// Replaces the parent mount's requested path in `target` with its resolved path. Targets must be passed in sorted order.
+    ///
+    /// Mounting the parent can cover a symlink in the parent's target path. Resolving that path again would let an image
+    /// move masks and read-only mounts away from the files that they protect.
+    fn rebase(&mut self, target: &Path) -> PathBuf {
+        while let Some(parent) = self.parents.last() {
+            if let Ok(relative) = target.strip_prefix(&parent.requested) {
+                return parent.resolved.join(relative);
+            }
+            self.parents.pop();
+        }
+        target.to_owned()
+    }
+}
+
+/// Creates all requested mounts.
+pub fn mount_all(plan: &Plan, root: &Root, sources: Sources<'_>) -> Result<(), String> {
+    let mut attached = AttachedMounts::default();
+    list_mounts(plan, sources)?.iter().try_for_each(|mount| mount.attach(root, &mut attached))
+}
+
+/// Lists all mounts, parents before children, so that none hides another.
+fn list_mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
+    let Sources { secrets, userns, shared } = sources;
+    let replaced = |target: &str| plan.mounts.iter().any(|m| m.target() == Path::new(target));
+    let generated =
+        GENERATED_FILES.iter().filter(|(_, target)| !replaced(target)).map(|(name, target)| {
+            let path = plan.dir.join(name);
+            let userns = userns.and_then(|userns| userns.idmap_fd(&path));
+            let flags = if plan.read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
+            let attributes = Attributes {
+                flags,
+                private: true,
+                user_namespace: userns,
+                ..Attributes::default()
+            };
+            let source = Source::Bind { path, recursive: false, attributes };
+            let description = format!("the container's {name}");
+            Ok(Mount {
+                target: target.into(),
+                description,
+                source,
+                optional: true,
+                binds_host_devices: false,
+            })
+        });
+    let secrets = secrets.into_iter().map(|SecretFile { target, source: path }| {
+        let flags = libc::MOUNT_ATTR_RDONLY | ATTR_NOSUID_NODEV_NOEXEC;
+        // The files are already chowned to the mapped IDs, so no ID-mapped mount is needed.
+        let attributes = Attributes { flags, private: true, ..Attributes::default() };
+        let source = Source::Bind { path, recursive: false, attributes };
+        let description = "a secret or config".to_owned();
+        Ok(Mount { target, description, source, optional: false, binds_host_devices: false })
+    });
+    let planned = plan.mounts.iter().map(|mount| Mount::from_plan(plan, mount, userns, shared));
+    let masks = plan.masked_paths.iter().map(|masked_path| Ok(Mount::mask(masked_path)));
+    let all = generated.chain(planned).chain(secrets).chain(masks);
+    let mut all: Vec<Mount> = all.collect::<Result<_, String>>()?;
+    // The sort is stable, so a mask remains after a bind mount with the same target.
+    all.sort_by(|a, b| a.target.cmp(&b.target));
+    Ok(all)
+}
+
+impl Mount {
+    fn from_plan(
+        plan: &Plan,
+        mount: &PlanMount,
+        userns: Option<&UserNamespace>,
+        shared: &SharedMounts,
+    ) -> Result<Self, String> {
+        let target = mount.target().clone();
+        let (description, source) = match mount {
+            PlanMount::Bind {
+                source, read_only, propagation, recursive, flags, options, ..
+            } => {
+                let description = describe_source(source)?;
+                let top_read_only = *read_only && options.writable_submounts;
+                let is_tree_read_only = *read_only && !top_read_only;
+                let attributes = Attributes {
+                    flags: flags | if is_tree_read_only { libc::MOUNT_ATTR_RDONLY } else { 0 },
+                    top_read_only,
+                    private: matches!(propagation, Propagation::Rprivate | Propagation::Private),
+                    user_namespace: userns.and_then(|userns| userns.idmap_fd(source)),
+                };
+                let recursive = *recursive;
+                let clone = shared.get(&options.full_path(source));
+                let tree = match clone.filter(|_| propagation.is_shared()) {
+                    Some(root) => {
+                        subpath::verify(root, source, &options.subpath)?;
+                        Source::SharedBind {
+                            root: root.try_clone().map_err(|error| error.to_string())?,
+                            is_directory: paths::is_directory(root),
+                            attributes,
+                        }
+                    }
+                    None if options.subpath.as_os_str().is_empty() => {
+                        Source::Bind { path: source.clone(), recursive, attributes }
+                    }
+                    None => {
+                        let file = subpath::open(source, &options.subpath)?;
+                        Source::Subpath { file, recursive, attributes }
+                    }
+                };
+                (description, tree)
+            }
+            PlanMount::Tmpfs { size, mode, options, .. } => {
+                ("a tmpfs".to_owned(), Source::Tmpfs(Tmpfs::new(plan, *size, *mode, options)))
+            }
+        };
+        let binds_host_devices = binds_host_devices(mount);
+        Ok(Self { target, description, source, optional: false, binds_host_devices })
+    }
+
+    fn mask(mask: &MaskedPath) -> Self {
+        let description = "a mask".to_owned();
+        Self {
+            target: mask.target.clone(),
+            description,
+            source: Source::Mask,
+            optional: false,
+            binds_host_devices: false,
+        }
+    }
+
+    fn error(&self, reason: &str) -> String {
+        format!("cannot mount {} on {}: {reason}", self.description, self.target.display())
+    }
+
+    fn attach(&self, root: &Root, attached: &mut AttachedMounts) -> Result<(), String> {
+        let target = attached.rebase(&self.target);
+        let mount_point = match self.open_target(root, &target, &attached.shared) {
+            Ok(Some(mount_point)) => mount_point,
+            Ok(None) => return Ok(()),
+            Err(_) if self.optional => return Ok(()),
+            Err(reason) => return Err(self.error(&reason)),
+        };
+        let location = Location {
+            requested: self.target.clone(),
+            resolved: paths::container_path(root, &mount_point)?,
+        };
+        if matches!(self.source, Source::SharedBind { .. }) {
+            attached.shared.push(location.clone());
+        }
+        attached.parents.push(location);
+        let mismatch = match (self.source.is_directory(), paths::is_directory(&mount_point)) {
+            (Some(false), true) => "directory",
+            (Some(true), false) => "file",
+            _ => return self.attach_to(root, &mount_point).map_err(|e| self.error(&e.to_string())),
+        };
+        Err(format!(
+            "cannot mount {} over the {mismatch} {}",
+            self.description,
+            self.target.display()
+        ))
+    }
+
+    fn attach_to(&self, root: &Root, mount_point: &OwnedFd) -> io::Result<()> {
+        self.source.attach(mount_point)?;
+        match &self.source {
+            Source::Tmpfs(tmpfs) => tmpfs.set_propagation(root, mount_point),
+            _ => Ok(()),
+        }
+    }
+
+    /// Opens the mount point, creating it if necessary. Returns `None` if the target of a mask does not exist.
+    fn open_target(
+        &self,
+        root: &Root,
+        target: &Path,
+        shared: &[Location],
+    ) -> Result<Option<OwnedFd>, String> {
+        let target = paths::resolve_path(root, target)?;
+        self.check(&target, shared)?;
+        let mount_point = match (paths::open(root, &target), self.source.is_directory()) {
+            (Some(mount_point), _) => mount_point,
+            (None, None) => return Ok(None),
+            (None, Some(is_directory)) => paths::create(root, &target, is_directory)
+                .map_err(|error| format!("cannot create the mount point: {error}"))?,
+        };
+        // Another container may have changed a shared volume since the first check.
+        self.check(&paths::container_path(root, &mount_point)?, shared)?;
+        Ok(Some(mount_point))
+    }
+
+    /// Checks the resolved target. A symlink must not redirect a mount into a shared bind mount, from where it would propagate to
+    /// the host.
+    fn check(&self, resolved: &Path, shared: &[Location]) -> Result<(), String> {
+        if !(self.binds_host_devices && resolved == self.target) {
+            paths::check_target(resolved)?;
+        }
+        let redirected = |mount: &&Location| {
+            resolved.starts_with(&mount.resolved) && !self.target.starts_with(&mount.requested)
+        };
+        shared.iter().find(redirected).map_or(Ok(()), |mount| {
+            Err(format!("the target resolves into the shared mount {}", mount.requested.display()))
+        })
+    }
+}
+
+/// Returns whether this is a bind mount such as `/dev:/dev` or `/dev/urandom:/dev/random`. Such a mount may use a
+/// reserved target because only an admin can request it.
+fn binds_host_devices(mount: &PlanMount) -> bool {
+    let PlanMount::Bind { source, target, .. } = mount else { return false };
+    let dev = Path::new("/dev");
+    [source, target].iter().all(|path| path.as_path() == dev)
+        || [source, target].iter().all(|path| path.parent() == Some(dev))
+}
+
+/// Describes the source of a bind mount for error messages. Fails if the source does not exist.
+fn describe_source(source: &Path) -> Result<String, String> {
+    let volume = source.parent().and_then(Path::file_name).filter(|_| source.ends_with("_data"));
+    match (fs::metadata(source), volume) {
+        (Err(_), _) => Err(format!("bind source path does not exist: {}", source.display())),
+        (Ok(_), Some(volume)) => Ok(format!("volume {}", volume.display())),
+        (Ok(meta), None) if meta.is_dir() => Ok(format!("the directory {}", source.display())),
+        (Ok(_), None) => Ok(format!("the file {}", source.display())),
+    }
+}
+
+impl Source {
+    /// Returns whether the mount point must be a directory, or `None` if it can be any file.
+    fn is_directory(&self) -> Option<bool> {
+        match self {
+            Self::Bind { path, .. } => Some(path.is_dir()),
+            Self::SharedBind { is_directory, .. } => Some(*is_directory),
+            Self::Subpath { file, .. } => Some(paths::is_directory(file)),
+            Self::Tmpfs(_) => Some(true),
+            Self::Mask => None,
+        }
+    }
+
+    fn attach(&self, target: &OwnedFd) -> io::Result<()> {
+        match self {
+            Self::Bind { path, recursive, attributes } => {
+                DetachedMount::open(path, *recursive, *attributes)?.attach(target.as_fd())
+            }
+            Self::SharedBind { root, attributes, .. } => {
+                DetachedMount::from_fd(root.try_clone()?, *attributes)?.attach(target.as_fd())
+            }
+            Self::Subpath { file, recursive, attributes } => {
+                DetachedMount::open(&descriptor_path(file), *recursive, *attributes)?
+                    .attach(target.as_fd())
+            }
+            Self::Tmpfs(tmpfs) => tmpfs.mount(target),
+            Self::Mask => system::mask(target),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Mounts the container's root filesystem in the shim's mount namespace.
+
+use std::fs;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use nix::mount::{MsFlags, mount as sys_mount};
+
+use crate::open_tree::{Attributes, DetachedMount};
+use crate::plan::{Plan, PlanMount};
+use crate::runtime::user_namespace::UserNamespace;
+
+/// Maximum length of the mount options in bytes, slightly below the kernel's limit of one page.
+const MAX_OPTIONS_LEN: usize = 4000;
+
+/// Mounts the layers and the writable directory at `run_dir/rootfs`. The overlay is `volatile` because data outside volumes
+/// need not survive a node crash.
+pub fn mount(
+    plan: &Plan,
+    run_dir: &Path,
+    userns: Option<&UserNamespace>,
+) -> Result<PathBuf, String> {
+    let target = run_dir.join("rootfs");
+    let upper = plan.writable_layer.clone().unwrap_or_else(|| plan.dir.join("upper"));
+    let work = plan.dir.join("work");
+    for dir in [&target, &upper, &work] {
+        fs::create_dir_all(dir)
+            .map_err(|e| format!("failed to create directory {}: {e}", dir.display()))?;
+    }
+    mount_images(plan, run_dir)?;
+    if plan.layers.is_empty() {
+        bind_upper_dir(&upper, &target)?;
+        return Ok(target);
+    }
+    // A volatile overlay leaves this marker directory behind and cannot be remounted while it exists.
+    let _ = fs::remove_dir_all(work.join("work/incompat"));
+    // The upper directory becomes the container's root, so it must have the mode and owner of the image's root.
+    copy_root_metadata(plan, &upper);
+    let (mut parent, lowerdir_option) = lower_dirs(&plan.layers);
+    if let Some(userns) = userns {
+        parent = Some(map_layers(parent.as_deref(), run_dir, userns)?);
+    }
+    let options = format!(
+        "lowerdir={lowerdir_option},upperdir={},workdir={},volatile",
+        escape_path(&upper)?,
+        escape_path(&work)?
+    );
+    if options.len() > MAX_OPTIONS_LEN {
+        return Err(format!("image has too many layers to mount: {}", plan.layers.len()));
+    }
+    mount_overlay(parent.as_deref(), &target, &options)
+        .map_err(|e| format!("failed to mount root filesystem: {e}"))?;
+    Ok(target)
+}
+
+/// Mounts the images of image mounts on their sources. An overlay without an upper directory is read-only.
+fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), String> {
+    for mount in &plan.mounts {
+        let (PlanMount::Bind { source, .. }, Some(image)) = (mount, mount.image()) else {
+            continue;
+        };
+        let error = |error| format!("failed to mount image {}: {error}", image.id);
+        // Such an overlay requires at least two layers.
+        let empty = run_dir.join("empty");
+        [source, &empty].into_iter().try_for_each(fs::create_dir_all).map_err(error)?;
+        if image.layers.is_empty() {
+            continue;
+        }
+        let (parent, layers) = lower_dirs(&image.layers);
+        let options = format!("lowerdir={layers}:{}", escape_path(&empty)?);
+        if options.len() > MAX_OPTIONS_LEN {
+            return Err(format!("image has too many layers to mount: {}", image.layers.len()));
+        }
+        mount_overlay(parent.as_deref(), source, &options).map_err(error)?;
+    }
+    Ok(())
+}
+
+/// Mounts an overlay whose layer paths are relative to `parent`.
+fn mount_overlay(parent: Option<&Path>, target: &Path, options: &str) -> std::io::Result<()> {
+    let previous_dir = std::env::current_dir()?;
+    parent.map(std::env::set_current_dir).transpose()?;
+    // Device files in the image must not work. The container's own devices are on a tmpfs.
+    let flags = MsFlags::MS_NODEV;
+    let result = sys_mount(Some("overlay"), target, Some("overlay"), flags, Some(options));
+    std::env::set_current_dir(previous_dir)?;
+    Ok(result?)
+}
+
+/// Returns the layers' common parent and the `lowerdir` value, topmost layer first. Paths are relative to the parent, if
+/// any, because the length of the mount options is limited.
+fn lower_dirs(layers: &[PathBuf]) -> (Option<PathBuf>, String) {
+    let ancestor = layers[0].ancestors().skip(1).find(|dir| {
+        !dir.as_os_str().is_empty() && layers.iter().all(|layer| layer.starts_with(dir))
+    });
+    let parent = ancestor.filter(|dir| *dir != Path::new("/"));
+    let names: Vec<String> = layers
+        .iter()
+        .rev()
+        .filter_map(|layer| {
+            let relative = parent.and_then(|parent| layer.strip_prefix(parent).ok());
+            escape_path(relative.unwrap_or(layer)).ok()
+        })
+        .collect();
+    (parent.map(Path::to_owned), names.join(":"))
+}
+
+/// Escapes characters that are special in overlayfs mount options.
+fn escape_path(path: &Path) -> Result<String, String> {
+    let text = path.to_str().ok_or_else(|| format!("path is not UTF-8: {}", path.display()))?;
+    let mut out = String::with_capacity(text.len());
+    for ch in text.chars() {
+        if matches!(ch, ':' | ',' | '\\') {
+            out.push('\\');
+        }
+        out.push(ch);
+    }
+    Ok(out)
+}
+
+/// Creates an ID-mapped mount of the layers' parent directory.
+fn map_layers(
+    parent: Option<&Path>,
+    run_dir: &Path,
+    userns: &UserNamespace,
+) -> Result<PathBuf, String> {
+    let parent = parent.ok_or("image layers have no common parent directory")?;
+    let target = run_dir.join("layers");
+    fs::create_dir_all(&target)
+        .and_then(|()| {
+            let userns_fd = userns.idmap_fd(parent);
+            let mapped =
+                Attributes { private: true, user_namespace: userns_fd, ..Attributes::default() };
+            DetachedMount::open(parent, false, mapped)?.attach(fs::File::open(&target)?.as_fd())
+        })
+        .map_err(|e| format!("failed to create ID-mapped mount of {}: {e}", parent.display()))?;
+    Ok(target)
+}
+
+fn copy_root_metadata(plan: &Plan, upper: &Path) {
+    if let Some(Ok(meta)) = plan.layers.last().map(fs::metadata) {
+        let _ = fs::set_permissions(upper, meta.permissions());
+        let (uid, gid) = plan.to_host_owner(meta.uid(), meta.gid());
+        let _ = std::os::unix::fs::chown(upper, Some(uid), Some(gid));
+    }
+}
+
+/// Bind-mounts the writable directory of an image that has no layers. Like the overlay, the mount is `nodev`.
+fn bind_upper_dir(source: &Path, target: &Path) -> Result<(), String> {
+    let flags = libc::MOUNT_ATTR_NODEV;
+    DetachedMount::open(source, false, Attributes { flags, private: true, ..Attributes::default() })
+        .and_then(|tree| tree.attach(fs::File::open(target)?.as_fd()))
+        .map_err(|e| format!("failed to bind-mount {}: {e}", source.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lower_dirs_are_relative_and_topmost_first() {
+        let layers = ["/data/layers/a/fs", "/data/layers/b/fs"].map(PathBuf::from);
+        let (parent, names) = lower_dirs(&layers);
+        assert_eq!(parent, Some(PathBuf::from("/data/layers")));
+        assert_eq!(names, "b/fs:a/fs");
+    }
+
+    #[test]
+    fn escapes_special_characters() {
+        assert_eq!(escape_path(Path::new("/a:b,c")).unwrap(), "/a\\:b\\,c");
+    }
+}

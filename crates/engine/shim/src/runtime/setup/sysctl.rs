@@ -1,0 +1,123 @@
+//! Validates the sysctls of a container. The shim writes them as root, so each one must belong to a
+//! namespace that the container does not share with the host.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::namespaces;
+use crate::plan::Plan;
+use crate::spec::Sharing;
+
+/// The System V IPC parameters in `/proc/sys/kernel`; see ipc_namespaces(7).
+const SYSTEM_V_IPC: [&str; 8] =
+    ["msgmax", "msgmnb", "msgmni", "sem", "shm_rmid_forced", "shmall", "shmmax", "shmmni"];
+
+/// Rejects unknown sysctls. Per-interface sysctls are not checked because the container's
+/// interfaces differ from the host's.
+pub fn check_sysctls(sysctls: &BTreeMap<String, String>) -> Result<(), String> {
+    let is_per_interface =
+        |name: &str| name.split('.').any(|part| matches!(part, "conf" | "neigh"));
+    let exists = |name: &str| Path::new("/proc/sys").join(name.replace('.', "/")).exists();
+    match sysctls.keys().find(|name| !is_per_interface(name) && !exists(name)) {
+        Some(name) => Err(format!("sysctl {name} does not exist on this node")),
+        None => Ok(()),
+    }
+}
+
+/// Rejects sysctls that would change the host. Must be called in the host's namespaces.
+pub fn check_isolation(plan: &Plan) -> Result<(), String> {
+    let network = namespaces::network(plan);
+    let namespaces = Namespaces { ipc: &plan.ipc, network: &network, uts: &plan.uts };
+    plan.sysctls.keys().try_for_each(|name| namespaces.check(name))
+}
+
+/// The namespaces of a container that have sysctls.
+struct Namespaces<'a> {
+    ipc: &'a Sharing,
+    network: &'a Sharing,
+    uts: &'a Sharing,
+}
+
+impl Namespaces<'_> {
+    fn check(&self, name: &str) -> Result<(), String> {
+        let components: Vec<&str> = name.split(['.', '/']).collect();
+        let (kind, sharing) = match components.as_slice() {
+            ["net", _, ..] => ("net", self.network),
+            ["fs", "mqueue", _] => ("ipc", self.ipc),
+            ["kernel", parameter] if SYSTEM_V_IPC.contains(parameter) => ("ipc", self.ipc),
+            ["kernel", "domainname"] => ("uts", self.uts),
+            ["kernel", "hostname"] => {
+                return Err(format!("sysctl {name} conflicts with the container's hostname"));
+            }
+            _ => return Err(format!("sysctl {name} is outside the container's namespaces")),
+        };
+
+        match is_host_namespace(kind, sharing) {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(format!("sysctl {name} cannot be set in the host's {kind} namespace")),
+            Err(error) => Err(format!("failed to identify the {kind} namespace: {error}")),
+        }
+    }
+}
+
+/// `kind` is the name of the namespace in `/proc/self/ns`.
+fn is_host_namespace(kind: &str, sharing: &Sharing) -> io::Result<bool> {
+    match sharing {
+        Sharing::Private => Ok(false),
+        Sharing::Host => Ok(true),
+        // The other container may itself be in the host's namespace.
+        Sharing::Other(path) => {
+            let joined = fs::metadata(path)?;
+            let host = fs::metadata(Path::new("/proc/self/ns").join(kind))?;
+            Ok((joined.dev(), joined.ino()) == (host.dev(), host.ino()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PRIVATE: &Sharing = &Sharing::Private;
+
+    /// Returns whether `name` is allowed if only the namespace `kind` is shared.
+    fn is_allowed(name: &str, kind: &str, sharing: &Sharing) -> bool {
+        let select = |candidate: &str| if candidate == kind { sharing } else { PRIVATE };
+        let namespaces =
+            Namespaces { ipc: select("ipc"), network: select("net"), uts: select("uts") };
+        namespaces.check(name).is_ok()
+    }
+
+    #[test]
+    fn allows_namespaced_sysctls_except_in_a_host_namespace() {
+        let other_namespace = tempfile::NamedTempFile::new().unwrap();
+        for (name, kind) in [
+            ("net.ipv4.ip_forward", "net"),
+            ("net/core/somaxconn", "net"),
+            ("kernel.shmmax", "ipc"),
+            ("fs.mqueue.msg_max", "ipc"),
+            ("kernel.domainname", "uts"),
+        ] {
+            for (sharing, expected) in [
+                (Sharing::Private, true),
+                (Sharing::Other(other_namespace.path().to_owned()), true),
+                (Sharing::Host, false),
+                (Sharing::Other(Path::new("/proc/self/ns").join(kind)), false),
+                (Sharing::Other("/missing".into()), false),
+            ] {
+                assert_eq!(is_allowed(name, kind, &sharing), expected, "{name} in {sharing:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn rejects_all_other_sysctls() {
+        let namespaces = Namespaces { ipc: PRIVATE, network: PRIVATE, uts: PRIVATE };
+        for name in ["", "kernel/core_pattern", "kernel.hostname", "user.max_user_namespaces"] {
+            assert!(namespaces.check(name).is_err(), "{name}");
+        }
+    }
+}

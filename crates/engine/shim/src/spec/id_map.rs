@@ -1,0 +1,76 @@
+//! Translation between the IDs in a container's user namespace and the host's IDs.
+
+use serde::{Deserialize, Serialize};
+
+/// The kind of a numeric ID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IdKind {
+    User,
+    Group,
+}
+
+/// The mappings of a user namespace. Each entry is a line of `uid_map` or `gid_map`: the first ID in the container, the
+/// first ID on the host, and the number of IDs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdMap {
+    pub uids: Vec<[u32; 3]>,
+    pub gids: Vec<[u32; 3]>,
+}
+
+impl IdMap {
+    /// Maps only IDs 0 to 65,535, to the host IDs starting at `base`.
+    pub fn single_range(base: u32) -> Self {
+        let lines = vec![[0, base, 1 << 16]];
+        Self { uids: lines.clone(), gids: lines }
+    }
+
+    /// Returns the host ID for a container ID, or `None` if it is not mapped.
+    pub fn to_host(&self, kind: IdKind, id: u32) -> Option<u32> {
+        self.lines(kind).iter().find_map(|&[first, host, count]| translate(id, first, host, count))
+    }
+
+    /// Returns the container ID for a host ID, or `None` if it is not mapped.
+    pub fn to_container(&self, kind: IdKind, id: u32) -> Option<u32> {
+        self.lines(kind).iter().find_map(|&[first, host, count]| translate(id, host, first, count))
+    }
+
+    /// Fails if one of the container IDs is not mapped. `subject` describes what has these IDs.
+    pub fn check(&self, subject: &str, uid: u32, gids: &[u32]) -> Result<(), String> {
+        let ids = gids.iter().map(|gid| (IdKind::Group, *gid));
+        let mut ids = std::iter::once((IdKind::User, uid)).chain(ids);
+        match ids.find(|(kind, id)| self.to_host(*kind, *id).is_none()) {
+            Some((_, id)) => {
+                Err(format!("ID {id} of {subject} is not mapped in a private user namespace"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn lines(&self, kind: IdKind) -> &[[u32; 3]] {
+        match kind {
+            IdKind::User => &self.uids,
+            IdKind::Group => &self.gids,
+        }
+    }
+}
+
+fn translate(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
+    id.checked_sub(from).filter(|offset| *offset < count)?.checked_add(to)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn translates_users_and_groups_separately() {
+        let map = IdMap { uids: vec![[0, 5000, 1], [1, 1, 99]], gids: vec![[0, 5000, 100]] };
+        let to_host = |kind| [0, 99, 100].map(|id| map.to_host(kind, id));
+        assert_eq!(to_host(IdKind::User), [Some(5000), Some(99), None]);
+        assert_eq!(to_host(IdKind::Group), [Some(5000), Some(5099), None]);
+        assert_eq!([5000, 0].map(|id| map.to_container(IdKind::User, id)), [Some(0), None]);
+        assert!(map.check("a file", 99, &[0, 100]).unwrap_err().starts_with("ID 100 of a file"));
+        let json = serde_json::to_string(&map).unwrap();
+        assert_eq!(serde_json::from_str::<IdMap>(&json).unwrap(), map);
+    }
+}
