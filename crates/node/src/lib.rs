@@ -66,11 +66,6 @@ use crate::args::{Args, Command};
 use crate::config::running::RunningConfig;
 use crate::config::{CommandLine, Config};
 
-/// See `docs/adr/0106-allocator.md`.
-#[cfg(feature = "jemalloc")]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 /// Exit code for an invalid configuration. See sysexits(3).
 const EXIT_USAGE: u8 = 64;
 
@@ -78,7 +73,8 @@ const EXIT_USAGE: u8 = 64;
 /// threads.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(3600);
 
-fn main() -> ExitCode {
+/// Runs the command in the arguments of the process.
+pub fn main() -> ExitCode {
     let command_line = CommandLine::parse(std::env::args_os().skip(1).collect());
     let command_line = command_line.unwrap_or_else(|error| error.exit());
     if let Some(path) = &command_line.flags.import_docker_config {
