@@ -9,6 +9,7 @@
 //! - [`images`]: image transfer from other nodes and registries.
 //! - [`volumes`]: copies of managed volumes, and their moves and backups.
 //! - [`doctor`]: the problems of the node.
+//! - [`disk_pressure`]: the monitor of free disk space.
 //! - [`host_shutdown`]: stopping the tasks when the host shuts down.
 //! - [`usage`]: resource usage of the node and its tasks.
 //! - `logs`, `peer_service`: requests from managers and other nodes.
@@ -19,6 +20,7 @@ pub mod assignment;
 mod attachment_set;
 pub mod attachments;
 pub mod describe;
+pub mod disk_pressure;
 pub mod doctor;
 pub mod host_shutdown;
 pub mod http_proxy;

@@ -4,11 +4,14 @@
 //! therefore deletes nothing.
 
 use std::collections::HashSet;
+use std::io;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use futures::future::BoxFuture;
 use swarm_api::node_volumes_client::NodeVolumesClient;
 use swarm_api::{FindReferencesRequest, FindReferencesResponse, ReleaseVolumeRequest};
+use swarm_engine::image_gc::ImageReferences;
 use swarm_image::ImageSummary;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::transport::Channel;
@@ -122,4 +125,13 @@ fn check_failed(status: &Status) -> Error {
         status.message()
     );
     Error::new(StatusCode::SERVICE_UNAVAILABLE, message)
+}
+
+impl ImageReferences for ClusterReferences {
+    fn referenced_ids<'a>(
+        &'a self,
+        images: &'a [ImageSummary],
+    ) -> BoxFuture<'a, io::Result<HashSet<String>>> {
+        Box::pin(async move { self.referenced_images(images).await.map_err(io::Error::other) })
+    }
 }

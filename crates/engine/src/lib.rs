@@ -10,6 +10,7 @@ mod disk_usage;
 pub mod docker_root;
 mod engine;
 mod error;
+pub mod image_gc;
 pub mod log;
 pub mod plugin;
 mod runtime_config;

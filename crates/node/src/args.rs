@@ -17,7 +17,7 @@ use swarm_image::{InsecureRegistry, Mirror, RegistryAccess};
 
 pub use docker_api::{PortArg, SocketArg};
 
-use crate::image_gc::Watermarks;
+use swarm_engine::image_gc::Watermarks;
 
 /// Default directories of registry CA certificates, for swarmd and Docker.
 const DEFAULT_REGISTRY_CERT_DIRS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/docker/certs.d"];

@@ -11,6 +11,7 @@ use swarm_api::node_control_server::NodeControlServer;
 use swarm_api::node_engine_server::NodeEngineServer;
 use swarm_api::signatures_server::SignaturesServer;
 use swarm_budget::Budgets;
+use swarm_engine::image_gc;
 use swarm_engine::{ContainerState, Phase};
 use swarm_plugin::Plugins;
 use swarm_standalone::{Containers, ContainersConfig};
@@ -25,7 +26,6 @@ use crate::config::running::RunningConfig;
 use crate::docker::{DockerApi, spawn_certificate_renewer};
 use crate::engine_service::EngineService;
 use crate::host::Host;
-use crate::image_gc;
 use crate::membership::Membership;
 use crate::metrics;
 use crate::node_service::NodeService;
@@ -134,7 +134,7 @@ fn spawn_maintenance(host: &Host, containers: &Containers) {
     tokio::spawn(host.cancel.clone().run_until_cancelled_owned(revocations));
     let gc = image_gc::run(
         host.engine.clone(),
-        host.cluster_references(),
+        Box::new(host.cluster_references()),
         host.args.image_gc,
         host.args.state_dir.clone(),
     );

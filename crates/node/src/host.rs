@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context, Result};
 use swarm_agent::LocalState;
 use swarm_agent::attachments::Attachments;
+use swarm_agent::disk_pressure;
 use swarm_agent::session_state::SessionState;
 use swarm_api::{DiskPressure, GenericResource, resource};
 use swarm_budget::{Budgets, Pool};
@@ -25,7 +26,6 @@ use tonic::Status;
 use crate::args::Args;
 use crate::audit::NodeAudit;
 use crate::config::running::RunningConfig;
-use crate::disk;
 use crate::engine_service::HandlerCell;
 use crate::network::NodeNetwork;
 use crate::recover::lock_state_dir;
@@ -143,7 +143,7 @@ impl Host {
         // The Raft store may be on a separate disk.
         let disks = vec![args.state_dir.clone(), state_dir.raft_dir()];
         Ok(Self {
-            disk_pressure: disk::monitor(disks, cancel.clone()),
+            disk_pressure: disk_pressure::monitor(disks, cancel.clone()),
             logs: open_log_forwarder(&args, &engine, cancel.clone()).await?,
             state_dir,
             generic_resources,

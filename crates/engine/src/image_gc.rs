@@ -3,14 +3,16 @@
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
+use futures::future::BoxFuture;
 use swarm_disk::DiskSpace;
-use swarm_docker_api::ClusterReferences;
-use swarm_engine::Engine;
-use swarm_image::GcCandidate;
+use swarm_image::{GcCandidate, ImageSummary};
+
+use crate::Engine;
 
 /// Interval between disk usage checks. Shorter than the time needed to pull a multi-gigabyte image.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -18,6 +20,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const USAGE_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Minimum time since an image was pulled or used before it can be removed. More recent images are likely to be needed.
 const MIN_AGE: Duration = Duration::from_secs(3600);
+
+/// Finds the images that are needed although no container on this node uses them.
+pub trait ImageReferences: Send + Sync {
+    /// Returns the IDs of the `images` that a service refers to. After an error, all are kept.
+    fn referenced_ids<'a>(
+        &'a self,
+        images: &'a [ImageSummary],
+    ) -> BoxFuture<'a, io::Result<HashSet<String>>>;
+}
 
 /// Disk usage percentages at which garbage collection starts and stops. `None` disables it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +58,7 @@ impl FromStr for Watermarks {
 /// Runs garbage collection for the filesystem that contains `dir` until dropped.
 pub async fn run(
     engine: Engine,
-    references: ClusterReferences,
+    references: Box<dyn ImageReferences>,
     watermarks: Watermarks,
     dir: PathBuf,
 ) {
@@ -62,7 +73,7 @@ pub async fn run(
             continue;
         }
         if let Err(error) =
-            remove_unused_images(&engine, &references, &dir, low_watermark, &mut last_used, now)
+            remove_unused_images(&engine, &*references, &dir, low_watermark, &mut last_used, now)
                 .await
         {
             tracing::warn!(%error, "failed to remove unused images");
@@ -73,7 +84,7 @@ pub async fn run(
 /// Removes images one at a time until disk usage is below `low_watermark` percent.
 async fn remove_unused_images(
     engine: &Engine,
-    references: &ClusterReferences,
+    references: &dyn ImageReferences,
     dir: &Path,
     low_watermark: u64,
     last_used: &mut HashMap<String, SystemTime>,
@@ -99,13 +110,13 @@ async fn remove_unused_images(
 /// Returns the IDs of the candidates that are in no registry and that a service may refer to, by digest or by ID.
 async fn protected_images(
     engine: &Engine,
-    references: &ClusterReferences,
+    references: &dyn ImageReferences,
     candidates: &[GcCandidate],
 ) -> swarm_image::Result<HashSet<String>> {
     let ids: HashSet<&String> = candidates.iter().map(|candidate| &candidate.id).collect();
     let mut images = engine.images().list().await?;
     images.retain(|image| image.repo_digests.is_empty() && ids.contains(&image.id));
-    Ok(references.referenced_images(&images).await.unwrap_or_else(|error| {
+    Ok(references.referenced_ids(&images).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "keeping unused images that were not pulled from a registry");
         images.into_iter().map(|image| image.id).collect()
     }))
