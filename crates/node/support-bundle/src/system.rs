@@ -1,13 +1,12 @@
 //! Kernel settings and the state of the host. The sources are an allow-list, because `/proc` also contains keys.
 
 use std::ffi::OsString;
+use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
 use futures::future::join_all;
 
 use super::source::{self, Output};
-use crate::args::Args;
 
 /// File names, programs and space-separated arguments. The daemon does not require the programs.
 const COMMANDS: [(&str, &str, &str); 8] = [
@@ -44,12 +43,12 @@ const INTERFACE_SYSCTLS: [&str; 3] = ["forwarding", "route_localnet", "rp_filter
 const MAX_INTERFACES: usize = 1000;
 
 /// Returns the output of the network tools, and the usage of the daemon's disks.
-pub async fn from_commands(args: &Args) -> Vec<Output> {
+pub async fn from_commands(state_dir: &Path, run_dir: &Path) -> Vec<Output> {
     let split = |line: &str| -> Vec<OsString> { line.split(' ').map(OsString::from).collect() };
     let mut commands: Vec<_> =
         COMMANDS.into_iter().map(|(name, program, line)| (name, program, split(line))).collect();
     let mut disk_args = split("--human-readable --output=file,fstype,size,avail,pcent,ipcent");
-    disk_args.extend([&args.state_dir, &args.run_dir].map(OsString::from));
+    disk_args.extend([state_dir, run_dir].map(OsString::from));
     commands.push(("disk.txt", "df", disk_args));
     let mut runs = Vec::new();
     for (name, program, arguments) in commands {
@@ -68,7 +67,7 @@ pub fn from_files() -> Vec<Output> {
     ]
 }
 
-fn read(path: &Path) -> Result<String> {
+fn read(path: &Path) -> io::Result<String> {
     source::read_tail(path, source::MAX_SIZE)
 }
 

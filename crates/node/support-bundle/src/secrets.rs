@@ -7,9 +7,9 @@ use swarm_api::{
     Cluster, Config, NotificationTarget, RegistryAuth, Secret, Service, Task, TaskSpec,
 };
 use swarm_engine::{ContainerSpec, MountKind};
-use swarm_manager::View;
+use swarm_raft_store::View;
 
-use crate::host::Host;
+use crate::Sources;
 
 /// Minimum length of a value in bytes. Shorter values would match ordinary words.
 const MIN_LEN: usize = 8;
@@ -25,9 +25,9 @@ pub struct SecretValues {
 
 impl SecretValues {
     /// Adds the credentials in the daemon's configuration and the settings of its containers.
-    pub fn add_host(&mut self, host: &Host) {
-        self.add_options(host.args.log_opt.iter().map(|(_, value)| value));
-        let engine = &host.engine;
+    pub fn add_host(&mut self, sources: &Sources) {
+        self.add_options(sources.log_options.iter().map(|(_, value)| value));
+        let engine = &sources.engine;
         for container in engine.list().iter().chain(&engine.list_plugin_containers()) {
             self.add_container(container.spec());
         }

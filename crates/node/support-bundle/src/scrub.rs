@@ -1,9 +1,9 @@
 //! Removes secrets from free text, such as logs and error messages, to which an allow-list cannot apply.
 
+use std::io;
 use std::ops::Range;
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
-use anyhow::Result;
 use regex::Regex;
 use swarm_api::volume_credentials::REDACTED;
 
@@ -31,7 +31,7 @@ pub struct Scrubber {
 
 impl Scrubber {
     /// Creates a scrubber for as many of `values` as fit, in order.
-    pub fn new(values: Vec<String>) -> Result<Self> {
+    pub fn new(values: Vec<String>) -> io::Result<Self> {
         let mut size = 0;
         let values = values.into_iter().take_while(|value| {
             size += value.len();
@@ -40,9 +40,12 @@ impl Scrubber {
         let mut builder = AhoCorasick::builder();
         // The default for few values is a DFA, which takes a kilobyte for each byte.
         builder.kind(Some(AhoCorasickKind::NoncontiguousNFA));
+        builder.match_kind(MatchKind::LeftmostLongest);
+
+        let patterns: Result<_, _> = PATTERNS.into_iter().map(Regex::new).collect();
         Ok(Self {
-            patterns: PATTERNS.into_iter().map(Regex::new).collect::<Result<_, _>>()?,
-            values: builder.match_kind(MatchKind::LeftmostLongest).build(values)?,
+            patterns: patterns.map_err(io::Error::other)?,
+            values: builder.build(values).map_err(io::Error::other)?,
         })
     }
 

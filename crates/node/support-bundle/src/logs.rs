@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::source::{self, Output};
-use crate::host::Host;
+use crate::Sources;
 
 const STDERR: &str = "/proc/self/fd/2";
 /// Name of the unit that the packages install.
@@ -19,9 +19,9 @@ const MAX_SHIM_LOG_SIZE: u64 = 16 << 10;
 const MAX_SHIM_LOGS_SIZE: usize = 1 << 20;
 
 /// Returns the logs in memory and in files. Blocks.
-pub fn from_files(host: &Host) -> Vec<Output> {
+pub fn from_files(sources: &Sources) -> Vec<Output> {
     let mut logs =
-        vec![("swarmd.log", Ok(host.config.recent_log())), ("shims.log", Ok(shims(host)))];
+        vec![("swarmd.log", Ok(sources.recent_log.clone())), ("shims.log", Ok(shims(sources)))];
     if Path::new(STDERR).is_file() {
         logs.push(("stderr.log", source::read_tail(Path::new(STDERR), source::MAX_SIZE)));
     }
@@ -60,9 +60,9 @@ fn journal_args(unit: &str) -> Vec<String> {
 }
 
 /// Concatenates the error output of the containers' shims.
-fn shims(host: &Host) -> String {
+fn shims(sources: &Sources) -> String {
     let mut text = String::new();
-    for container in host.engine.list() {
+    for container in sources.engine.list() {
         let path = container.plan().dir.join("shim.log");
         let log = source::read_tail(&path, MAX_SHIM_LOG_SIZE).unwrap_or_default();
         if text.len() > MAX_SHIM_LOGS_SIZE {

@@ -1,8 +1,8 @@
 //! The files of a report, with a limit on their total size.
 
 use std::collections::BTreeMap;
+use std::io;
 
-use anyhow::Result;
 use serde::Serialize;
 use swarm_docker_types::support::MAX_REPORT_SIZE;
 
@@ -21,14 +21,14 @@ pub struct Files {
 
 impl Files {
     /// Adds a file, or records why it is missing.
-    pub fn add(&mut self, name: &str, text: Result<String>) {
+    pub fn add(&mut self, name: &str, text: io::Result<String>) {
         match text {
             Ok(text) if self.size + text.len() <= MAX_REPORT_SIZE => {
                 self.size += text.len();
                 self.contents.insert(name.to_owned(), text);
             }
             Ok(_) => self.omit(name, "the report has reached its size limit"),
-            Err(error) => self.omit(name, &format!("{error:#}")),
+            Err(error) => self.omit(name, &error.to_string()),
         }
     }
 

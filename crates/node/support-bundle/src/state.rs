@@ -10,12 +10,12 @@ use swarm_docker_types as docker;
 use swarm_docker_types::attachment::Networks;
 use swarm_docker_types::network::NetworkInspect;
 use swarm_engine::{ContainerState, Phase};
-use swarm_manager::{Manager, View};
+use swarm_raft_store::View;
 
 use super::files::Files;
 use super::scrub::Scrubber;
 use super::spec;
-use crate::host::Host;
+use crate::Sources;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -99,18 +99,17 @@ pub fn add_cluster(files: &mut Files, view: &View, scrubber: &Scrubber) {
 }
 
 /// Adds the configuration, tasks, containers and local networks of this node.
-pub fn add_node(files: &mut Files, host: &Host, scrubber: &Scrubber) {
-    files.add("configuration.txt", Ok(scrubber.scrub_patterns(&configuration(host))));
-    let containers = host.engine.list();
+pub fn add_node(files: &mut Files, sources: &Sources, scrubber: &Scrubber) {
+    files.add("configuration.txt", Ok(scrubber.scrub_patterns(&configuration(sources))));
+    let containers = sources.engine.list();
     files.add_list("containers.json", containers.iter().map(|c| container(c, scrubber)));
-    let local_state = host.local_state.borrow().clone();
-    if let Some(state) = local_state {
+    if let Some(state) = &sources.local_state {
         let networks: Vec<Network> = state.networks().iter().map(spec::network).collect();
         let (index, tasks) = (Networks::new(&networks), state.tasks());
         let tasks = tasks.iter().map(|task| spec::task(task, scrubber));
         files.add_list("tasks.json", tasks.map(|task| docker::task::task(&task, &index)));
     }
-    let sandboxes = &host.network.sandboxes;
+    let sandboxes = &sources.sandboxes;
     let networks = sandboxes.networks().into_iter().map(|network| LocalNetworkSummary {
         addresses: sandboxes.addresses(&network.id),
         subnet: network.subnet.to_string(),
@@ -121,20 +120,10 @@ pub fn add_node(files: &mut Files, host: &Host, scrubber: &Scrubber) {
     files.add_list("local-networks.json", networks);
 }
 
-/// Describes this manager's view of the Raft group. The term and the log indexes are in the metrics.
-pub fn raft_status(manager: &Manager) -> String {
-    let describe = |(id, address): (String, String)| format!("{id} at {address}");
-    let leader = manager.leader().map(describe);
-    let leader = leader.unwrap_or_else(|| format!("none ({})", manager.not_ready_reason()));
-    let members = manager.managers().into_iter().map(|m| format!("member: {}", describe(m)));
-    let lines: Vec<String> = std::iter::once(format!("leader: {leader}")).chain(members).collect();
-    lines.join("\n") + "\n"
-}
-
 /// Lists the version and the settings in effect.
-fn configuration(host: &Host) -> String {
+fn configuration(sources: &Sources) -> String {
     let mut text = format!("# swarmd {}\n", env!("CARGO_PKG_VERSION"));
-    for (key, values) in host.config.values() {
+    for (key, values) in &sources.settings {
         for value in values {
             let value = match value.split_once('=') {
                 Some((name, value)) if key == "log-opt" => {

@@ -2,12 +2,11 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -18,11 +17,11 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The name of a file in the report, and its contents or the reason why it is missing.
-pub type Output = (&'static str, Result<String>);
+pub type Output = (&'static str, io::Result<String>);
 
 /// Reads the complete lines within the last `limit` bytes of a file. A partial line could end with a part of a secret,
 /// which would not be recognized. Blocks.
-pub fn read_tail(path: &Path, limit: u64) -> Result<String> {
+pub fn read_tail(path: &Path, limit: u64) -> io::Result<String> {
     let mut file = File::open(path)?;
     let start = file.metadata()?.len().saturating_sub(limit);
     if start > 0 {
@@ -36,12 +35,15 @@ pub fn read_tail(path: &Path, limit: u64) -> Result<String> {
 }
 
 /// Runs a program and returns its output, up to the last complete line within [`MAX_SIZE`].
-pub async fn run(program: &str, args: Vec<impl AsRef<OsStr>>) -> Result<String> {
+pub async fn run(program: &str, args: Vec<impl AsRef<OsStr>>) -> io::Result<String> {
     let mut command = Command::new(program);
     command.args(args).env_clear().env("PATH", SEARCH_PATH).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.spawn().with_context(|| format!("failed to run {program}"))?;
-    let mut stdout = child.stdout.take().context("output is not captured")?.take(MAX_SIZE);
+    let mut child = command
+        .spawn()
+        .map_err(|error| io::Error::other(format!("failed to run {program}: {error}")))?;
+    let stdout = child.stdout.take().ok_or_else(|| io::Error::other("output is not captured"))?;
+    let mut stdout = stdout.take(MAX_SIZE);
     let read = async {
         let mut bytes = Vec::new();
         stdout.read_to_end(&mut bytes).await?;
@@ -50,10 +52,14 @@ pub async fn run(program: &str, args: Vec<impl AsRef<OsStr>>) -> Result<String> 
             return Ok(format!("{}\n[truncated]\n", text.rsplit_once('\n').unwrap_or_default().0));
         }
         let status = child.wait().await?;
-        ensure!(status.success() || !text.is_empty(), "{program} failed ({status})");
-        anyhow::Ok(text.into_owned())
+        if !status.success() && text.is_empty() {
+            return Err(io::Error::other(format!("{program} failed ({status})")));
+        }
+        Ok(text.into_owned())
     };
-    timeout(COMMAND_TIMEOUT, read).await.with_context(|| format!("{program} timed out"))?
+    timeout(COMMAND_TIMEOUT, read)
+        .await
+        .map_err(|_| io::Error::other(format!("{program} timed out")))?
 }
 
 #[cfg(test)]
