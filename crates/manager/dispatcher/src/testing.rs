@@ -5,21 +5,21 @@ use std::time::{Duration, SystemTime};
 
 use swarm_api::dispatcher_server::Dispatcher as _;
 use swarm_api::{
-    AssignmentsRequest, HeartbeatRequest, Node, NodeDescription, NodeState, SessionRequest, Task,
+    AssignmentsRequest, HeartbeatRequest, Node, SessionRequest,
     TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest,
 };
 use swarm_ca::Caller;
 use swarm_raft_store::Store;
 use tokio_stream::StreamExt;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::{Code, Request};
+use tonic::Request;
 
 use super::*;
 
 /// A running dispatcher that stops when dropped.
 pub struct TestDispatcher {
     pub dispatcher: Dispatcher,
-    _guard: DropGuard,
+    pub(crate) _guard: DropGuard,
 }
 
 /// Returns a clock that follows Tokio's, starting at the time of a new `World`.

@@ -1,17 +1,15 @@
 //! Dispatcher tests using a standalone store and paused time.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use swarm_api::dispatcher_server::Dispatcher as Service;
 use swarm_api::{
-    AssignmentsRequest, HeartbeatRequest, Node, NodeDescription, NodeState, SessionRequest, Task,
-    TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest,
+    HeartbeatRequest, Node, NodeDescription, NodeState, SessionRequest, Task,
+    TaskState, TaskStatus, TaskStatusUpdate,
 };
-use swarm_ca::Caller;
 use swarm_orchestrator::testing::World;
-use swarm_raft_store::Store;
 use tokio_stream::StreamExt;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request};
 
 use super::*;

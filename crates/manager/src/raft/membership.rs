@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
-use swarm_access::managers::quorum::{check_removal, desired_workers};
+use swarm_access::managers::quorum::check_removal;
 use swarm_api::{ManagerStatus, Node, NodeRole};
 use swarm_controller::changes::{Signal, affects};
 use swarm_controller::clock::Clock;
