@@ -19,6 +19,7 @@ use swarm_engine::{Engine, EngineConfig};
 use swarm_log_forwarder::{DefaultDriver, ForwarderConfig, LogForwarder};
 use swarm_problem::Checks;
 use swarm_standalone::Containers;
+use swarm_traces::Traces;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -33,7 +34,6 @@ use crate::registry;
 use crate::server::router::ManagerRoutes;
 use crate::server::rpc_metrics::RpcMetrics;
 use crate::state::StateDir;
-use crate::traces::Traces;
 
 /// Name of the shim binary, located next to the daemon binary.
 const SHIM_BINARY: &str = "swarmd-shim";
@@ -163,7 +163,8 @@ impl Host {
             controllers: watch::Sender::default(),
             checks: crate::problems::host_checks(),
             api_tls: watch::Sender::new(None),
-            traces: Traces::open(&args)?,
+            traces: Traces::open(args.otlp.as_deref(), args.node_name())
+                .context("invalid --otlp")?,
             rpc_metrics: RpcMetrics::default(),
             budgets,
             cancel,

@@ -4,7 +4,7 @@
 //! - `args`, `config`: flags and the configuration file. `reload`: SIGHUP. `logging`: the daemon's own log.
 //! - `daemon`: process startup and shutdown. `host`: host resources.
 //! - `membership`: joining, participating in and leaving a cluster.
-//! - `metrics`: node and cluster metrics. `traces`: traces of cluster changes.
+//! - `metrics`: node and cluster metrics.
 //! - `network`: the data plane, available with or without a cluster.
 //! - `server`: listeners. `node_service`: the node's local administration API.
 //! - `state`: the directory that stores the cluster membership. `recover`: disaster recovery from that state.
@@ -45,7 +45,6 @@ mod signing;
 mod sops;
 mod state;
 mod support;
-mod traces;
 mod trust;
 mod ui;
 mod validate;

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use swarm_api::dispatcher_server::Dispatcher as _;
 use swarm_api::{
-    AssignmentsRequest, HeartbeatRequest, Node, SessionRequest,
-    TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest,
+    AssignmentsRequest, HeartbeatRequest, Node, SessionRequest, TaskState, TaskStatus,
+    TaskStatusUpdate, UpdateTaskStatusRequest,
 };
 use swarm_ca::Caller;
 use swarm_raft_store::Store;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use swarm_api::dispatcher_server::Dispatcher as Service;
 use swarm_api::{
-    HeartbeatRequest, Node, NodeDescription, NodeState, SessionRequest, Task,
-    TaskState, TaskStatus, TaskStatusUpdate,
+    HeartbeatRequest, Node, NodeDescription, NodeState, SessionRequest, Task, TaskState,
+    TaskStatus, TaskStatusUpdate,
 };
 use swarm_orchestrator::testing::World;
 use tokio_stream::StreamExt;

@@ -1,14 +1,14 @@
 //! OTLP tracing from a service change to its running tasks. The leader emits spans for the change and for each task, and
-//! every node emits spans for the state transitions of its tasks. See [`span`] for the span definitions.
+//! every node emits spans for the state transitions of its tasks. See `span` for the span definitions.
+#![forbid(unsafe_code)]
 
 mod span;
 mod transport;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
 use opentelemetry::KeyValue;
-use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig};
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
 use swarm_agent::LocalState;
@@ -18,7 +18,6 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use self::transport::Transport;
-use crate::args::Args;
 
 /// Path of the traces endpoint, relative to the collector address.
 const TRACES_PATH: &str = "v1/traces";
@@ -29,24 +28,32 @@ const MAX_BATCH_SIZE: usize = 512;
 /// Delay between export requests, used to batch spans.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Error for a collector to which spans cannot be exported.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error(transparent)]
+    Client(#[from] swarm_http_client::Error),
+    #[error(transparent)]
+    Exporter(#[from] ExporterBuildError),
+}
+
 /// Handle to the span queue. Has no effect if tracing is disabled. Clones share the queue.
 #[derive(Clone)]
 pub struct Traces(Option<mpsc::Sender<SpanData>>);
 
 impl Traces {
-    /// Starts exporting spans to the `--otlp` collector, if specified. The exporter runs until all clones are dropped.
-    pub fn open(args: &Args) -> Result<Self> {
-        let Some(collector) = &args.otlp else { return Ok(Self(None)) };
-        let exporter = SpanExporter::builder()
+    /// Starts exporting spans to the URL `collector`, if specified. The exporter runs until all clones are dropped.
+    pub fn open(collector: Option<&str>, host_name: String) -> Result<Self, OpenError> {
+        let Some(collector) = collector else { return Ok(Self(None)) };
+        let mut exporter = SpanExporter::builder()
             .with_http()
             .with_endpoint(format!("{}/{TRACES_PATH}", collector.trim_end_matches('/')))
-            .with_http_client(Transport::new(collector).context("invalid --otlp")?)
-            .build();
-        let mut exporter = exporter.with_context(|| format!("--otlp {collector}"))?;
+            .with_http_client(Transport::new(collector)?)
+            .build()?;
         let attributes = [
             KeyValue::new("service.name", "swarmd"),
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
-            KeyValue::new("host.name", args.node_name()),
+            KeyValue::new("host.name", host_name),
         ];
         exporter.set_resource(&Resource::builder_empty().with_attributes(attributes).build());
         let (sender, spans) = mpsc::channel(MAX_QUEUED_SPANS);
