@@ -1,4 +1,4 @@
-//! Runs the checks in the background, so that start times do not depend on when somebody looks.
+//! Runs the checks in the background, so that start times do not depend on when `doctor` runs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -56,7 +56,7 @@ impl Check<View> for VolumePlacement {
     }
 }
 
-/// A down node does not hide this problem, because it has a remedy of its own.
+/// A down node does not hide this problem, because its remedy is different.
 fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     let Some(cause) = unavailable_reason(view, volume) else { return };
     let is_node_down = view.get::<Node>(&volume.node_id).is_some_and(Node::is_down);
