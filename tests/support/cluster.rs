@@ -185,11 +185,11 @@ impl Cluster {
     /// Waits until exactly `replicas` tasks of a service are running.
     pub fn wait_running(&self, node: &str, service: &str, replicas: usize) {
         eventually(&format!("{replicas} tasks of {service} are running"), || {
-            if self.running_tasks(node, service).len() == replicas {
-                Ok(())
-            } else {
-                Err(self.ctl(node, &["service", "ps", "--no-trunc", service]).stdout)
-            }
+            let tasks = self.tasks(node, service);
+            let running = tasks
+                .iter()
+                .filter(|task| task.desired_state == "Running" && task.current_state == "Running");
+            if running.count() == replicas { Ok(()) } else { Err(format!("{tasks:#?}")) }
         });
     }
 
