@@ -6,7 +6,6 @@ use support::{Cluster, eventually, get};
 #[ignore = "needs root, iptables"]
 fn reports_blocked_traffic_with_working_commands() {
     let cluster = Cluster::with_flags(1, 0, "--iptables=false");
-    cluster.load_busybox("m1");
     let rules =
         "iptables -P FORWARD DROP; iptables -A INPUT -i lo -j ACCEPT; iptables -P INPUT DROP";
     cluster.run_on_host("m1", rules).ok();

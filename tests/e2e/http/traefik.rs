@@ -56,7 +56,6 @@ impl Fixture {
 #[ignore = "needs root, curl"]
 fn traefik_stack_works_unchanged() {
     let cluster = Cluster::with_flags(1, 0, "--docker-api-tcp 0.0.0.0:2376");
-    cluster.load_busybox("m1");
     let fixture = Fixture { cluster, home: TempDir::new().unwrap() };
     std::fs::write(fixture.home.path().join("stack.yaml"), STACK).unwrap();
     fixture.ctl(DEPLOY);

@@ -11,7 +11,6 @@ use super::run_script;
 fn run_scenario(scenario: &str) -> (Cluster, TempDir) {
     isolate_network();
     let cluster = Cluster::with_flags(1, 2, "--ui-addr 0.0.0.0:8443 --docker-api-tcp 0.0.0.0:2376");
-    cluster.load_busybox("m1");
     let home = TempDir::new().expect("failed to create temp directory");
     let mut setup = cluster.shell_command("m1", include_str!("objects.sh"));
     Outcome::run(setup.current_dir(home.path())).ok();

@@ -26,7 +26,6 @@ swarmctl client create --role operator --stack shop operator
 fn operator_edits_rolls_back_and_follows_stack() {
     isolate_network();
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
-    cluster.load_busybox("m1");
     let home = TempDir::new().expect("failed to create temp directory");
     let shell = |script: &str| {
         Outcome::run(cluster.shell_command("m1", script).current_dir(home.path())).ok();
