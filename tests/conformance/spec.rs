@@ -9,8 +9,8 @@ use swarm_api::{
     EndpointSpec, FileTarget, Mount, Network, NetworkSpec, PortConfig, PublishMode, Resources,
     RestartPolicy, Secret, SecretReference, SecretSpec, ServiceSpec, UpdateConfig, mount, port,
 };
+use swarm_control::Control;
 use swarm_controller::clock::Clock;
-use swarm_manager::control::Control;
 use swarm_manager::quorum_of;
 use swarm_raft_store::{Store, StoreError};
 use tonic::{Code, Request, Status};

@@ -17,7 +17,7 @@ use swarm_api::{
     PortConfig, SecretSpec, ServiceSpec, name,
 };
 use swarm_compose::{HostFiles, LoadOptions, Source, Stack};
-use swarm_manager::control::Control;
+use swarm_control::Control;
 use tonic::{Request, Status};
 
 use crate::case::{Case, CaseResult};

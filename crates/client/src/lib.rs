@@ -51,6 +51,7 @@ use swarm_api::logs_client::LogsClient;
 use swarm_api::node_control_client::NodeControlClient;
 use swarm_api::scanner_control_client::ScannerControlClient;
 use swarm_api::signatures_client::SignaturesClient;
+use swarm_api::snapshot_uploads_client::SnapshotUploadsClient;
 use swarm_api::snapshots_client::SnapshotsClient;
 use swarm_api::usage_client::UsageClient;
 use swarm_api::vulnerabilities_client::VulnerabilitiesClient;
@@ -208,6 +209,11 @@ impl Client {
     /// Returns a client for cluster state snapshots.
     pub fn snapshots(&self) -> SnapshotsClient<Transport> {
         SnapshotsClient::new(self.transport.clone())
+    }
+
+    /// Returns a client that saves snapshots to backup targets.
+    pub fn snapshot_uploads(&self) -> SnapshotUploadsClient<Transport> {
+        SnapshotUploadsClient::new(self.transport.clone())
     }
 
     /// Returns a client for watching cluster objects.

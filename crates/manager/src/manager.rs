@@ -13,6 +13,7 @@ use swarm_access::managers;
 use swarm_access::managers::address_book::AddressBook;
 use swarm_access::managers::peers::PeerChannels;
 use swarm_ca::{Caller, Credentials};
+use swarm_control::{ControlContext, Sops};
 use swarm_controller::Statuses;
 use swarm_controller::clock::Clock;
 use swarm_identity::cluster_keys::KeyStore;
@@ -24,19 +25,15 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
-use crate::admission::{Admission, ImageVerifier};
-use crate::backup::upload::{RepositoryClient, SnapshotUploader};
-use crate::control::{Control, Sops};
+use crate::feature::{Environment, FeatureList, Features};
 use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::state::LeaderState;
 use crate::leader::term::{TermControllers, TermRunner};
-use crate::problems::{self, ProblemList};
+use crate::problems::ProblemList;
 use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use crate::raft::join::{RAFT_DIR, Remotes, new_raft_id};
 use crate::raft::not_ready::{NotReadyReason, PeerFailures};
 use crate::raft::service::PeerTransport;
-use crate::scanner::{ClusterScanner, ScannerHost};
-use crate::vulnerability::Inventory;
 
 mod controllers;
 mod handover;
@@ -48,8 +45,6 @@ mod tests;
 
 /// Time allowed for the first manager to become leader. It does not depend on any peer.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Directory for SBOMs and scan reports, relative to the state directory.
-const SCAN_DIR: &str = "scans";
 
 /// Configuration for a [`Manager`].
 pub struct ManagerConfig {
@@ -67,6 +62,8 @@ pub struct ManagerConfig {
     pub address_book: AddressBook,
     /// Key and snapshot storage. `None` disables both.
     pub storage: Option<NodeStorage>,
+    /// The features of this manager.
+    pub features: FeatureList,
 }
 
 /// Node-local manager storage outside the Raft store.
@@ -76,22 +73,8 @@ pub struct NodeStorage {
     pub key_store: Arc<dyn KeyStore>,
     /// Directory for automatic snapshots.
     pub snapshot_dir: PathBuf,
-    /// Client that uploads snapshots to backup targets.
-    pub repository_client: Arc<dyn RepositoryClient>,
     /// Decryption of SOPS files.
     pub sops: Arc<dyn Sops>,
-    /// The image scanners.
-    pub scanner: Arc<dyn ScannerHost>,
-    /// Generation and decoding of the keys for image signatures.
-    pub key_codec: Arc<dyn crate::control::KeyCodec>,
-    /// Verification of image signatures.
-    pub verifier: Arc<dyn ImageVerifier>,
-    /// Registry access for automatic image updates.
-    pub image_registry: Arc<dyn crate::ImageRegistry>,
-    /// Delivery of notifications.
-    pub webhook_sender: Arc<dyn crate::WebhookSender>,
-    /// Controllers of other crates.
-    pub leader_controllers: TermControllers,
 }
 
 /// Manager startup mode.
@@ -144,14 +127,8 @@ struct ManagerInner {
     not_ready: NotReadyReason,
     fatal_error: watch::Sender<Option<String>>,
     audit_recorder: Recorder,
-    canaries: crate::canary::CanaryStatuses,
-    inventory: Inventory,
     problems: ProblemList,
-    uploader: Option<Arc<SnapshotUploader>>,
-    sops: Option<Arc<dyn Sops>>,
-    scanner: Option<ClusterScanner>,
-    key_codec: Option<Arc<dyn crate::control::KeyCodec>>,
-    admission: Admission,
+    features: Features,
     cancel: CancellationToken,
     controller_statuses: Statuses,
     task_tracker: TaskTracker,
@@ -184,32 +161,35 @@ impl Manager {
             Mode::Join { manager_addrs } | Mode::Restart { manager_addrs } => (None, manager_addrs),
         };
         let cancel = CancellationToken::new();
-        let (scan_dir, clock) = (config.state_dir.join(SCAN_DIR), config.clock.clone());
-        let inventory = Inventory::new(replica.store(), clock, scan_dir, cancel.clone());
-        let verifier = config.storage.as_ref().map(|s| s.verifier.clone());
-        let admission = Admission::new(verifier, Some(Arc::new(inventory.clone())));
+        let audit_recorder = Recorder::new(identity.node_id.clone());
+
         let members = managers::Managers::Replicated(replica.clone());
-        let control = Control::new(replica.store(), members, config.clock.clone())
-            .with_admission(admission.clone())
-            .with_credentials(config.credentials.clone());
+        let mut context = ControlContext::new(replica.store(), members, config.clock.clone());
+        context.credentials = Some(config.credentials.clone());
+        context.sops = config.storage.as_ref().map(|storage| storage.sops.clone());
+
+        let environment = Environment {
+            replica: replica.clone(),
+            clock: config.clock.clone(),
+            node_id: identity.node_id.clone(),
+            state_dir: config.state_dir,
+            peers: Some(new_peers()),
+            audit_recorder: audit_recorder.clone(),
+            cancel: cancel.clone(),
+        };
+        let features = Features::new(context, (config.features)(&environment));
+
         let problems = ProblemList {
             store: replica.store(),
             clock: config.clock.clone(),
-            checks: problems::all_checks(control.context, inventory.clone()),
+            checks: features.core().problem_checks.clone(),
             leader_state: leader_state.subscribe(),
         };
         let manager = Self(Arc::new(ManagerInner {
             replica: replica.clone(),
             clock: config.clock.clone(),
-            uploader: config.storage.as_ref().map(|s| s.uploader(&replica, &config.clock)),
-            sops: config.storage.as_ref().map(|s| s.sops.clone()),
-            scanner: config.storage.as_ref().map(|s| {
-                s.cluster_scanner(&replica, new_peers(), &identity.node_id, &config.clock)
-            }),
-            key_codec: config.storage.as_ref().map(|s| s.key_codec.clone()),
-            admission,
+            features,
             problems,
-            inventory,
             peers: new_peers(),
             announcer: Announcer {
                 credentials: config.credentials.clone(),
@@ -227,15 +207,14 @@ impl Manager {
                 fatal_error: fatal_error.subscribe(),
             },
             fatal_error,
-            audit_recorder: Recorder::new(identity.node_id.clone()),
-            canaries: Default::default(),
+            audit_recorder,
             cancel,
             controller_statuses: Statuses::default(),
             task_tracker: TaskTracker::new(),
         }));
         manager.spawn_replica_monitor();
-        manager.spawn_controllers(config.storage.clone(), new_peers());
-        manager.spawn_term_runner(seed, leader_state, manager.term_controllers(config.storage));
+        manager.spawn_controllers(config.storage, new_peers());
+        manager.spawn_term_runner(seed, leader_state, manager.term_controllers());
         if !needs_join {
             manager.bootstrap().await?;
         }
@@ -336,7 +315,7 @@ impl Manager {
     /// Returns the gRPC services, wrapped with authorization and leader forwarding. The node's listeners must insert the
     /// [`swarm_ca::Caller`] into each request's extensions.
     pub fn routes(&self) -> Routes {
-        routes::routes(&self.0, self.0.scanner.clone())
+        routes::routes(&self.0)
     }
 
     /// Waits until this manager is a voter, a leader is known and requests can be served. Until then, the manager does

@@ -5,8 +5,10 @@ use swarm_agent::images::registry_client::RegistryClient;
 use swarm_agent::images::{credentials, restriction};
 use swarm_api::sanitize::error_message;
 use swarm_api::{ImageEvidence, Platform, TrustPolicy};
+use swarm_control::image_query::ImageQuery;
 use swarm_engine::Engine;
-use swarm_manager::{ImageQuery, ImageRegistry, ImageVerifier};
+use swarm_registry::ImageRegistry;
+use swarm_trust::ImageVerifier;
 
 /// Implementation of [`ImageRegistry`] and [`ImageVerifier`] that uses the engine's image store.
 pub struct EngineRegistry(pub Engine);

@@ -3,8 +3,8 @@
 use futures::future::BoxFuture;
 use swarm_api::KeyFile;
 use swarm_api::sanitize::error_message;
-use swarm_manager::control::{KeyCodec, KeyMaterial};
 use swarm_signature::{Key, PublicKey, SigningKey};
+use swarm_trust::{KeyCodec, KeyMaterial};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 

@@ -21,6 +21,7 @@ mod config;
 mod daemon;
 mod docker;
 mod engine_service;
+mod features;
 mod gitops;
 mod host;
 mod image_registry;

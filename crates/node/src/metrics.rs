@@ -10,17 +10,15 @@ mod events;
 mod http_proxy;
 mod node;
 mod problems;
-mod registry;
 mod server;
-mod vulnerability;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use swarm_agent::usage::HostUsage;
+use swarm_control::metrics::Metrics;
 use swarm_engine::ContainerState;
-use swarm_manager::control::metrics::Metrics;
 
 pub use self::server::check_token;
 
@@ -30,7 +28,7 @@ use self::node::{NetworkMetrics, NodeMetrics, ProcessUsage};
 use self::server::MetricsServer;
 use crate::host::Host;
 use crate::membership::{Member, Membership};
-use swarm_metrics::encode_text;
+use swarm_metrics::{Metric, encode_text};
 
 /// Collects metrics for a scrape.
 struct Exporter {
@@ -72,10 +70,13 @@ impl Exporter {
             None => Vec::new(),
         };
         let collection = swarm_budget::spawn_blocking(move || {
-            manager.map(|manager| Metrics { problems, ..manager.metrics() })
+            let Some(manager) = manager else { return Vec::new() };
+            let mut metrics = cluster::metrics(&Metrics { problems, ..manager.metrics() });
+            metrics.extend(manager.feature_metrics());
+            metrics
         });
         let cluster = collection.await.context("failed to collect cluster metrics")?;
-        Ok(render(&node, cluster.as_ref())?)
+        Ok(render(&node, cluster)?)
     }
 
     async fn node_metrics(&self, member: Option<&Member>) -> Result<NodeMetrics> {
@@ -150,10 +151,10 @@ fn count_by_state(containers: &[ContainerState]) -> BTreeMap<&'static str, u64> 
     counts
 }
 
-/// Encodes the metrics. `cluster` is `None` on workers.
-fn render(node: &NodeMetrics, cluster: Option<&Metrics>) -> Result<String, std::fmt::Error> {
+/// Encodes the metrics. `cluster` is empty on workers.
+fn render(node: &NodeMetrics, cluster: Vec<Metric>) -> Result<String, std::fmt::Error> {
     let mut metrics = node.metrics();
-    metrics.extend(cluster.into_iter().flat_map(cluster::metrics));
+    metrics.extend(cluster);
     encode_text(metrics)
 }
 

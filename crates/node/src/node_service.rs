@@ -131,7 +131,7 @@ impl NodeControl for NodeService {
     ) -> Result<Response<ListSnapshotsResponse>, Status> {
         let dir = self.membership.host.state_dir.snapshot_dir();
         let listing =
-            tokio::task::spawn_blocking(move || swarm_manager::backup::schedule::list(&dir));
+            tokio::task::spawn_blocking(move || swarm_manager::snapshot::schedule::list(&dir));
         let snapshots = listing.await.map_err(task_join_error)?;
         let snapshots =
             snapshots.map_err(|e| Status::internal(format!("failed to list snapshots: {e}")))?;

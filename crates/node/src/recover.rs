@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result, bail, ensure};
 use swarm_api::{data_path, id};
 use swarm_ca::{CertificateSubject, StoredIdentity};
-use swarm_manager::backup::recovery::{NewManager, RecoveredState, restore};
+use swarm_manager::snapshot::recovery::{NewManager, RecoveredState, restore};
 
 use crate::address::{self, interface_addrs};
 use crate::args::{Args, RecoverArgs};

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use futures::future::BoxFuture;
 use swarm_agent::volumes::repository::{to_backup, to_job_repository};
 use swarm_api::{Backup, BackupConsistency, BackupRepository};
-use swarm_manager::backup::upload::RepositoryClient;
+use swarm_backup::RepositoryClient;
 use swarm_volume::job::{Job, Repository, Retention, Snapshot};
 use swarm_volume::worker::{PROGRAM, Worker};
 

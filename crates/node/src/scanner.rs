@@ -11,10 +11,10 @@ use swarm_api::{
     ScanDatabase, ScanImageResponse, ScanOutput, ScanReport, ScannerConfig, ScannerFile,
     ScannerTool,
 };
+use swarm_control::image_query::ImageQuery;
 use swarm_engine::Engine;
-use swarm_manager::ImageQuery;
-use swarm_manager::scanner::{ByteStream, Scanner, ScannerHost};
 use swarm_scan::Scanners;
+use swarm_trust::scanner::{ByteStream, Scanner, ScannerHost};
 
 use crate::state::StateDir;
 

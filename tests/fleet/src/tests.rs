@@ -5,8 +5,8 @@ use swarm_api::watch_server::WatchServer;
 use swarm_api::{Cluster, ClusterSpec, Task};
 use swarm_client::Client;
 use swarm_client::cache::{Cache, Coverage, Focus, Selection, Subscription, TaskSource};
-use swarm_manager::control::Control;
-use swarm_manager::control::watch::WatchService;
+use swarm_control::Control;
+use swarm_control::watch::WatchService;
 use swarm_raft_store::{StoreError, Transaction};
 
 use super::*;

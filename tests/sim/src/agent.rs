@@ -18,8 +18,8 @@ use swarm_api::{
     TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest, VolumeBinding,
 };
 use swarm_ca::Caller;
+use swarm_control::node_volumes::NodeVolumesService;
 use swarm_dispatcher::Dispatcher;
-use swarm_manager::control::node_volumes::NodeVolumesService;
 use swarm_manager::simulation::LeaderState;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;

@@ -15,7 +15,7 @@ use swarm_api::{
     Service, ServiceSpec, TaskSpec, UpdateConfig, UpdateNodeRequest, UpdateOrder,
     UpdateServiceRequest, request_id,
 };
-use swarm_manager::control::Control;
+use swarm_control::Control;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 

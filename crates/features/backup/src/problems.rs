@@ -2,11 +2,10 @@
 
 use swarm_api::object::Stored;
 use swarm_api::{EventType, Volume, VolumeOperationKind, duration};
+use swarm_control::volume::health::{self, Health};
+use swarm_control::volume::problems::VOLUME_UNAVAILABLE;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
-
-use crate::control::volume::health::{self, Health};
-use crate::control::volume::problems::VOLUME_UNAVAILABLE;
 
 const SNAPSHOT_UPLOAD_FAILED: Kind = Kind::new(
     "snapshot-upload-failed",

@@ -1,29 +1,34 @@
 //! Lists the backups in a repository. A node reads it, because the backup libraries run only in the confined volume process
 //! and a directory target may exist only on that node.
 
+use std::sync::Arc;
+
 use swarm_access::error::ApiError;
 use swarm_api::time::to_nanos;
 use swarm_api::*;
+use swarm_control::context::ControlContext;
+use swarm_control::volume::lookup;
+use swarm_control::volume::reported::{sanitize_backup, sanitize_error};
 use swarm_identity::backup_target;
 use swarm_raft_store::View;
 
-use super::reported::{sanitize_backup, sanitize_error};
-use super::{backup, lookup};
-use crate::control::backup_target::volume_path;
-use crate::control::context::ControlContext;
+use crate::BackupReader;
+use crate::target::volume_path;
+use crate::volume_backup;
 
 pub async fn list_backups(
     context: &ControlContext,
+    reader: &Arc<dyn BackupReader>,
     request: ListBackupsRequest,
 ) -> Result<ListBackupsResponse, ApiError> {
     let view = context.view().await?;
     let name = lookup::authorized_name(context, &view, &request.volume)?;
-    let target = backup::select_target(&view, &name, &request.target)?;
+    let target = volume_backup::select_target(&view, &name, &request.target)?;
     let node = match request.node.as_str() {
         "" => default_node(context, &view, &name)?,
         node => view.resolve::<Node>(node)?,
     };
-    let backups = read(context, &view, node, &target, &name).await?;
+    let backups = read(&**reader, &view, node, &target, &name).await?;
     Ok(ListBackupsResponse { backups, target })
 }
 
@@ -40,16 +45,14 @@ fn default_node<'v>(
 }
 
 /// Returns the backups of the volume `name` in `target`, oldest first.
-pub(super) async fn read(
-    context: &ControlContext,
+pub(crate) async fn read(
+    reader: &dyn BackupReader,
     view: &View,
     node: &Node,
     target: &str,
     name: &str,
 ) -> Result<Vec<Backup>, ApiError> {
     let repository = backup_target::repository(view, target, &volume_path(name)?)?;
-    let unsupported = || ApiError::Unsupported("this manager cannot connect to nodes".into());
-    let reader = context.backup_reader.as_ref().ok_or_else(unsupported)?;
     let result = match node.is_ready() {
         true => reader.read(node, repository).await,
         false => Err("the node is not ready".into()),
@@ -68,6 +71,6 @@ pub(super) async fn read(
 }
 
 /// Returns the time of a backup in nanoseconds since the epoch.
-pub(super) fn created_at(backup: &Backup) -> i64 {
+pub(crate) fn created_at(backup: &Backup) -> i64 {
     backup.created_at.as_ref().map_or(0, to_nanos)
 }

@@ -1,23 +1,28 @@
 //! Restores. The backup is selected before anything is written, so a wrong password or an unreachable target changes nothing.
 
+use std::sync::Arc;
+
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::*;
+use swarm_control::context::ControlContext;
+use swarm_control::operator;
+use swarm_control::volume::movement::{check_destination, companions};
+use swarm_control::volume::users::VolumeUsers;
+use swarm_control::volume::{lookup, operation};
 use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
 
-use super::movement::{check_destination, companions};
-use super::users::VolumeUsers;
-use super::{backup, lookup, operation, repository};
-use crate::control::context::ControlContext;
-use crate::control::operator;
+use crate::BackupReader;
+use crate::{repository, volume_backup};
 
 /// Number of volumes that no service uses at which an operator's restores can no longer create volumes. No quota counts them.
 const MAX_UNUSED_VOLUMES: usize = 16;
 
 pub async fn restore(
     context: &ControlContext,
+    reader: &Arc<dyn BackupReader>,
     request: RestoreVolumeRequest,
 ) -> Result<VolumeOperationResponse, ApiError> {
     if request.at.is_some() && !request.backup_id.is_empty() {
@@ -32,9 +37,9 @@ pub async fn restore(
 
     let create_only = !request.to.is_empty() && !request.force;
     let volume = prepare_volume(context, &view, to, create_only)?;
-    let target = backup::select_target(&view, &source, &request.target)?;
+    let target = volume_backup::select_target(&view, &source, &request.target)?;
     let node = select_node(&view, &volume, &source, &request.node)?;
-    let backups = repository::read(context, &view, node, &target, &source).await?;
+    let backups = repository::read(&**reader, &view, node, &target, &source).await?;
     let at_source = format!("volume {source} in target {target}");
     let backup_id = &select_backup(&backups, &request).map_err(|e| e.at(&at_source))?.id;
     let now = context.clock.now_nanos();
@@ -48,7 +53,7 @@ pub async fn restore(
     let commit = context.write_idempotent(|tx| {
         // The state may have changed while the repository was read.
         lookup::authorized_name(context, tx.view(), &source)?;
-        backup::select_target(tx.view(), &source, &target)?;
+        volume_backup::select_target(tx.view(), &source, &target)?;
         let volume = prepare_volume(context, tx.view(), to, create_only)?;
         select_node(tx.view(), &volume, &source, &node.id)?;
         operation::start(tx, volume, operation.clone(), now)

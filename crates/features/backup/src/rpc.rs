@@ -1,31 +1,55 @@
 //! Maps the RPCs of the `Backups` service to their handlers and audited objects.
 
-use crate::control::audit_resource::describe_volume;
-use crate::control::{Control, backup_target, volume};
+use std::sync::Arc;
 
-crate::control_service! {
-    impl backups_server::Backups for Control;
+use swarm_api::snapshot_uploads_server::SnapshotUploads;
+use swarm_api::{UploadSnapshotRequest, UploadSnapshotResponse};
+use swarm_control::ControlContext;
+use swarm_control::audit_resource::describe_volume;
+use tonic::{Request, Response, Status};
 
-    backup_volume(BackupVolumeRequest) -> VolumeOperationResponse = volume::backup::back_up,
+use crate::snapshot_upload::SnapshotUploader;
+use crate::{BackupReader, repository, restore, target, volume_backup};
+
+pub(crate) struct BackupService {
+    pub context: ControlContext,
+    pub reader: Arc<dyn BackupReader>,
+}
+
+swarm_control::control_service! {
+    impl backups_server::Backups for BackupService;
+
+    backup_volume(BackupVolumeRequest) -> VolumeOperationResponse = volume_backup::back_up,
         audit |request, view| describe_volume(view, &request.volume);
-    verify_volume(VerifyVolumeRequest) -> VolumeOperationResponse = volume::backup::verify,
+    verify_volume(VerifyVolumeRequest) -> VolumeOperationResponse = volume_backup::verify,
         audit |request, view| describe_volume(view, &request.volume);
-    restore_volume(RestoreVolumeRequest) -> VolumeOperationResponse = volume::restore::restore,
+    restore_volume(RestoreVolumeRequest) -> VolumeOperationResponse = restore::restore(reader),
         audit |request, view| match request.to.as_str() {
             "" => describe_volume(view, &request.volume),
             to => format!("{} from {}", describe_volume(view, to), request.volume),
         };
-    list_backups(ListBackupsRequest) -> ListBackupsResponse = volume::repository::list_backups;
-    set_backup_target(SetBackupTargetRequest) -> SetBackupTargetResponse = backup_target::set,
+    list_backups(ListBackupsRequest) -> ListBackupsResponse = repository::list_backups(reader);
+    set_backup_target(SetBackupTargetRequest) -> SetBackupTargetResponse = target::set,
         audit |request, _|
             format!("backup target {}", request.target.as_ref().map_or("", |target| &target.name));
     remove_backup_target(RemoveBackupTargetRequest) -> RemoveBackupTargetResponse =
-        backup_target::remove,
+        target::remove,
         audit |request, _| format!("backup target {}", request.name);
     get_backup_repository(GetBackupRepositoryRequest) -> GetBackupRepositoryResponse =
-        backup_target::get_repository,
+        target::get_repository,
         audit |request, _| match request.volume.as_str() {
             "" => format!("backup target {}", request.target),
             volume => format!("backup target {}, volume {volume}", request.target),
         };
+}
+
+impl SnapshotUploads for SnapshotUploader {
+    async fn upload_snapshot(
+        &self,
+        request: Request<UploadSnapshotRequest>,
+    ) -> Result<Response<UploadSnapshotResponse>, Status> {
+        swarm_api::audit::set_object(&request, |request| request.target.clone());
+        let backup = self.upload(&request.get_ref().target).await?;
+        Ok(Response::new(UploadSnapshotResponse { backup: Some(backup) }))
+    }
 }

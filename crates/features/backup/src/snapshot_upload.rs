@@ -13,10 +13,9 @@ use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_identity::backup_target;
+use swarm_manager::snapshot::schedule::{self, POLL_INTERVAL};
 use swarm_raft_store::{Change, Replica, View};
 use tokio::sync::Mutex;
-
-use super::schedule::{self, POLL_INTERVAL};
 
 /// Subdirectory of the snapshot directory that contains the snapshot being uploaded.
 const STAGING_DIR: &str = "upload";
@@ -175,7 +174,7 @@ impl Controller for AutomaticUploads {
     }
 }
 
-fn snapshot_targets(view: &View) -> impl Iterator<Item = &BackupTarget> {
+pub(crate) fn snapshot_targets(view: &View) -> impl Iterator<Item = &BackupTarget> {
     let targets = view.cluster().into_iter().flat_map(|cluster| &cluster.backup_targets);
     targets.filter(|target| target.cluster_snapshots)
 }

@@ -1,22 +1,21 @@
 //! Backup target handlers. The credentials are stored with the cluster keys, which responses never include.
 
-mod rpc;
 mod validate;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::volume::{claim, policy};
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
+use swarm_control::in_use;
+use swarm_control::write::WriteCheck;
 use swarm_identity::backup_target::{find, repository, stored_credentials};
 use swarm_raft_store::{Transaction, View};
-
-use super::context::{ControlContext, stored_cluster};
-use super::in_use;
 
 /// Maximum number of targets. They are part of the cluster object, which is rewritten on every change.
 const MAX_TARGETS: usize = 32;
 
-pub(super) async fn set(
+pub(crate) async fn set(
     context: &ControlContext,
     request: SetBackupTargetRequest,
 ) -> Result<SetBackupTargetResponse, ApiError> {
@@ -99,7 +98,7 @@ fn store(
     Ok(tx.update(cluster)?)
 }
 
-pub(super) async fn remove(
+pub(crate) async fn remove(
     context: &ControlContext,
     request: RemoveBackupTargetRequest,
 ) -> Result<RemoveBackupTargetResponse, ApiError> {
@@ -131,7 +130,7 @@ fn check_unused(view: &View, name: &str) -> Result<(), ApiError> {
     }
 }
 
-pub(super) async fn get_repository(
+pub(crate) async fn get_repository(
     context: &ControlContext,
     request: GetBackupRepositoryRequest,
 ) -> Result<GetBackupRepositoryResponse, ApiError> {
@@ -144,16 +143,20 @@ pub(super) async fn get_repository(
 }
 
 /// Returns the path of a volume's repository. Fails for an invalid name, which could lead to another repository.
-pub(super) fn volume_path(volume: &str) -> Result<String, ApiError> {
+pub(crate) fn volume_path(volume: &str) -> Result<String, ApiError> {
     name::validate_volume(volume).map_err(|error| ApiError::Invalid(format!("volume: {error}")))?;
     Ok(backup::volume_repository(volume))
 }
 
 /// Rejects a service whose backup policies name a target that does not exist.
-pub(super) fn check_references(view: &View, service: &Service) -> Result<(), ApiError> {
-    let mut targets = service.spec.iter().flat_map(referenced_targets);
-    let result = targets.try_for_each(|target| find(view, target).map(drop));
-    result.map_err(|error| error.at(&format!("service {}", service.name())))
+pub(crate) struct TargetReferences;
+
+impl WriteCheck for TargetReferences {
+    fn check_service(&self, view: &View, service: &Service) -> Result<(), ApiError> {
+        let mut targets = service.spec.iter().flat_map(referenced_targets);
+        let result = targets.try_for_each(|target| find(view, target).map(drop));
+        result.map_err(|error| error.at(&format!("service {}", service.name())))
+    }
 }
 
 fn referenced_targets(spec: &ServiceSpec) -> impl Iterator<Item = &String> {

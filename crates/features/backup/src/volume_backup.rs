@@ -5,14 +5,13 @@ use swarm_api::object::Stored;
 use swarm_api::volume::claim;
 use swarm_api::volume::policy::{self, BackupPolicy, PolicyError};
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
+use swarm_control::in_use::bound_tasks;
+use swarm_control::operator::ownership::stack_name;
+use swarm_control::volume::users::{VolumeUsers, slot_claims};
+use swarm_control::volume::{lookup, operation};
 use swarm_identity::backup_target;
 use swarm_raft_store::View;
-
-use super::users::{VolumeUsers, slot_claims};
-use super::{lookup, operation};
-use crate::control::context::{ControlContext, stored_cluster};
-use crate::control::in_use::bound_tasks;
-use crate::control::operator::ownership::stack_name;
 
 /// Backup policy and the service that declares it.
 pub struct DeclaredPolicy<'v> {
@@ -120,7 +119,7 @@ pub async fn verify(
 }
 
 /// Returns the target for the volume `name`: `requested`, that of its policy, that of its last backup, or the only one.
-pub(super) fn select_target(view: &View, name: &str, requested: &str) -> Result<String, ApiError> {
+pub(crate) fn select_target(view: &View, name: &str, requested: &str) -> Result<String, ApiError> {
     let named = match requested {
         "" => DeclaredPolicy::find(view, &VolumeUsers::new(view).of(name), name)
             .map(|declared| declared.policy.target),

@@ -4,15 +4,9 @@
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
+use swarm_control::operator::ownership::stack_name;
+use swarm_control::operator::{check_readable, restricted_client};
 use swarm_raft_store::View;
-
-use crate::control::operator::ownership::stack_name;
-use crate::control::operator::{check_readable, restricted_client};
-
-/// Returns whether `client` is the controller of `stack`.
-pub fn is_controller(client: Option<&ApiClient>, stack: &str) -> bool {
-    client.and_then(|client| gitops::controlled_stack(&client.id)) == Some(stack)
-}
 
 /// Checks that `client` may make `stack` follow `spec`, and that the secrets exist.
 pub fn check_spec(

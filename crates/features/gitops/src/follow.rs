@@ -1,24 +1,18 @@
-//! Handlers for stacks that follow a Git repository. The leader's controller performs the syncs as an API client.
-
-mod authorize;
-pub(crate) mod problems;
-mod rpc;
+//! Handlers for stacks that follow a Git repository.
 
 use swarm_access::error::ApiError;
 use swarm_api::gitops::url::Scheme;
 use swarm_api::*;
-use swarm_raft_store::{Transaction, View};
+use swarm_control::stack::follow::{advance, check_attempt, find, is_controller};
+use swarm_control::stack::revision;
+use swarm_control::stack::sync_status::Transition;
+use swarm_control::{ControlContext, operator};
+use swarm_raft_store::Transaction;
 
-use super::revision;
-use super::sync_status::{self, Transition};
-use crate::control::context::ControlContext;
-use crate::control::service::warnings::trust_violations;
-use crate::control::{operator, trust_key};
+use crate::authorize;
 
 /// Maximum number of followed stacks. The leader polls all of them.
 const MAX_FOLLOWED: usize = 500;
-/// Index of the new sync ID among the IDs of a request. The objects of a deployment never reach it.
-const SYNC_ID_INDEX: usize = usize::MAX;
 
 pub async fn follow(
     context: &ControlContext,
@@ -63,7 +57,8 @@ pub async fn follow(
 
 fn unsigned_builds_warning(context: &ControlContext) -> Option<String> {
     operator::restricted_client(context.client.as_ref())?;
-    signing::signing_keys(trust_key::stored_keys(&context.store.view()), "").ok()?;
+    let view = context.store.view();
+    signing::signing_keys(&view.cluster()?.trust_policy.as_ref()?.keys, "").ok()?;
     Some("images built from this repository are not signed unless an admin follows it".into())
 }
 
@@ -89,7 +84,7 @@ pub async fn sync(
     request: SyncStackRequest,
 ) -> Result<FollowResponse, ApiError> {
     let name = request.stack.as_str();
-    let is_webhook = authorize::is_controller(context.client.as_ref(), name);
+    let is_webhook = is_controller(context.client.as_ref(), name);
     let transition = if is_webhook { Transition::Poll } else { Transition::Redeploy };
     change(context, name, |tx| {
         if find(tx.view(), name)?.1.state() == SyncState::Suspended {
@@ -137,76 +132,6 @@ pub async fn report(
     committed.await.map(|_| ReportStackSyncResponse {})
 }
 
-/// Rejects a sync unless it comes from the stack's controller, and nothing has superseded it since it started.
-pub(super) fn check_attempt(
-    context: &ControlContext,
-    view: &View,
-    name: &str,
-    attempt: &SyncAttempt,
-) -> Result<(), ApiError> {
-    if !authorize::is_controller(context.client.as_ref(), name) {
-        let message = format!("only the controller of stack {name} may report a commit");
-        return Err(ApiError::Denied(message));
-    }
-    let (_, follow) = find(view, name)?;
-    if follow.sync_id != attempt.sync_id || follow.state() == SyncState::Suspended {
-        return Err(ApiError::Conflict(format!("the sync of stack {name} was superseded")));
-    }
-    Ok(())
-}
-
-/// Records a deployment or rollback if the stack is followed. Returns a warning about its effect on following.
-pub(super) fn record_change(
-    context: &ControlContext,
-    tx: &mut Transaction,
-    name: &str,
-    transition: Option<Transition<'_>>,
-) -> Result<Option<String>, ApiError> {
-    let Ok(state) = find(tx.view(), name).map(|(_, follow)| follow.state()) else {
-        return Ok(None);
-    };
-    let Some(transition) = transition else {
-        let is_manual = !authorize::is_controller(context.client.as_ref(), name);
-        return Ok((is_manual && state != SyncState::Suspended).then(|| {
-            format!(
-                "stack {name} follows a repository, so a later sync replaces this deployment: to \
-                 keep it, run 'swarmctl stack suspend {name}'"
-            )
-        }));
-    };
-    if let Transition::Applied(attempt, revision) = transition {
-        let attempt = with_trust_warnings(tx.view(), name, attempt);
-        return advance(context, tx, name, Transition::Applied(&attempt, revision)).map(|_| None);
-    }
-    advance(context, tx, name, transition)?;
-    Ok(matches!(transition, Transition::Suspend(_)).then(|| {
-        format!("a rollback suspends following: to continue, run 'swarmctl stack resume {name}'")
-    }))
-}
-
-/// Adds the stack's violations of the trust policy to the warnings of a sync, because no user sees its response.
-fn with_trust_warnings(view: &View, name: &str, attempt: &SyncAttempt) -> SyncAttempt {
-    let services = crate::control::operator::ownership::members::<Service>(view, name);
-    let violations = services.flat_map(|service| trust_violations(view, service));
-    SyncAttempt {
-        warnings: violations.chain(attempt.warnings.clone()).collect(),
-        ..attempt.clone()
-    }
-}
-
-/// Applies `transition` to a followed stack.
-fn advance(
-    context: &ControlContext,
-    tx: &mut Transaction,
-    name: &str,
-    transition: Transition<'_>,
-) -> Result<(), ApiError> {
-    let mut stack = find(tx.view(), name)?.0.clone();
-    let (new_id, now) = (context.nth_new_id(SYNC_ID_INDEX), context.clock.now_nanos());
-    sync_status::advance(stack.follow.get_or_insert_default(), transition, &new_id, now);
-    Ok(tx.update(stack)?)
-}
-
 /// Commits `write` and returns the resulting state.
 async fn change(
     context: &ControlContext,
@@ -217,9 +142,4 @@ async fn change(
     context.write_idempotent(write).await?;
     let follow = Some(find(&context.store.view(), name)?.1.clone());
     Ok(FollowResponse { follow, warnings: Vec::new() })
-}
-
-fn find<'v>(view: &'v View, name: &str) -> Result<(&'v Stack, &'v StackFollow), ApiError> {
-    let found = view.by_name::<Stack>(name).and_then(|s| Some((s, s.follow.as_ref()?)));
-    found.ok_or_else(|| ApiError::NotFound(format!("stack {name} does not follow a repository")))
 }

@@ -10,11 +10,19 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod authorize;
 mod controller;
+mod feature;
+mod follow;
+mod metrics;
 mod plan;
+mod problems;
+mod rpc;
 mod schedule;
 mod sync;
 mod target;
+#[cfg(test)]
+mod tests;
 mod webhook;
 
 use std::sync::Arc;
@@ -23,6 +31,7 @@ use swarm_api::ApiClient;
 use swarm_client::Client;
 
 pub use controller::SyncController;
+pub use feature::Gitops;
 pub use sync::Syncer;
 pub use webhook::{ViewSource, Webhooks};
 

@@ -1,7 +1,13 @@
 //! Followed stacks: preconditions of syncs, drift, and the rights of the repository.
 
-use super::*;
-use crate::control::tests::operators::root_and_operator;
+use swarm_access::error::ApiError;
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_control::testing::stacks::*;
+use swarm_control::testing::*;
+use swarm_control::{ControlContext, stack as handlers};
+
+use crate::follow;
 
 fn repository() -> FollowSpec {
     FollowSpec { url: "https://example.com/shop.git".into(), ..FollowSpec::default() }
@@ -9,11 +15,11 @@ fn repository() -> FollowSpec {
 
 async fn follow(context: &ControlContext, spec: FollowSpec) -> Result<(), String> {
     let request = FollowStackRequest { stack: "shop".into(), spec: Some(spec) };
-    handlers::follow::follow(context, request).await.map(drop).map_err(|error| error.to_string())
+    follow::follow(context, request).await.map(drop).map_err(|error| error.to_string())
 }
 
 async fn resume(context: &ControlContext) -> Result<FollowResponse, ApiError> {
-    handlers::follow::resume(context, ResumeStackRequest { stack: "shop".into() }).await
+    follow::resume(context, ResumeStackRequest { stack: "shop".into() }).await
 }
 
 fn state(context: &ControlContext) -> StackFollow {
@@ -22,8 +28,7 @@ fn state(context: &ControlContext) -> StackFollow {
 
 /// Returns the context of the stack's controller, and a new sync of `commit`.
 fn begin(root: &ControlContext, commit: &str) -> (ControlContext, SyncAttempt) {
-    let mut context =
-        ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
+    let mut context = root.clone();
     context.client = stored::<Stack>(root, "shop").controller();
     let StackFollow { sync_id, requests, .. } = state(root);
     (context, SyncAttempt { sync_id, requests, commit: commit.into(), warnings: Vec::new() })
@@ -37,7 +42,7 @@ async fn finish(sync: &(ControlContext, SyncAttempt), spec: StackSpec) -> Result
 
 async fn create_secret(context: &ControlContext, annotations: Option<Annotations>) {
     let spec = Some(SecretSpec { annotations, data: b"x".to_vec(), ..Default::default() });
-    crate::control::secret::create(context, CreateSecretRequest { spec }).await.unwrap();
+    swarm_control::secret::create(context, CreateSecretRequest { spec }).await.unwrap();
 }
 
 #[tokio::test]
@@ -51,7 +56,7 @@ async fn stale_sync_cannot_overwrite_commit_rollback_or_unfollow() {
 
     let second = begin(&root, "b");
     // A webhook does not invalidate the sync, and remains open after it.
-    handlers::follow::sync(&second.0, SyncStackRequest { stack: "shop".into() }).await.unwrap();
+    follow::sync(&second.0, SyncStackRequest { stack: "shop".into() }).await.unwrap();
     finish(&second, shop("b", "b")).await.unwrap();
     assert_eq!((state(&root).status.unwrap().completed_requests, state(&root).requests), (1, 2));
 
@@ -63,7 +68,7 @@ async fn stale_sync_cannot_overwrite_commit_rollback_or_unfollow() {
     assert!(finish(&before_rollback, shop("c", "c")).await.is_err());
 
     let before_unfollow = begin(&root, "c");
-    handlers::follow::unfollow(&root, UnfollowStackRequest { stack: "shop".into() }).await.unwrap();
+    follow::unfollow(&root, UnfollowStackRequest { stack: "shop".into() }).await.unwrap();
     assert!(finish(&before_unfollow, shop("c", "c")).await.is_err());
     follow(&root, repository()).await.unwrap();
     assert!(finish(&before_unfollow, shop("c", "c")).await.is_err());
@@ -96,7 +101,7 @@ async fn operator_cannot_gain_rights_by_following() {
     let granted = FollowSpec { grants: vec![GrantKind::Priority.into()], ..repository() };
     follow(&root, granted.clone()).await.unwrap();
     let request = SuspendStackRequest { stack: "shop".into() };
-    handlers::follow::suspend(&root, request).await.unwrap();
+    follow::suspend(&root, request).await.unwrap();
     assert!(resume(&operator).await.is_err());
 
     create_secret(&root, annotations("shared")).await;
@@ -154,7 +159,7 @@ async fn viewer_does_not_see_follow_variables() {
     context.client = Some(ApiClient::default());
     let listed = handlers::list(&context, ListStacksRequest {}).await.unwrap();
     let object = stored::<Stack>(&context, "shop").into_object();
-    let watched = crate::control::redact::object(&object, context.client.as_ref());
+    let watched = swarm_control::redact::object(&object, context.client.as_ref());
     for text in
         [format!("{:?}", get(&context).await), format!("{listed:?}"), format!("{watched:?}")]
     {

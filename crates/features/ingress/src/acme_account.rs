@@ -6,9 +6,8 @@ use swarm_access::error::ApiError;
 use swarm_acme::{Client, ExternalAccount, Registration};
 use swarm_api::certificate::is_in_domain;
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::Transaction;
-
-use super::context::{ControlContext, stored_cluster};
 
 /// Maximum size of the account settings in bytes.
 const MAX_ACCOUNT_BYTES: usize = 32 << 10;
@@ -16,7 +15,7 @@ const MAX_ACCOUNT_BYTES: usize = 32 << 10;
 const MAX_RETRIED: usize = 100;
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(super) async fn enable(
+pub(crate) async fn enable(
     context: &ControlContext,
     request: EnableAcmeRequest,
 ) -> Result<EnableAcmeResponse, ApiError> {
@@ -50,7 +49,7 @@ pub(super) async fn enable(
     Ok(EnableAcmeResponse { account: stored_cluster(&view)?.acme_account().cloned() })
 }
 
-pub(super) async fn disable(
+pub(crate) async fn disable(
     context: &ControlContext,
     _: DisableAcmeRequest,
 ) -> Result<DisableAcmeResponse, ApiError> {
@@ -67,7 +66,7 @@ pub(super) async fn disable(
 /// Changes the certificate settings of the cluster, and retries the failed orders, which the change may have corrected. If it
 /// affects only one `domain`, other hosts are not retried, because each failed validation counts against a rate limit. A rate
 /// limit applies until the cluster uses another server.
-pub(super) fn update_settings(
+pub(crate) fn update_settings(
     tx: &mut Transaction,
     domain: Option<&str>,
     change: impl FnOnce(&mut CertificateSettings, &mut CertificateKeys) -> Result<(), ApiError>,

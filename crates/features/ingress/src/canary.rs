@@ -3,8 +3,10 @@
 //!
 //! Measurements are held only in memory, so a new leader starts the current step again.
 
+pub(crate) mod admission;
 mod analysis;
 mod confidence;
+pub(crate) mod handlers;
 pub(crate) mod problems;
 mod step;
 #[cfg(test)]

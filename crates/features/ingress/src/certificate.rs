@@ -6,6 +6,7 @@
 mod acme;
 mod admission;
 mod challenge;
+pub(crate) mod handlers;
 mod hook;
 mod inventory;
 mod order;
@@ -18,4 +19,3 @@ mod tests;
 pub(crate) use acme::AcmeController;
 pub(crate) use admission::check_writes;
 pub(crate) use inventory::CertificateInventory;
-pub(crate) use source::add_authority;

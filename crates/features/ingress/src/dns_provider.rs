@@ -13,9 +13,9 @@ use swarm_api::{
     DnsProvider, RemoveDnsProviderRequest, RemoveDnsProviderResponse, Service,
     SetDnsProviderRequest, SetDnsProviderResponse, TsigAlgorithm, name,
 };
+use swarm_control::context::ControlContext;
 
-use super::acme::update_settings;
-use super::context::ControlContext;
+use crate::acme_account::update_settings;
 
 const MAX_PROVIDERS: usize = 100;
 const MAX_RESOLVERS: usize = 8;
@@ -24,7 +24,7 @@ const MAX_PROVIDER_BYTES: usize = 4 << 10;
 const MAX_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3600);
 const DNS_PORT: u16 = 53;
 
-pub(super) async fn set(
+pub(crate) async fn set(
     context: &ControlContext,
     request: SetDnsProviderRequest,
 ) -> Result<SetDnsProviderResponse, ApiError> {
@@ -51,7 +51,7 @@ pub(super) async fn set(
     commit.await.map(|_| SetDnsProviderResponse {})
 }
 
-pub(super) async fn remove(
+pub(crate) async fn remove(
     context: &ControlContext,
     request: RemoveDnsProviderRequest,
 ) -> Result<RemoveDnsProviderResponse, ApiError> {

@@ -3,22 +3,18 @@
 
 mod ports;
 mod references;
-mod rpc;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::{RouteIndex, effective_routes};
 use swarm_api::{ApiClient, Cluster, HttpSettings, Network, Service};
+use swarm_control::operator::ownership::stack_name;
+use swarm_control::write::Locate;
 use swarm_raft_store::Transaction;
 use swarm_route_state::ServiceChange;
 
-use super::operator::ownership::stack_name;
-
 /// Maximum number of conflicts in one error.
 const MAX_REPORTED_CONFLICTS: usize = 10;
-
-/// Returns the source position of the service with the given ID, or an empty string.
-pub type Locate<'a> = &'a dyn Fn(&str) -> String;
 
 /// Updates the state that is derived from routes, and rejects the transaction if a route cannot be served.
 pub fn admit(

@@ -12,12 +12,11 @@ use swarm_api::{
     Certificate, Cluster, HttpBackend, HttpRoute, ListRoutesRequest, ListRoutesResponse, Node,
     RouteEndpoint, RouteState, RouteStatus, Service, Task, certificate,
 };
+use swarm_control::context::ControlContext;
+use swarm_control::operator::ownership::stack_name;
 use swarm_dispatcher::http_backends;
 use swarm_raft_store::View;
 use swarm_route_state::has_routers;
-
-use crate::control::context::ControlContext;
-use crate::control::operator::ownership::stack_name;
 
 /// Maximum number of nodes whose proxy errors are reported as warnings.
 const MAX_PROXY_WARNINGS: usize = 5;

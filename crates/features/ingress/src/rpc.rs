@@ -1,21 +1,29 @@
 //! Maps the RPCs of the `Ingress` service to their handlers and audited objects.
 
 use swarm_api::{Certificate, Service};
+use swarm_control::ControlContext;
+use swarm_control::audit_resource::describe_existing;
 
-use crate::control::audit_resource::describe_existing;
-use crate::control::{Control, acme, canary, certificate, dns_provider, route_status};
+use crate::canary::CanaryStatuses;
+use crate::{acme_account, canary, certificate, dns_provider, route_status};
 
-crate::control_service! {
-    impl ingress_server::Ingress for Control;
+pub(crate) struct IngressService {
+    pub context: ControlContext,
+    pub canaries: CanaryStatuses,
+}
+
+swarm_control::control_service! {
+    impl ingress_server::Ingress for IngressService;
 
     list_routes(ListRoutesRequest) -> ListRoutesResponse = route_status::list;
-    list_certificates(ListCertificatesRequest) -> ListCertificatesResponse = certificate::list;
+    list_certificates(ListCertificatesRequest) -> ListCertificatesResponse =
+        certificate::handlers::list;
     renew_route_certificate(RenewRouteCertificateRequest) -> RenewRouteCertificateResponse =
-        certificate::renew,
+        certificate::handlers::renew,
         audit |request, view| describe_existing::<Certificate>(view, &request.certificate);
-    enable_acme(EnableAcmeRequest) -> EnableAcmeResponse = acme::enable,
+    enable_acme(EnableAcmeRequest) -> EnableAcmeResponse = acme_account::enable,
         audit |_, _| "ACME account".into();
-    disable_acme(DisableAcmeRequest) -> DisableAcmeResponse = acme::disable,
+    disable_acme(DisableAcmeRequest) -> DisableAcmeResponse = acme_account::disable,
         audit |_, _| "ACME account".into();
     set_dns_provider(SetDnsProviderRequest) -> SetDnsProviderResponse = dns_provider::set,
         audit |request, _|
@@ -23,7 +31,7 @@ crate::control_service! {
     remove_dns_provider(RemoveDnsProviderRequest) -> RemoveDnsProviderResponse =
         dns_provider::remove,
         audit |request, _| format!("DNS provider {}", request.domain);
-    get_canary(GetCanaryRequest) -> GetCanaryResponse = canary::get;
-    promote_service(PromoteServiceRequest) -> PromoteServiceResponse = canary::promote,
+    get_canary(GetCanaryRequest) -> GetCanaryResponse = canary::handlers::get(canaries);
+    promote_service(PromoteServiceRequest) -> PromoteServiceResponse = canary::handlers::promote,
         audit |request, view| describe_existing::<Service>(view, &request.service);
 }

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::{AuditBatch, Node, Notification, Task};
+use swarm_control::service::problems::CRASH_LOOP_FAILURES;
 use swarm_problem::{CHECK_FAILED, Checks, Depth, Problem};
 use swarm_raft_store::{Change, View};
-
-use crate::control::service::problems::CRASH_LOOP_FAILURES;
 
 /// Maximum number of concurrent events. Each takes 8 bytes in every target.
 const MAX_EVENTS: usize = 10_000;

@@ -1,9 +1,4 @@
-//! Notifications. The leader derives events from the list of problems, queues the new ones in each target and delivers
-//! them in order. Queues are replicated, so delivery is at least once across leader changes. See docs/adr/0079.
-
-mod delivery;
-pub(crate) mod events;
-pub(crate) mod problems;
+//! Adds new events to the replicated queue of each target.
 
 use std::time::Duration;
 
@@ -17,10 +12,7 @@ use swarm_problem::Checks;
 use swarm_raft_store::{Change, Store, StoreError, Transaction, View};
 use tokio::time::Instant;
 
-pub(crate) use delivery::Delivery;
-pub use delivery::{SendError, WebhookSender};
-
-use self::events::Events;
+use crate::events::{self, Events};
 
 /// Minimum interval between scans, which coalesces bursts of changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);

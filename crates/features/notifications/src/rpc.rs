@@ -1,19 +1,28 @@
 //! Maps the RPCs of the `Notifications` service to their handlers and audited objects.
 
-use crate::control::{Control, notification};
+use swarm_control::ControlContext;
+use swarm_problem::Checks;
+use swarm_raft_store::View;
 
-crate::control_service! {
-    impl notifications_server::Notifications for Control;
+use crate::target;
+
+pub(crate) struct NotificationService {
+    pub context: ControlContext,
+    pub checks: Checks<View>,
+}
+
+swarm_control::control_service! {
+    impl notifications_server::Notifications for NotificationService;
 
     create_notification_target(CreateNotificationTargetRequest)
-        -> CreateNotificationTargetResponse = notification::create(checks),
+        -> CreateNotificationTargetResponse = target::create(checks),
         audit |request, _| format!("notification target {}", request.name);
     list_notification_targets(ListNotificationTargetsRequest) -> ListNotificationTargetsResponse =
-        notification::list;
+        target::list;
     remove_notification_target(RemoveNotificationTargetRequest)
-        -> RemoveNotificationTargetResponse = notification::remove,
+        -> RemoveNotificationTargetResponse = target::remove,
         audit |request, _| format!("notification target {}", request.target);
     test_notification_target(TestNotificationTargetRequest) -> TestNotificationTargetResponse =
-        notification::test,
+        target::test,
         audit |request, _| format!("notification target {}", request.target);
 }

@@ -1,24 +1,22 @@
 //! Notification target handlers. The `notify` module fills and delivers the queues.
 
-mod rpc;
-
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::limits::{MAX_NOTIFICATION_TARGETS, MAX_PENDING_NOTIFICATIONS};
 use swarm_api::object::Stored;
 use swarm_api::*;
+use swarm_control::context::ControlContext;
+use swarm_control::redact;
 use swarm_problem::Checks;
 use swarm_raft_store::{Action, Subscription, View};
 
-use super::context::ControlContext;
-use super::redact;
-use crate::notify::events::Events;
+use crate::events::Events;
 
 /// Time allowed for a test, which may have to wait for one delivery in progress.
 const TEST_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(super) async fn create(
+pub(crate) async fn create(
     context: &ControlContext,
     checks: &Checks<View>,
     request: CreateNotificationTargetRequest,
@@ -71,7 +69,7 @@ fn new_target(
     })
 }
 
-pub(super) async fn list(
+pub(crate) async fn list(
     context: &ControlContext,
     _: ListNotificationTargetsRequest,
 ) -> Result<ListNotificationTargetsResponse, ApiError> {
@@ -81,7 +79,7 @@ pub(super) async fn list(
     Ok(ListNotificationTargetsResponse { targets })
 }
 
-pub(super) async fn remove(
+pub(crate) async fn remove(
     context: &ControlContext,
     request: RemoveNotificationTargetRequest,
 ) -> Result<RemoveNotificationTargetResponse, ApiError> {
@@ -92,7 +90,7 @@ pub(super) async fn remove(
     commit.await.map(|_| RemoveNotificationTargetResponse {})
 }
 
-pub(super) async fn test(
+pub(crate) async fn test(
     context: &ControlContext,
     request: TestNotificationTargetRequest,
 ) -> Result<TestNotificationTargetResponse, ApiError> {

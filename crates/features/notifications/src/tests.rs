@@ -1,16 +1,23 @@
 //! Notification targets: detection, queuing and delivery to a fake receiver.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use swarm_api::object::Stored;
+use swarm_api::*;
+use swarm_control::ControlContext;
+use swarm_control::testing::*;
+use swarm_problem::{Check, Kind, Object, Report, Severity};
+use swarm_raft_store::Transaction;
+use swarm_raft_store::View;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use swarm_problem::Check;
-
-use super::*;
-use crate::notify::{self, Delivery, SendError, WebhookSender};
+use crate::delivery::Delivery;
+use crate::target;
+use crate::{SendError, WebhookSender, queue};
 
 /// Time after which every retry has been attempted. The clock of these tests is paused.
 const SETTLE: Duration = Duration::from_secs(600);
@@ -40,9 +47,29 @@ impl FakeReceiver {
     }
 }
 
-fn checks() -> swarm_problem::Checks<swarm_raft_store::View> {
-    let mut checks = crate::problems::core_checks();
-    checks.add(crate::backup::problems::VolumeBackups);
+const BACKUP_FAILED: Kind =
+    Kind::new("backup-failed", Severity::Error, "").notifies(EventType::BackupFailed);
+
+/// Represents the check of another feature.
+struct FailedBackups;
+
+impl Check<View> for FailedBackups {
+    fn kinds(&self) -> &'static [Kind] {
+        &[BACKUP_FAILED]
+    }
+
+    fn check(&self, view: &View, _: i64, report: &mut Report) {
+        for volume in view.all::<Volume>() {
+            let cause =
+                format!("the last backup failed: {}", volume.backup.as_ref().unwrap().error);
+            report.add(&BACKUP_FAILED, Object::named("volume", volume.name()), cause, "");
+        }
+    }
+}
+
+fn checks() -> swarm_problem::Checks<View> {
+    let mut checks = swarm_manager::problems::core_checks();
+    checks.add(FailedBackups);
     checks
 }
 
@@ -53,7 +80,7 @@ fn lead(context: &ControlContext, receiver: &Arc<FakeReceiver>) -> JoinSet<()> {
         Delivery { store: store.clone(), clock: clock.clone(), sender: receiver.clone() };
     let mut controllers = swarm_controller::Controllers::default();
     controllers.add(delivery);
-    controllers.add(notify::Detector {
+    controllers.add(queue::Detector {
         store: store.clone(),
         clock: clock.clone(),
         checks: checks(),
@@ -72,12 +99,12 @@ async fn create_target(context: &ControlContext, events: &[EventType]) {
         events: events.iter().map(|event| (*event).into()).collect(),
         ..Default::default()
     };
-    notification::create(context, &checks(), request).await.unwrap();
+    target::create(context, &checks(), request).await.unwrap();
 }
 
 async fn target(context: &ControlContext) -> NotificationTarget {
     let request = ListNotificationTargetsRequest {};
-    notification::list(context, request).await.unwrap().targets.remove(0)
+    target::list(context, request).await.unwrap().targets.remove(0)
 }
 
 async fn set_node(context: &ControlContext, id: &str, state: NodeState) {
@@ -119,9 +146,9 @@ async fn outage_is_retried_with_backoff_and_rejection_is_not() {
     set_node(&context, "w1", NodeState::NodeDown).await;
     sleep(SETTLE).await;
     assert_eq!(receiver.take_names().len(), 10);
-    assert_eq!(notify::problems::Deliveries.problems(&context.store.view(), 0).len(), 1);
+    assert_eq!(crate::problems::Deliveries.problems(&context.store.view(), 0).len(), 1);
     let request = TestNotificationTargetRequest { target: "ops".into() };
-    let error = notification::test(&context, request).await.unwrap_err();
+    let error = target::test(&context, request).await.unwrap_err();
     assert_eq!(error.to_string(), "failed to notify ops: connection refused");
 
     for index in 0..limits::MAX_PENDING_NOTIFICATIONS {

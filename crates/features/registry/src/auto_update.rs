@@ -15,13 +15,11 @@ use swarm_api::object::Stored;
 use swarm_api::sanitize;
 use swarm_api::time::from_nanos;
 use swarm_api::{AuditEvent, AutoUpdate, Node, Platform, Service};
-use swarm_controller::clock::Clock;
+use swarm_control::ControlContext;
+use swarm_control::image_query::ImageQuery;
+use swarm_control::service::auto_update::update_image;
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_raft_store::{Change, Store, Transaction, View};
-
-use crate::admission::{Admission, Review};
-use crate::control::service::auto_update::update_image;
-use crate::image_query::ImageQuery;
+use swarm_raft_store::{Change, Transaction, View};
 
 /// Maximum duration of one check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,10 +44,8 @@ pub trait ImageRegistry: Send + Sync {
 
 /// The job that checks one service.
 pub(crate) struct ImageUpdater {
-    pub store: Store,
-    pub clock: Clock,
+    pub context: ControlContext,
     pub registry: Arc<dyn ImageRegistry>,
-    pub admission: Admission,
     pub recorder: Recorder,
     /// ID of the local node.
     pub node_id: String,
@@ -124,7 +120,7 @@ impl Controller for ImageUpdater {
 
 impl ImageUpdater {
     fn has_failed(&self, id: &str) -> bool {
-        self.store.view().get::<Service>(id).and_then(Service::auto_update_error).is_some()
+        self.context.store.view().get::<Service>(id).and_then(Service::auto_update_error).is_some()
     }
 
     /// Returns the image to deploy, or `None` if the service is up to date.
@@ -162,26 +158,25 @@ impl ImageUpdater {
             Ok(Some(new_image)) => new_image,
             other => return self.store_error(id, check, other.err().unwrap_or_default(), "").await,
         };
-        let review = Review::new(&self.admission, String::new());
-        let mut write = |tx: &mut Transaction| -> Result<Option<String>, ApiError> {
+        let write = |tx: &mut Transaction| -> Result<Option<String>, ApiError> {
             let Some(service) = check.unchanged_service(tx.view(), id) else { return Ok(None) };
-            let (name, now) = (service.name().to_owned(), self.clock.now_nanos());
+            let (name, now) = (service.name().to_owned(), self.context.clock.now_nanos());
             let updated =
-                update_image(&review, tx.view(), service, &image, platforms.clone(), now)?;
+                update_image(&self.context, tx.view(), service, &image, platforms.clone(), now)?;
             tx.update(updated)?;
             Ok(Some(format!("service {name} to {image}")))
         };
-        let updated = match review.transact(&self.store, &self.clock, "", &mut write).await {
+        let updated = match self.context.write(write).await {
             Err(ApiError::Untrusted(_, violation)) => {
                 return self.store_error(id, check, violation.to_string(), &image).await;
             }
             result => result?,
         };
         if let Some(object) = updated {
-            let view = self.store.view();
+            let view = self.context.store.view();
             let node = view.get::<Node>(&self.node_id).map_or(&*self.node_id, Node::trusted_name);
             self.recorder.record(AuditEvent {
-                timestamp: Some(from_nanos(self.clock.now_nanos())),
+                timestamp: Some(from_nanos(self.context.clock.now_nanos())),
                 user: "system:auto-update".into(),
                 action: "update_service".into(),
                 object,
@@ -212,6 +207,6 @@ impl ImageUpdater {
             }
             Ok(())
         };
-        self.store.transact(self.clock.now_nanos(), write).await
+        self.context.store.transact(self.context.clock.now_nanos(), write).await
     }
 }

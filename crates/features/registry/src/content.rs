@@ -4,14 +4,14 @@
 pub(crate) mod collection;
 pub mod retention;
 mod storage;
-pub(super) mod uses;
+pub(crate) mod uses;
 
 use swarm_access::error::ApiError;
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_reference::ImageRef;
 
 use self::storage::Storage;
-use super::context::{ControlContext, stored_cluster};
 
 pub async fn list(
     context: &ControlContext,
@@ -48,7 +48,7 @@ fn hosts(cluster: &Cluster) -> &[String] {
 }
 
 /// Parses the name of an image in the cluster registry, with or without one of its `hosts`.
-pub(super) fn parse_name(text: &str, hosts: &[String]) -> Result<RegistryImageName, ApiError> {
+pub(crate) fn parse_name(text: &str, hosts: &[String]) -> Result<RegistryImageName, ApiError> {
     let parse = |text: &str| ImageRef::parse(text).map_err(|e| ApiError::Invalid(e.to_string()));
     let mut image = parse(text)?;
     if !hosts.contains(&image.registry) {

@@ -1,22 +1,20 @@
 //! The cluster registry. Every node receives its hostnames and certificate in its session; only managers receive the
 //! credentials. The registry and each cache are an [`Instance`], which the [`controller`] keeps up to date.
 
-pub(super) mod cache;
+pub(crate) mod cache;
 pub(crate) mod controller;
 mod files;
 mod hosts;
 mod instance;
-pub(crate) mod problems;
-mod rpc;
 mod service_spec;
 
 use swarm_access::error::ApiError;
 use swarm_api::stack::REGISTRY_NAME;
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::View;
 
 use self::instance::Instance;
-use super::context::{ControlContext, stored_cluster};
 
 /// Maximum number of hostnames that a request may add to those of the managers.
 const MAX_EXTRA_NAMES: usize = 64;

@@ -1,17 +1,40 @@
-//! Metrics of the cluster registry.
+//! Metrics of the cluster registry and of automatic image updates.
 
-use swarm_api::RegistryCollection;
+use swarm_api::object::Stored;
+use swarm_api::{RegistryCollection, Service};
+use swarm_control::metrics::exported;
 use swarm_metrics::Metric;
+use swarm_raft_store::View;
+
+use crate::content::collection;
+use crate::deployment;
+
+pub(crate) fn collect(view: &View) -> Vec<Metric> {
+    let mut metrics = garbage_collection(collection::last(view));
+    metrics.push(certificate_expiry(deployment::certificate_expiry(view)));
+    metrics.push(auto_updates(view));
+    metrics
+}
+
+fn auto_updates(view: &View) -> Metric {
+    let services = exported::<Service>(view).into_iter().filter(|s| s.auto_update().is_some());
+    let checks = services.map(|s| ([s.name()], f64::from(s.auto_update_error().is_some())));
+    Metric::gauge(
+        "swarm_service_auto_update_failed",
+        "Whether the last check for a new image failed.",
+    )
+    .with_labels(["service"], checks)
+}
 
 /// Returns the metric for the expiry of the certificate, which has no sample without a registry.
-pub fn certificate_expiry(seconds: Option<i64>) -> Metric {
+fn certificate_expiry(seconds: Option<i64>) -> Metric {
     let help = "Time at which the certificate of the cluster registry expires.";
     Metric::gauge("swarm_registry_certificate_expiry_timestamp_seconds", help)
         .with_optional_value(seconds.map(|seconds| seconds as f64))
 }
 
 /// Returns the metrics for the `last` garbage collection. They have no samples before the first one.
-pub fn metrics(last: Option<&RegistryCollection>) -> Vec<Metric> {
+fn garbage_collection(last: Option<&RegistryCollection>) -> Vec<Metric> {
     let gauge = |name, help, value: fn(&RegistryCollection) -> f64| {
         Metric::gauge(name, help).with_optional_value(last.map(value))
     };

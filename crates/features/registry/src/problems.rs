@@ -8,7 +8,7 @@ use swarm_api::{Cluster, Service};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
-use crate::control::registry_content::collection;
+use crate::content::collection;
 
 /// Remaining validity below which a certificate is reported. The leader renews it months earlier.
 const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);

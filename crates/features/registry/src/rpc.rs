@@ -1,38 +1,44 @@
 //! Maps the RPCs of the `Registry` service to their handlers and audited objects.
 
-use crate::control::{Control, registry, registry_content};
+use swarm_control::ControlContext;
 
-crate::control_service! {
-    impl registry_server::Registry for Control;
+use crate::{content, deployment};
 
-    get_registry(GetRegistryRequest) -> GetRegistryResponse = registry::get,
+pub(crate) struct RegistryService {
+    pub context: ControlContext,
+}
+
+swarm_control::control_service! {
+    impl registry_server::Registry for RegistryService;
+
+    get_registry(GetRegistryRequest) -> GetRegistryResponse = deployment::get,
         audit |_, _| "registry".into();
-    remove_registry(RemoveRegistryRequest) -> RemoveRegistryResponse = registry::remove,
+    remove_registry(RemoveRegistryRequest) -> RemoveRegistryResponse = deployment::remove,
         audit |_, _| "registry".into();
-    create_registry(CreateRegistryRequest) -> CreateRegistryResponse = registry::create,
+    create_registry(CreateRegistryRequest) -> CreateRegistryResponse = deployment::create,
         audit |_, _| "registry".into();
     create_registry_cache(CreateRegistryCacheRequest) -> CreateRegistryCacheResponse =
-        registry::cache::create,
+        deployment::cache::create,
         audit |request, _| format!("registry cache {}", request.upstream);
     remove_registry_cache(RemoveRegistryCacheRequest) -> RemoveRegistryCacheResponse =
-        registry::cache::remove,
+        deployment::cache::remove,
         audit |request, _| format!("registry cache {}", request.upstream);
     list_registry_images(ListRegistryImagesRequest) -> ListRegistryImagesResponse =
-        registry_content::list;
+        content::list;
     remove_registry_image(RemoveRegistryImageRequest) -> RemoveRegistryImageResponse =
-        registry_content::remove,
+        content::remove,
         audit |request, _| format!("image {}", request.image);
     collect_registry_garbage(CollectRegistryGarbageRequest) -> CollectRegistryGarbageResponse =
-        registry_content::collect_garbage,
+        content::collect_garbage,
         audit |request, _| if request.dry_run { "registry (dry run)" } else { "registry" }.into();
     set_retention_rule(SetRetentionRuleRequest) -> RetentionResponse =
-        registry_content::retention::set_rule,
+        content::retention::set_rule,
         audit |request, _|
             format!("retention rule {}", request.rule.as_ref().map_or("", |rule| &rule.prefix));
     remove_retention_rule(RemoveRetentionRuleRequest) -> RetentionResponse =
-        registry_content::retention::remove_rule,
+        content::retention::remove_rule,
         audit |request, _| format!("retention rule {}", request.prefix);
     set_retention_schedule(SetRetentionScheduleRequest) -> RetentionResponse =
-        registry_content::retention::set_schedule,
+        content::retention::set_schedule,
         audit |_, _| "registry".into();
 }

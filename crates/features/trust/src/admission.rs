@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 pub(crate) use review::Review;
 
-use crate::image_query::ImageQuery;
+use swarm_control::image_query::ImageQuery;
 
 /// Maximum time to verify the signatures of one image.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -127,11 +127,6 @@ impl Admission {
         };
         let containers = service.spec.iter().filter_map(|spec| spec.container());
         containers.flat_map(|container| container.images()).filter_map(violation).collect()
-    }
-
-    /// Returns the references of the images for which a request is collecting evidence.
-    pub fn pending_images(&self) -> Vec<String> {
-        self.pending.references()
     }
 
     /// Returns the violations in the requests that this manager has handled.

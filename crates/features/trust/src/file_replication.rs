@@ -250,7 +250,9 @@ impl ClusterScanner {
     }
 
     fn client(&self, member: &Member) -> Result<FileReplicaClient<Channel>, Status> {
-        let channel = self.peers.channel(member).map_err(|e| Status::unavailable(e.to_string()))?;
+        let unconnected = || Status::unavailable("this manager cannot contact other managers");
+        let peers = self.peers.as_ref().ok_or_else(unconnected)?;
+        let channel = peers.channel(member).map_err(|e| Status::unavailable(e.to_string()))?;
         Ok(FileReplicaClient::new(channel).max_decoding_message_size(MAX_LIST_SIZE))
     }
 }

@@ -1,20 +1,24 @@
 //! Handlers for the keys that sign and verify images. Public keys are part of the trust policy. Private keys are stored
 //! with the cluster's other keys, and no RPC returns them.
 
+use std::sync::Arc;
+
 use swarm_access::error::ApiError;
 use swarm_api::signing::{MAX_KEY_FILE_SIZE, MAX_KEYS, find_key, signing_keys};
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::View;
 
-use super::context::{ControlContext, KeyMaterial, stored_cluster};
+use crate::{KeyCodec, KeyMaterial};
 
 pub async fn create(
     context: &ControlContext,
+    codec: &Arc<dyn KeyCodec>,
     mut request: CreateTrustKeyRequest,
 ) -> Result<CreateTrustKeyResponse, ApiError> {
     name::validate_secret_or_config(&request.name)
         .map_err(|error| ApiError::Invalid(format!("key: {error}")))?;
-    let material = obtain_material(context, request.file.take()).await?;
+    let material = obtain_material(&**codec, request.file.take()).await?;
     let commit = context.write_idempotent(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         let keys = &mut cluster.trust_policy.get_or_insert_default().keys;
@@ -30,7 +34,7 @@ pub async fn create(
     commit.await?;
     // A rule may already name the key. A node that does not confirm receives it with its next session.
     if context.store.view().cluster().is_some_and(|cluster| cluster.trust_evaluator().is_some()) {
-        super::trust_policy::nodes::await_policy(context).await;
+        crate::policy::nodes::await_policy(context).await;
     }
     let key = find_key(stored_keys(&context.store.view()), &request.name)?.clone();
     Ok(CreateTrustKeyResponse { key: Some(key) })
@@ -78,16 +82,14 @@ pub async fn remove(
         Ok(warnings)
     });
     let mut warnings = commit.await?.unwrap_or_default();
-    warnings.extend(super::trust_policy::nodes::await_policy(context).await);
+    warnings.extend(crate::policy::nodes::await_policy(context).await);
     Ok(RemoveTrustKeyResponse { warnings })
 }
 
 async fn obtain_material(
-    context: &ControlContext,
+    codec: &dyn KeyCodec,
     file: Option<KeyFile>,
 ) -> Result<KeyMaterial, ApiError> {
-    let missing = || ApiError::Unsupported("this manager does not support signing keys".into());
-    let codec = context.key_codec.as_deref().ok_or_else(missing)?;
     match file {
         None => codec.generate().await.map_err(ApiError::Internal),
         Some(file) if file.pem.len().max(file.password.len()) > MAX_KEY_FILE_SIZE => {

@@ -3,15 +3,17 @@
 pub mod evidence;
 pub mod nodes;
 pub(crate) mod problems;
-mod rpc;
 pub mod status;
 mod validate;
+
+use std::sync::Arc;
 
 use swarm_access::error::ApiError;
 use swarm_api::trust::normalize_prefix;
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
 
-use super::context::{ControlContext, stored_cluster};
+use crate::KeyCodec;
 
 /// Maximum number of rules. The policy is sent to every node.
 const MAX_RULES: usize = 256;
@@ -19,13 +21,14 @@ const MAX_RULES: usize = 256;
 /// Adds a rule, and waits until the nodes enforce it.
 pub async fn add_rule(
     context: &ControlContext,
+    codec: &Arc<dyn KeyCodec>,
     request: AddTrustRuleRequest,
 ) -> Result<AddTrustRuleResponse, ApiError> {
     let rule = request.rule.ok_or_else(|| ApiError::Invalid("a rule is required".into()))?;
     let written_prefix = rule.prefix.clone();
     let rule = validate::normalize(rule)?;
     if let Some(root) = &request.trusted_root {
-        validate::trusted_root(context, root)?;
+        validate::trusted_root(&**codec, root)?;
     }
     let view = context.view().await?;
     let mut warnings = rule_warnings(stored_cluster(&view)?, &written_prefix, &rule);

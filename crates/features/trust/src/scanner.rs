@@ -2,6 +2,7 @@
 //!
 //! `Cluster.scanner` holds the configuration and identifies the database. Errors are messages for the user.
 
+pub(crate) mod service;
 mod update;
 
 use std::io;
@@ -15,11 +16,10 @@ use swarm_api::{
     ScanDatabase, ScanImageResponse, ScanOutput, ScanReport, ScannerConfig, ScannerFile,
     ScannerTool,
 };
+use swarm_control::image_query::ImageQuery;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Replica, View};
 use tokio::sync::Mutex;
-
-use crate::image_query::ImageQuery;
 
 /// Content of a file.
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
@@ -91,7 +91,8 @@ pub(crate) struct ClusterScanner {
     pub host: Arc<dyn ScannerHost>,
     pub replica: Replica,
     /// Used for nothing else, so that a transfer does not delay other requests.
-    pub peers: PeerChannels,
+    /// `None` in a simulation.
+    pub peers: Option<PeerChannels>,
     /// ID of the local node.
     pub node_id: String,
     pub clock: Clock,

@@ -4,8 +4,9 @@ use swarm_access::error::ApiError;
 use swarm_api::{AgeKey, EnsureAgeKeyRequest, EnsureAgeKeyResponse, name};
 use swarm_raft_store::View;
 
-use super::context::{ControlContext, Sops, stored_cluster};
-use super::operator;
+use crate::Sops;
+use crate::context::{ControlContext, stored_cluster};
+use crate::operator;
 
 /// Maximum number of keys of the cluster or of one stack.
 const MAX_KEYS_PER_SCOPE: usize = 16;

@@ -10,7 +10,7 @@ use swarm_ca::pem_digest;
 use swarm_identity::ca::{Signer, issuing_digest, trusted_roots};
 use swarm_raft_store::Transaction;
 
-use super::context::{ControlContext, stored_cluster};
+use crate::context::{ControlContext, stored_cluster};
 
 /// Maximum number of clients. The full list is sent to every node.
 const MAX_CLIENTS: usize = 256;

@@ -15,7 +15,7 @@ use swarm_raft_store::{Store, Transaction, View};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
-use super::network::find_overlap;
+use crate::network::find_overlap;
 
 /// Maximum encoded size of a node's attachments in bytes, enough for a few thousand. Every manager stores them.
 const MAX_ATTACHMENT_BYTES: usize = 128 << 10;

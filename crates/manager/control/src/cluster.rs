@@ -8,8 +8,8 @@ use swarm_api::*;
 use swarm_ca::{JoinToken, Root};
 use swarm_identity::tunnel_secret;
 
-use super::context::{ControlContext, stored_cluster};
-use super::redact;
+use crate::context::{ControlContext, stored_cluster};
+use crate::redact;
 
 pub mod join_token;
 pub mod keys;
@@ -73,7 +73,10 @@ pub async fn update(
             Ok(id)
         })
         .await?;
-    let warnings = super::route_status::settings_warnings(&before, &context.store.view());
+
+    let after = context.store.view();
+    let checks = context.write_checks.iter();
+    let warnings = checks.flat_map(|check| check.cluster_warnings(&before, &after)).collect();
     let cluster = Some(redact::cluster(cluster, context.client.as_ref()));
     Ok(UpdateClusterResponse { cluster, warnings })
 }

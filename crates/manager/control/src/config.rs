@@ -6,9 +6,9 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 
-use super::context::ControlContext;
-use super::operator::ownership::stack_name;
-use super::{filter, secret_config};
+use crate::context::ControlContext;
+use crate::operator::ownership::stack_name;
+use crate::{filter, secret_config};
 
 pub async fn create(
     context: &ControlContext,
@@ -56,14 +56,14 @@ pub async fn update_data(
     request: UpdateConfigDataRequest,
 ) -> Result<UpdateDataResponse, ApiError> {
     let view = context.view().await?;
-    let stack = stack_name(super::stack::current_version::<Config>(&view, &request.config)?);
-    super::stack::update_data::<Config>(context, &request.config, stack, &request.data).await
+    let stack = stack_name(crate::stack::current_version::<Config>(&view, &request.config)?);
+    crate::stack::update_data::<Config>(context, &request.config, stack, &request.data).await
 }
 
 pub async fn remove(
     context: &ControlContext,
     request: RemoveConfigRequest,
 ) -> Result<RemoveConfigResponse, ApiError> {
-    context.write_idempotent(|tx| super::stack::remove_file::<Config>(tx, &request.config)).await?;
+    context.write_idempotent(|tx| crate::stack::remove_file::<Config>(tx, &request.config)).await?;
     Ok(RemoveConfigResponse {})
 }

@@ -1,94 +1,62 @@
-//! Per-request context for control API handlers: consistent reads, idempotent transactions and access to written objects.
-
-mod backup_reader;
-mod base_version;
-pub(super) mod canary_routes;
-mod disk_space;
-mod key_codec;
-mod object_size;
-mod sops;
-pub(super) mod stack_history;
+//! Per-request context for control API handlers: the caller, consistent reads and new IDs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swarm_api::object::Stored;
-use swarm_api::{ApiClient, Cluster, ManagerStatus, id, request_id};
-use swarm_raft_store::{Store, StoreError, Transaction, View};
-use tonic::{Request, Status};
-
-pub use backup_reader::BackupReader;
-pub use base_version::Updatable;
-pub use key_codec::{KeyCodec, KeyMaterial};
-pub use sops::{AgeKeyPair, EncryptedFile, Sops, SopsError};
-
-use super::operator;
-use super::status::StatusCache;
-use crate::admission::{Admission, Review};
-use crate::canary::CanaryStatuses;
 use swarm_access::audit::CallerName;
 use swarm_access::authorize::calling_client;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_access::managers::replica_read::ReplicaRead;
 use swarm_access::object_id;
+use swarm_api::object::Stored;
+use swarm_api::{ApiClient, Cluster, ManagerStatus, id, request_id};
 use swarm_controller::clock::Clock;
+use swarm_raft_store::{Store, View};
+use tonic::{Request, Status};
+
+use crate::Sops;
+use crate::status::StatusCache;
+use crate::write::{ImageAdmission, WriteChecks};
 
 /// Store handle and request metadata passed to each handler.
+#[derive(Clone)]
 pub struct ControlContext {
-    pub(super) store: Store,
-    pub(super) managers: Managers,
-    pub(super) clock: Clock,
-    pub(super) canaries: CanaryStatuses,
-    pub(super) statuses: StatusCache,
-    pub(super) admission: Admission,
-    /// Admission of the images that this request deploys.
-    pub(super) review: Review,
-    /// Idempotency key consisting of the RPC name and request ID. Empty if the client sent no ID.
-    idempotency_key: String,
+    pub store: Store,
+    pub managers: Managers,
+    pub clock: Clock,
+    /// The calling API client, if any.
+    pub client: Option<ApiClient>,
+    /// Name of the caller in the audit log. Empty if the request is not audited.
+    pub user: String,
+    /// Credentials for calls to nodes. `None` in a simulation.
+    pub credentials: Option<swarm_ca::Credentials>,
+    /// `None` if this manager cannot run helper processes.
+    pub sops: Option<Arc<dyn Sops>>,
+    pub write_checks: WriteChecks,
+    pub(crate) statuses: StatusCache,
+    /// The RPC name and request ID. Empty if the client sent no ID.
+    pub(crate) idempotency_key: String,
     /// Set if this manager is a follower serving the read from its local replica.
     replica_read: Option<ReplicaRead>,
-    /// The calling API client, if any.
-    pub(super) client: Option<ApiClient>,
-    /// Name of the caller in the audit log. Empty if the request is not audited.
-    pub(super) user: String,
-    /// `None` if this manager has no connections to nodes, as in a simulation.
-    pub(super) backup_reader: Option<Arc<dyn BackupReader>>,
-    /// Credentials for calls to nodes. `None` in a simulation.
-    pub(super) credentials: Option<swarm_ca::Credentials>,
-    /// `None` if this manager cannot run helper processes.
-    pub(super) sops: Option<Arc<dyn Sops>>,
-    /// `None` in a simulation.
-    pub(super) key_codec: Option<Arc<dyn KeyCodec>>,
 }
 
 impl ControlContext {
-    pub(crate) fn new(store: Store, managers: Managers, clock: Clock) -> Self {
-        let (idempotency_key, replica_read, client) = (String::new(), None, None);
-        let (user, backup_reader) = (String::new(), None);
+    /// Returns a context with the rights of an admin, and without features.
+    pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         Self {
             store,
             managers,
             clock,
-            idempotency_key,
-            replica_read,
-            client,
-            user,
-            backup_reader,
+            client: None,
+            user: String::new(),
             credentials: None,
             sops: None,
-            key_codec: None,
-            canaries: CanaryStatuses::default(),
+            write_checks: WriteChecks::default(),
             statuses: StatusCache::default(),
-            admission: Admission::default(),
-            review: Review::default(),
+            idempotency_key: String::new(),
+            replica_read: None,
         }
-    }
-
-    /// Sets the sources of evidence for the trust policy.
-    pub(crate) fn set_admission(&mut self, admission: Admission) {
-        self.review = Review::new(&admission, String::new());
-        self.admission = admission;
     }
 
     /// Creates the context for one request to the RPC `rpc_name`, using the client's request ID.
@@ -106,57 +74,40 @@ impl ControlContext {
                 return Err(Status::invalid_argument(message));
             }
         };
-        let (store, managers, clock) =
-            (self.store.clone(), self.managers.clone(), self.clock.clone());
+
         let user = request.extensions().get::<CallerName>().map(|name| name.0.clone());
         let user = user.unwrap_or_default();
-        let backup_reader = self.backup_reader.clone();
+
         let client_id = client.as_ref().map_or("", |client| &client.id);
-        let review_key = id.map(|_| format!("{client_id}/{idempotency_key}"));
-        Ok(Self {
-            admission: self.admission.clone(),
-            review: Review::new(&self.admission, review_key.unwrap_or_default()),
-            store,
-            managers,
-            clock,
-            idempotency_key,
-            replica_read,
-            client,
-            user,
-            backup_reader,
-            credentials: self.credentials.clone(),
-            sops: self.sops.clone(),
-            key_codec: self.key_codec.clone(),
-            canaries: self.canaries.clone(),
-            statuses: self.statuses.clone(),
-        })
+        let retry_key = id.map(|_| format!("{client_id}/{idempotency_key}"));
+
+        let mut context = Self { idempotency_key, replica_read, client, user, ..self.clone() };
+        context.write_checks.admission = self.admission().for_request(retry_key);
+        Ok(context)
     }
 
     /// Returns a context backed by an isolated copy of `view`. The same validation applies, but writes do not affect the
     /// cluster.
-    pub(super) fn for_simulation(&self, view: &View) -> Self {
-        let store = Store::from_view(view);
+    pub(crate) fn for_simulation(&self, view: &View) -> Self {
+        let mut write_checks = self.write_checks.clone();
+        write_checks.admission = self.admission().for_simulation();
+
         Self {
-            store,
-            managers: Managers::Standalone,
-            admission: self.admission.clone(),
-            review: self.review.for_simulation(),
-            clock: self.clock.clone(),
-            idempotency_key: String::new(),
-            replica_read: None,
             client: self.client.clone(),
             user: self.user.clone(),
-            backup_reader: None,
-            credentials: None,
             sops: self.sops.clone(),
-            key_codec: None,
-            canaries: self.canaries.clone(),
-            statuses: StatusCache::default(),
+            write_checks,
+            ..Self::new(Store::from_view(view), Managers::Standalone, self.clock.clone())
         }
     }
 
+    /// Returns the admission of the images that this request deploys.
+    pub fn admission(&self) -> &dyn ImageAdmission {
+        &*self.write_checks.admission
+    }
+
     /// Returns a view that includes all previously acknowledged writes. Replica reads skip the read barrier.
-    pub(super) async fn view(&self) -> Result<View, ApiError> {
+    pub async fn view(&self) -> Result<View, ApiError> {
         if self.replica_read.is_none() {
             self.managers.read_barrier().await?;
         }
@@ -164,71 +115,15 @@ impl ControlContext {
     }
 
     /// Returns the leadership and reachability of each manager, keyed by node ID.
-    pub(super) fn manager_statuses(&self) -> BTreeMap<String, ManagerStatus> {
+    pub(crate) fn manager_statuses(&self) -> BTreeMap<String, ManagerStatus> {
         match &self.replica_read {
             Some(read) => BTreeMap::clone(&read.statuses),
             None => self.managers.statuses(),
         }
     }
 
-    /// Runs a transaction stamped with the current time.
-    pub(super) async fn write<R: Send>(
-        &self,
-        mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
-    ) -> Result<R, ApiError> {
-        let mut checked = |tx: &mut Transaction| {
-            let output = callback(tx)?;
-            stack_history::remove_orphaned(tx)?;
-            super::route::admit(self.client.as_ref(), tx, &|_| String::new())?;
-            self.check_writes(tx).map(|()| output)
-        };
-        self.review.transact(&self.store, &self.clock, "", &mut checked).await
-    }
-
-    /// Rejects writes that are too large, unauthorized or exceed the available disk space.
-    fn check_writes(&self, tx: &Transaction) -> Result<(), ApiError> {
-        object_size::check(tx)?;
-        canary_routes::check(tx)?;
-        operator::check(self.client.as_ref(), tx)?;
-        crate::certificate::check_writes(tx, self.clock.now_nanos())?;
-        self.check_growth(tx)
-    }
-
-    /// Like [`Self::write`], but runs at most once per request ID. Returns `None` if an earlier attempt already
-    /// committed. Each RPC may call this only once.
-    pub(super) async fn write_idempotent<R: Send>(
-        &self,
-        mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
-    ) -> Result<Option<R>, ApiError> {
-        let mut checked = |tx: &mut Transaction| {
-            let output = callback(tx)?;
-            stack_history::remove_orphaned(tx)?;
-            super::route::admit(self.client.as_ref(), tx, &|_| String::new())?;
-            self.check_writes(tx).map(|()| output)
-        };
-        let commit =
-            self.review.transact(&self.store, &self.clock, &self.idempotency_key, &mut checked);
-        match commit.await {
-            Err(ApiError::Store(StoreError::DuplicateRequest { .. })) => Ok(None),
-            result => result.map(Some),
-        }
-    }
-
-    /// Updates the object identified by `reference` at most once per request ID and returns its current state.
-    /// `callback` returns the object ID.
-    pub(super) async fn update_object<T: Stored>(
-        &self,
-        reference: &str,
-        callback: impl FnMut(&mut Transaction) -> Result<String, ApiError> + Send,
-    ) -> Result<T, ApiError> {
-        match self.write_idempotent(callback).await? {
-            Some(id) => self.read_back(&id),
-            None => Ok(self.store.view().resolve::<T>(reference)?.clone()),
-        }
-    }
-
     /// Returns the ID for the `index`-th object created by this request. The ID is stable across retries.
-    pub(super) fn nth_new_id(&self, index: usize) -> String {
+    pub fn nth_new_id(&self, index: usize) -> String {
         if self.idempotency_key.is_empty() {
             return id::random_id();
         }
@@ -236,7 +131,7 @@ impl ControlContext {
     }
 
     /// Reads back a newly written object, including its version.
-    pub(super) fn read_back<T: Stored>(&self, id: &str) -> Result<T, ApiError> {
+    pub(crate) fn read_back<T: Stored>(&self, id: &str) -> Result<T, ApiError> {
         let view = self.store.view();
         let not_found = || ApiError::NotFound(format!("{} {id} was removed concurrently", T::NOUN));
         view.get::<T>(id).cloned().ok_or_else(not_found)

@@ -10,9 +10,9 @@ use swarm_raft_store::{View, quorum};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::context::ControlContext;
-use super::redact;
-use super::task::find::{hostname, is_live, service_or_task};
+use crate::context::ControlContext;
+use crate::redact;
+use crate::task::find::{hostname, is_live, service_or_task};
 
 mod apply;
 mod no_tasks;
@@ -129,7 +129,7 @@ pub async fn simulate(
 fn trust_warnings(view: &View, affected: &Affected) -> Vec<String> {
     let Affected::Services(ids) = affected else { return Vec::new() };
     let services = ids.iter().filter_map(|id| view.get::<Service>(id));
-    services.flat_map(|service| super::service::warnings::trust_violations(view, service)).collect()
+    services.flat_map(|service| crate::service::warnings::trust_violations(view, service)).collect()
 }
 
 /// Returns whether the managers retain quorum if this node fails.

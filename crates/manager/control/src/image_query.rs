@@ -15,7 +15,7 @@ pub struct ImageQuery {
 
 impl ImageQuery {
     /// Returns the query for one of the service's images, or `None` if it is an image ID.
-    pub(crate) fn for_service(service: &Service, image: &str) -> Option<Self> {
+    pub fn for_service(service: &Service, image: &str) -> Option<Self> {
         Some(Self {
             reference: ImageRef::parse(image).ok().filter(|_| !image.starts_with("sha256:"))?,
             auth: service.registry_auth.clone(),

@@ -11,8 +11,8 @@ use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
-use super::context::ControlContext;
-use super::{filter, in_use};
+use crate::context::ControlContext;
+use crate::{filter, in_use};
 
 pub use ipam::{find_overlap, warnings};
 

@@ -1,6 +1,6 @@
 //! Node handlers: labels, availability, desired role and removal. `membership` reconciles the actual role.
 
-pub(crate) mod problems;
+pub mod problems;
 mod rpc;
 
 use std::collections::BTreeSet;
@@ -18,8 +18,8 @@ use swarm_identity::hostname;
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::{MemberState, Transaction, View};
 
-use super::context::ControlContext;
-use super::filter;
+use crate::context::ControlContext;
+use crate::filter;
 
 /// Clock skew allowance added to the certificate validity before a removed node's revocation expires.
 const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -20,7 +20,7 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::task::find;
+use crate::task::find;
 
 /// Maximum wait for a read barrier. Without quorum, the local state is sufficient because the node rejects requests for
 /// containers that it does not have.

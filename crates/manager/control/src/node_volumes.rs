@@ -26,8 +26,8 @@ use tonic::{Request, Response, Status};
 
 pub use report::{Outcome, apply_report};
 
-use super::filter::check_count;
-use super::volume::removal;
+use crate::filter::check_count;
+use crate::volume::removal;
 use swarm_access::authorize::calling_node;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;

@@ -5,7 +5,7 @@ use swarm_api::{RebalanceRequest, RebalanceResponse, TaskMove};
 use swarm_orchestrator::{Relocation, plan_relocations, relocate};
 use swarm_scheduler::RebalanceLimits;
 
-use crate::control::context::ControlContext;
+use crate::context::ControlContext;
 
 /// Maximum number of task moves per request.
 const MAX_MOVES: u64 = 100;

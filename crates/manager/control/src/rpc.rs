@@ -6,8 +6,8 @@ use std::any::Any;
 use swarm_raft_store::View;
 use tonic::{Request, Response};
 
-use super::context::ControlContext;
-use super::redact;
+use crate::context::ControlContext;
+use crate::redact;
 
 /// Implements a service of the control API for a struct with a field `context: ControlContext`.
 ///

@@ -6,9 +6,9 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 
-use super::context::ControlContext;
-use super::operator::ownership::stack_name;
-use super::{filter, redact, secret_config, sops};
+use crate::context::ControlContext;
+use crate::operator::ownership::stack_name;
+use crate::{filter, redact, secret_config, sops};
 
 pub async fn create(
     context: &ControlContext,
@@ -61,16 +61,16 @@ pub async fn update_data(
 ) -> Result<UpdateDataResponse, ApiError> {
     let UpdateSecretDataRequest { secret, data, sops: source } = request;
     let view = context.view().await?;
-    let stack = stack_name(super::stack::current_version::<Secret>(&view, &secret)?);
+    let stack = stack_name(crate::stack::current_version::<Secret>(&view, &secret)?);
     let mut spec = SecretSpec { data, sops: source, ..SecretSpec::default() };
     sops::decrypt(context, stack, vec![(&mut spec, "")]).await?;
-    super::stack::update_data::<Secret>(context, &secret, stack, &spec.data).await
+    crate::stack::update_data::<Secret>(context, &secret, stack, &spec.data).await
 }
 
 pub async fn remove(
     context: &ControlContext,
     request: RemoveSecretRequest,
 ) -> Result<RemoveSecretResponse, ApiError> {
-    context.write_idempotent(|tx| super::stack::remove_file::<Secret>(tx, &request.secret)).await?;
+    context.write_idempotent(|tx| crate::stack::remove_file::<Secret>(tx, &request.secret)).await?;
     Ok(RemoveSecretResponse {})
 }

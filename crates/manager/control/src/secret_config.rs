@@ -8,8 +8,9 @@ use swarm_api::{
 };
 use swarm_raft_store::{Transaction, View};
 
-use super::context::{ControlContext, Updatable};
-use super::{in_use, operator};
+use crate::context::ControlContext;
+use crate::write::Updatable;
+use crate::{in_use, operator};
 
 /// A secret or a config.
 pub trait SecretOrConfig: Updatable {

@@ -9,27 +9,27 @@ use swarm_api::*;
 use swarm_orchestrator::{job, revision};
 use swarm_raft_store::{Transaction, View};
 
-use super::context::{ControlContext, stored_cluster};
-use super::operator::update::enforce_private_userns;
-use super::operator::{dns_scope, restricted_client};
-use super::status::task_counts;
-use super::{backup_target, filter, redact};
+use crate::context::{ControlContext, stored_cluster};
+use crate::operator::update::enforce_private_userns;
+use crate::operator::{dns_scope, restricted_client};
+use crate::status::task_counts;
+use crate::{filter, redact};
 
-pub(super) mod addresses;
+pub(crate) mod addresses;
 mod admission;
-pub(crate) mod auto_update;
-pub(super) mod batch;
-pub(super) mod canary;
-pub(super) mod canonical;
-pub(super) mod declarative;
-pub(super) mod image_access;
-pub(super) mod ports;
-pub(crate) mod problems;
+pub mod auto_update;
+pub(crate) mod batch;
+pub mod canary;
+pub(crate) mod canonical;
+pub mod declarative;
+pub mod image_access;
+pub mod ports;
+pub mod problems;
 mod resolve;
 mod rpc;
 mod validate;
-pub(super) mod volume_warnings;
-pub(super) mod warnings;
+pub(crate) mod volume_warnings;
+pub(crate) mod warnings;
 
 pub async fn create(
     context: &ControlContext,
@@ -84,8 +84,10 @@ pub async fn batch_update(
     let view = context.store.view();
     let resolved = ids.iter().map(|id| view.resolve::<Service>(id).cloned());
     let services: Vec<Service> = resolved.collect::<Result<_, _>>()?;
-    let mut warnings: Vec<String> =
-        services.iter().flat_map(|service| warnings::for_service(&view, service)).collect();
+    let mut warnings: Vec<String> = services
+        .iter()
+        .flat_map(|service| warnings::for_service(context, &view, service))
+        .collect();
     warnings
         .extend(services.iter().flat_map(|s| volume_warnings::for_change(context, &previous, s)));
     warnings.extend(services.iter().filter_map(|service| canary::warning(&previous, service)));
@@ -119,8 +121,8 @@ fn prepare_spec(
     }
     let mut spec = resolve::service(view, spec)?;
     resolve::check_variables(context.client.as_ref(), view, &spec)?;
-    if context.review.has_evidence() && admission::is_required(stored, &spec) {
-        context.review.pin(&mut spec);
+    if context.admission().has_evidence() && admission::is_required(stored, &spec) {
+        context.admission().pin(&mut spec);
     }
     let before = stored.and_then(|service| service.spec.as_ref());
     enforce_private_userns(context.client.as_ref(), before, &mut spec)?;
@@ -140,10 +142,7 @@ fn create_one(
     if service.is_job() && service.schedule().is_none() {
         job::start_run(&mut service, now, "");
     }
-    check_feature_level(tx.view(), &service)?;
-    check_host_access(tx.view(), &service)?;
-    backup_target::check_references(tx.view(), &service)?;
-    admission::check(&context.review, tx.view(), &mut service)?;
+    check_service(context, tx.view(), &mut service)?;
     Ok(tx.create(service)?)
 }
 
@@ -286,14 +285,26 @@ impl ServiceUpdate {
         image_access::update_records(context, tx.view(), &mut changed, self.spec.is_none())?;
         changed.registry_auth = auth.clone().or(changed.registry_auth);
         dns_scope::update_scope(context.client.as_ref(), tx.view().get(&id), &mut changed);
-        check_feature_level(tx.view(), &changed)?;
-        check_host_access(tx.view(), &changed)?;
-        backup_target::check_references(tx.view(), &changed)?;
-        admission::check(&context.review, tx.view(), &mut changed)?;
+        check_service(context, tx.view(), &mut changed)?;
         context.set_expected_version(tx.view(), &mut changed, self.request.version);
         tx.update(changed)?;
         Ok(id)
     }
+}
+
+/// Runs the checks for a service that is about to be written. `view` shows its stored version.
+fn check_service(
+    context: &ControlContext,
+    view: &View,
+    service: &mut Service,
+) -> Result<(), ApiError> {
+    check_feature_level(view, service)?;
+    check_host_access(view, service)?;
+
+    for check in context.write_checks.iter() {
+        check.check_service(view, service)?;
+    }
+    admission::check(context.admission(), view, service)
 }
 
 /// Rejects host access if the cluster forbids it.
@@ -313,7 +324,7 @@ fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
 
 /// Rejects fields that managers running an older release would drop.
 fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
-    crate::feature_gate::require_support(view, &feature_gate::GATES.required_to_store(service))
+    crate::feature_level::require_support(view, &feature_gate::GATES.required_to_store(service))
 }
 
 /// Removes a service. The reconciler then removes its tasks.
@@ -326,7 +337,7 @@ pub async fn remove(
 }
 
 /// Removes a service within a transaction.
-pub(super) fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
+pub fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
     let id = tx.view().resolve::<Service>(reference)?.id.clone();
     Ok(tx.remove::<Service>(&id)?)
 }

@@ -1,12 +1,15 @@
 //! Decrypts the SOPS files of a request before its transaction. Later steps see only plaintext, so encrypting the same data
 //! again changes nothing.
 
+pub(crate) mod backend;
+
 use swarm_access::error::ApiError;
 use swarm_api::{SecretSpec, StackSpec};
 
-use super::age_key;
-use super::context::{ControlContext, EncryptedFile, SopsError};
-use super::operator;
+use crate::age_key;
+use crate::context::ControlContext;
+use crate::operator;
+use crate::{EncryptedFile, SopsError};
 
 /// Maximum number of encrypted files in a request.
 const MAX_FILES: usize = 500;

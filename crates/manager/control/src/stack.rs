@@ -6,23 +6,24 @@
 //!  validated      write the objects           capture     record      remove unused versions
 //! ```
 
-mod apply;
+pub mod apply;
 mod declaration;
-pub(super) mod diff;
+pub mod diff;
 pub mod drift;
 mod file;
 pub mod follow;
 mod gc;
+pub(crate) mod history;
 mod manifest;
 mod network;
-pub(crate) mod problems;
+pub mod problems;
 mod query;
 mod remove;
-mod revision;
+pub mod revision;
 mod rotate;
 mod rpc;
 mod state;
-mod sync_status;
+pub mod sync_status;
 mod update_data;
 mod versions;
 mod writer;

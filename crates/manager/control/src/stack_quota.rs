@@ -3,8 +3,8 @@
 use swarm_access::error::ApiError;
 use swarm_api::*;
 
-use super::context::{ControlContext, stored_cluster};
-use super::operator;
+use crate::context::{ControlContext, stored_cluster};
+use crate::operator;
 
 /// Maximum number of configured quotas. They are all stored in the cluster object.
 const MAX_QUOTAS: usize = 1024;

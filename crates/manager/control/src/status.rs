@@ -13,13 +13,13 @@ use swarm_api::service_spec::Mode;
 use swarm_api::{Node, Service, ServiceCounts, ServiceStatus, Task, TaskError, TaskState, slot};
 use swarm_raft_store::{Action, Change, View};
 
-pub(super) use self::cache::StatusCache;
+pub(crate) use self::cache::StatusCache;
 
 /// Maximum number of distinct task errors in a status.
 const MAX_ERRORS: usize = 8;
 
 /// Computes the status of a service. The cost is proportional to its number of tasks.
-pub(super) fn service_status(view: &View, service: &Service) -> ServiceStatus {
+pub(crate) fn service_status(view: &View, service: &Service) -> ServiceStatus {
     let counts = task_counts(view, service);
     ServiceStatus {
         counts: Some(counts),
@@ -31,7 +31,7 @@ pub(super) fn service_status(view: &View, service: &Service) -> ServiceStatus {
 
 /// Computes the statuses of the services that `changes` affect, by service ID. `view` must include the changes. If
 /// `scope` is set, only those services are considered.
-pub(super) fn affected_statuses<'a>(
+pub(crate) fn affected_statuses<'a>(
     view: &'a View,
     changes: impl Iterator<Item = &'a Change>,
     scope: Option<&'a BTreeSet<String>>,
@@ -103,7 +103,7 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
 
 /// Counts a service's tasks. A task is running if its desired and actual states are running and its node is not down.
 /// Only tasks of a job's latest run count as completed.
-pub(super) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
+pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
     let running = view.task_summary(&service.id).running;
     let mut counts = ServiceCounts { running, ..ServiceCounts::default() };
     if service.is_job() {

@@ -12,8 +12,8 @@ use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
 
-use super::context::ControlContext;
-use super::filter;
+use crate::context::ControlContext;
+use crate::filter;
 
 pub async fn list(
     context: &ControlContext,

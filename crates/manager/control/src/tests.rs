@@ -4,16 +4,15 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::stack;
 use swarm_api::*;
-use swarm_raft_store::{StoreError, Transaction};
+use swarm_raft_store::Transaction;
 use tonic::{Request, Status};
 
 use super::*;
-use super::{notification, volume};
+use crate::testing::*;
+use crate::volume;
 
 mod api_clients;
 mod attachments;
-mod canary;
-mod certificates;
 mod container_attachments;
 mod containment;
 mod credentials;
@@ -21,75 +20,12 @@ mod feature_gates;
 mod image_access;
 mod networks;
 mod nodes;
-mod notifications;
 mod operators;
 mod placement;
-mod registry_content;
-mod registry_controller;
 mod requests;
 mod services;
 mod stacks;
-mod trust_keys;
 mod volumes;
-
-/// Returns a context for a swarm with a cluster object and an ingress network.
-async fn test_context() -> ControlContext {
-    let store = Store::standalone();
-    let named = |name: &str| Some(Annotations { name: name.into(), ..Annotations::default() });
-    let cluster = Cluster {
-        id: "c1".into(),
-        spec: Some(ClusterSpec { annotations: named("default"), ..ClusterSpec::default() }),
-        root_ca: Some(RootCa { key_pem: "hidden".into(), ..RootCa::default() }),
-        ..Cluster::default()
-    };
-    let spec = NetworkSpec { annotations: named("ingress"), ingress: true, ..Default::default() };
-    let ingress = Network { id: "in".into(), spec: Some(spec), ..Network::default() };
-    store
-        .transact(0, |tx| {
-            tx.create(cluster.clone())?;
-            tx.create(ingress.clone())?;
-            Ok::<_, StoreError>(())
-        })
-        .await
-        .unwrap();
-    let clock = Clock::new(|| SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000));
-    ControlContext::new(store, Managers::Standalone, clock)
-}
-
-/// Returns a context for the RPC `call` with the given request ID.
-fn with_request_id(context: &ControlContext, call: &str, id: &str) -> ControlContext {
-    let mut request = Request::new(());
-    request.metadata_mut().insert(request_id::HEADER, id.parse().unwrap());
-    context.for_request(call, &request).unwrap()
-}
-
-fn annotations(name: &str) -> Option<Annotations> {
-    Some(Annotations { name: name.into(), ..Annotations::default() })
-}
-
-async fn create_secret(context: &ControlContext, name: &str) -> Secret {
-    let spec = SecretSpec {
-        annotations: annotations(name),
-        data: b"hidden".to_vec(),
-        ..Default::default()
-    };
-    let request = CreateSecretRequest { spec: Some(spec) };
-    secret::create(context, request).await.unwrap().secret.unwrap()
-}
-
-async fn create_network(
-    context: &ControlContext,
-    name: &str,
-    subnet: &str,
-) -> Result<Network, ApiError> {
-    let ipam = match subnet {
-        "" => Vec::new(),
-        subnet => vec![IpamConfig { subnet: subnet.into(), ..IpamConfig::default() }],
-    };
-    let spec = NetworkSpec { annotations: annotations(name), ipam, ..NetworkSpec::default() };
-    let request = CreateNetworkRequest { spec: Some(spec) };
-    Ok(network::create(context, request).await?.network.unwrap())
-}
 
 #[tokio::test]
 async fn responses_omit_secret_data_and_root_key() {
@@ -113,7 +49,7 @@ async fn responses_omit_registry_credentials() {
         password: "hidden".into(),
         ..RegistryAuth::default()
     };
-    let (spec, service) = (services::spec("web"), "web".to_owned());
+    let (spec, service) = (spec("web"), "web".to_owned());
     let request = CreateServiceRequest {
         spec: Some(spec),
         registry_auth: Some(registry_auth),
@@ -123,7 +59,7 @@ async fn responses_omit_registry_credentials() {
     let stored = context.store.view().resolve::<Service>("web").unwrap().clone();
     assert!(stored.registry_auth.is_some());
     let spec = ServiceSpec { priority: 1, ..stored.spec.clone().unwrap() };
-    let update = service::update(&context, services::update_request(&stored, spec)).await.unwrap();
+    let update = service::update(&context, update_request(&stored, spec)).await.unwrap();
     let get = service::get(&context, GetServiceRequest { service }).await.unwrap();
     let list = service::list(&context, ListServicesRequest::default()).await.unwrap();
     let explain = ExplainPlacementRequest { reference: "web".into() };

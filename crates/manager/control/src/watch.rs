@@ -16,7 +16,7 @@ use swarm_raft_store::{Action, Change, Lagged, Selector, Store, Subscription};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
-use crate::control::{filter, redact, status};
+use crate::{filter, redact, status};
 
 /// Maximum number of selectors per watch. Watching a stack requires two per service.
 const MAX_SELECTORS: usize = 8192;

@@ -6,6 +6,7 @@ pub mod backup_target;
 pub mod ca;
 pub mod cluster_keys;
 pub mod hostname;
+pub mod http_authority;
 pub mod revoke;
 pub mod root_rotation;
 pub mod temporary_token;

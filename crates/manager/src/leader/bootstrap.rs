@@ -60,7 +60,7 @@ pub async fn ensure_initialized(
         ));
     };
     let mut cluster = new_cluster(seed)?;
-    let added = crate::certificate::add_authority(&mut cluster, clock.now());
+    let added = swarm_identity::http_authority::add_authority(&mut cluster, clock.now());
     added.map_err(|error| ApiError::Internal(error.to_string()))?;
     let ingress = new_ingress_network();
     store

@@ -33,7 +33,6 @@ use crate::leader::state::{LeaderServices, LeaderState};
 use crate::leader::transfer::LeadershipTransfer;
 use crate::raft::membership;
 use crate::raft::membership::{AddressRecorder, RoleManager};
-use crate::volume_schedule::BackupScheduler;
 
 /// Time allowed for actors to exit after leadership is lost.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -281,7 +280,6 @@ impl TermRunner {
         ));
         controllers.add(IdleScaler::new(store(), clock(), dispatcher.traffic()));
         controllers.add(Balancer { store: store(), clock: clock() });
-        controllers.add(BackupScheduler { store: store(), clock: clock() });
         controllers
     }
 

@@ -1,10 +1,12 @@
 //! Metrics and problems of a manager.
 
+use swarm_control::metrics::{Metrics, RaftMetrics};
 use swarm_controller::Statuses;
-use swarm_problem::{Depth, Problem};
+use swarm_metrics::Metric;
+use swarm_problem::{Depth, Kind, Problem};
 
 use super::Manager;
-use crate::control::metrics::{Metrics, RaftMetrics};
+use crate::feature::Scrape;
 
 impl Manager {
     /// Collects cluster metrics. Takes time linear in the number of tasks and accesses the disk.
@@ -19,14 +21,22 @@ impl Manager {
             reachable: usage.is_some().then_some(reachable),
             replica: replica.metrics(),
         };
-        let (view, now) = (replica.store().view(), self.0.clock.now_nanos());
-        let mut metrics = Metrics::collect(&view, &usage.unwrap_or_default(), raft, now);
-        metrics.admission.violations = self.0.admission.violation_counts();
+        let view = replica.store().view();
+        let mut metrics = Metrics::collect(&view, &usage.unwrap_or_default(), raft);
         metrics.controllers = self.0.controller_statuses.list();
-        if metrics.raft.is_leader {
-            metrics.vulnerabilities = self.0.inventory.metrics(&view);
-        }
         metrics
+    }
+
+    /// Collects the metrics of all features. Takes time linear in the number of objects.
+    pub fn feature_metrics(&self) -> Vec<Metric> {
+        let is_leader = self.0.leader_state.borrow().services().is_some();
+        let scrape = Scrape { view: self.store().view(), now: self.0.clock.now_nanos(), is_leader };
+        self.0.features.metrics(&scrape)
+    }
+
+    /// Returns the kinds of problems that the checks of the core and the features declare.
+    pub fn problem_kinds(&self) -> Vec<(Kind, Depth)> {
+        self.0.problems.checks.kinds()
     }
 
     /// Returns the problems of the cluster and its nodes, if this manager is the leader.

@@ -1,40 +1,12 @@
-//! Opens the store, and creates the components that use the node's storage.
+//! Opens the store.
 
 use std::sync::Arc;
 
-use swarm_access::managers::peers::PeerChannels;
-use swarm_controller::clock::Clock;
 use swarm_raft_store::{Replica, ReplicaConfig, StoreError};
 
-use super::{Mode, NodeStorage};
-use crate::backup::upload::SnapshotUploader;
+use super::Mode;
 use crate::raft::join::new_raft_id;
 use crate::raft::service::PeerTransport;
-use crate::scanner::ClusterScanner;
-
-impl NodeStorage {
-    pub(super) fn cluster_scanner(
-        &self,
-        replica: &Replica,
-        peers: PeerChannels,
-        node_id: &str,
-        clock: &Clock,
-    ) -> ClusterScanner {
-        ClusterScanner {
-            host: self.scanner.clone(),
-            replica: replica.clone(),
-            peers,
-            node_id: node_id.to_owned(),
-            clock: clock.clone(),
-            update_lock: Arc::default(),
-        }
-    }
-
-    pub(super) fn uploader(&self, replica: &Replica, clock: &Clock) -> Arc<SnapshotUploader> {
-        let (client, dir) = (self.repository_client.clone(), self.snapshot_dir.clone());
-        Arc::new(SnapshotUploader::new(replica.clone(), clock.clone(), client, dir))
-    }
-}
 
 /// Opens the store. A corrupted store is moved aside if other managers are known, because they can replicate the data
 /// again. The manager then rejoins with a new Raft ID, because its previous votes are lost.

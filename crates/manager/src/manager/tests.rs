@@ -15,8 +15,6 @@ use tonic::transport::{Channel, Server};
 use super::*;
 
 mod address_change;
-mod callers;
-mod failing_scanner;
 mod identity;
 mod retries;
 
@@ -95,6 +93,7 @@ fn config(credentials: &Credentials, dir: &tempfile::TempDir, addr: SocketAddr) 
         data_keys: [7; 32].into(),
         clock: Clock::system(),
         storage: None,
+        features: Box::new(|_| Vec::new()),
         address_book: AddressBook::open(&dir.path().join("addresses")),
     }
 }

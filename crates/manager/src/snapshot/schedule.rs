@@ -25,7 +25,7 @@ pub const DEFAULT_RETENTION: u32 = 8;
 /// Delay before a new manager takes its first snapshot.
 const INITIAL_DELAY: Duration = Duration::from_secs(600);
 /// Maximum time between wall clock checks, because the clock may be adjusted.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(60);
+pub const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 const FILE_PREFIX: &str = "auto-";
 const FILE_SUFFIX: &str = ".snapshot";
@@ -39,7 +39,7 @@ pub fn interval_and_retention(settings: Option<&AutoSnapshots>) -> (Duration, u3
 }
 
 /// Returns the cluster's snapshot interval and retention count.
-pub(super) fn configured_policy(view: &View) -> (Duration, u32) {
+pub fn configured_policy(view: &View) -> (Duration, u32) {
     interval_and_retention(view.cluster().and_then(|c| c.spec.as_ref()?.auto_snapshots.as_ref()))
 }
 
@@ -113,7 +113,7 @@ impl SnapshotScheduler {
 }
 
 /// Writes a snapshot of `view` into `dir`, and returns its path.
-pub(super) async fn save_to(
+pub async fn save_to(
     replica: &Replica,
     clock: &Clock,
     view: View,
@@ -127,7 +127,7 @@ pub(super) async fn save_to(
 }
 
 /// Returns the newest snapshot in `dir`, or `None` if there is none or the directory is unreadable.
-pub(super) async fn latest_snapshot(dir: PathBuf) -> Option<SnapshotFile> {
+pub async fn latest_snapshot(dir: PathBuf) -> Option<SnapshotFile> {
     let listing = tokio::task::spawn_blocking(move || list(&dir)).await;
     listing.ok()?.ok()?.into_iter().next()
 }

@@ -1,8 +1,7 @@
-//! Streams a snapshot of the full state to a client, or uploads it to a backup target. The snapshot includes every write
+//! Streams a snapshot of the full state to a client. The snapshot includes every write
 //! acknowledged before the request.
 
 use std::pin::Pin;
-use std::sync::Arc;
 
 use futures::Stream;
 use swarm_access::error::ApiError;
@@ -14,8 +13,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::backup::upload::SnapshotUploader;
-
 /// Number of chunks buffered for a slow client.
 const BUFFERED_CHUNKS: usize = 2;
 
@@ -23,14 +20,12 @@ const BUFFERED_CHUNKS: usize = 2;
 pub struct SnapshotService {
     replica: Replica,
     clock: Clock,
-    /// `None` if the manager has no node storage.
-    uploader: Option<Arc<SnapshotUploader>>,
 }
 
 impl SnapshotService {
     /// Creates a service that snapshots `replica`.
-    pub fn new(replica: Replica, clock: Clock, uploader: Option<Arc<SnapshotUploader>>) -> Self {
-        Self { replica, clock, uploader }
+    pub fn new(replica: Replica, clock: Clock) -> Self {
+        Self { replica, clock }
     }
 }
 
@@ -38,17 +33,6 @@ type ChunkStream = Pin<Box<dyn Stream<Item = Result<SnapshotChunk, Status>> + Se
 
 impl snapshots_server::Snapshots for SnapshotService {
     type SaveSnapshotStream = ChunkStream;
-
-    async fn upload_snapshot(
-        &self,
-        request: Request<UploadSnapshotRequest>,
-    ) -> Result<Response<UploadSnapshotResponse>, Status> {
-        audit::set_object(&request, |request| request.target.clone());
-        let unsupported = || ApiError::Unsupported("this manager cannot upload snapshots".into());
-        let uploader = self.uploader.as_ref().ok_or_else(unsupported)?;
-        let backup = uploader.upload(&request.get_ref().target).await?;
-        Ok(Response::new(UploadSnapshotResponse { backup: Some(backup) }))
-    }
 
     async fn save_snapshot(
         &self,

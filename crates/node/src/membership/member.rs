@@ -30,21 +30,17 @@ use crate::address::interface_addrs;
 use crate::address::node::refresh_settings;
 use crate::docker;
 use crate::engine_service::EngineService;
+use crate::features::{self, ExternalSystems};
 use crate::host::{Host, NO_CLUSTER, STOPPING};
-use crate::image_registry::EngineRegistry;
-use crate::key_codec::CosignKeys;
 use crate::membership::announce::AnnounceService;
 use crate::membership::certificate::CertificateRenewer;
 use crate::membership::cleanup::clean_up;
 use crate::membership::key_store::NodeKeyStore;
 use crate::membership::managers::KnownManagers;
-use crate::repository_client::ProcessClient;
-use crate::scanner::EngineScanner;
 use crate::server::cluster_port::ClusterPort;
 use crate::server::router::Router;
 use crate::sops::SopsProcess;
 use crate::state::settings::{RequestedAddresses, Settings};
-use crate::webhook::HttpSender;
 
 /// Services available to other nodes even if this node is not a manager.
 const PEER_SERVICES: [&str; 5] = [
@@ -306,8 +302,7 @@ impl MemberInner {
     async fn start_manager(&self, mode: Mode) -> Result<()> {
         let state = &self.host.state_dir;
         let key_store = NodeKeyStore::new(state.clone(), self.certificate_renewer.clone());
-        let scanner = EngineScanner::new(self.host.engine.clone(), self.agent.fetcher(), state)?;
-        let syncer = self.host.gitops.subscribe();
+        let systems = ExternalSystems::new(&self.host, &self.credentials, self.agent.fetcher())?;
         let config = ManagerConfig {
             credentials: self.credentials.clone(),
             state_dir: state.raft_dir(),
@@ -317,22 +312,11 @@ impl MemberInner {
                 .context("failed to read store encryption keys")?,
             clock: Clock::system(),
             storage: Some(NodeStorage {
-                image_registry: Arc::new(EngineRegistry(self.host.engine.clone())),
-                webhook_sender: Arc::new(HttpSender {
-                    cluster_id: self.credentials.identity().cluster_id.clone(),
-                }),
-                leader_controllers: Arc::new(move |term, controllers| {
-                    let store = term.store.clone();
-                    controllers.add(swarm_gitops::SyncController { store, syncer: syncer.clone() });
-                }),
                 key_store: Arc::new(key_store),
                 snapshot_dir: state.snapshot_dir(),
-                repository_client: Arc::new(ProcessClient::new(&self.host.args)?),
-                verifier: Arc::new(EngineRegistry(self.host.engine.clone())),
-                key_codec: Arc::new(CosignKeys),
-                scanner: Arc::new(scanner),
                 sops: Arc::new(SopsProcess(self.host.stack_helper.clone())),
             }),
+            features: Box::new(move |env| features::list(env, systems)),
             address_book: self.managers.address_book().clone(),
         };
         let manager = self.managers.start_local_manager(config, mode).await?;

@@ -2,11 +2,20 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::*;
+use crate::features::tests::TestManager;
+
+async fn cluster_metrics() -> Vec<Metric> {
+    let fixture = TestManager::start().await;
+    let mut metrics = cluster::metrics(&Metrics::default());
+    metrics.extend(fixture.manager.feature_metrics());
+    fixture.stop().await;
+    metrics
+}
 
 /// Returns the names of all exported metrics as used in queries.
-fn exported_names() -> BTreeSet<String> {
+async fn exported_names() -> BTreeSet<String> {
     let mut metrics = NodeMetrics::default().metrics();
-    metrics.extend(cluster::metrics(&Metrics::default()));
+    metrics.extend(cluster_metrics().await);
     metrics.iter().map(|metric| metric.name().to_owned()).collect()
 }
 
@@ -26,39 +35,38 @@ fn extract_names(text: &str) -> BTreeSet<String> {
     tokens.filter(is_metric).map(|name| name.trim_end_matches("_bucket").to_owned()).collect()
 }
 
-#[test]
-fn guide_matches_exported_metrics() {
+#[tokio::test]
+async fn guide_matches_exported_metrics() {
+    let exported = exported_names().await;
     let guide = read("docs/guide/monitoring.md");
     let rows = guide.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let documented: BTreeSet<String> = rows.filter(is_metric).map(str::to_owned).collect();
-    assert_eq!(documented, exported_names());
+    assert_eq!(documented, exported);
 }
 
-#[test]
-fn rules_and_dashboard_use_only_exported_metrics() {
+#[tokio::test]
+async fn rules_and_dashboard_use_only_exported_metrics() {
+    let exported = exported_names().await;
     for file in ["rules.yml", "rules.test.yml", "dashboard.json"] {
         let text = read(&format!("deploy/monitoring/{file}"));
         let referenced = extract_names(&text);
         assert!(referenced.len() > 3, "{file}: {referenced:?}");
-        let unknown: Vec<_> = referenced.difference(&exported_names()).cloned().collect();
+        let unknown: Vec<_> = referenced.difference(&exported).cloned().collect();
         assert!(unknown.is_empty(), "{file}: {unknown:?}");
     }
 }
 
-#[test]
-fn names_follow_prometheus_conventions() {
-    let text = render(&NodeMetrics::default(), Some(&Metrics::default())).unwrap();
+#[tokio::test]
+async fn names_follow_prometheus_conventions() {
+    let exported = exported_names().await;
+    let text = render(&NodeMetrics::default(), cluster_metrics().await).unwrap();
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let types: Vec<(&str, &str)> = types.filter_map(|line| line.split_once(' ')).collect();
-    assert_eq!(types.len(), exported_names().len());
+    assert_eq!(types.len(), exported.len());
     for (name, kind) in types {
         assert!(["counter", "gauge", "histogram"].contains(&kind), "{name}");
         assert!(!name.ends_with("_total"), "{name}");
-        assert_eq!(
-            kind == "counter",
-            exported_names().contains(&format!("{name}_total")),
-            "{name}"
-        );
+        assert_eq!(kind == "counter", exported.contains(&format!("{name}_total")), "{name}");
         assert!(text.contains(&format!("# HELP {name} ")), "{name}");
     }
 }

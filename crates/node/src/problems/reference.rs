@@ -8,6 +8,8 @@ use swarm_api::EventType;
 use swarm_problem::node::NODE_NOT_REPORTING;
 use swarm_problem::{CHECK_FAILED, Depth, Kind};
 
+use crate::features::tests::TestManager;
+
 const HEADER: &str = "\
 # Problems
 
@@ -28,7 +30,10 @@ async fn page_lists_each_code_once() {
     kinds.extend(PEER_KINDS.map(|kind| (kind, Depth::ChecksAndProbes)));
     kinds.extend(super::node_kinds());
     assert!(kinds.iter().all(|(kind, _)| kind.event.is_none()), "nodes cannot notify");
-    kinds.extend(swarm_manager::problems::kinds());
+
+    let fixture = TestManager::start().await;
+    kinds.extend(fixture.manager.problem_kinds());
+    fixture.stop().await;
 
     let mut rows = BTreeMap::new();
     for (kind, depth) in kinds {

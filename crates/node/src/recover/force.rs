@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail, ensure};
 use swarm_api::NodeRole;
 use swarm_ca::StoredIdentity;
-use swarm_manager::backup::recovery::{NewManager, RecoveredState, restore};
+use swarm_manager::snapshot::recovery::{NewManager, RecoveredState, restore};
 
 use super::backup_path;
 use crate::address::{self, interface_addrs};

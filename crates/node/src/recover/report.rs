@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use swarm_api::time::unix_nanos;
-use swarm_manager::backup::recovery::{NewManager, RecoveredState};
+use swarm_manager::snapshot::recovery::{NewManager, RecoveredState};
 
 use crate::args::RecoverArgs;
 use crate::state::StateDir;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use swarm_ca::{RecoveryKey, UnlockKey};
-use swarm_manager::backup::recovery::{RecoveredState, RecoveryError};
+use swarm_manager::snapshot::recovery::{RecoveredState, RecoveryError};
 
 use super::{cluster_dir_sibling, copy_tree, lock_state_dir, target};
 use crate::args::{Args, RecoverArgs};
@@ -44,7 +44,7 @@ pub fn read_snapshot(
     {
         match RecoveredState::from_snapshot(file, &key) {
             Err(RecoveryError::Archive(
-                swarm_manager::backup::recovery::ArchiveError::WrongKey { .. },
+                swarm_manager::snapshot::recovery::ArchiveError::WrongKey { .. },
             )) => {}
             other => return Ok(other?),
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use swarm_api::backup::{CLUSTER_REPOSITORY, Location};
 use swarm_api::{BackupCredentials, BackupRepository};
-use swarm_manager::backup::schedule;
+use swarm_manager::snapshot::schedule;
 
 use super::prompt;
 use crate::args::{Args, RecoverArgs};

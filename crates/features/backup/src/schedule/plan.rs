@@ -13,14 +13,14 @@ use swarm_api::object::Stored;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::volume::policy::BackupPolicy;
 use swarm_api::{BackupStatus, Schedule, Service, Volume, VolumeCondition, VolumePhase};
+use swarm_control::volume::operation;
+use swarm_control::volume::users::VolumeUsers;
 use swarm_identity::backup_target;
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_orchestrator::cron::CronSchedule;
 use swarm_raft_store::View;
 
-use crate::control::volume::backup::DeclaredPolicy;
-use crate::control::volume::operation;
-use crate::control::volume::users::VolumeUsers;
+use crate::volume_backup::DeclaredPolicy;
 
 /// Number of operations on a node at which scheduled ones wait.
 pub(super) const MAX_OPERATIONS_PER_NODE: usize = 2;

@@ -4,13 +4,13 @@ use std::time::UNIX_EPOCH;
 
 use swarm_api::time::nanos;
 use swarm_api::*;
+use swarm_control::volume::health;
 use swarm_controller::changes::wait_for_change;
 use swarm_orchestrator::testing::{World, annotations, task_template};
 use tokio_util::sync::CancellationToken;
 
 use super::plan::{MAX_OPERATIONS_PER_NODE, RETRY_DELAYS};
 use super::*;
-use crate::control::volume::health;
 
 const HOUR: i64 = 3600 * 1_000_000_000;
 

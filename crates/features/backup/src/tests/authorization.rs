@@ -1,14 +1,13 @@
 //! Operators' access to volumes and their backups.
 
-use super::restores::{request, with_backups};
+use super::restores::{reader, request};
 use super::*;
-use crate::control::tests::operators::root_and_operator;
-use crate::control::volume::{repository, restore};
+use crate::{repository, restore};
 
 async fn setup() -> (ControlContext, ControlContext) {
     let (root, operator) = root_and_operator(&["shop"]).await;
     populate(&root).await;
-    (root, with_backups(operator))
+    (root, operator)
 }
 
 fn in_stack(stack: &str, mut spec: ServiceSpec) -> ServiceSpec {
@@ -45,11 +44,14 @@ async fn operator_acts_only_on_volumes_of_its_stacks() {
             is_denied(back_up(&ci, name).await),
             is_denied(cancel(&ci, name).await),
             is_denied(
-                backup::verify(&ci, VerifyVolumeRequest { volume: volume(), ..Default::default() })
-                    .await,
+                volume_backup::verify(
+                    &ci,
+                    VerifyVolumeRequest { volume: volume(), ..Default::default() },
+                )
+                .await,
             ),
-            is_denied(restore::restore(&ci, request(name, "shop_copy")).await),
-            is_denied(restore::restore(&ci, request("shop_data", name)).await),
+            is_denied(restore::restore(&ci, &reader(), request(name, "shop_copy")).await),
+            is_denied(restore::restore(&ci, &reader(), request("shop_data", name)).await),
             is_denied(
                 abandon::abandon(&ci, AbandonVolumeRequest { volume: volume(), force: true }).await,
             ),
@@ -57,6 +59,7 @@ async fn operator_acts_only_on_volumes_of_its_stacks() {
             is_denied(
                 repository::list_backups(
                     &ci,
+                    &reader(),
                     ListBackupsRequest { volume: volume(), ..Default::default() },
                 )
                 .await,
@@ -71,9 +74,9 @@ async fn operator_acts_only_on_volumes_of_its_stacks() {
 async fn operator_creates_a_limited_number_of_volumes() {
     let (_, ci) = setup().await;
     for n in 0..16 {
-        restore::restore(&ci, request("shop_data", &format!("shop_{n}"))).await.unwrap();
+        restore::restore(&ci, &reader(), request("shop_data", &format!("shop_{n}"))).await.unwrap();
     }
-    assert!(is_denied(restore::restore(&ci, request("shop_data", "shop_more")).await));
+    assert!(is_denied(restore::restore(&ci, &reader(), request("shop_data", "shop_more")).await));
 }
 
 #[tokio::test]
@@ -97,7 +100,7 @@ async fn only_admins_read_the_commands_of_operations() {
         before: "hunter2".into(),
         ..Default::default()
     };
-    backup::back_up(&root, request).await.unwrap();
+    volume_backup::back_up(&root, request).await.unwrap();
     for (client, is_visible) in [(None, true), (ci.client.as_ref(), false)] {
         let mut response = list::list(&root, ListVolumesRequest::default()).await.unwrap();
         redact::response(&mut response, client);

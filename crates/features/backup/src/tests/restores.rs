@@ -6,8 +6,8 @@ use futures::future::BoxFuture;
 use swarm_api::time::from_nanos;
 
 use super::*;
-use crate::control::context::BackupReader;
-use crate::control::volume::restore;
+use crate::BackupReader;
+use crate::restore;
 
 /// Reader for which each repository has the backups `aa1` and `aa2`, except that of the volume `locked`.
 struct TwoBackups;
@@ -32,9 +32,8 @@ impl BackupReader for TwoBackups {
     }
 }
 
-pub fn with_backups(mut context: ControlContext) -> ControlContext {
-    context.backup_reader = Some(Arc::new(TwoBackups));
-    context
+pub fn reader() -> Arc<dyn BackupReader> {
+    Arc::new(TwoBackups)
 }
 
 pub fn request(volume: &str, to: &str) -> RestoreVolumeRequest {
@@ -43,7 +42,7 @@ pub fn request(volume: &str, to: &str) -> RestoreVolumeRequest {
 
 #[tokio::test]
 async fn selects_the_backup_before_changing_anything() {
-    let context = with_backups(cluster().await);
+    let context = cluster().await;
     add_volume(&context, "data").await;
     let at = |time| RestoreVolumeRequest { at: Some(from_nanos(time)), ..request("data", "") };
     let id = |id: &str| RestoreVolumeRequest { backup_id: id.into(), ..request("data", "") };
@@ -54,12 +53,12 @@ async fn selects_the_backup_before_changing_anything() {
         (id("aa"), "ambiguous"),
         (id("b"), "backup b not found"),
     ] {
-        let error = message(restore::restore(&context, request).await);
+        let error = message(restore::restore(&context, &reader(), request).await);
         assert!(error.contains(expected), "{error}");
     }
     assert_eq!(context.store.view().version(), version);
     for (request, expected) in [(request("data", ""), "aa2"), (at(19), "aa1"), (id("aa1"), "aa1")] {
-        restore::restore(&context, request).await.unwrap();
+        restore::restore(&context, &reader(), request).await.unwrap();
         let operation = stored(&context, "data").operation.unwrap();
         assert_eq!((&*operation.backup_id, &*operation.node_id), (expected, "a"));
         cancel(&context, "data").await.unwrap();
@@ -68,13 +67,14 @@ async fn selects_the_backup_before_changing_anything() {
 
 #[tokio::test]
 async fn volumes_of_a_lost_node_are_restored_to_the_same_node() {
-    let context = with_backups(cluster().await);
+    let context = cluster().await;
     create_service(&context, with_mounts("db", 1, &["src=data", "src=wal"])).await.unwrap();
     add_volume(&context, "data").await;
     set_down(&context, "a").await;
     let first = RestoreVolumeRequest { node: "c".into(), ..request("data", "") };
-    restore::restore(&context, first).await.unwrap();
-    let created = restore::restore(&context, request("wal", "")).await.unwrap().volumes.remove(0);
+    restore::restore(&context, &reader(), first).await.unwrap();
+    let created =
+        restore::restore(&context, &reader(), request("wal", "")).await.unwrap().volumes.remove(0);
     let operation = created.operation.unwrap();
     assert_eq!((&*created.node_id, &*operation.node_id), ("", "c"));
     assert!(operation.generation > created.generation);
@@ -82,34 +82,34 @@ async fn volumes_of_a_lost_node_are_restored_to_the_same_node() {
 
 #[tokio::test]
 async fn excluded_node_cannot_attract_a_restore_by_reporting_the_name() {
-    let context = with_backups(cluster().await);
+    let context = cluster().await;
     let mut spec = with_mounts("db", 1, &["src=data"]);
     spec.task.as_mut().unwrap().placement.get_or_insert_default().constraints =
         vec!["node.id==b".into()];
     create_service(&context, spec).await.unwrap();
     let local = LocalVolume { name: "data".into(), ..Default::default() };
     edit::<Node>(&context, "c", |node| node.volumes = vec![local.clone()]).await;
-    restore::restore(&context, request("data", "")).await.unwrap();
+    restore::restore(&context, &reader(), request("data", "")).await.unwrap();
     assert_eq!(stored(&context, "data").operation.unwrap().node_id, "b");
 }
 
 #[tokio::test]
 async fn replacing_another_volume_requires_force() {
-    let context = with_backups(cluster().await);
+    let context = cluster().await;
     add_volume(&context, "managed").await;
     let local = LocalVolume { name: "plain".into(), ..Default::default() };
     edit::<Node>(&context, "c", |node| node.volumes = vec![local.clone()]).await;
 
     for name in ["managed", "plain"] {
-        let error = message(restore::restore(&context, request("data", name)).await);
+        let error = message(restore::restore(&context, &reader(), request("data", name)).await);
         assert!(error.contains("already exists"), "{error}");
 
         let forced = RestoreVolumeRequest { force: true, ..request("data", name) };
-        restore::restore(&context, forced).await.unwrap();
+        restore::restore(&context, &reader(), forced).await.unwrap();
         assert!(!stored(&context, name).operation.unwrap().create_only);
     }
 
-    restore::restore(&context, request("data", "new")).await.unwrap();
+    restore::restore(&context, &reader(), request("data", "new")).await.unwrap();
     assert!(stored(&context, "new").operation.unwrap().create_only);
 }
 
@@ -131,11 +131,11 @@ impl BackupReader for RacingReader {
 
 #[tokio::test]
 async fn volume_created_during_the_request_is_not_replaced() {
-    let mut context = cluster().await;
+    let context = cluster().await;
     let other = with_request_id(&context, "create_volume", "r1");
-    context.backup_reader = Some(Arc::new(RacingReader(other)));
+    let racing: Arc<dyn BackupReader> = Arc::new(RacingReader(other));
 
-    let error = message(restore::restore(&context, request("data", "copy")).await);
+    let error = message(restore::restore(&context, &racing, request("data", "copy")).await);
     assert!(error.contains("already exists"), "{error}");
     assert_eq!(stored(&context, "copy").operation, None);
 }

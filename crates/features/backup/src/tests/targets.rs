@@ -17,7 +17,7 @@ pub fn create_request(name: &str) -> SetBackupTargetRequest {
 async fn credentials_survive_updates_and_are_not_returned() {
     let context = cluster().await;
     let update = SetBackupTargetRequest { credentials: None, update: true, ..create_request("s3") };
-    backup_target::set(&context, update).await.unwrap();
+    target::set(&context, update).await.unwrap();
     let rotation = UpdateClusterRequest {
         rotate_data_key: true,
         rotate_recovery_key: true,
@@ -26,7 +26,7 @@ async fn credentials_survive_updates_and_are_not_returned() {
     let returned = cluster::update(&context, rotation).await.unwrap().cluster.unwrap();
     assert_eq!((returned.backup_targets.len(), returned.keys), (1, None));
     let request = GetBackupRepositoryRequest { target: "s3".into(), volume: "data".into() };
-    let response = backup_target::get_repository(&context, request).await.unwrap();
+    let response = target::get_repository(&context, request).await.unwrap();
     let credentials = response.repository.unwrap().credentials.unwrap();
     assert_eq!(credentials.password, swarm_ca::repository_password("password", "volumes/data"));
     assert_eq!(credentials.secret_access_key, "secret");
@@ -48,7 +48,7 @@ async fn rejects_invalid_targets() {
     for (change, expected) in cases {
         let mut request = create_request("new");
         change(request.target.as_mut().unwrap(), request.credentials.as_mut().unwrap());
-        let error = message(backup_target::set(&context, request).await);
+        let error = message(target::set(&context, request).await);
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -58,9 +58,8 @@ async fn target_in_use_cannot_be_removed() {
     let context = cluster().await;
     let spec = with_mounts("db", 0, &["src=data,volume-label=swarm.backup.target=s3"]);
     create_service(&context, spec).await.unwrap();
-    let remove = async || {
-        backup_target::remove(&context, RemoveBackupTargetRequest { name: "s3".into() }).await
-    };
+    let remove =
+        async || target::remove(&context, RemoveBackupTargetRequest { name: "s3".into() }).await;
     assert_eq!(message(remove().await), "backup target s3 is in use by service db");
     service::remove(&context, RemoveServiceRequest { service: "db".into() }).await.unwrap();
     remove().await.unwrap();

@@ -1,22 +1,14 @@
 //! Checks that the services with a canary configuration have routes whose requests can be compared.
 
-use std::collections::BTreeSet;
-
 use swarm_access::error::ApiError;
-use swarm_api::route::effective_routes;
-use swarm_api::{BackendProtocol, Service};
+use swarm_api::Service;
+use swarm_control::service::canary::http_ports;
 use swarm_raft_store::Transaction;
 
 /// Rejects a change after which a release could not compare the versions. Routes from labels must be up to date.
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     tx.changes::<Service>()
         .try_for_each(|(old, new)| new.map_or(Ok(()), |new| check_service(old, new)))
-}
-
-/// Returns the container ports whose requests the proxies can measure.
-pub fn http_ports(service: &Service) -> BTreeSet<u32> {
-    let routes = effective_routes(service).iter();
-    routes.filter(|r| r.protocol() != BackendProtocol::TlsPassthrough).map(|r| r.port).collect()
 }
 
 fn check_service(old: Option<&Service>, service: &Service) -> Result<(), ApiError> {

@@ -4,16 +4,18 @@ use swarm_access::error::ApiError;
 use swarm_api::{
     GetCanaryRequest, GetCanaryResponse, PromoteServiceRequest, PromoteServiceResponse, Service,
 };
+use swarm_control::context::ControlContext;
 
-use super::context::ControlContext;
+use super::CanaryStatuses;
 
 pub async fn get(
     context: &ControlContext,
+    statuses: &CanaryStatuses,
     request: GetCanaryRequest,
 ) -> Result<GetCanaryResponse, ApiError> {
     let view = context.view().await?;
     let service = view.resolve::<Service>(&request.service)?;
-    Ok(GetCanaryResponse { status: context.canaries.get(&view, service) })
+    Ok(GetCanaryResponse { status: statuses.get(&view, service) })
 }
 
 /// Requests the promotion, which the reconciler then performs.

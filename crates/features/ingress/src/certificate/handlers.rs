@@ -7,12 +7,11 @@ use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::time::{nanos, to_nanos};
 use swarm_api::*;
+use swarm_control::context::ControlContext;
+use swarm_control::redact;
 use swarm_raft_store::View;
 
-use super::context::ControlContext;
-use super::redact;
-
-pub(super) async fn list(
+pub(crate) async fn list(
     context: &ControlContext,
     request: ListCertificatesRequest,
 ) -> Result<ListCertificatesResponse, ApiError> {
@@ -46,7 +45,7 @@ fn services_by_host(view: &View) -> BTreeMap<&str, Vec<String>> {
     by_host
 }
 
-pub(super) async fn renew(
+pub(crate) async fn renew(
     context: &ControlContext,
     request: RenewRouteCertificateRequest,
 ) -> Result<RenewRouteCertificateResponse, ApiError> {

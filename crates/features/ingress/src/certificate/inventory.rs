@@ -16,6 +16,7 @@ use swarm_ca::http::HttpAuthority;
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_identity::http_authority;
 use swarm_raft_store::{Action, Change, Store, StoreError, Transaction, View};
 
 use super::source::{self, SecretPair};
@@ -81,10 +82,10 @@ pub(super) async fn pass(store: &Store, now: SystemTime) -> Result<bool, ApiErro
     let Some(cluster) = view.cluster() else {
         return Ok(false);
     };
-    let Some(authority) = source::authority(cluster) else {
+    let Some(authority) = http_authority::authority(cluster) else {
         let create = store.transact(unix_nanos(now), |tx| {
             let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(false) };
-            source::add_authority(&mut cluster, now).map_err(internal)?;
+            http_authority::add_authority(&mut cluster, now).map_err(internal)?;
             tx.update(cluster)?;
             Ok::<_, ApiError>(true)
         });

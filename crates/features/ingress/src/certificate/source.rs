@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::SystemTime;
 
 use swarm_api::certificate::{is_in_domain, is_required};
 use swarm_api::route::effective_routes;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_api::{CertificateIssuer, Cluster, IssuedCertificate, RouteCertificate, Secret, Service};
-use swarm_ca::CaError;
-use swarm_ca::http::{HttpAuthority, covers, parse_certificate};
+use swarm_ca::http::{covers, parse_certificate};
 use swarm_raft_store::View;
 
 /// Domains that public CAs do not issue certificates for.
@@ -105,22 +103,4 @@ impl<'a> SecretPair<'a> {
         };
         Err(format!("the certificate in secret {} {problem}", self.name))
     }
-}
-
-/// Returns the cluster's CA for routes, if it exists.
-pub(super) fn authority(cluster: &Cluster) -> Option<HttpAuthority> {
-    let certificate_pem = cluster.certificates.as_ref()?.ca_pem.clone();
-    let key_pem = cluster.keys.as_ref()?.certificates.as_ref()?.ca_key_pem.clone().into();
-    (!certificate_pem.is_empty()).then_some(HttpAuthority { certificate_pem, key_pem })
-}
-
-/// Generates the cluster's CA for routes, unless it exists.
-pub(crate) fn add_authority(cluster: &mut Cluster, now: SystemTime) -> Result<(), CaError> {
-    if authority(cluster).is_none() {
-        let HttpAuthority { certificate_pem, key_pem } = HttpAuthority::generate(&cluster.id, now)?;
-        cluster.certificates.get_or_insert_default().ca_pem = certificate_pem;
-        let keys = cluster.keys.get_or_insert_default().certificates.get_or_insert_default();
-        keys.ca_key_pem = key_pem.to_string();
-    }
-    Ok(())
 }

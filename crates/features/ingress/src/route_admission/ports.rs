@@ -3,11 +3,11 @@
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Cluster, HttpSettings, Node, NodeRole, PortConfig, Service};
+use swarm_control::daemon_port::daemon_port_purpose;
 use swarm_orchestrator::http_port;
 use swarm_raft_store::{Transaction, View};
 
 use super::Locate;
-use crate::control::daemon_port::daemon_port_purpose;
 
 const REMEDY: &str = "'swarmctl update --http-port N --https-port N'";
 

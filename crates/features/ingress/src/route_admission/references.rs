@@ -6,10 +6,10 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::{AuthResolver, effective_routes, htpasswd};
 use swarm_api::{ApiClient, HttpRoute, Secret, Service};
+use swarm_control::operator::check_readable;
 use swarm_raft_store::{Transaction, View};
 
 use super::Locate;
-use crate::control::operator::check_readable;
 
 /// Checks the routes of the `changed` services, each with its state before the transaction.
 pub fn check(

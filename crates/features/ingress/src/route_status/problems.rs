@@ -1,11 +1,11 @@
 //! Reports the routes that cannot serve requests.
 
 use swarm_api::{RouteState, RouteStatus, Service};
+use swarm_control::service::problems::SERVICE_DEGRADED;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
 use super::{Inspector, NO_PROXY, has_proxy_node};
-use crate::control::service::problems::SERVICE_DEGRADED;
 
 const ROUTE_WITHOUT_ENDPOINTS: Kind = Kind::new(
     "route-without-endpoints",

@@ -1,6 +1,5 @@
 //! Admission of canary releases, and requests that change one in progress.
 
-use super::services::{create_service, spec, update_request};
 use super::*;
 
 fn canary_spec(image: &str, replicas: u64) -> ServiceSpec {
@@ -39,7 +38,7 @@ async fn stable_spec_remains_the_rollback_target() {
 
     let promote = |spec_version| {
         let request = PromoteServiceRequest { service: "web".into(), spec_version };
-        crate::control::canary::promote(&context, request)
+        crate::canary::handlers::promote(&context, request)
     };
     let error = promote(Some(first.spec_version)).await.unwrap_err().to_string();
     assert!(error.contains("another version is under test"), "{error}");

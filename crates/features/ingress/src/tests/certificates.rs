@@ -33,12 +33,12 @@ async fn set_provider(context: &ControlContext, domain: &str) {
     let kind = Some(swarm_api::dns_provider::Kind::Cloudflare(CloudflareProvider {}));
     let provider = Some(DnsProvider { domain: domain.into(), kind, ..Default::default() });
     let request = SetDnsProviderRequest { provider, secret: SECRET.into() };
-    crate::control::dns_provider::set(context, request).await.unwrap();
+    crate::dns_provider::set(context, request).await.unwrap();
 }
 
 async fn renew(context: &ControlContext) -> Result<RenewRouteCertificateResponse, ApiError> {
     let request = RenewRouteCertificateRequest { certificate: "example.com".into() };
-    crate::control::certificate::renew(context, request).await
+    crate::certificate::handlers::renew(context, request).await
 }
 
 fn retry_at(context: &ControlContext) -> Option<i64> {
@@ -51,7 +51,7 @@ async fn certificate_keys_are_not_returned() {
     let context = test_context().await;
     let stored = add_certificate(&context, CertificateProblem::Dns).await;
     set_provider(&context, "Example.com").await;
-    let listed = crate::control::certificate::list(&context, ListCertificatesRequest::default())
+    let listed = crate::certificate::handlers::list(&context, ListCertificatesRequest::default())
         .await
         .unwrap();
     let responses = [
@@ -84,7 +84,7 @@ async fn only_rate_limit_outlasts_new_settings_and_renewal() {
 
     let account = AcmeAccount { directory_url: "https://other".into(), ..Default::default() };
     let switch = context.write(|tx| {
-        crate::control::acme::update_settings(tx, None, |settings, _| {
+        crate::acme_account::update_settings(tx, None, |settings, _| {
             settings.account = Some(account.clone());
             Ok(())
         })

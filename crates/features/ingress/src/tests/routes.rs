@@ -3,7 +3,6 @@
 use swarm_api::route::{effective_routes, parse};
 use swarm_problem::Check;
 
-use super::super::operators::root_and_operator;
 use super::*;
 
 const HASH: &str = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=";
@@ -213,7 +212,7 @@ async fn operator_cannot_multiply_secrets_and_patterns_with_routes() {
     let users = |count: usize| format!("ann:{HASH}\n").repeat(count).into_bytes();
     let annotations = labeled("shop_users", "shop");
     let spec = Some(SecretSpec { annotations, data: users(1), ..Default::default() });
-    crate::control::secret::create(&operator, CreateSecretRequest { spec }).await.unwrap();
+    swarm_control::secret::create(&operator, CreateSecretRequest { spec }).await.unwrap();
     let protected = repeated("shop_web", 100, ",basic-auth-secret=shop_users");
     assert_eq!(create(&operator, protected).await, "");
     let grow = operator.write(|tx| {
@@ -276,7 +275,7 @@ async fn stack_diff_hides_password_hashes() {
     });
     let count_hashes = |client: Option<&ApiClient>| {
         let changes =
-            crate::control::stack::diff::between_manifests(client, "shop", [&before, &after]);
+            swarm_control::stack::diff::between_manifests(client, "shop", [&before, &after]);
         format!("{changes:?}").matches(HASH).count()
     };
     assert_eq!([count_hashes(None), count_hashes(operator.client.as_ref())], [2, 0]);

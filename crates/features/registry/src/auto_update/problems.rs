@@ -4,8 +4,6 @@ use swarm_api::{EventType, Service};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
-use crate::control::service::auto_update::failure;
-
 const AUTO_UPDATE_FAILED: Kind = Kind::new(
     "auto-update-failed",
     Severity::Warning,
@@ -27,4 +25,20 @@ impl Check<View> for ImageUpdates {
             }
         }
     }
+}
+
+/// Describes why the last check of the service failed, and returns the remedy.
+fn failure(service: &Service) -> Option<(String, &'static str)> {
+    let (error, status) = (service.auto_update_error()?, service.auto_update_status.as_ref()?);
+    Some(match status.rejected_image.is_empty() {
+        true => (
+            format!("cannot check for a new image: {error}"),
+            "check the range and that the managers can reach the registry; deploy with \
+             --with-registry-auth if it requires credentials",
+        ),
+        false => (
+            format!("cannot deploy the new image: {error}"),
+            "the next check deploys the image once it satisfies the trust policy",
+        ),
+    })
 }

@@ -4,21 +4,17 @@ use std::time::Duration;
 
 use swarm_access::audit::Recorder;
 use swarm_access::error::ApiError;
-use swarm_access::managers::Managers;
 use swarm_api::audit::OUTCOME_DONE;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::{
     AuditEvent, Cluster, ExpireImagesRequest, Node, RegistryCollection, RegistryGarbage,
     RegistryRetention, sanitize,
 };
-use swarm_ca::Credentials;
-use swarm_controller::clock::Clock;
+use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_raft_store::{Change, Store, Transaction, View};
+use swarm_raft_store::{Change, Transaction, View};
 
 use super::storage::Storage;
-use crate::admission::Admission;
-use crate::control::context::{ControlContext, stored_cluster};
 
 /// Time for deployments that resolved an image before its removal to commit, so that the sweep restores the image.
 const DEPLOYMENT_DELAY: Duration = Duration::from_secs(2);
@@ -95,27 +91,12 @@ pub(crate) fn last(view: &View) -> Option<&RegistryCollection> {
 
 /// The job that runs scheduled collections.
 pub(crate) struct GarbageCollector {
-    context: ControlContext,
-    recorder: Recorder,
-    node_id: String,
+    pub context: ControlContext,
+    pub recorder: Recorder,
+    pub node_id: String,
 }
 
 impl GarbageCollector {
-    pub(crate) fn new(
-        store: Store,
-        managers: Managers,
-        clock: Clock,
-        credentials: Credentials,
-        recorder: Recorder,
-        admission: Admission,
-    ) -> Self {
-        let node_id = credentials.identity().node_id.clone();
-        let mut context = ControlContext::new(store, managers, clock);
-        context.credentials = Some(credentials);
-        context.set_admission(admission);
-        Self { context, recorder, node_id }
-    }
-
     fn audit(&self, garbage: &RegistryGarbage) {
         let view = self.context.store.view();
         let node = view.get::<Node>(&self.node_id).map_or(&*self.node_id, Node::trusted_name);

@@ -7,19 +7,17 @@ use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
 use swarm_api::registry_storage_client::RegistryStorageClient;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::{Node, NodeState, RegistryStorageRequest, Service, Task, TaskState};
+use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::View;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
-
-use crate::admission::Admission;
-use crate::control::context::{ControlContext, stored_cluster};
 
 /// The files of one running registry task. Replicas share their storage.
 pub struct Storage {
     channel: Channel,
     task_id: String,
     node_name: String,
-    admission: Admission,
+    context: ControlContext,
 }
 
 impl Storage {
@@ -34,8 +32,7 @@ impl Storage {
         let channel = channel.map_err(|error| {
             ApiError::Conflict(format!("failed to connect to node {node_name}: {error}"))
         })?;
-        let admission = context.admission.clone();
-        Ok(Self { channel, task_id: task.id.clone(), node_name, admission })
+        Ok(Self { channel, task_id: task.id.clone(), node_name, context: context.clone() })
     }
 
     pub fn client(&self) -> RegistryStorageClient<Channel> {
@@ -45,7 +42,7 @@ impl Storage {
 
     /// Returns a request with the images that are in use in `view` or are being admitted.
     pub fn request(&self, view: &View) -> RegistryStorageRequest {
-        let uses = super::uses::collect(view, &self.admission.pending_images());
+        let uses = super::uses::collect(view, &self.context.admission().pending_images());
         RegistryStorageRequest { task_id: self.task_id.clone(), uses }
     }
 

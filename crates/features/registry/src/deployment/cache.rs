@@ -3,10 +3,10 @@
 use swarm_access::error::ApiError;
 use swarm_api::stack::REGISTRY_CACHE_PREFIX;
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
 
 use super::instance::{self, Instance};
 use super::{files, hosts, service_spec};
-use crate::control::context::{ControlContext, stored_cluster};
 
 /// Maximum number of caches. The full list is sent to every node.
 const MAX_CACHES: usize = 16;

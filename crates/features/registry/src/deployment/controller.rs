@@ -7,13 +7,13 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::{Cluster, Meta, Node, Service, Task};
+use swarm_control::context::ControlContext;
 use swarm_controller::changes::{Tasks, affects};
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, View};
 
 use super::hosts;
 use super::instance::Instance;
-use crate::control::context::ControlContext;
 
 /// Delay after a change, so that a joining manager causes one restart of the registry, and not one per reported name.
 const SETTLE_DELAY: Duration = Duration::from_secs(1);

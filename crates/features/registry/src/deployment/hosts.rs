@@ -7,7 +7,7 @@ use swarm_api::{Cluster, Node, NodeRole, name};
 use swarm_raft_store::View;
 use swarm_reference::ImageRef;
 
-use crate::control::registry_content::uses;
+use crate::content::uses;
 
 /// Names that reach the registry on every node.
 pub const LOOPBACK_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];

@@ -8,13 +8,13 @@ use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::*;
 use swarm_ca::http::{HttpAuthority, parse_certificate};
 use swarm_ca::registry::{VALIDITY, generate_authority, issue_certificate};
+use swarm_control::context::{ControlContext, stored_cluster};
+use swarm_control::secret_config::{self, SecretOrConfig};
+use swarm_control::service::declarative::{self, ServiceApplier};
+use swarm_control::service::{self, ports};
 use swarm_raft_store::{Transaction, View};
 
 use super::{files, hosts, service_spec};
-use crate::control::context::{ControlContext, stored_cluster};
-use crate::control::secret_config::{self, SecretOrConfig};
-use crate::control::service::declarative::{self, ServiceApplier};
-use crate::control::service::{self, ports};
 
 /// Remaining validity at which a server certificate is renewed.
 const RENEW_BEFORE: Duration = Duration::from_secs(VALIDITY.as_secs() / 3);

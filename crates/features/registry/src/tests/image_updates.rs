@@ -6,13 +6,15 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_access::audit::Recorder;
+use swarm_control::image_query::ImageQuery;
+use swarm_control::write::ImageAdmission;
 use swarm_controller::Controller as _;
 use swarm_problem::Check;
+use swarm_raft_store::View;
 
 use super::*;
 use crate::auto_update::problems::ImageUpdates;
 use crate::auto_update::{ImageRegistry, ImageUpdater};
-use crate::image_query::ImageQuery;
 
 /// Maps each tag to the digit that makes up its digest.
 #[derive(Default)]
@@ -37,12 +39,22 @@ impl ImageRegistry for FakeRegistry {
     }
 }
 
-fn digest(digit: char) -> String {
-    format!("sha256:{}", digit.to_string().repeat(64))
-}
+/// Admits only this image.
+#[derive(Clone)]
+struct SignedImage(String);
 
-pub(super) fn pinned(tag: &str, digit: char) -> String {
-    format!("app:{tag}@{}", digest(digit))
+impl ImageAdmission for SignedImage {
+    fn for_request(&self, _: Option<String>) -> Arc<dyn ImageAdmission> {
+        Arc::new(self.clone())
+    }
+
+    fn admit(&self, view: &View, service: &mut Service) -> Result<(), ApiError> {
+        let policy = view.cluster().unwrap().trust_evaluator().unwrap();
+        match policy.service_violations(service).into_iter().find(|v| v.image != self.0) {
+            Some(violation) => Err(ApiError::Untrusted(String::new(), Box::new(violation))),
+            None => Ok(()),
+        }
+    }
 }
 
 fn following(policy: &str, image: String) -> StackSpec {
@@ -52,18 +64,12 @@ fn following(policy: &str, image: String) -> StackSpec {
     })
 }
 
-pub(super) fn current_image(context: &ControlContext) -> String {
-    container(&mut stored::<Service>(context, "shop_web").spec.unwrap()).image.clone()
-}
-
 /// Runs one check against a registry with these tags, and returns the resulting image.
 async fn check(context: &ControlContext, tags: &[(&str, char)]) -> String {
     let tags = tags.iter().map(|(tag, digit)| ((*tag).to_owned(), *digit)).collect();
     let updater = ImageUpdater {
-        store: context.store.clone(),
-        clock: context.clock.clone(),
+        context: context.clone(),
         registry: Arc::new(FakeRegistry(Mutex::new(tags))),
-        admission: context.admission.clone(),
         recorder: Recorder::default(),
         node_id: String::new(),
     };
@@ -183,13 +189,18 @@ async fn rejects_images_that_cannot_be_followed() {
 
 #[tokio::test(start_paused = true)]
 async fn unsigned_image_is_reported_and_deployed_once_it_is_signed() {
-    let fixture = super::trust::fixture::Fixture::enforcing().await;
-    let context = &fixture.root;
+    let context = &mut test_context().await;
+    context.write_checks.set_admission(SignedImage(pinned("1", 'a')));
+    let rule = TrustRule { prefix: "*".into(), keys: vec!["release".into()], ..Default::default() };
+    let mut cluster = context.store.view().cluster().cloned().unwrap();
+    cluster.trust_policy = Some(TrustPolicy { rules: vec![rule], ..Default::default() });
+    context.store.transact(0, |tx| tx.update(cluster.clone())).await.unwrap();
+
     deploy(context, following("digest", pinned("1", 'a'))).await.unwrap();
     assert_eq!(check(context, &[("1", 'c')]).await, pinned("1", 'a'));
     let problem = ImageUpdates.problems(&context.store.view(), 0).remove(0).cause;
     assert!(problem.starts_with("cannot deploy the new image: image app:1@sha256:c"), "{problem}");
-    fixture.registry.0.lock().signed.insert('c');
+    context.write_checks.set_admission(SignedImage(pinned("1", 'c')));
     assert_eq!(check(context, &[("1", 'c')]).await, pinned("1", 'c'));
     assert!(ImageUpdates.problems(&context.store.view(), 0).is_empty());
 }

@@ -3,8 +3,8 @@
 use swarm_api::time::{from_nanos, nanos, to_proto};
 
 use super::*;
-use crate::control::registry_content::collection::next_due;
-use crate::control::registry_content::{parse_name, retention, uses};
+use crate::content::collection::next_due;
+use crate::content::{parse_name, retention, uses};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -3,7 +3,7 @@
 use swarm_ca::http::parse_certificate;
 
 use super::*;
-use crate::control::registry::{cache, controller};
+use crate::deployment::{cache, controller};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -15,7 +15,7 @@ fn options(port: u32) -> Option<RegistryServiceOptions> {
 async fn create(context: &ControlContext, names: &[&str]) -> Result<String, ApiError> {
     let names = names.iter().map(|name| (*name).to_owned()).collect();
     let request = CreateRegistryRequest { options: options(5000), names };
-    Ok(registry::create(context, request).await?.service_id)
+    Ok(deployment::create(context, request).await?.service_id)
 }
 
 async fn create_cache(
@@ -174,7 +174,7 @@ async fn restores_service_and_secrets_with_changes_of_admin() {
     assert_eq!(spec.container().unwrap().env, ["A=1"]);
     assert_eq!((spec.container().unwrap().secrets.len(), spec.ports()[0].published), (3, 5000));
 
-    registry::remove(&context, RemoveRegistryRequest {}).await.unwrap();
+    deployment::remove(&context, RemoveRegistryRequest {}).await.unwrap();
     reconcile(&context).await;
     assert_eq!(context.store.view().all::<Service>().count() + secret_names(&context).len(), 0);
 }
@@ -184,7 +184,7 @@ async fn stores_single_registry_and_redacts_password() {
     let context = test_context().await;
     create(&context, &[]).await.unwrap();
 
-    let response = registry::get(&context, GetRegistryRequest {}).await.unwrap();
+    let response = deployment::get(&context, GetRegistryRequest {}).await.unwrap();
     assert!(!response.registry.unwrap().auth.unwrap().password.is_empty());
     let cluster = cluster::get(&context, GetClusterRequest {}).await.unwrap().cluster.unwrap();
     assert!(cluster.registry.unwrap().auth.unwrap().password.is_empty());
@@ -192,7 +192,7 @@ async fn stores_single_registry_and_redacts_password() {
     let error = create(&context, &[]).await.unwrap_err().to_string();
     assert!(error.contains("already has a registry at localhost:5000"), "{error}");
 
-    registry::remove(&context, RemoveRegistryRequest {}).await.unwrap();
+    deployment::remove(&context, RemoveRegistryRequest {}).await.unwrap();
     create(&context, &[]).await.unwrap();
 }
 
@@ -229,7 +229,7 @@ async fn caches_are_validated_redacted_and_removed_independently() {
     assert_eq!(hub.url, "https://registry-1.docker.io");
     assert!(hub.auth.as_ref().unwrap().password.is_empty() && cluster.keys.is_none());
 
-    registry::remove(&context, RemoveRegistryRequest {}).await.unwrap();
+    deployment::remove(&context, RemoveRegistryRequest {}).await.unwrap();
     let expected = ["pem", "users", "yml"].map(|suffix| format!("{}.{suffix}", hub.service));
     assert_eq!(secret_names(&context), expected);
     let request = RemoveRegistryCacheRequest { upstream: "docker.io".into() };

@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use swarm_access::error::ApiError;
 use swarm_api::trust::{Evaluator, MAX_ADMISSION_TIME};
 use swarm_api::{Cluster, ImageEvidence, TrustPolicy};
+use swarm_control::image_query::ImageQuery;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::pending::PendingGuard;
 use super::{Admission, unresolved};
-use crate::image_query::ImageQuery;
 
 /// Maximum number of images that one request verifies concurrently.
 const CONCURRENCY: usize = 8;

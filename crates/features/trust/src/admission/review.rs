@@ -1,19 +1,22 @@
 //! The admission of one request: its transaction, and the evidence that was collected for it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_access::error::ApiError;
 use swarm_api::trust::{self, Evaluator, Violation};
 use swarm_api::{Cluster, FailureAction, ImageEvidence, Service, ServiceSpec, mount};
+use swarm_control::image_query::ImageQuery;
+use swarm_control::write::{ImageAdmission, TransactionBody};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, Transaction, View};
 use tokio::time::{Instant, timeout_at};
 
 use super::collection::{Collected, Collection, Lookup};
 use super::{Admission, unresolved};
-use crate::image_query::ImageQuery;
 
 /// Time after which a request asks its client to retry. Less than the timeout of one attempt.
 const RESPONSE_TIME: Duration = Duration::from_secs(4);
@@ -21,7 +24,6 @@ const RESPONSE_TIME: Duration = Duration::from_secs(4);
 const MAX_COLLECTIONS: usize = 3;
 
 /// Admission state of one request.
-#[derive(Default)]
 pub(crate) struct Review {
     admission: Admission,
     /// Identifies the request across retries. Empty if the caller does not retry.
@@ -43,21 +45,15 @@ impl Review {
         Self { admission: admission.clone(), key, state: Mutex::default() }
     }
 
-    /// Returns a review for a dry run of the same request, which does not affect the metrics.
-    pub fn for_simulation(&self) -> Self {
-        let admission = Admission { violations: Default::default(), ..self.admission.clone() };
-        Self::new(&admission, self.key.clone())
-    }
-
     /// Runs `body` as a transaction, which is committed only if [`Self::admit`] had all the evidence that it needs. The
     /// registry is thus contacted only for requests that pass all other checks.
-    pub async fn transact<R: Send>(
+    async fn commit(
         &self,
         store: &Store,
         clock: &Clock,
         request_id: &str,
-        body: &mut (dyn FnMut(&mut Transaction) -> Result<R, ApiError> + Send),
-    ) -> Result<R, ApiError> {
+        body: TransactionBody<'_>,
+    ) -> Result<(), ApiError> {
         let respond_at = Instant::now() + RESPONSE_TIME;
         let mut collection = self.admission.suspended.take(&self.key);
         let mut collected = Collected::new();
@@ -88,72 +84,6 @@ impl Review {
         }
         let message = "the services changed while their images were verified: try again";
         Err(ApiError::Conflict(message.into()))
-    }
-
-    /// Returns whether evidence has been collected for the running transaction.
-    pub fn has_evidence(&self) -> bool {
-        !self.state.lock().collected.is_empty()
-    }
-
-    /// Replaces the tags in `spec` with the digests that were verified, so that the tasks run nothing else.
-    pub fn pin(&self, spec: &mut ServiceSpec) {
-        let Some(container) = spec.task.as_mut().and_then(|task| task.container.as_mut()) else {
-            return;
-        };
-        let mounts = container.mounts.iter_mut().filter(|m| m.r#type() == mount::Type::Image);
-        for image in mounts.map(|mount| &mut mount.source).chain([&mut container.image]) {
-            if let Some(pinned) = self.pinned(image) {
-                *image = pinned;
-            }
-        }
-    }
-
-    /// Returns the reference with which [`Self::pin`] replaces `image`.
-    pub fn pinned(&self, image: &str) -> Option<String> {
-        trust::pin(image, self.state.lock().collected.get(image)?)
-    }
-
-    /// Returns the reference that [`Self::pin`] has replaced with `image`.
-    pub fn unpinned(&self, image: &str) -> Option<String> {
-        let state = self.state.lock();
-        let is_source = |(name, evidence): &(&String, &ImageEvidence)| {
-            trust::pin(name, evidence).as_deref() == Some(image)
-        };
-        state.collected.iter().find(is_source).map(|(name, _)| name.clone())
-    }
-
-    /// Checks the images of a service that is about to start tasks, and stores their evidence with it. Must be called within
-    /// [`Self::transact`], after [`Self::pin`].
-    pub fn admit(&self, view: &View, service: &mut Service) -> Result<(), ApiError> {
-        let Some(evaluator) = view.cluster().and_then(Cluster::trust_evaluator) else {
-            return Ok(());
-        };
-        // A stopped service that resumes a canary release also starts tasks of its stable version.
-        let was_stopped = view.get::<Service>(&service.id).is_some_and(Service::is_stopped);
-        let stable =
-            service.previous_spec.as_ref().filter(|_| was_stopped && service.canary.is_some());
-        for image in [images(service.spec.as_ref()), images(stable)].concat() {
-            if !self.update_evidence(&evaluator, service, &image) {
-                continue;
-            }
-            match evaluator.service_violation(service, &image) {
-                Some(violation) if violation.is_enforced() => {
-                    let subject = format!("service {}", service.spec_name());
-                    return Err(ApiError::Untrusted(subject, Box::new(violation)));
-                }
-                warning => self.state.lock().warnings.extend(warning),
-            }
-        }
-        // An automatic rollback cannot collect evidence, and the previous image may be older than its rule.
-        let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
-        if config.is_some_and(|config| config.failure_action() == FailureAction::FailureRollback) {
-            for image in images(service.previous_spec.as_ref()) {
-                if image.contains('@') && evaluator.service_violation(service, &image).is_some() {
-                    self.update_evidence(&evaluator, service, &image);
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Gives `service` the evidence that the rule of `image` requires. Returns false if it must be collected first.
@@ -211,6 +141,92 @@ impl Review {
             Some(ApiError::Untrusted(_, violation)) => self.admission.count(violation),
             Some(_) => {}
         }
+    }
+}
+
+impl ImageAdmission for Review {
+    fn for_request(&self, retry_key: Option<String>) -> Arc<dyn ImageAdmission> {
+        Arc::new(Self::new(&self.admission, retry_key.unwrap_or_default()))
+    }
+
+    fn for_simulation(&self) -> Arc<dyn ImageAdmission> {
+        // A dry run does not affect the metrics.
+        let admission = Admission { violations: Default::default(), ..self.admission.clone() };
+        Arc::new(Self::new(&admission, self.key.clone()))
+    }
+
+    fn transact<'a>(
+        &'a self,
+        store: &'a Store,
+        clock: &'a Clock,
+        request_id: &'a str,
+        body: TransactionBody<'a>,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(self.commit(store, clock, request_id, body))
+    }
+
+    fn has_evidence(&self) -> bool {
+        !self.state.lock().collected.is_empty()
+    }
+
+    fn pin(&self, spec: &mut ServiceSpec) {
+        let Some(container) = spec.task.as_mut().and_then(|task| task.container.as_mut()) else {
+            return;
+        };
+        let mounts = container.mounts.iter_mut().filter(|m| m.r#type() == mount::Type::Image);
+        for image in mounts.map(|mount| &mut mount.source).chain([&mut container.image]) {
+            if let Some(pinned) = self.pinned(image) {
+                *image = pinned;
+            }
+        }
+    }
+
+    fn pinned(&self, image: &str) -> Option<String> {
+        trust::pin(image, self.state.lock().collected.get(image)?)
+    }
+
+    fn unpinned(&self, image: &str) -> Option<String> {
+        let state = self.state.lock();
+        let is_source = |(name, evidence): &(&String, &ImageEvidence)| {
+            trust::pin(name, evidence).as_deref() == Some(image)
+        };
+        state.collected.iter().find(is_source).map(|(name, _)| name.clone())
+    }
+
+    fn admit(&self, view: &View, service: &mut Service) -> Result<(), ApiError> {
+        let Some(evaluator) = view.cluster().and_then(Cluster::trust_evaluator) else {
+            return Ok(());
+        };
+        // A stopped service that resumes a canary release also starts tasks of its stable version.
+        let was_stopped = view.get::<Service>(&service.id).is_some_and(Service::is_stopped);
+        let stable =
+            service.previous_spec.as_ref().filter(|_| was_stopped && service.canary.is_some());
+        for image in [images(service.spec.as_ref()), images(stable)].concat() {
+            if !self.update_evidence(&evaluator, service, &image) {
+                continue;
+            }
+            match evaluator.service_violation(service, &image) {
+                Some(violation) if violation.is_enforced() => {
+                    let subject = format!("service {}", service.spec_name());
+                    return Err(ApiError::Untrusted(subject, Box::new(violation)));
+                }
+                warning => self.state.lock().warnings.extend(warning),
+            }
+        }
+        // An automatic rollback cannot collect evidence, and the previous image may be older than its rule.
+        let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
+        if config.is_some_and(|config| config.failure_action() == FailureAction::FailureRollback) {
+            for image in images(service.previous_spec.as_ref()) {
+                if image.contains('@') && evaluator.service_violation(service, &image).is_some() {
+                    self.update_evidence(&evaluator, service, &image);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn pending_images(&self) -> Vec<String> {
+        self.admission.pending.references()
     }
 }
 

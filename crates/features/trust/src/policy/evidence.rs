@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
+use swarm_control::image_query::ImageQuery;
+use swarm_control::operator;
+use swarm_control::service::image_access::image_rule;
 use swarm_reference::ImageRef;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use crate::control::context::{ControlContext, stored_cluster};
-use crate::control::service::image_access::image_rule;
-use crate::control::{Control, operator};
-use crate::image_query::ImageQuery;
+use crate::admission::Admission;
+use crate::rpc::TrustService;
 
 /// Maximum time for a test, which may include a scan. Shorter than the timeout of the client.
 const TEST_TIMEOUT: Duration = Duration::from_secs(170);
@@ -19,6 +21,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(170);
 /// Evaluates an image in the same way as a deployment by the caller.
 pub async fn test(
     context: &ControlContext,
+    admission: &Admission,
     request: TestTrustPolicyRequest,
 ) -> Result<TestTrustPolicyResponse, ApiError> {
     let (view, reference) = (context.view().await?, parse(&request.reference)?);
@@ -33,7 +36,7 @@ pub async fn test(
     let mut evidence = None;
     if rule.requires_evidence() {
         let query = ImageQuery { reference, auth: request.auth, access, stack: String::new() };
-        let collect = Box::pin(context.admission.collect(&evaluator, &query, None));
+        let collect = Box::pin(admission.collect(&evaluator, &query, None));
         let timed_out =
             |_| ApiError::Conflict(format!("the scan of {name} is still running: retry"));
         evidence = Some(timeout(TEST_TIMEOUT, collect).await.map_err(timed_out)?);
@@ -43,18 +46,23 @@ pub async fn test(
     Ok(TestTrustPolicyResponse { rule: Some(rule.clone()), evidence, violation })
 }
 
-impl node_trust_server::NodeTrust for Control {
+impl node_trust_server::NodeTrust for TrustService {
     async fn get_image_evidence(
         &self,
         request: Request<GetImageEvidenceRequest>,
     ) -> Result<Response<GetImageEvidenceResponse>, Status> {
-        let evidence = for_node(&self.context, &request.into_inner().reference).await?;
+        let evidence =
+            for_node(&self.context, &self.admission, &request.into_inner().reference).await?;
         Ok(Response::new(GetImageEvidenceResponse { evidence: Some(evidence) }))
     }
 }
 
 /// Verifies an image for a node. A worker must not direct the manager to other hosts, or learn the digests of tags.
-async fn for_node(context: &ControlContext, reference: &str) -> Result<ImageEvidence, ApiError> {
+async fn for_node(
+    context: &ControlContext,
+    admission: &Admission,
+    reference: &str,
+) -> Result<ImageEvidence, ApiError> {
     let (view, reference) = (context.view().await?, parse(reference)?);
     let evaluator = stored_cluster(&view)?.trust_evaluator().filter(|evaluator| {
         reference.digest.is_some()
@@ -68,7 +76,7 @@ async fn for_node(context: &ControlContext, reference: &str) -> Result<ImageEvid
     };
     let query =
         ImageQuery { reference, auth: None, access: ImageAccess::Any, stack: String::new() };
-    Ok(context.admission.verify(&query, evaluator.policy).await)
+    Ok(admission.verify(&query, evaluator.policy).await)
 }
 
 fn parse(reference: &str) -> Result<ImageRef, ApiError> {

@@ -8,11 +8,10 @@ use swarm_api::peer_client::PeerClient;
 use swarm_api::sanitize::escape_single_line;
 use swarm_api::workload_violation::Kind;
 use swarm_api::*;
+use swarm_control::context::ControlContext;
 use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
-
-use crate::control::context::ControlContext;
 
 /// Maximum number of nodes that are called concurrently.
 const MAX_CONCURRENCY: usize = 64;

@@ -2,11 +2,12 @@
 
 use futures::future::BoxFuture;
 use swarm_api::{GetTrustStatusRequest, Node, TrustMode, WorkloadViolation};
+use swarm_control::ControlContext;
 use swarm_problem::{Kind, Object, Probe, Report, Severity};
 use swarm_raft_store::View;
 
 use super::status;
-use crate::control::ControlContext;
+use crate::admission::Admission;
 
 const POLICY: &str = "trust policy";
 const RETRY: &str = "resolve the cause, then run 'swarmctl doctor' again";
@@ -24,7 +25,10 @@ const TRUST_NOT_CHECKED: Kind = Kind::new(
     "Some workloads could not be compared with the trust policy.",
 );
 
-pub(crate) struct TrustViolations(pub ControlContext);
+pub(crate) struct TrustViolations {
+    pub context: ControlContext,
+    pub admission: Admission,
+}
 
 impl Probe<View> for TrustViolations {
     fn kinds(&self) -> &'static [Kind] {
@@ -34,7 +38,7 @@ impl Probe<View> for TrustViolations {
     fn probe<'a>(&'a self, view: &'a View) -> BoxFuture<'a, Report> {
         Box::pin(async move {
             let mut report = Report::default();
-            match status::get(&self.0, GetTrustStatusRequest {}).await {
+            match status::get(&self.context, &self.admission, GetTrustStatusRequest {}).await {
                 Ok(status) => {
                     for violation in &status.violations {
                         add_violation(violation, &mut report);

@@ -9,12 +9,13 @@ use swarm_api::object::Stored;
 use swarm_api::trust::{Evaluator, Violation, ViolationReason};
 use swarm_api::workload_violation::Kind;
 use swarm_api::*;
+use swarm_control::context::{ControlContext, stored_cluster};
+use swarm_control::image_query::ImageQuery;
 use swarm_raft_store::View;
 use tokio::time::{Instant, timeout_at};
 
 use super::nodes;
-use crate::control::context::{ControlContext, stored_cluster};
-use crate::image_query::ImageQuery;
+use crate::admission::Admission;
 
 /// Time to verify the images whose stored evidence does not satisfy the policy.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -23,6 +24,7 @@ const MAX_CONCURRENCY: usize = 8;
 
 pub async fn get(
     context: &ControlContext,
+    admission: &Admission,
     _request: GetTrustStatusRequest,
 ) -> Result<GetTrustStatusResponse, ApiError> {
     let view = context.view().await?;
@@ -30,15 +32,15 @@ pub async fn get(
         return Ok(GetTrustStatusResponse::default());
     };
     let (mut status, verified) =
-        tokio::join!(nodes::container_violations(context), verify(context, evaluator, &view));
+        tokio::join!(nodes::container_violations(context), verify(admission, evaluator, &view));
     for service in view.all::<Service>() {
-        let mut violations = context.admission.current_violations(&evaluator, service);
+        let mut violations = admission.current_violations(&evaluator, service);
         let fresh = violations.iter().filter_map(|v| verified.get_key_value(&v.image));
         let fresh: Vec<_> = fresh.map(|(image, found)| (image.clone(), found.clone())).collect();
         if !fresh.is_empty() {
             let mut service = service.clone();
             service.image_evidence.extend(fresh);
-            violations = context.admission.current_violations(&evaluator, &service);
+            violations = admission.current_violations(&evaluator, &service);
         }
         status.violations.extend(violations.into_iter().map(|v| describe(service, v)));
     }
@@ -49,7 +51,7 @@ pub async fn get(
 /// Verifies the pinned images that may have been deployed before their rule was added, or signed after their deployment.
 /// Images that cannot be verified in time are omitted.
 async fn verify(
-    context: &ControlContext,
+    admission: &Admission,
     evaluator: Evaluator<'_>,
     view: &View,
 ) -> BTreeMap<String, ImageEvidence> {
@@ -68,7 +70,7 @@ async fn verify(
     let (deadline, mut lookups) = (Instant::now() + VERIFY_TIMEOUT, Vec::new());
     for (image, query) in queries {
         lookups.push(async move {
-            let evidence = timeout_at(deadline, context.admission.verify(&query, evaluator.policy));
+            let evidence = timeout_at(deadline, admission.verify(&query, evaluator.policy));
             Some((image, evidence.await.ok()?))
         });
     }

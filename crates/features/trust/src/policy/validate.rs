@@ -6,7 +6,7 @@ use swarm_api::signing::MAX_TRUSTED_ROOT_SIZE;
 use swarm_api::trust::normalize_prefix;
 use swarm_api::{KeylessIdentity, TrustMode, TrustRule, VulnerabilitySeverity};
 
-use crate::control::context::ControlContext;
+use crate::KeyCodec;
 
 /// Maximum encoded size of a rule in bytes.
 const MAX_RULE_SIZE: usize = 2 << 10;
@@ -55,13 +55,11 @@ fn identity(KeylessIdentity { issuer, subject }: &KeylessIdentity) -> Result<(),
 }
 
 /// Validates a Sigstore trusted root. An empty one selects the public instance.
-pub fn trusted_root(context: &ControlContext, root: &[u8]) -> Result<(), ApiError> {
+pub fn trusted_root(codec: &dyn KeyCodec, root: &[u8]) -> Result<(), ApiError> {
     if root.len() > MAX_TRUSTED_ROOT_SIZE {
         let message = format!("the trusted root exceeds {MAX_TRUSTED_ROOT_SIZE} bytes");
         return Err(ApiError::Invalid(message));
     }
-    let missing = || ApiError::Unsupported("this manager does not support signatures".into());
-    let codec = context.key_codec.as_deref().ok_or_else(missing)?;
     codec.validate_trusted_root(root).map_err(ApiError::Invalid)
 }
 

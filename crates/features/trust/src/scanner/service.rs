@@ -10,13 +10,12 @@ use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
 use swarm_api::scanner_control_server::ScannerControl;
 use swarm_api::*;
 use swarm_ca::Caller;
+use swarm_control::context::ControlContext;
 use swarm_raft_store::View;
 use swarm_reference::{ImageRef, is_image_id};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Control;
-use super::context::ControlContext;
 use crate::scanner::{ClusterScanner, stored_config};
 
 /// Maximum number of scans in progress for the clients of managers, and separately for those of workers.
@@ -31,9 +30,9 @@ pub struct ScannerService {
 }
 
 impl ScannerService {
-    pub(crate) fn new(control: Control, scanner: ClusterScanner) -> Self {
+    pub(crate) fn new(context: ControlContext, scanner: ClusterScanner) -> Self {
         Self {
-            context: control.context,
+            context,
             scanner,
             manager_scans: Semaphore::new(MAX_PENDING_SCANS),
             worker_scans: Semaphore::new(MAX_PENDING_SCANS),

@@ -1,12 +1,11 @@
 //! The trust policy on every path that writes a service.
 
-pub(super) mod fixture;
+mod fixture;
 
-use fixture::Fixture;
 use tokio::time::Instant;
 
-use super::auto_update::{current_image, pinned};
 use super::*;
+use fixture::Fixture;
 
 const NOT_SIGNED: &str = "violates the trust policy rule for *: it has no valid signature by key";
 
@@ -65,7 +64,7 @@ async fn unsigned_image_is_rejected_on_every_path() {
     let error = deploy(root, shop_running(&format!("sha256:{}", "a".repeat(64)))).await;
     assert!(error.unwrap_err().starts_with("services.shop_web: service shop_web: image sha256:"));
     assert_eq!(root.store.view().version(), version);
-    assert_eq!(root.admission.violation_counts()[&(TrustMode::Enforce, "not_signed")], 4);
+    assert_eq!(fixture.admission.violation_counts()[&(TrustMode::Enforce, "not_signed")], 4);
 
     fixture.registry.0.lock().signed.insert('c');
     deploy(root, shop_running(&unsigned)).await.unwrap();
@@ -195,7 +194,7 @@ async fn warn_mode_reports_the_violation_and_deploys() {
     fixture.registry.0.lock().is_down = true;
     let warnings = update(root, |spec| container(spec).image = "app:2".into()).await.unwrap();
     assert!(warnings.concat().contains("no route"), "{warnings:?}");
-    assert_eq!(root.admission.violation_counts().values().sum::<u64>(), 2);
+    assert_eq!(fixture.admission.violation_counts().values().sum::<u64>(), 2);
 }
 
 #[tokio::test]
@@ -234,10 +233,10 @@ async fn retry_resumes_a_slow_verification() {
     for _ in 0..2 {
         let error = create_service(&attempt(), spec("web")).await.unwrap_err();
         assert_eq!(ErrorReason::from_status(&error.into()), ErrorReason::VerifyingImages);
-        assert_eq!(fixture.root.admission.pending_images().len(), 1);
+        assert_eq!(fixture.root.admission().pending_images().len(), 1);
     }
     create_service(&attempt(), spec("web")).await.unwrap();
-    assert_eq!(fixture.root.admission.pending_images(), [""; 0]);
+    assert_eq!(fixture.root.admission().pending_images(), [""; 0]);
     assert_eq!(fixture.query_count(), 1);
 }
 
@@ -277,4 +276,23 @@ async fn stopped_canary_release_does_not_restart_an_unsigned_stable_version() {
     update(root, |spec| spec.mode = mode(0)).await.unwrap();
     let error = update(root, |spec| spec.mode = mode(2)).await.unwrap_err();
     assert!(error.contains(&format!("{} {NOT_SIGNED}", pinned("1", 'c'))), "{error}");
+}
+
+#[tokio::test]
+async fn automatic_update_is_verified_like_a_request() {
+    let fixture = Fixture::enforcing().await;
+    let root = &fixture.root;
+    deploy(root, shop_running(&pinned("1", 'a'))).await.unwrap();
+
+    let image = pinned("1", 'c');
+    let write = |tx: &mut Transaction| -> Result<(), ApiError> {
+        let web = tx.view().resolve::<Service>("shop_web")?.clone();
+        let web = service::auto_update::update_image(root, tx.view(), web, &image, Vec::new(), 0)?;
+        Ok(tx.update(web)?)
+    };
+    assert!(matches!(root.write(write).await, Err(ApiError::Untrusted(..))));
+
+    fixture.registry.0.lock().signed.insert('c');
+    root.write(write).await.unwrap();
+    assert_eq!(current_image(root), image);
 }

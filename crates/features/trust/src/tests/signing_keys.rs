@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 
 use super::*;
+use crate::{KeyCodec, KeyMaterial, keys};
 
 /// Treats the text of a file as its fingerprint. Files that start with `public` have no private key.
 struct FakeCodec;
@@ -28,12 +29,6 @@ impl KeyCodec for FakeCodec {
     }
 }
 
-async fn context_with_codec() -> ControlContext {
-    let mut context = test_context().await;
-    context.key_codec = Some(Arc::new(FakeCodec));
-    context
-}
-
 async fn create(
     context: &ControlContext,
     name: &str,
@@ -42,11 +37,12 @@ async fn create(
 ) -> Result<TrustKey, ApiError> {
     let file = pem.map(|pem| KeyFile { pem: pem.into(), password: String::new() });
     let request = CreateTrustKeyRequest { name: name.into(), file, auto_sign };
-    Ok(trust_key::create(context, request).await?.key.unwrap())
+    let codec: Arc<dyn KeyCodec> = Arc::new(FakeCodec);
+    Ok(keys::create(context, &codec, request).await?.key.unwrap())
 }
 
 async fn remove(context: &ControlContext, name: &str) -> Result<Vec<String>, ApiError> {
-    Ok(trust_key::remove(context, RemoveTrustKeyRequest { name: name.into() }).await?.warnings)
+    Ok(keys::remove(context, RemoveTrustKeyRequest { name: name.into() }).await?.warnings)
 }
 
 fn stored_cluster(context: &ControlContext) -> Cluster {
@@ -55,7 +51,7 @@ fn stored_cluster(context: &ControlContext) -> Cluster {
 
 #[tokio::test]
 async fn private_signing_keys_are_not_returned() {
-    let context = context_with_codec().await;
+    let context = test_context().await;
     let retried = with_request_id(&context, "create_trust_key", "r1");
     let key = create(&retried, "release", None, None).await.unwrap();
     assert_eq!(create(&retried, "release", None, None).await.unwrap(), key);
@@ -72,22 +68,22 @@ async fn private_signing_keys_are_not_returned() {
 
 #[tokio::test]
 async fn only_the_first_private_key_signs_automatically() {
-    let context = context_with_codec().await;
+    let context = test_context().await;
     assert!(!create(&context, "vendor", Some("public"), None).await.unwrap().auto_sign);
     assert!(!create(&context, "manual", None, Some(false)).await.unwrap().auto_sign);
     assert!(create(&context, "old", None, None).await.unwrap().auto_sign);
     assert!(!create(&context, "new", None, None).await.unwrap().auto_sign);
 
     let enable = |name: &str| UpdateTrustKeyRequest { name: name.into(), auto_sign: true };
-    assert!(trust_key::update(&context, enable("vendor")).await.is_err());
-    trust_key::update(&context, enable("new")).await.unwrap();
+    assert!(keys::update(&context, enable("vendor")).await.is_err());
+    keys::update(&context, enable("new")).await.unwrap();
     assert_eq!(remove(&context, "old").await.unwrap(), [""; 0]);
     assert!(remove(&context, "new").await.unwrap()[0].starts_with("builds are no longer signed"));
 }
 
 #[tokio::test]
 async fn invalid_or_duplicate_trust_keys_change_nothing() {
-    let context = context_with_codec().await;
+    let context = test_context().await;
     create(&context, "vendor", Some("public"), None).await.unwrap();
     let (before, large) = (stored_cluster(&context), "x".repeat(signing::MAX_KEY_FILE_SIZE + 1));
     for (name, pem, auto_sign, message) in [

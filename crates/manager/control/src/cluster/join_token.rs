@@ -8,7 +8,7 @@ use swarm_api::*;
 use swarm_ca::JoinToken;
 use swarm_identity::temporary_token::is_expired;
 
-use crate::control::context::{ControlContext, stored_cluster};
+use crate::context::{ControlContext, stored_cluster};
 
 /// Maximum lifetime of a temporary token.
 const MAX_VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);

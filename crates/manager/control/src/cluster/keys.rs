@@ -7,7 +7,7 @@ use swarm_api::time::to_std;
 use swarm_api::*;
 use swarm_ca::{CaError, RecoveryKey, UnlockKey};
 
-use crate::control::context::{ControlContext, stored_cluster};
+use crate::context::{ControlContext, stored_cluster};
 
 /// Minimum snapshot interval. Shorter intervals would overload a large cluster.
 const MIN_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,8 +6,8 @@ use swarm_ca::Root;
 use swarm_identity::root_rotation;
 
 use super::CLUSTER_NAME;
-use crate::control::context::{ControlContext, stored_cluster};
-use crate::control::redact;
+use crate::context::{ControlContext, stored_cluster};
+use crate::redact;
 
 pub async fn rotate(
     context: &ControlContext,

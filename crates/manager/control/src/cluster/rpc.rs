@@ -2,7 +2,7 @@
 
 use swarm_api::NodeRole;
 
-use crate::control::{Control, api_client, cluster};
+use crate::{Control, api_client, cluster};
 
 crate::control_service! {
     impl clusters_server::Clusters for Control;

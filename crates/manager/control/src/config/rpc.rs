@@ -2,8 +2,8 @@
 
 use swarm_api::Config;
 
-use crate::control::audit_resource::{describe_existing, describe_new, spec_name};
-use crate::control::{Control, config};
+use crate::audit_resource::{describe_existing, describe_new, spec_name};
+use crate::{Control, config};
 
 crate::control_service! {
     impl configs_server::Configs for Control;

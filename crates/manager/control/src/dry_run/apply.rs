@@ -5,8 +5,8 @@ use swarm_api::simulate_change_request::Change;
 use swarm_api::*;
 use swarm_raft_store::View;
 
-use crate::control::context::ControlContext;
-use crate::control::{service, stack};
+use crate::context::ControlContext;
+use crate::{service, stack};
 
 /// Services or node affected by a change.
 pub enum Affected {

@@ -1,6 +1,6 @@
 //! Maps the RPCs of the `Scheduling` service to their handlers and audited objects.
 
-use crate::control::{Control, dry_run, rebalance};
+use crate::{Control, dry_run, rebalance};
 
 crate::control_service! {
     impl scheduling_server::Scheduling for Control;

@@ -13,7 +13,7 @@ use swarm_api::{IpamConfig, Network, NetworkSpec, Node, Service, name};
 use swarm_orchestrator::host_routes;
 use swarm_raft_store::View;
 
-use crate::control::in_use;
+use crate::in_use;
 
 /// Maximum number of subnets in a spec. They are compared pairwise.
 const MAX_SUBNETS: usize = 256;

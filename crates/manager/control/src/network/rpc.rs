@@ -2,8 +2,8 @@
 
 use swarm_api::Network;
 
-use crate::control::audit_resource::{describe_existing, describe_new, spec_name};
-use crate::control::{Control, network};
+use crate::audit_resource::{describe_existing, describe_new, spec_name};
+use crate::{Control, network};
 
 crate::control_service! {
     impl networks_server::Networks for Control;

@@ -5,7 +5,7 @@ use swarm_problem::node::NODE_DOWN;
 use swarm_problem::{Check, Kind, Object, Report};
 use swarm_raft_store::View;
 
-pub(crate) struct DownNodes;
+pub struct DownNodes;
 
 impl Check<View> for DownNodes {
     fn kinds(&self) -> &'static [Kind] {

@@ -1,7 +1,7 @@
 //! Maps the RPCs of the `Nodes` service to their handlers and audited objects.
 
-use crate::control::audit_resource::describe_node;
-use crate::control::{Control, node};
+use crate::audit_resource::describe_node;
+use crate::{Control, node};
 
 crate::control_service! {
     impl nodes_server::Nodes for Control;

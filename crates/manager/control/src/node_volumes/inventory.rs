@@ -3,7 +3,7 @@
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
 use swarm_api::{LocalVolume, id, name};
 
-use crate::control::volume::reported::MAX_SIZE_BYTES;
+use crate::volume::reported::MAX_SIZE_BYTES;
 
 /// A size is stored if it differs from the stored size by more than this fraction of it, and by [`MIN_SIZE_CHANGE`] bytes.
 const SIZE_CHANGE_DIVISOR: u64 = 20;

@@ -8,7 +8,7 @@ use swarm_api::{
     OperationReport, Volume, VolumeOperationKind, VolumePhase, VolumeProgress, VolumeStage,
 };
 
-use crate::control::volume::reported::{MAX_SIZE_BYTES, sanitize_backup, sanitize_error};
+use crate::volume::reported::{MAX_SIZE_BYTES, sanitize_backup, sanitize_error};
 
 /// Minimum time between a write to a volume and a progress update within the same stage.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(750);

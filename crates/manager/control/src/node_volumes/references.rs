@@ -7,7 +7,7 @@ use swarm_api::{FindReferencesRequest, FindReferencesResponse, Service, name};
 use swarm_raft_store::View;
 use swarm_reference::{ImageRef, is_image_id};
 
-use crate::control::volume::users::VolumeUsers;
+use crate::volume::users::VolumeUsers;
 
 /// Returns a referring service for each listed volume and image that has one.
 pub(super) fn find(view: &View, request: FindReferencesRequest) -> FindReferencesResponse {

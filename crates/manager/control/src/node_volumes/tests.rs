@@ -11,7 +11,7 @@ use swarm_orchestrator::testing::{World, annotations, task_template};
 
 use super::progress::PROGRESS_INTERVAL;
 use super::*;
-use crate::control::volume::reported::MAX_SIZE_BYTES;
+use crate::volume::reported::MAX_SIZE_BYTES;
 
 /// A cluster in which volume `data` is moving from node `a` to node `b`.
 struct Fixture {

@@ -12,7 +12,7 @@ use swarm_raft_store::View;
 
 use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_name};
 use super::{OperatorAuthorizer, admin_only, check_access, out_of_scope};
-use crate::control::in_use::bound_tasks;
+use crate::in_use::bound_tasks;
 
 impl OperatorAuthorizer<'_> {
     /// Rejects a volume unless every possible expansion of its name belongs to the service's stack. `is_new` is false

@@ -2,8 +2,8 @@
 
 use swarm_api::Secret;
 
-use crate::control::audit_resource::{describe_existing, describe_new, spec_name};
-use crate::control::{Control, age_key, secret};
+use crate::audit_resource::{describe_existing, describe_new, spec_name};
+use crate::{Control, age_key, secret};
 
 crate::control_service! {
     impl secrets_server::Secrets for Control;

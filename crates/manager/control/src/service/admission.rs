@@ -7,7 +7,7 @@ use swarm_raft_store::View;
 
 use super::canonical::without_empty_sections;
 use super::image_access::images;
-use crate::admission::Review;
+use crate::write::ImageAdmission;
 
 /// Returns whether writing `spec` starts tasks from a template that is not running. Other changes, such as scaling, remain
 /// possible for a service that violates the policy.
@@ -36,11 +36,15 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
 }
 
 /// Admits the images of a service that is about to be written. `view` still shows its stored version, if any.
-pub fn check(review: &Review, view: &View, service: &mut Service) -> Result<(), ApiError> {
+pub fn check(
+    admission: &dyn ImageAdmission,
+    view: &View,
+    service: &mut Service,
+) -> Result<(), ApiError> {
     let has_rules = view.cluster().is_some_and(|cluster| cluster.trust_evaluator().is_some());
     let stored = view.get::<Service>(&service.id);
     if has_rules && service.spec.as_ref().is_some_and(|spec| is_required(stored, spec)) {
-        review.admit(view, service)?;
+        admission.admit(view, service)?;
     }
     let mut evidence = std::mem::take(&mut service.image_evidence);
     evidence.retain(|image, _| images(service).any(|used| used == image));

@@ -8,13 +8,13 @@ use swarm_raft_store::{Transaction, View};
 use swarm_reference::ImageRef;
 
 use super::{admission, apply_spec, image_access};
-use crate::admission::Review;
-use crate::control::operator::ownership::members;
+use crate::context::ControlContext;
+use crate::operator::ownership::members;
 
 /// Returns `service` updated to `image`, which must belong to the repository of its current image. Fails if the trust
-/// policy rejects it.
+/// policy rejects it. Must be called within [`ControlContext::write`].
 pub fn update_image(
-    review: &Review,
+    context: &ControlContext,
     view: &View,
     service: Service,
     image: &str,
@@ -28,18 +28,19 @@ pub fn update_image(
         None => (previous_image.clone(), auto_update::platforms(&spec)),
     };
     set_image(&mut spec, image, platforms);
-    review.pin(&mut spec);
+    context.admission().pin(&mut spec);
     let mut service = apply_spec(service, spec, now)?;
     // The restrictions of an operator's image apply to its successors.
     if let Some(access) = service.image_access.get(&previous_image).copied() {
         service.image_access.insert(image.to_owned(), access);
     }
     // So do those of a mounted image that admission has pinned.
-    let pinned = service.image_access.iter().filter_map(|(i, a)| Some((review.pinned(i)?, *a)));
+    let pinned =
+        service.image_access.iter().filter_map(|(i, a)| Some((context.admission().pinned(i)?, *a)));
     let pinned: Vec<(String, i32)> = pinned.collect();
     service.image_access.extend(pinned);
     image_access::remove_unused(&mut service);
-    admission::check(review, view, &mut service)?;
+    admission::check(context.admission(), view, &mut service)?;
     service.auto_update_status = Some(AutoUpdateStatus {
         declared_image,
         declared_platforms,
@@ -72,20 +73,4 @@ pub fn record_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Resu
         }
     }
     Ok(())
-}
-
-/// Describes why the last check of the service failed, and returns the remedy.
-pub fn failure(service: &Service) -> Option<(String, &'static str)> {
-    let (error, status) = (service.auto_update_error()?, service.auto_update_status.as_ref()?);
-    Some(match status.rejected_image.is_empty() {
-        true => (
-            format!("cannot check for a new image: {error}"),
-            "check the range and that the managers can reach the registry; deploy with \
-             --with-registry-auth if it requires credentials",
-        ),
-        false => (
-            format!("cannot deploy the new image: {error}"),
-            "the next check deploys the image once it satisfies the trust policy",
-        ),
-    })
 }

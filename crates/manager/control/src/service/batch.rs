@@ -8,7 +8,7 @@ use swarm_api::{ApiClient, Service};
 use swarm_raft_store::View;
 
 use super::validate;
-use crate::control::operator::restricted_client;
+use crate::operator::restricted_client;
 
 /// Maximum number of changes per operator request.
 const MAX_CHANGES: usize = 2000;

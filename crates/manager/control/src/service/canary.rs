@@ -1,11 +1,15 @@
 //! Admission of canary releases: whether an update starts one, and how it affects one that is in progress.
 
+use std::collections::BTreeSet;
+
 use swarm_access::error::ApiError;
-use swarm_api::{CanaryState, Service, ServiceSpec, TaskSpec, UpdateState, canary};
+use swarm_api::route::effective_routes;
+use swarm_api::{
+    BackendProtocol, CanaryState, Service, ServiceSpec, TaskSpec, UpdateState, canary,
+};
 use swarm_raft_store::{Transaction, View};
 
-use crate::control::context::canary_routes::http_ports;
-use crate::control::operator::ownership::members;
+use crate::operator::ownership::members;
 
 /// Starts, continues or ends the release of `service`, whose spec has just been replaced. `before` is its earlier state.
 ///
@@ -87,4 +91,10 @@ pub fn skip_for_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Re
         }
     }
     Ok(())
+}
+
+/// Returns the container ports whose requests the proxies can measure.
+pub fn http_ports(service: &Service) -> BTreeSet<u32> {
+    let routes = effective_routes(service).iter();
+    routes.filter(|r| r.protocol() != BackendProtocol::TlsPassthrough).map(|r| r.port).collect()
 }

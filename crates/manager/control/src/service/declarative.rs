@@ -7,8 +7,8 @@ use swarm_raft_store::Transaction;
 
 use super::batch::BatchLimiter;
 use super::{ServiceUpdate, create_one, new_service};
-use crate::control::context::ControlContext;
-use crate::control::operator::restricted_client;
+use crate::context::ControlContext;
+use crate::operator::restricted_client;
 
 /// Applies defaults to the spec of a declared service and runs the validation that does not require the store.
 pub fn validate(Service { id, spec, registry_auth, .. }: Service) -> Result<Service, ApiError> {
@@ -70,7 +70,7 @@ impl<'a> ServiceApplier<'a> {
         if restores_restrictions {
             let mut service = tx.view().resolve::<Service>(&id)?.clone();
             let pinned = |(image, access): (String, i32)| {
-                (self.context.review.pinned(&image).unwrap_or(image), access)
+                (self.context.admission().pinned(&image).unwrap_or(image), access)
             };
             service.image_access.extend(image_access.into_iter().map(pinned));
             service.dns_scope = dns_scope.or(service.dns_scope);

@@ -9,8 +9,8 @@ use swarm_api::{ApiClient, ClientRole, ContainerSpec, ImageAccess, Service, Serv
 use swarm_raft_store::View;
 use swarm_reference::ImageRef;
 
-use crate::control::context::{ControlContext, stored_cluster};
-use crate::control::operator::ownership::Stacks;
+use crate::context::{ControlContext, stored_cluster};
+use crate::operator::ownership::Stacks;
 
 /// Updates `service.image_access` for a service that is about to be written. `view` still shows its stored version, if any.
 ///
@@ -26,7 +26,7 @@ pub fn update_records(
     let added: Vec<String> = current_images(service).filter(is_added).map(str::to_owned).collect();
     for image in added {
         // An image that admission has pinned gets the record of the reference that the client selected.
-        let selected = context.review.unpinned(&image).unwrap_or_else(|| image.clone());
+        let selected = context.admission().unpinned(&image).unwrap_or_else(|| image.clone());
         match context.client.as_ref().filter(|client| client.role() != ClientRole::Admin) {
             _ if !is_added(&selected.as_str()) => {}
             Some(operator) => record_operator_image(operator, view, stored, service, &selected)?,

@@ -8,7 +8,7 @@ use swarm_api::object::Stored;
 use swarm_api::{Node, NodeRole, PortConfig, Protocol, Service, port};
 use swarm_raft_store::View;
 
-use crate::control::daemon_port::daemon_port_purpose;
+use crate::daemon_port::daemon_port_purpose;
 
 /// Index of published ports by number and protocol.
 #[derive(Default)]

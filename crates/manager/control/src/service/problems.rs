@@ -9,12 +9,12 @@ use swarm_api::{EventType, RunState, Service, Task, UpdateState};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
-use crate::control::status::{service_status, task_counts};
+use crate::status::{service_status, task_counts};
 
 /// Number of consecutive failures in one slot after which a deployment counts as failed.
-pub(crate) const CRASH_LOOP_FAILURES: u32 = 3;
+pub const CRASH_LOOP_FAILURES: u32 = 3;
 
-pub(crate) const SERVICE_DEGRADED: Kind = Kind::new(
+pub const SERVICE_DEGRADED: Kind = Kind::new(
     "service-degraded",
     Severity::Error,
     "A service has fewer running tasks than it should.",
@@ -25,7 +25,7 @@ const HOST_USER_NAMESPACE: Kind = Kind::new(
     "A service has fallen back to the user namespace of the host.",
 );
 
-pub(crate) struct RunningTasks;
+pub struct RunningTasks;
 
 impl Check<View> for RunningTasks {
     fn kinds(&self) -> &'static [Kind] {
@@ -59,7 +59,7 @@ const EARLIER_JOB_RUN_FAILED: Kind = Kind::new(
 )
 .notifies(EventType::JobFailed);
 
-pub(crate) struct JobRuns;
+pub struct JobRuns;
 
 impl Check<View> for JobRuns {
     fn kinds(&self) -> &'static [Kind] {
@@ -92,7 +92,7 @@ const SERVICE_ROLLED_BACK: Kind =
     Kind::new("service-rolled-back", Severity::Event, "A service was rolled back.")
         .notifies(EventType::Rollback);
 
-pub(crate) struct Deployments;
+pub struct Deployments;
 
 impl Check<View> for Deployments {
     fn kinds(&self) -> &'static [Kind] {

@@ -10,9 +10,9 @@ use swarm_api::{
 };
 use swarm_raft_store::{ResolveError, View};
 
-use crate::control::network;
-use crate::control::operator::check_readable;
-use crate::control::secret_config::SecretOrConfig;
+use crate::network;
+use crate::operator::check_readable;
+use crate::secret_config::SecretOrConfig;
 
 /// Returns the spec with names replaced by IDs. Predefined node-local networks keep their names.
 pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {

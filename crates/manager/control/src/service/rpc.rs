@@ -2,8 +2,8 @@
 
 use swarm_api::{Service, ServiceSpec};
 
-use crate::control::audit_resource::{describe_existing, describe_new, describe_services};
-use crate::control::{Control, service};
+use crate::audit_resource::{describe_existing, describe_new, describe_services};
+use crate::{Control, service};
 
 crate::control_service! {
     impl services_server::Services for Control;

@@ -5,8 +5,8 @@ use swarm_api::{LocalVolume, Mount, Node, Service, Volume};
 use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
 
-use crate::control::context::ControlContext;
-use crate::control::operator;
+use crate::context::ControlContext;
+use crate::operator;
 
 /// Returns the warnings for a service that was created or updated. `before` is the state that preceded the change.
 pub fn for_change(context: &ControlContext, before: &View, service: &Service) -> Vec<String> {

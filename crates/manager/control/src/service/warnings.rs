@@ -6,8 +6,10 @@ use swarm_api::time::{to_std, to_std_or};
 use swarm_api::*;
 use swarm_raft_store::View;
 
+use crate::context::ControlContext;
+
 /// Returns all warnings for the service.
-pub fn for_service(view: &View, service: &Service) -> Vec<String> {
+pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> Vec<String> {
     let Some(task) = service.task_spec() else { return Vec::new() };
     let placement = task.placement.clone().unwrap_or_default();
     let mut warnings = unmet_constraints(view, &placement.constraints);
@@ -22,7 +24,9 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
         warnings.push("ports without a target port are not published".to_owned());
     }
     warnings.extend(trust_violations(view, service));
-    warnings.extend(crate::control::route_status::warnings(view, service));
+    for check in context.write_checks.iter() {
+        warnings.extend(check.service_warnings(view, service));
+    }
     warnings.extend(super::ports::daemon_port_warning(view, service));
     warnings.extend((!ports.is_empty()).then(|| blocked_forwarding(view)).flatten());
     warnings

@@ -13,10 +13,11 @@ use super::rotate::{self, Phase, VersionNames};
 use super::sync_status::Transition;
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
 use super::{diff, follow, network, query, state};
-use crate::control::context::ControlContext;
-use crate::control::operator::ownership::{members, stack_name};
-use crate::control::service::{self, declarative::ServiceApplier};
-use crate::control::{operator, sops};
+use crate::context::ControlContext;
+use crate::operator::ownership::{members, stack_name};
+use crate::service;
+use crate::service::declarative::ServiceApplier;
+use crate::{operator, sops};
 
 pub async fn apply(
     context: &ControlContext,
@@ -116,7 +117,7 @@ async fn commit<'t>(
             let written = result.services.iter().filter(|service| service.action.is_some());
             let written = written.filter_map(|service| after.get::<Service>(&service.id));
             for stored in written {
-                result.warnings.extend(service::warnings::for_service(&after, stored));
+                result.warnings.extend(service::warnings::for_service(context, &after, stored));
                 result.warnings.extend(service::warnings::update_downtime(&before, stored));
                 result.warnings.extend(service::canary::warning(&before, stored));
                 result
@@ -252,7 +253,7 @@ fn write_services(
         let position = writer.services.iter().position(|service| service.id == id);
         position.and_then(|index| locations.get(index)).map_or("", |text| *text).to_owned()
     };
-    crate::control::route::admit(writer.context.client.as_ref(), writer.tx, &locate)?;
+    writer.context.complete_writes(writer.tx, &locate)?;
     // Ports and addresses are checked last, so that two services can swap them.
     let mut applied = writer.services.iter().zip(locations).filter(|(s, _)| s.action.is_some());
     applied.try_for_each(|(service, location)| {

@@ -8,8 +8,8 @@ use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_api::*;
 use swarm_raft_store::View;
 
-use crate::control::operator::ownership::stack_name;
-use crate::control::{network, secret_config, service};
+use crate::operator::ownership::stack_name;
+use crate::{network, secret_config, service};
 
 /// An object as declared in a stack spec. It has no ID.
 pub struct Declared<T> {

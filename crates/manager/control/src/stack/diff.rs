@@ -10,7 +10,7 @@ use swarm_raft_store::View;
 
 use super::file::StackFile;
 use super::manifest::declared_state;
-use crate::control::operator::restricted_client;
+use crate::operator::restricted_client;
 
 /// Compares two manifests of `stack`. Volume credentials are visible only to admins, and the values of environment
 /// variables only to clients that may change the stack.

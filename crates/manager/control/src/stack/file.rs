@@ -3,7 +3,7 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::{Config, ConfigSpec, ContainerSpec, Secret, SecretSpec};
 
-use crate::control::secret_config::SecretOrConfig;
+use crate::secret_config::SecretOrConfig;
 
 /// A secret or config of a stack.
 pub trait StackFile: SecretOrConfig {

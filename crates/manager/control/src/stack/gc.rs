@@ -9,9 +9,9 @@ use swarm_api::{Config, ContainerSpec, Secret, Service, StackManifest, Task};
 use swarm_raft_store::View;
 
 use super::writer::StackWriter;
-use crate::control::in_use;
-use crate::control::operator::check_readable;
-use crate::control::operator::ownership::stack_name;
+use crate::in_use;
+use crate::operator::check_readable;
+use crate::operator::ownership::stack_name;
 
 /// Removes the managed secrets and configs that no revision, service, service rollback target or active task references.
 pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {

@@ -8,7 +8,7 @@ use swarm_api::object::Stored;
 use swarm_api::{Config, Network, Secret, Service, Stack, StackManifest};
 use swarm_raft_store::Transaction;
 
-use crate::control::operator::ownership::{has_members, stack_name};
+use crate::operator::ownership::{has_members, stack_name};
 
 /// Removes the revisions of each stack that the transaction has left without objects.
 pub fn remove_orphaned(tx: &mut Transaction) -> Result<(), ApiError> {

@@ -8,9 +8,9 @@ use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::file::StackFile;
-use crate::control::in_use;
-use crate::control::operator::ownership::{members, stack_name};
-use crate::control::service::canonical::without_empty_sections;
+use crate::in_use;
+use crate::operator::ownership::{members, stack_name};
+use crate::service::canonical::without_empty_sections;
 
 /// Returns the stack's services and the members that they use, plus the secrets and configs in `declared_files`.
 pub fn capture<'a>(

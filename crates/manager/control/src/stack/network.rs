@@ -5,8 +5,8 @@ use swarm_api::object::Stored;
 use swarm_api::{Driver, Network, NetworkSpec};
 
 use super::writer::StackWriter;
-use crate::control::network;
-use crate::control::operator::ownership::stack_name;
+use crate::network;
+use crate::operator::ownership::stack_name;
 
 /// Creates the network, or updates the existing network with the same name.
 pub fn apply(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<(), ApiError> {

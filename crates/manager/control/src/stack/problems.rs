@@ -6,7 +6,7 @@ use swarm_api::{EventType, Stack, StackQuotaStatus};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
-use crate::control::operator::quota;
+use crate::operator::quota;
 
 const STACK_ROLLED_BACK: Kind = Kind::new(
     "stack-rolled-back",
@@ -15,7 +15,7 @@ const STACK_ROLLED_BACK: Kind = Kind::new(
 )
 .notifies(EventType::Rollback);
 
-pub(crate) struct Rollbacks;
+pub struct Rollbacks;
 
 impl Check<View> for Rollbacks {
     fn kinds(&self) -> &'static [Kind] {
@@ -39,7 +39,7 @@ impl Check<View> for Rollbacks {
 const QUOTA_EXCEEDED: Kind =
     Kind::new("quota-exceeded", Severity::Warning, "A stack uses more than its quota.");
 
-pub(crate) struct Quotas;
+pub struct Quotas;
 
 impl Check<View> for Quotas {
     fn kinds(&self) -> &'static [Kind] {

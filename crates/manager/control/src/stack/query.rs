@@ -8,10 +8,10 @@ use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::{diff, drift, manifest, revision};
-use crate::control::context::ControlContext;
-use crate::control::operator::ownership::{has_members, stack_name};
-use crate::control::operator::restricted_client;
-use crate::control::redact;
+use crate::context::ControlContext;
+use crate::operator::ownership::{has_members, stack_name};
+use crate::operator::restricted_client;
+use crate::redact;
 
 /// Lists the stacks that have services or revisions.
 pub async fn list(

@@ -7,9 +7,10 @@ use swarm_api::*;
 use swarm_raft_store::Transaction;
 
 use super::query;
-use crate::control::context::{ControlContext, stack_history};
-use crate::control::operator::ownership::members;
-use crate::control::{network, operator, secret_config, service};
+use crate::context::ControlContext;
+use crate::operator::ownership::members;
+use crate::stack::history;
+use crate::{network, operator, secret_config, service};
 
 /// Removes the stack's objects and revisions. As in Docker, an object that is in use outside the stack is retained.
 pub async fn remove(
@@ -21,7 +22,7 @@ pub async fn remove(
     let committed = context.write_idempotent(|tx| {
         query::require_stack(tx.view(), stack)?;
         // This ends following, which releases the secrets that it uses.
-        stack_history::remove(tx, stack)?;
+        history::remove(tx, stack)?;
         let mut response = RemoveStackResponse::default();
         remove_members::<Service>(tx, stack, &mut response, service::remove_one)?;
         remove_members::<Secret>(tx, stack, &mut response, secret_config::remove_one::<Secret>)?;

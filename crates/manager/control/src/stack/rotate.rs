@@ -13,9 +13,9 @@ use super::file::StackFile;
 use super::query::current_manifest;
 use super::versions::{DeclaredNames, version_name};
 use super::writer::StackWriter;
-use crate::control::operator::check_readable;
-use crate::control::operator::ownership::members;
-use crate::control::secret_config;
+use crate::operator::check_readable;
+use crate::operator::ownership::members;
+use crate::secret_config;
 
 /// Names of the selected versions, keyed by declared name.
 pub type VersionNames = BTreeMap<String, String>;

@@ -2,8 +2,8 @@
 
 use swarm_api::Stack;
 
-use crate::control::audit_resource::describe_new;
-use crate::control::{Control, stack, stack_quota};
+use crate::audit_resource::describe_new;
+use crate::{Control, stack, stack_quota};
 
 crate::control_service! {
     impl stacks_server::Stacks for Control;

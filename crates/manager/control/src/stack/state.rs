@@ -9,7 +9,7 @@ use swarm_api::volume_credentials::redacted_spec;
 use swarm_api::{Config, Network, Secret, Service, Stack};
 use swarm_raft_store::View;
 
-use crate::control::operator::ownership::members;
+use crate::operator::ownership::members;
 
 /// Returns the identifier of the stack's state. Fails if `expected` is set and differs from it.
 pub fn check(view: &View, stack: &str, expected: &str) -> Result<String, ApiError> {

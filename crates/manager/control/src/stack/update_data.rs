@@ -16,12 +16,12 @@ use super::revision::{self, Origin};
 use super::versions::replaced_name;
 use super::writer::StackWriter;
 use super::{gc, manifest};
-use crate::control::context::ControlContext;
-use crate::control::in_use;
-use crate::control::operator::check_readable;
-use crate::control::operator::ownership::{members, stack_name};
-use crate::control::secret_config;
-use crate::control::service::declarative::ServiceApplier;
+use crate::context::ControlContext;
+use crate::in_use;
+use crate::operator::check_readable;
+use crate::operator::ownership::{members, stack_name};
+use crate::secret_config;
+use crate::service::declarative::ServiceApplier;
 
 /// Stores `data` under the name of `reference`, and updates the services that use other data of that name. `stack` is the
 /// stack that the object belonged to when the request was authorized.

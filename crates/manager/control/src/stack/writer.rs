@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use swarm_api::{AppliedService, Stack};
 use swarm_raft_store::Transaction;
 
-use crate::control::context::ControlContext;
+use crate::context::ControlContext;
 
 /// Index of the new revision's manifest among the IDs of a request. A retry finds its revision by this ID.
 pub const MANIFEST_ID_INDEX: usize = 0;

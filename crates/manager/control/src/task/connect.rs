@@ -8,9 +8,9 @@ use swarm_orchestrator::NetworkConnector;
 use swarm_raft_store::View;
 
 use super::find;
-use crate::control::context::ControlContext;
-use crate::control::network;
-use crate::control::operator::dns_scope;
+use crate::context::ControlContext;
+use crate::network;
+use crate::operator::dns_scope;
 
 pub async fn connect(
     context: &ControlContext,

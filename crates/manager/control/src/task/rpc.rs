@@ -1,6 +1,6 @@
 //! Maps the RPCs of the `Tasks` service to their handlers and audited objects.
 
-use crate::control::{Control, task};
+use crate::{Control, task};
 
 crate::control_service! {
     impl tasks_server::Tasks for Control;

@@ -1,7 +1,6 @@
 //! Connecting running tasks to networks and disconnecting them.
 
 use super::placement::{context_with_nodes, converge};
-use super::services::{create_service, spec};
 use super::*;
 
 /// Creates two nodes, a one-replica service `web` on network `own`, and three more networks.

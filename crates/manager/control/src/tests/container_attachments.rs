@@ -4,7 +4,7 @@ use swarm_orchestrator::testing::{World, on_network};
 use tonic::Code;
 
 use super::*;
-use crate::control::attachments::AttachmentService;
+use crate::attachments::AttachmentService;
 
 fn new_attachment(container: &str, network: &str) -> ContainerAttachment {
     ContainerAttachment {

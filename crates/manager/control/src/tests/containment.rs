@@ -17,9 +17,9 @@ use tokio_stream::StreamExt;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Request, Status};
 
-use crate::control::Control;
-use crate::control::attachments::AttachmentService;
-use crate::control::audit::AuditService;
+use crate::Control;
+use crate::attachments::AttachmentService;
+use crate::audit::AuditService;
 
 mod property;
 
@@ -149,7 +149,7 @@ impl Fixture {
     /// Returns the node that `exec` into `reference` is sent to.
     fn exec_target(&self, reference: &str) -> Result<String, String> {
         let view = self.world.store.view();
-        let task = crate::control::node_proxy::resolve_task(&view, reference);
+        let task = crate::node_proxy::resolve_task(&view, reference);
         task.map(|task| task.node_id.clone()).map_err(|error| error.to_string())
     }
 

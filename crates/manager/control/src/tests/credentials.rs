@@ -2,9 +2,8 @@
 
 use swarm_api::object::Stored;
 
-use super::services::{create_service, spec, update_request};
 use super::*;
-use crate::control::redact;
+use crate::redact;
 
 const CREDENTIALS: &str = "username=u,password=hunter2";
 

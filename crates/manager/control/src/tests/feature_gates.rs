@@ -3,7 +3,7 @@
 use swarm_api::feature_gate::{CURRENT_LEVEL, Feature};
 
 use super::*;
-use crate::feature_gate::require_support;
+use crate::feature_level::require_support;
 
 /// Stores a node with the given feature level.
 async fn add_node(context: &ControlContext, id: &str, role: NodeRole, feature_level: u32) {

@@ -1,6 +1,5 @@
 //! Image restrictions stored with an operator's services.
 
-use super::services::{create_service, spec, update_request};
 use super::*;
 
 /// Returns the contexts of an admin and of an operator of the stack `shop`.

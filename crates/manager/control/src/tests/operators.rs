@@ -6,30 +6,7 @@ mod names;
 mod property;
 mod quotas;
 
-use super::services::{spec, spec_with_port, update_request};
 use super::*;
-
-/// Returns contexts for root and for an operator with the given stacks.
-pub async fn root_and_operator(stacks: &[&str]) -> (ControlContext, ControlContext) {
-    let root = test_context().await;
-    let client = ApiClient {
-        name: "ci".into(),
-        role: ClientRole::Operator.into(),
-        stacks: stacks.iter().map(|stack| (*stack).to_owned()).collect(),
-        ..ApiClient::default()
-    };
-    let mut operator =
-        ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
-    root.write(|tx| {
-        let mut cluster = tx.view().cluster().cloned().unwrap();
-        cluster.api_clients.push(client.clone());
-        Ok(tx.update(cluster)?)
-    })
-    .await
-    .unwrap();
-    operator.client = Some(client);
-    (root, operator)
-}
 
 fn stack_annotations(name: &str, stack: &str) -> Option<Annotations> {
     let labels = [(stack::NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
@@ -41,7 +18,7 @@ fn stack_service(name: &str, stack: &str) -> ServiceSpec {
 }
 
 async fn create_service(context: &ControlContext, spec: ServiceSpec) -> Result<Service, String> {
-    services::create_service(context, spec).await.map_err(|error| error.to_string())
+    testing::create_service(context, spec).await.map_err(|error| error.to_string())
 }
 
 fn container_mut(spec: &mut ServiceSpec) -> &mut ContainerSpec {

@@ -2,7 +2,6 @@
 
 use tokio_util::sync::CancellationToken;
 
-use super::services::{create_service, spec, update_request};
 use super::*;
 
 /// Returns a context with ready nodes that have the given memory in bytes.

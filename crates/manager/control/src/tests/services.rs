@@ -2,35 +2,6 @@
 
 use super::*;
 
-pub fn spec(name: &str) -> ServiceSpec {
-    let container = ContainerSpec { image: "nginx".into(), ..ContainerSpec::default() };
-    let task = TaskSpec { container: Some(container), ..TaskSpec::default() };
-    ServiceSpec { annotations: annotations(name), task: Some(task), ..ServiceSpec::default() }
-}
-
-pub fn spec_with_port(name: &str, published: u32, mode: PublishMode) -> ServiceSpec {
-    let port = PortConfig { published, target: 80, mode: mode.into(), ..PortConfig::default() };
-    let endpoint = EndpointSpec { ports: vec![port], ..EndpointSpec::default() };
-    ServiceSpec { endpoint: Some(endpoint), ..spec(name) }
-}
-
-pub async fn create_service(
-    context: &ControlContext,
-    spec: ServiceSpec,
-) -> Result<Service, ApiError> {
-    let request = CreateServiceRequest { spec: Some(spec), ..CreateServiceRequest::default() };
-    Ok(service::create(context, request).await?.service.unwrap())
-}
-
-pub fn update_request(service: &Service, spec: ServiceSpec) -> UpdateServiceRequest {
-    UpdateServiceRequest {
-        service_id: service.id.clone(),
-        version: service.meta.as_ref().unwrap().version,
-        spec: Some(spec),
-        ..UpdateServiceRequest::default()
-    }
-}
-
 #[tokio::test]
 async fn retried_create_produces_one_service() {
     let context = test_context().await;

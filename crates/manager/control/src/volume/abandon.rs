@@ -5,7 +5,7 @@ use swarm_api::object::Stored;
 use swarm_api::{AbandonVolumeRequest, AbandonVolumeResponse, VolumeCondition};
 
 use super::{lookup, operation};
-use crate::control::context::ControlContext;
+use crate::context::ControlContext;
 
 pub async fn abandon(
     context: &ControlContext,

@@ -8,7 +8,7 @@ use swarm_raft_store::View;
 
 use super::users::VolumeUsers;
 use super::{health, lookup};
-use crate::control::context::ControlContext;
+use crate::context::ControlContext;
 
 pub async fn list(
     context: &ControlContext,

@@ -9,14 +9,14 @@ use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
 
 use super::users::{VolumeUsers, unbound_reason};
-use crate::control::context::ControlContext;
-use crate::control::operator;
+use crate::context::ControlContext;
+use crate::operator;
 
 /// Position of a new volume among the IDs that a request generates.
 const VOLUME_ID_INDEX: usize = 1;
 
 /// Returns the name of the volume with this ID or name, which need not exist. Fails if the caller may not access it.
-pub(super) fn authorized_name(
+pub fn authorized_name(
     context: &ControlContext,
     view: &View,
     reference: &str,
@@ -28,11 +28,7 @@ pub(super) fn authorized_name(
 }
 
 /// Returns a managed volume. The error for an unmanaged volume says why it is not managed.
-pub(super) fn managed(
-    context: &ControlContext,
-    view: &View,
-    reference: &str,
-) -> Result<Volume, ApiError> {
+pub fn managed(context: &ControlContext, view: &View, reference: &str) -> Result<Volume, ApiError> {
     let name = authorized_name(context, view, reference)?;
     if let Some(volume) = view.by_name::<Volume>(&name) {
         return Ok(volume.clone());
@@ -50,7 +46,7 @@ pub(super) fn managed(
 }
 
 /// Returns a managed volume, or a new object that adopts a plain volume. Fails if no node has the volume.
-pub(super) fn managed_or_adopted(
+pub fn managed_or_adopted(
     context: &ControlContext,
     view: &View,
     reference: &str,
@@ -63,7 +59,7 @@ pub(super) fn managed_or_adopted(
 }
 
 /// Like [`managed_or_adopted`], but returns a new object without a copy if no node has the volume.
-pub(super) fn managed_or_new(
+pub fn managed_or_new(
     context: &ControlContext,
     view: &View,
     reference: &str,

@@ -11,8 +11,8 @@ use swarm_scheduler::{NodeResources, matches_placement};
 
 use super::users::{VolumeUsers, slot_claims, unbound_reason};
 use super::{lookup, operation};
-use crate::control::context::ControlContext;
-use crate::control::in_use::bound_tasks;
+use crate::context::ControlContext;
+use crate::in_use::bound_tasks;
 
 /// Maximum number of volumes in one move. They change phases in one transaction.
 const MAX_GROUP_SIZE: usize = 64;
@@ -77,7 +77,7 @@ fn check_source(view: &View, volume: &Volume, services: &[&Service]) -> Result<(
 }
 
 /// Rejects a node that cannot receive a volume or cannot run the volume's `services`.
-pub(super) fn check_destination(node: &Node, services: &[&Service]) -> Result<(), ApiError> {
+pub fn check_destination(node: &Node, services: &[&Service]) -> Result<(), ApiError> {
     let problem = if !node.is_ready() {
         "is not ready".to_owned()
     } else if !node.is_available() {
@@ -111,7 +111,7 @@ fn unmet_requirement(node: &Node, service: &Service) -> Option<String> {
 
 /// Returns the managed volumes that must be on the same node as the volume `name`, because they share a slot or a task with
 /// it, directly or through another volume.
-pub(super) fn companions<'v>(
+pub fn companions<'v>(
     view: &'v View,
     users: &VolumeUsers<'v>,
     name: &str,

@@ -7,18 +7,18 @@ use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
 use super::lookup;
-use crate::control::context::ControlContext;
+use crate::context::ControlContext;
 
 /// Position of the operation among the IDs that a request generates.
 const OPERATION_ID_INDEX: usize = 0;
 
 /// Returns the ID of the operation that the request starts. It is stable across retries.
-pub(super) fn new_id(context: &ControlContext) -> String {
+pub fn new_id(context: &ControlContext) -> String {
     context.nth_new_id(OPERATION_ID_INDEX)
 }
 
 /// Returns an operation in its first phase.
-pub(crate) fn new(id: &str, kind: VolumeOperationKind, node_id: &str, now: i64) -> VolumeOperation {
+pub fn new(id: &str, kind: VolumeOperationKind, node_id: &str, now: i64) -> VolumeOperation {
     VolumeOperation {
         id: id.to_owned(),
         kind: kind.into(),
@@ -30,7 +30,7 @@ pub(crate) fn new(id: &str, kind: VolumeOperationKind, node_id: &str, now: i64) 
 }
 
 /// Starts an operation for a user and writes the volume, which may be a new object. Fails if the volume is busy.
-pub(super) fn start(
+pub fn start(
     tx: &mut Transaction,
     mut volume: Volume,
     mut operation: VolumeOperation,
@@ -45,7 +45,7 @@ pub(super) fn start(
 }
 
 /// Cancels an automatic verification and schedules it again. Fails if any other operation is in progress.
-pub(super) fn ensure_idle(volume: &mut Volume, now: i64) -> Result<(), ApiError> {
+pub fn ensure_idle(volume: &mut Volume, now: i64) -> Result<(), ApiError> {
     let Some(operation) = &volume.operation else { return Ok(()) };
     if !operation.automatic || operation.kind() != VolumeOperationKind::Verify {
         let (name, noun) = (volume.name(), operation.kind().noun());
@@ -60,7 +60,7 @@ pub(super) fn ensure_idle(volume: &mut Volume, now: i64) -> Result<(), ApiError>
 }
 
 /// Returns the ready node that has the current copy. Fails if there is none.
-pub(crate) fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiError> {
+pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiError> {
     let hostname = &volume.hostname;
     let problem = match view.get::<Node>(&volume.node_id) {
         None if volume.node_id.is_empty() => "has no current copy".to_owned(),
@@ -75,11 +75,7 @@ pub(crate) fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node,
 }
 
 /// Returns the volumes of an operation, starting with `reference`, or `None` if no volume has the operation.
-pub(super) fn find_response(
-    view: &View,
-    id: &str,
-    reference: &str,
-) -> Option<VolumeOperationResponse> {
+pub fn find_response(view: &View, id: &str, reference: &str) -> Option<VolumeOperationResponse> {
     let volumes = view.all::<Volume>().filter(|volume| volume.find_operation(id).is_some());
     let mut volumes: Vec<Volume> = volumes.cloned().collect();
     volumes.sort_by_key(|volume| volume.id != reference && volume.name() != reference);
@@ -87,7 +83,7 @@ pub(super) fn find_response(
 }
 
 /// Returns the response for an operation that this request, or an earlier attempt of it, has committed.
-pub(super) fn respond(
+pub fn respond(
     context: &ControlContext,
     id: &str,
     reference: &str,
@@ -97,7 +93,7 @@ pub(super) fn respond(
 }
 
 /// Cancels the operation of a volume and of the volumes that move with it.
-pub(in crate::control) async fn cancel(
+pub(crate) async fn cancel(
     context: &ControlContext,
     request: CancelVolumeOperationRequest,
 ) -> Result<VolumeOperationResponse, ApiError> {

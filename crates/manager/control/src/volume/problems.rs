@@ -9,12 +9,12 @@ use swarm_orchestrator::volume::unavailable_reason;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
-use crate::control::in_use::bound_tasks;
+use crate::in_use::bound_tasks;
 
 /// Time for which a failed automatic move is reported. A move that is still needed is retried sooner.
 const FAILED_MOVE_PERIOD: Duration = Duration::from_secs(3600);
 
-pub(crate) const VOLUME_UNAVAILABLE: Kind = Kind::new(
+pub const VOLUME_UNAVAILABLE: Kind = Kind::new(
     "volume-unavailable",
     Severity::Error,
     "The data of a volume is missing or on an unavailable node.",
@@ -30,7 +30,7 @@ const VOLUME_BLOCKS_DRAIN: Kind = Kind::new(
     "A task keeps using a volume on a draining node.",
 );
 
-pub(crate) struct VolumePlacement;
+pub struct VolumePlacement;
 
 impl Check<View> for VolumePlacement {
     fn kinds(&self) -> &'static [Kind] {

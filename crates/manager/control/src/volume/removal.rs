@@ -7,8 +7,8 @@ use swarm_api::{Node, RemoveVolumeRequest, RemoveVolumeResponse, Service, Volume
 use swarm_raft_store::Transaction;
 
 use super::{lookup, operation};
-use crate::control::context::ControlContext;
-use crate::control::in_use::bound_tasks;
+use crate::context::ControlContext;
+use crate::in_use::bound_tasks;
 
 pub async fn remove_volume(
     context: &ControlContext,

@@ -1,7 +1,7 @@
 //! Maps the RPCs of the `Volumes` service to their handlers and audited objects.
 
-use crate::control::audit_resource::describe_volume;
-use crate::control::{Control, volume};
+use crate::audit_resource::describe_volume;
+use crate::{Control, volume};
 
 crate::control_service! {
     impl volumes_server::Volumes for Control;

@@ -7,8 +7,8 @@ use swarm_api::volume::policy::{self, NodeLoss};
 use swarm_api::{Mount, Service, Volume, mount};
 use swarm_raft_store::View;
 
-use crate::control::in_use::bound_tasks;
-use crate::control::operator::ownership::{literal_prefix, named_volumes};
+use crate::in_use::bound_tasks;
+use crate::operator::ownership::{literal_prefix, named_volumes};
 
 /// The services that mount named volumes, at any replica count. Avoids a scan of all services for each name.
 pub struct VolumeUsers<'v> {

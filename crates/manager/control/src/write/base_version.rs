@@ -5,7 +5,7 @@ use swarm_api::object::Stored;
 use swarm_api::{Cluster, Config, Network, Node, Secret, Service, Version};
 use swarm_raft_store::{Store, View};
 
-use super::ControlContext;
+use crate::context::ControlContext;
 
 /// An object with a user-editable spec.
 pub trait Updatable: Stored {

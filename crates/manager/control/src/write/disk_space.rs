@@ -6,7 +6,7 @@ use swarm_api::service_spec::Mode;
 use swarm_api::{Node, Service};
 use swarm_raft_store::{Transaction, View};
 
-use super::ControlContext;
+use crate::context::ControlContext;
 
 /// Permitted growth in bytes. Draining a node or scaling a service to zero slightly enlarges the object but frees much
 /// more space.
@@ -14,7 +14,7 @@ const GROWTH_ALLOWANCE: usize = 4 << 10;
 
 impl ControlContext {
     /// Rejects a transaction that adds data or replicas if disk space is insufficient.
-    pub(super) fn check_growth(&self, tx: &Transaction) -> Result<(), ApiError> {
+    pub(crate) fn check_growth(&self, tx: &Transaction) -> Result<(), ApiError> {
         let mut services = tx.changes::<Service>();
         let adds_replicas =
             services.any(|(before, after)| after.map(replicas) > before.map(replicas));

@@ -87,6 +87,7 @@ async fn start_manager(dir: &Path, identity: Identity) -> (Manager, View) {
         clock: Clock::system(),
         address_book: swarm_access::managers::address_book::AddressBook::default(),
         storage: None,
+        features: Box::new(|_| Vec::new()),
     };
     let manager = Manager::start(config, Mode::Restart { manager_addrs: vec![] }).await.unwrap();
     manager.wait_until_ready(Duration::from_secs(30)).await.unwrap();

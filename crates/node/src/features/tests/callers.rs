@@ -1,22 +1,21 @@
 //! Authorization matrix: every RPC against every kind of caller, through the production routes.
 
-use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use swarm_access::authorize::{RequiredRole, required_role};
 use swarm_ca::Caller;
-use swarm_raft_store::StoreError;
 use tonic::body::Body;
+use tonic::codegen::{Bytes, http};
+use tonic::service::Routes;
 use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use super::*;
 
 /// Services that are served by the node instead of the manager.
-const NODE_SERVICES: [&str; 9] = [
+const NODE_SERVICES: [&str; 8] = [
     "NodeControl",
     "Images",
     "Signatures",
-    "Volumes",
     "Peer",
     "ManagerDiscovery",
     "NodeEngine",
@@ -63,7 +62,8 @@ fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole]
 }
 
 /// Adds a worker, a demoted manager, a removed node and a client for each role.
-async fn add_callers(store: &Store) {
+async fn add_callers(manager: &Manager) {
+    let store = manager.store();
     let result = store.transact(0, |tx| {
         tx.create(Node { id: "w".into(), ..Node::default() })?;
         tx.create(Node { id: "demoted".into(), was_manager: true, ..Node::default() })?;
@@ -79,11 +79,11 @@ async fn add_callers(store: &Store) {
         }));
         tx.update(cluster)
     });
-    result.await.map_err(|e: StoreError| e).unwrap();
+    result.await.unwrap();
 }
 
 /// Sends an empty message to `path`. Returns the status, or `None` if the stream remains open.
-async fn call(routes: &Routes, path: &str, caller: &Caller) -> Option<Status> {
+pub(super) async fn call(routes: &Routes, path: &str, caller: &Caller) -> Option<Status> {
     let mut request = http::Request::post(format!("http://manager{path}"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
@@ -122,9 +122,9 @@ fn denial_message(path: &str, status: Option<Status>) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_rpc_has_and_enforces_authorization_rule() {
-    let first = bootstrap().await;
-    add_callers(&first.manager.store()).await;
-    let routes = failing_scanner::routes_with_scanner(&first.manager);
+    let first = TestManager::start().await;
+    add_callers(&first.manager).await;
+    let routes = first.manager.routes();
     let identity = first.credentials.identity();
     let callers = callers(&format!("{}/{}", identity.node_id, identity.cluster_id));
     let rpcs = swarm_api::rpc::methods();

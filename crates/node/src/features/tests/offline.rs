@@ -1,34 +1,26 @@
-//! A scanner host whose calls all fail, so that the routes of the scanners can be tested without an engine.
+//! External systems whose calls all fail.
+
+use std::path::Path;
 
 use futures::future::BoxFuture;
+use swarm_backup::{BackupReader, RepositoryClient};
+use swarm_control::image_query::ImageQuery;
+use swarm_notifications::{SendError, WebhookSender};
+use swarm_registry::ImageRegistry;
+use swarm_trust::ImageVerifier;
+use swarm_trust::scanner::{ByteStream, Scanner, ScannerHost};
 
 use super::*;
-use crate::image_query::ImageQuery;
-use crate::scanner::{ByteStream, Scanner};
 
-struct FailingScanner;
+pub struct Offline;
 
 type Outcome<T> = Result<T, String>;
 
 fn fail<T>() -> Outcome<T> {
-    Err("this manager has no engine".into())
+    Err("this manager is offline".into())
 }
 
-/// Returns the routes of `manager`, including those of the scanners.
-pub fn routes_with_scanner(manager: &Manager) -> Routes {
-    let inner = &*manager.0;
-    let scanner = ClusterScanner {
-        host: Arc::new(FailingScanner),
-        replica: inner.replica.clone(),
-        peers: inner.peers.clone(),
-        node_id: inner.credentials.identity().node_id.clone(),
-        clock: inner.clock.clone(),
-        update_lock: Arc::default(),
-    };
-    routes::routes(inner, Some(scanner))
-}
-
-impl Scanner for FailingScanner {
+impl Scanner for Offline {
     fn create_sbom<'a>(
         &'a self,
         _: &'a ScannerConfig,
@@ -46,7 +38,7 @@ impl Scanner for FailingScanner {
     }
 }
 
-impl ScannerHost for FailingScanner {
+impl ScannerHost for Offline {
     fn store_file(&self, _: ByteStream) -> BoxFuture<'_, Outcome<ScannerFile>> {
         Box::pin(async move { fail() })
     }
@@ -99,5 +91,55 @@ impl ScannerHost for FailingScanner {
         _: ByteStream,
     ) -> BoxFuture<'a, Outcome<ScanImageResponse>> {
         Box::pin(async move { fail() })
+    }
+}
+
+impl RepositoryClient for Offline {
+    fn back_up<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+        _: &'a Path,
+    ) -> BoxFuture<'a, Outcome<Backup>> {
+        Box::pin(async move { fail() })
+    }
+
+    fn forget<'a>(&'a self, _: &'a BackupRepository, _: u32) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move { fail() })
+    }
+}
+
+impl BackupReader for Offline {
+    fn read<'a>(&'a self, _: &'a Node, _: BackupRepository) -> BoxFuture<'a, Outcome<Vec<Backup>>> {
+        Box::pin(async move { fail() })
+    }
+}
+
+impl ImageVerifier for Offline {
+    fn verify<'a>(&'a self, _: &'a ImageQuery, _: &'a TrustPolicy) -> BoxFuture<'a, ImageEvidence> {
+        Box::pin(async move { ImageEvidence::default() })
+    }
+}
+
+impl ImageRegistry for Offline {
+    fn list_tags<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Outcome<Vec<String>>> {
+        Box::pin(async move { fail() })
+    }
+
+    fn digest<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Outcome<String>> {
+        Box::pin(async move { fail() })
+    }
+
+    fn platforms<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Outcome<Vec<Platform>>> {
+        Box::pin(async move { fail() })
+    }
+}
+
+impl WebhookSender for Offline {
+    fn send<'a>(
+        &'a self,
+        _: &'a NotificationTarget,
+        _: &'a Notification,
+    ) -> BoxFuture<'a, Result<(), SendError>> {
+        Box::pin(async move { fail().map_err(SendError::Unavailable) })
     }
 }

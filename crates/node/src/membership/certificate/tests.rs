@@ -57,6 +57,7 @@ async fn start_cluster(age: Duration) -> Cluster {
         data_keys: [7; 32].into(),
         clock: Clock::system(),
         storage: None,
+        features: Box::new(|_| Vec::new()),
         address_book: swarm_access::managers::address_book::AddressBook::open(
             &dir.path().join("addresses"),
         ),

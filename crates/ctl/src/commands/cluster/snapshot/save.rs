@@ -44,7 +44,7 @@ impl SaveFlags {
 
 async fn upload(client: &Client, target: String) -> Result<()> {
     let request = UploadSnapshotRequest { target: target.clone() };
-    let backup = match client.snapshots().upload_snapshot(request).await {
+    let backup = match client.snapshot_uploads().upload_snapshot(request).await {
         Ok(response) => response.into_inner().backup.unwrap_or_default(),
         Err(status) => return Err(client.status_to_error(status).await),
     };

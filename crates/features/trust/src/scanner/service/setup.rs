@@ -5,10 +5,10 @@ use swarm_access::error::ApiError;
 use swarm_api::scanner::{GRYPE, NOT_SET_UP, SYFT};
 use swarm_api::scanner_tool_source::Source;
 use swarm_api::{ImageAccess, ScannerConfig, ScannerTool, ScannerToolSource, SetupScannerRequest};
+use swarm_control::context::{ControlContext, stored_cluster};
+use swarm_control::image_query::ImageQuery;
 use swarm_reference::ImageRef;
 
-use crate::control::context::{ControlContext, stored_cluster};
-use crate::image_query::ImageQuery;
 use crate::scanner::{ScannerHost, stored_config};
 
 /// The default images have the versions that the tests use.

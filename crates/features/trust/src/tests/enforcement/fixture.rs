@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use swarm_control::image_query::ImageQuery;
 use tokio::time::{Instant, sleep_until};
 
 use super::*;
-use crate::admission::{Admission, ImageVerifier, ScanVerdicts};
-use crate::control::tests::operators::root_and_operator;
-use crate::image_query::ImageQuery;
+use crate::admission::{Admission, ImageVerifier, Review, ScanVerdicts};
 
 /// Images are identified by the digit that makes up their digest. Tags that are not listed point to `a`.
 #[derive(Default)]
@@ -78,6 +77,7 @@ pub struct Fixture {
     /// An operator of the stack `shop`.
     pub operator: ControlContext,
     pub registry: Arc<FakeRegistry>,
+    pub admission: Admission,
 }
 
 impl Fixture {
@@ -87,9 +87,9 @@ impl Fixture {
         let registry = Arc::new(FakeRegistry::default());
         registry.0.lock().signed = ['a', 'b'].into();
         let admission = Admission::new(Some(registry.clone()), Some(registry.clone()));
-        root.set_admission(admission.clone());
-        operator.set_admission(admission);
-        Self { root, operator, registry }
+        root.write_checks.set_admission(Review::new(&admission, String::new()));
+        operator.write_checks.set_admission(Review::new(&admission, String::new()));
+        Self { root, operator, registry, admission }
     }
 
     /// Like [`Self::without_rules`], but all images require a signature.

@@ -7,7 +7,7 @@ use swarm_access::error::ApiError;
 use swarm_api::{EndpointMode, EndpointSpec, LbPolicy, PortConfig, Protocol, PublishMode};
 
 use super::invalid;
-use crate::control::service::ports;
+use crate::service::ports;
 
 /// Maximum idle timeout in seconds. Nodes expire idle connections after this time regardless.
 const MAX_IDLE_TIMEOUT_SECS: i64 = 5 * 24 * 3600;

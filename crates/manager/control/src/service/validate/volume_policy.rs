@@ -7,7 +7,7 @@ use swarm_api::{Mount, Schedule, Service, ServiceSpec};
 use swarm_orchestrator::cron::CronSchedule;
 
 use super::invalid;
-use crate::control::volume::users::unmanaged_reason;
+use crate::volume::users::unmanaged_reason;
 
 /// Validates the policies of all mounts. The existence of the backup targets is checked in the transaction.
 pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {

@@ -1,7 +1,7 @@
 //! User namespaces, admin-only settings, and updates of services with host access.
 
 use super::*;
-use crate::control::tests::placement::{context_with_nodes, converge};
+use crate::tests::placement::{context_with_nodes, converge};
 
 type Edit = fn(&mut ServiceSpec);
 
@@ -49,11 +49,9 @@ async fn redeploying_unchanged_spec_is_noop() {
     create_service(&ci, spec.clone()).await.unwrap();
     let services = vec![ServiceDeclaration { spec: Some(spec), ..Default::default() }];
     let spec = Some(StackSpec { name: "shop".into(), services, ..Default::default() });
-    let response = crate::control::stack::apply(
-        &ci,
-        ApplyStackRequest { spec, prune: false, ..Default::default() },
-    )
-    .await;
+    let response =
+        crate::stack::apply(&ci, ApplyStackRequest { spec, prune: false, ..Default::default() })
+            .await;
     assert_eq!(response.unwrap().result.unwrap().services[0].action, None);
 }
 

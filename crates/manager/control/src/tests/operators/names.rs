@@ -1,7 +1,7 @@
 //! Ownership of object names and DNS names, and system objects.
 
 use super::*;
-use crate::control::tests::placement::{context_with_nodes, converge};
+use crate::tests::placement::{context_with_nodes, converge};
 
 fn on_shared_network(name: &str, stack: &str, aliases: &[&str]) -> ServiceSpec {
     let mut spec = stack_service(name, stack);

@@ -1,6 +1,5 @@
 //! Stack requests by operators and viewers.
 
-use super::super::operators::root_and_operator;
 use super::*;
 
 fn viewer(root: &ControlContext) -> ControlContext {

@@ -1,6 +1,5 @@
 //! Updates of the data of secrets and configs.
 
-use super::super::operators::root_and_operator;
 use super::*;
 
 async fn update(

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
-use super::super::operators::root_and_operator;
 use super::*;
 
 /// Treats `RECIPIENT:PLAINTEXT` as a file that is encrypted to the recipient, which equals its private key.

@@ -1,0 +1,24 @@
+//! The managers' side of backups: targets, the backup, verification and restore of volumes, their
+//! schedule, and the upload of cluster snapshots.
+//!
+//! Handlers and the schedule only start operations. The orchestrator advances them, and the node
+//! with the volume moves the data (ADR 55).
+#![forbid(unsafe_code)]
+
+mod feature;
+mod metrics;
+mod problems;
+mod reader;
+mod repository;
+mod restore;
+mod rpc;
+mod schedule;
+mod snapshot_upload;
+mod target;
+#[cfg(test)]
+mod tests;
+mod volume_backup;
+
+pub use feature::Backup;
+pub use reader::BackupReader;
+pub use snapshot_upload::RepositoryClient;

@@ -1,0 +1,18 @@
+//! The managers' side of the HTTP ingress: the admission and status of routes, their certificates,
+//! and the analysis of canary releases. The proxy on each node is `swarm-http-proxy`.
+#![forbid(unsafe_code)]
+
+mod acme_account;
+mod canary;
+mod certificate;
+mod dns_provider;
+mod feature;
+mod metrics;
+mod route_admission;
+mod route_status;
+mod rpc;
+#[cfg(test)]
+mod tests;
+mod write_check;
+
+pub use feature::Ingress;

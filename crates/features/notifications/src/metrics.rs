@@ -1,0 +1,23 @@
+//! Metrics of the queues.
+
+use swarm_api::NotificationTarget;
+use swarm_api::object::Stored;
+use swarm_metrics::Metric;
+use swarm_raft_store::View;
+
+pub(crate) fn collect(view: &View) -> Vec<Metric> {
+    let samples = |count: fn(&NotificationTarget) -> u64| {
+        view.all::<NotificationTarget>().map(move |target| ([target.name()], count(target) as f64))
+    };
+    vec![
+        Metric::gauge("swarm_notifications_pending", "Number of undelivered notifications.")
+            .with_labels(["target"], samples(|target| target.pending.len() as u64)),
+        Metric::counter(
+            "swarm_notifications_delivered_total",
+            "Number of delivered notifications.",
+        )
+        .with_labels(["target"], samples(|target| target.delivered)),
+        Metric::counter("swarm_notifications_dropped_total", "Number of discarded notifications.")
+            .with_labels(["target"], samples(|target| target.dropped)),
+    ]
+}

@@ -1,0 +1,94 @@
+//! The effect of deployments and rollbacks on a stack that follows a Git repository, which is
+//! recorded in their transaction. The gitops feature performs the syncs.
+
+use swarm_access::error::ApiError;
+use swarm_api::*;
+use swarm_raft_store::{Transaction, View};
+
+use super::sync_status::{self, Transition};
+use crate::context::ControlContext;
+use crate::service::warnings::trust_violations;
+
+/// Index of the new sync ID among the IDs of a request. The objects of a deployment never reach it.
+const SYNC_ID_INDEX: usize = usize::MAX;
+
+/// Rejects a sync unless it comes from the stack's controller, and nothing has superseded it since it started.
+pub fn check_attempt(
+    context: &ControlContext,
+    view: &View,
+    name: &str,
+    attempt: &SyncAttempt,
+) -> Result<(), ApiError> {
+    if !is_controller(context.client.as_ref(), name) {
+        let message = format!("only the controller of stack {name} may report a commit");
+        return Err(ApiError::Denied(message));
+    }
+    let (_, follow) = find(view, name)?;
+    if follow.sync_id != attempt.sync_id || follow.state() == SyncState::Suspended {
+        return Err(ApiError::Conflict(format!("the sync of stack {name} was superseded")));
+    }
+    Ok(())
+}
+
+/// Records a deployment or rollback if the stack is followed. Returns a warning about its effect on following.
+pub(super) fn record_change(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    name: &str,
+    transition: Option<Transition<'_>>,
+) -> Result<Option<String>, ApiError> {
+    let Ok(state) = find(tx.view(), name).map(|(_, follow)| follow.state()) else {
+        return Ok(None);
+    };
+    let Some(transition) = transition else {
+        let is_manual = !is_controller(context.client.as_ref(), name);
+        return Ok((is_manual && state != SyncState::Suspended).then(|| {
+            format!(
+                "stack {name} follows a repository, so a later sync replaces this deployment: to \
+                 keep it, run 'swarmctl stack suspend {name}'"
+            )
+        }));
+    };
+    if let Transition::Applied(attempt, revision) = transition {
+        let attempt = with_trust_warnings(tx.view(), name, attempt);
+        return advance(context, tx, name, Transition::Applied(&attempt, revision)).map(|_| None);
+    }
+    advance(context, tx, name, transition)?;
+    Ok(matches!(transition, Transition::Suspend(_)).then(|| {
+        format!("a rollback suspends following: to continue, run 'swarmctl stack resume {name}'")
+    }))
+}
+
+/// Adds the stack's violations of the trust policy to the warnings of a sync, because no user sees its response.
+fn with_trust_warnings(view: &View, name: &str, attempt: &SyncAttempt) -> SyncAttempt {
+    let services = crate::operator::ownership::members::<Service>(view, name);
+    let violations = services.flat_map(|service| trust_violations(view, service));
+    SyncAttempt {
+        warnings: violations.chain(attempt.warnings.clone()).collect(),
+        ..attempt.clone()
+    }
+}
+
+/// Applies `transition` to a followed stack.
+pub fn advance(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    name: &str,
+    transition: Transition<'_>,
+) -> Result<(), ApiError> {
+    let mut stack = find(tx.view(), name)?.0.clone();
+    let (new_id, now) = (context.nth_new_id(SYNC_ID_INDEX), context.clock.now_nanos());
+    sync_status::advance(stack.follow.get_or_insert_default(), transition, &new_id, now);
+    Ok(tx.update(stack)?)
+}
+
+/// Returns a followed stack and its state.
+pub fn find<'v>(view: &'v View, name: &str) -> Result<(&'v Stack, &'v StackFollow), ApiError> {
+    let found = view.by_name::<Stack>(name).and_then(|s| Some((s, s.follow.as_ref()?)));
+    found.ok_or_else(|| ApiError::NotFound(format!("stack {name} does not follow a repository")))
+}
+
+/// Returns whether `client` is the controller of `stack`.
+pub fn is_controller(client: Option<&ApiClient>, stack: &str) -> bool {
+    client.and_then(|client| gitops::controlled_stack(&client.id)) == Some(stack)
+}

@@ -1,0 +1,13 @@
+//! Volume handlers. They only start or cancel operations; `reconcile` advances them and commits their results. See ADR 55.
+
+pub mod abandon;
+pub mod health;
+pub mod list;
+pub mod lookup;
+pub mod movement;
+pub mod operation;
+pub mod problems;
+pub mod removal;
+pub mod reported;
+mod rpc;
+pub mod users;

@@ -1,0 +1,100 @@
+//! The write path. Each transaction of a handler, or of a controller that changes specs, passes
+//! through the steps of `check_writes`. Features take part through [`WriteCheck`] and
+//! [`ImageAdmission`].
+
+mod admission;
+mod base_version;
+mod check;
+mod disk_space;
+mod object_size;
+mod required_features;
+
+use swarm_access::error::ApiError;
+use swarm_api::object::Stored;
+use swarm_raft_store::{StoreError, Transaction};
+
+use crate::context::ControlContext;
+use crate::{operator, stack};
+
+pub use self::admission::{ImageAdmission, TransactionBody};
+pub use self::base_version::Updatable;
+pub use self::check::{Locate, WriteCheck, WriteChecks};
+
+impl ControlContext {
+    /// Runs a transaction stamped with the current time. `callback` may run more than once.
+    pub async fn write<R: Send>(
+        &self,
+        callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
+    ) -> Result<R, ApiError> {
+        self.commit("", callback).await
+    }
+
+    /// Like [`Self::write`], but commits at most once per request ID. Returns `None` if an earlier
+    /// attempt already committed. Each RPC may call this only once.
+    pub async fn write_idempotent<R: Send>(
+        &self,
+        callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
+    ) -> Result<Option<R>, ApiError> {
+        match self.commit(&self.idempotency_key, callback).await {
+            Err(ApiError::Store(StoreError::DuplicateRequest { .. })) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Updates the object identified by `reference` at most once per request ID and returns its current state.
+    /// `callback` returns the object ID.
+    pub async fn update_object<T: Stored>(
+        &self,
+        reference: &str,
+        callback: impl FnMut(&mut Transaction) -> Result<String, ApiError> + Send,
+    ) -> Result<T, ApiError> {
+        match self.write_idempotent(callback).await? {
+            Some(id) => self.read_back(&id),
+            None => Ok(self.store.view().resolve::<T>(reference)?.clone()),
+        }
+    }
+
+    async fn commit<R: Send>(
+        &self,
+        request_id: &str,
+        mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
+    ) -> Result<R, ApiError> {
+        let mut output = None;
+        let mut body = |tx: &mut Transaction| -> Result<(), ApiError> {
+            output = Some(callback(tx)?);
+            self.check_writes(tx)
+        };
+        self.admission().transact(&self.store, &self.clock, request_id, &mut body).await?;
+
+        output.ok_or_else(|| ApiError::Internal("the transaction did not run".into()))
+    }
+
+    fn check_writes(&self, tx: &mut Transaction) -> Result<(), ApiError> {
+        stack::history::remove_orphaned(tx)?;
+        self.complete_writes(tx, &|_| String::new())?;
+
+        // From here on, nothing can change the writes, so what is authorized is what is committed.
+        let tx = &*tx;
+        object_size::check(tx)?;
+        operator::check(self.client.as_ref(), tx)?;
+
+        for check in self.write_checks.iter() {
+            check.validate(self, tx)?;
+        }
+        self.check_growth(tx)
+    }
+
+    /// Lets the features add the writes that follow from those in `tx`.
+    pub(crate) fn complete_writes(
+        &self,
+        tx: &mut Transaction,
+        locate: Locate<'_>,
+    ) -> Result<(), ApiError> {
+        required_features::check(&self.write_checks, tx, locate)?;
+
+        for check in self.write_checks.iter() {
+            check.complete(self, tx, locate)?;
+        }
+        Ok(())
+    }
+}
