@@ -1,7 +1,6 @@
-//! Compiles `proto/` with a pure Rust compiler, so the build does not require `protoc`.
+//! Generates the messages of `proto/api`.
 
-mod rules;
-mod services;
+mod proto;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -13,58 +12,36 @@ use prost_types::{DescriptorProto, FileDescriptorSet};
 const SHARED_TASK_SPEC: &str = ".swarm.v1.SharedTaskSpec";
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let root = Path::new("../../proto");
-    println!("cargo:rerun-if-changed={}", root.display());
-    let mut compiler = protox::Compiler::new([root])?;
-    compiler.include_source_info(true).include_imports(true);
-    compiler.open_files(proto_files(&root.join("api"))?)?;
-    compiler.open_files(proto_files(&root.join("rpc"))?)?;
-    let pool = compiler.descriptor_pool();
-    let mut descriptors = compiler.file_descriptor_set();
+    let mut descriptors = proto::compile(Path::new("../../proto"), &["api"])?.file_descriptor_set();
 
-    // The `rpc` module includes these files.
+    // The `schema` module includes this file.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
-    std::fs::write(out.join("methods.rs"), rules::method_table(&pool)?)?;
 
     use_shared_task_spec(&mut descriptors)?;
     prost_build::Config::new()
-        .service_generator(Box::new(services::Generator::new(pool)))
         .extern_path(SHARED_TASK_SPEC, "crate::cow_arc::CowArc<crate::TaskSpec>")
         // These messages contain secrets or keys; the `redact` module implements `Debug` for them.
         .skip_debug(
             [
                 "SecretSpec",
                 "ConfigSpec",
-                "EngineChunk",
                 "SecretAssignment",
                 "RootCa",
                 "RootRotation",
-                "RotateRootCaRequest",
                 "JoinTokens",
-                "IssueCertificateRequest",
-                "JoinRequest",
                 "RegistryAuth",
                 "RegistryState",
                 "ConfigAssignment",
                 "ClusterKeys",
-                "GetUnlockKeyResponse",
-                "GetRecoveryKeyResponse",
-                "UnlockRequest",
                 "TunnelSecret",
                 "AgeKey",
-                "KeyFile",
-                "UpdateSecretDataRequest",
-                "UpdateConfigDataRequest",
                 "BackupCredentials",
                 "LogExport",
                 "WebhookEndpoint",
                 "IssuedCertificate",
                 "AcmeOrder",
                 "CertificateKeys",
-                "EnableAcmeRequest",
-                "SetDnsProviderRequest",
-                "VolumeChunk",
                 "HttpBasicAuth",
                 "CertificateAssignment",
                 "ChallengeAssignment",
@@ -75,29 +52,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".swarm.v1.Object.object")
         .btree_map(["."])
         .boxed(".swarm.v1.Assignment.item.volume")
-        .bytes([
-            ".swarm.v1.BlobChunk",
-            ".swarm.v1.EngineChunk",
-            ".swarm.v1.VolumeChunk",
-            ".swarm.v1.ScannerChunk",
-            ".swarm.v1.ScanArchiveRequest",
-            ".swarm.v1.AssignmentsMessage.shared_changes",
-        ])
         .compile_fds(descriptors)?;
     Ok(())
-}
-
-/// Returns the `.proto` files in `directory`, sorted so that the output is reproducible.
-fn proto_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "proto") {
-            files.push(path);
-        }
-    }
-    files.sort();
-    Ok(files)
 }
 
 /// Changes `Task.spec` to a separate, wire-compatible type, because protobuf cannot express that a message is shared in memory.

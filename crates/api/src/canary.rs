@@ -3,13 +3,11 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::generated::service_spec::Mode;
 use crate::generated::{
     CanaryConfig, CanaryStatus, CanaryTimeoutAction, CanaryTraffic, CanaryVerdict, Service,
-    ServiceSpec, TrafficSplit,
+    TrafficSplit,
 };
 use crate::time::{to_proto, to_std, to_std_or};
-use crate::volume::claim;
 use crate::{duration, sanitize};
 
 const DEFAULT_STEPS: [u32; 3] = [10, 25, 50];
@@ -178,30 +176,6 @@ pub fn parse_step(text: &str) -> Result<u32, CanaryError> {
     number.map_err(|_| invalid("step", format!("{text:?}"), "a whole percentage, such as 10"))
 }
 
-/// Validates the canary configuration of a spec, if it has one. The managers check the routes, which may come from labels.
-pub fn validate(spec: &ServiceSpec) -> Result<(), CanaryError> {
-    let Some(config) = &spec.canary else { return Ok(()) };
-    config.validate()?;
-    if !matches!(spec.mode(), Mode::Replicated(_)) {
-        return Err(CanaryError::Mode(spec.mode_name()));
-    }
-    exclusive_setting(spec).map_or(Ok(()), |setting| Err(CanaryError::Exclusive(setting)))
-}
-
-/// Describes the setting that prevents two tasks of a slot from running at once, if there is one.
-pub fn exclusive_setting(spec: &ServiceSpec) -> Option<String> {
-    let task = spec.task.as_ref()?;
-    if task.singleton {
-        return Some("a singleton service".into());
-    }
-    if task.has_static_address() {
-        return Some("a static address".into());
-    }
-    let service = Service { spec: Some(spec.clone()), ..Service::default() };
-    let volume = claim::claims(&service, task, 1).into_iter().find(|claim| claim.is_stateful())?;
-    Some(format!("volume {}, which has a single writer", volume.mount.source))
-}
-
 impl Service {
     /// Returns the canary configuration of the spec.
     pub fn canary_config(&self) -> Option<&CanaryConfig> {
@@ -263,6 +237,3 @@ impl CanaryStatus {
         format!("step {}/{}, {}% of requests", self.step, self.step_count, self.percent)
     }
 }
-
-#[cfg(test)]
-mod tests;

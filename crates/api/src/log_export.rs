@@ -1,9 +1,8 @@
 //! Validation of the cluster setting that exports all container logs with OTLP.
 
-use tonic::codegen::http::{HeaderName, HeaderValue};
+use http::{HeaderName, HeaderValue};
 
 use crate::generated::LogExport;
-use crate::log_driver::destination::http_url;
 use crate::redact::REDACTED;
 
 /// Maximum total size of the setting in bytes. Every session message contains it.
@@ -29,6 +28,14 @@ pub enum LogExportError {
 /// Returns whether `pem` is empty or contains certificates and no private key, which clients would be able to read.
 pub fn is_optional_ca_bundle(pem: &str) -> bool {
     pem.is_empty() || (pem.contains("BEGIN CERTIFICATE") && !pem.contains("PRIVATE KEY"))
+}
+
+/// Validates an HTTP URL. The error does not contain the URL, which may have credentials.
+pub fn http_url(text: &str) -> Result<String, &'static str> {
+    let rest = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
+    let is_valid = rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
+        && !text.contains(char::is_whitespace);
+    is_valid.then(|| text.to_owned()).ok_or("expected an http:// or https:// URL")
 }
 
 impl LogExport {

@@ -1,9 +1,9 @@
 //! Names of notification events and formats, and validation of webhook endpoints.
 
-use tonic::codegen::http::Uri;
+use http::Uri;
 
 use crate::generated::{EventType, Notification, NotificationFormat, WebhookEndpoint};
-use crate::log_driver::destination::http_url;
+use crate::log_export::http_url;
 
 /// Maximum total size of an endpoint in bytes.
 const MAX_ENDPOINT_SIZE: usize = 32 << 10;

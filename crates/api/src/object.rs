@@ -2,6 +2,7 @@
 //! object. The submodules add accessors for each kind.
 
 mod client;
+mod grant_kind;
 mod network;
 mod node;
 mod service;

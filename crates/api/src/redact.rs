@@ -2,20 +2,17 @@
 
 use std::fmt::{Debug, Formatter, Result};
 
-use crate::generated::{AcmeOrder, CertificateKeys, IssuedCertificate};
-use crate::generated::{AgeKey, KeyFile, UpdateConfigDataRequest, UpdateSecretDataRequest};
 use crate::generated::{
-    BackupCredentials, ClusterKeys, ConfigAssignment, ConfigSpec, EngineChunk,
-    GetRecoveryKeyResponse, GetUnlockKeyResponse, IssueCertificateRequest, JoinRequest, JoinTokens,
-    LogExport, RegistryAuth, RootCa, RootRotation, RotateRootCaRequest, SecretAssignment,
-    SecretSpec, TunnelSecret, UnlockRequest, VolumeChunk, WebhookEndpoint,
+    AcmeOrder, AgeKey, BackupCredentials, CertificateAssignment, CertificateKeys,
+    ChallengeAssignment, ClusterKeys, ConfigAssignment, ConfigSpec, HttpBasicAuth,
+    IssuedCertificate, JoinTokens, LogExport, RegistryAuth, RegistryState, RootCa, RootRotation,
+    SecretAssignment, SecretSpec, TunnelSecret, WebhookEndpoint,
 };
-use crate::generated::{CertificateAssignment, ChallengeAssignment, HttpBasicAuth};
-use crate::generated::{EnableAcmeRequest, SetDnsProviderRequest};
 
 /// Replaces a value that may contain credentials in a response.
 pub const REDACTED: &str = "<redacted>";
-const HIDDEN: &str = "<hidden>";
+/// Replaces a secret in `Debug` output.
+pub const HIDDEN: &str = "<hidden>";
 
 impl Debug for SecretSpec {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -38,15 +35,6 @@ impl Debug for LogExport {
 impl Debug for WebhookEndpoint {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.debug_struct("WebhookEndpoint").finish_non_exhaustive()
-    }
-}
-
-impl Debug for EngineChunk {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        f.debug_struct("EngineChunk")
-            .field("node", &self.node)
-            .field("bytes", &self.data.len())
-            .finish()
     }
 }
 
@@ -107,39 +95,16 @@ impl Debug for RootRotation {
     }
 }
 
+/// Implements `Debug` for messages so that it prints only their names.
+#[macro_export]
 macro_rules! impl_opaque_debug {
     ($($type:ident),*) => {
-        $(impl Debug for $type {
-            fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+        $(impl std::fmt::Debug for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.debug_struct(stringify!($type)).finish_non_exhaustive()
             }
         })*
     };
-}
-
-impl_opaque_debug!(
-    BackupCredentials,
-    VolumeChunk,
-    GetUnlockKeyResponse,
-    GetRecoveryKeyResponse,
-    UnlockRequest
-);
-
-impl_opaque_debug!(AgeKey, KeyFile, UpdateSecretDataRequest, UpdateConfigDataRequest);
-
-impl_opaque_debug!(HttpBasicAuth, CertificateAssignment, ChallengeAssignment);
-
-impl_opaque_debug!(AcmeOrder, CertificateKeys, IssuedCertificate);
-impl_opaque_debug!(EnableAcmeRequest, SetDnsProviderRequest);
-
-impl Debug for RotateRootCaRequest {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        f.debug_struct("RotateRootCaRequest")
-            .field("version", &self.version)
-            .field("certificate_pem", &self.certificate_pem)
-            .field("key_pem", &HIDDEN)
-            .finish()
-    }
 }
 
 impl Debug for JoinTokens {
@@ -148,25 +113,7 @@ impl Debug for JoinTokens {
     }
 }
 
-impl Debug for IssueCertificateRequest {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        f.debug_struct("IssueCertificateRequest")
-            .field("hostname", &self.hostname)
-            .field("token", &HIDDEN)
-            .finish_non_exhaustive()
-    }
-}
-
-impl Debug for JoinRequest {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        f.debug_struct("JoinRequest")
-            .field("remote_addrs", &self.remote_addrs)
-            .field("token", &HIDDEN)
-            .finish_non_exhaustive()
-    }
-}
-
-impl Debug for crate::generated::RegistryState {
+impl Debug for RegistryState {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.debug_struct("RegistryState")
             .field("secret_ids", &self.secret_ids)
@@ -183,5 +130,13 @@ impl Debug for RegistryAuth {
     }
 }
 
-#[cfg(test)]
-mod tests;
+impl_opaque_debug!(
+    BackupCredentials,
+    AgeKey,
+    HttpBasicAuth,
+    CertificateAssignment,
+    ChallengeAssignment,
+    AcmeOrder,
+    CertificateKeys,
+    IssuedCertificate
+);

@@ -1,27 +1,9 @@
-//! Routes of the HTTP ingress: their syntax, canonical form and validation, and the rules that relate them to each other.
+//! Accessors for the routes of the HTTP ingress. `swarm-spec` parses and validates them.
 
-mod conflict;
-mod credentials;
 mod display;
-mod forward_auth;
-mod host;
-pub mod htpasswd;
-pub mod middleware;
-mod parse;
-mod path;
 mod settings;
-#[cfg(test)]
-mod tests;
-mod validate;
 
-pub use conflict::{Conflict, RouteIndex};
-pub use credentials::{redact_route, redact_routes, redact_user_labels, restore_redacted};
-pub use forward_auth::{AuthError, AuthResolver, AuthTarget};
-pub use host::{canonical_host, host_matches};
-pub use parse::{parse, parse_cookie_name, parse_header, parse_rate, parse_selector, parse_short};
-pub use path::canonical_path;
 pub use settings::{DEFAULT_HTTP_PORT, DEFAULT_HTTPS_PORT};
-pub use validate::{canonicalize, canonicalize_all, unroutable_reason};
 
 use crate::generated::{
     BackendProtocol, CertificateIssuer, HttpForwardAuth, HttpRoute, PathMatch, RouteScheme,
@@ -62,20 +44,6 @@ pub const ISSUERS: [(&str, CertificateIssuer); 4] = [
     ("cluster", CertificateIssuer::Cluster),
     ("secret", CertificateIssuer::Secret),
 ];
-
-/// Error returned for an invalid route or invalid HTTP settings.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct RouteError(String);
-
-impl RouteError {
-    /// Creates the error for an invalid `value` of `field`.
-    fn invalid(field: &str, value: &str, reason: impl std::fmt::Display) -> Self {
-        let mut value = value.escape_debug().to_string();
-        crate::sanitize::truncate_middle(&mut value, 120);
-        Self(format!("invalid {field} \"{value}\": {reason}"))
-    }
-}
 
 /// Returns the first name of `value` in a table such as [`SCHEMES`].
 pub fn name_of<T: PartialEq>(names: &[(&'static str, T)], value: &T) -> &'static str {
@@ -122,6 +90,19 @@ impl ServiceSpec {
 }
 
 impl HttpRoute {
+    /// Returns whether both routes have the same match on one of the proxy's ports.
+    pub fn matches_same_requests(&self, other: &Self) -> bool {
+        self.has_same_match(other)
+            && ((self.uses_http_port() && other.uses_http_port())
+                || (self.uses_https_port() && other.uses_https_port()))
+    }
+
+    /// Returns whether both routes match the same host, path and headers.
+    pub fn has_same_match(&self, other: &Self) -> bool {
+        (&self.host, &self.path, self.path_match, &self.headers)
+            == (&other.host, &other.path, other.path_match, &other.headers)
+    }
+
     /// Returns whether the route occupies its match on the HTTP port, if only to redirect.
     pub fn uses_http_port(&self) -> bool {
         self.scheme() != RouteScheme::Https

@@ -1,10 +1,4 @@
 //! Managed volumes: accessors for [`Volume`] and its operations. See ADR 55.
-//!
-//! - [`claim`]: the volumes that a service's tasks use, and which of them are managed.
-//! - [`policy`]: the volume labels that configure backups and the behavior on node loss.
-
-pub mod claim;
-pub mod policy;
 
 use std::time::Duration;
 

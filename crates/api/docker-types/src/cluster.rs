@@ -38,7 +38,7 @@ objects! {
     }
 
     /// The body of `POST /swarm/init`.
-    pub struct InitRequest mirrors api::InitRequest {
+    pub struct InitRequest {
         listen_addr: String,
         advertise_addr: String,
         data_path_addr: String,
@@ -47,13 +47,12 @@ objects! {
         subnet_size: u32,
         availability: Name<NodeAvailability>,
         force_new_cluster: bool,
-    } + {
         spec: ClusterSpec,
         auto_lock_managers: bool,
     }
 
     /// The body of `POST /swarm/join`.
-    pub struct JoinRequest mirrors api::JoinRequest {
+    pub struct JoinRequest {
         listen_addr: String,
         advertise_addr: String,
         data_path_addr: String,

@@ -4,8 +4,6 @@ pub mod info;
 
 use std::collections::BTreeMap;
 
-use swarm_api::{InfoResponse, LocalState};
-
 use crate::container::ContainerSummary;
 use crate::image::ImageSummary;
 use crate::volume::Volume;
@@ -64,16 +62,5 @@ objects! {
     pub struct BuildPruneReport {
         caches_deleted: Option<Vec<String>>,
         space_reclaimed: u64,
-    }
-}
-
-/// Returns Docker's name for the local node state.
-pub fn local_state_name(membership: &InfoResponse) -> &'static str {
-    match membership.state() {
-        LocalState::Inactive => "inactive",
-        LocalState::Joining => "pending",
-        LocalState::InCluster => "active",
-        LocalState::Error => "error",
-        LocalState::Locked => "locked",
     }
 }

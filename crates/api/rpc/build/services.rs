@@ -24,7 +24,12 @@ impl Generator {
 }
 
 impl ServiceGenerator for Generator {
-    fn generate(&mut self, service: Service, output: &mut String) {
+    fn generate(&mut self, mut service: Service, output: &mut String) {
+        for method in &mut service.methods {
+            qualify(&mut method.input_type);
+            qualify(&mut method.output_type);
+        }
+
         let methods: String = service.methods.iter().map(|m| client_method(&service, m)).collect();
         let descriptor = self.pool.get_service_by_name(&full_name(&service));
 
@@ -41,6 +46,13 @@ impl ServiceGenerator for Generator {
     fn finalize_package(&mut self, _package: &str, output: &mut String) {
         let docs = "/// Client of all services of the control API.";
         output.push_str(&client_module("Control", docs, &self.control_methods));
+    }
+}
+
+/// Makes the path of a message type valid inside the generated modules.
+fn qualify(rust_type: &mut String) {
+    if !rust_type.starts_with("::") {
+        rust_type.insert_str(0, "super::");
     }
 }
 
@@ -91,9 +103,9 @@ fn client_method(service: &Service, method: &Method) -> String {
     let kind = kind(method);
 
     let (request, convert) = if method.client_streaming {
-        (format!("IntoStreamingRequest<Message = super::{input_type}>"), "into_streaming_request")
+        (format!("IntoStreamingRequest<Message = {input_type}>"), "into_streaming_request")
     } else {
-        (format!("IntoRequest<super::{input_type}>"), "into_request")
+        (format!("IntoRequest<{input_type}>"), "into_request")
     };
     let response = received_type(output_type, method.server_streaming);
 
@@ -194,7 +206,7 @@ fn trait_method(method: &Method) -> String {
     let docs = docs(&method.comments);
     let request = received_type(input_type, method.client_streaming);
 
-    let mut response = format!("super::{output_type}");
+    let mut response = output_type.clone();
     let mut stream_type = String::new();
     if method.server_streaming {
         stream_type = format!("type {proto_name}Stream: server::ResponseStream<{response}>;");
@@ -233,11 +245,7 @@ fn kind(method: &Method) -> &'static str {
 }
 
 fn received_type(message: &str, is_stream: bool) -> String {
-    if is_stream {
-        format!("tonic::Streaming<super::{message}>")
-    } else {
-        format!("super::{message}")
-    }
+    if is_stream { format!("tonic::Streaming<{message}>") } else { message.to_owned() }
 }
 
 fn full_name(service: &Service) -> String {

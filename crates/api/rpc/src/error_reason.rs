@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use crate::generated::ErrorReason;
+use crate::ErrorReason;
 
 /// `ErrorInfo` domain of these reasons.
 const DOMAIN: &str = "swarm.v1";

@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn validates_request_id_format() {
-        assert!(is_valid(&crate::id::random_id()) && is_valid("a-b_C3"));
+        assert!(is_valid(&swarm_api::id::random_id()) && is_valid("a-b_C3"));
         for invalid in ["", "a b", "ä", &"x".repeat(MAX_LEN + 1)] {
             assert!(!is_valid(invalid), "{invalid}");
         }

@@ -3,9 +3,8 @@
 
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
+use swarm_api::{ApiClient, ClientRole};
 use tonic::Status;
-
-use crate::{ApiClient, ClientRole};
 
 const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
@@ -90,7 +89,7 @@ pub fn messages() -> Vec<DescriptorProto> {
     swarm_files.flat_map(|f| f.message_type).collect()
 }
 
-pub(crate) fn file_descriptors() -> FileDescriptorSet {
+fn file_descriptors() -> FileDescriptorSet {
     // The build script generates the descriptors, so decoding cannot fail.
     FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default()
 }

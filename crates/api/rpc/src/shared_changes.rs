@@ -2,7 +2,7 @@
 
 use prost::{DecodeError, Message};
 
-use crate::generated::AssignmentsMessage;
+use crate::AssignmentsMessage;
 
 impl AssignmentsMessage {
     /// Decodes the shared changes and prepends them to `changes`, preserving their order.
@@ -17,7 +17,7 @@ impl AssignmentsMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::AssignmentChange;
+    use swarm_api::AssignmentChange;
 
     #[test]
     fn shared_changes_precede_node_changes() {

@@ -1,6 +1,6 @@
 //! The locations of secrets and configs in a container.
 
-use crate::generated::{ConfigReference, ContainerSpec, FileTarget, SecretReference};
+use swarm_api::{ConfigReference, ContainerSpec, FileTarget, SecretReference};
 
 /// The file that contains a secret or config.
 #[derive(Debug, Clone, Copy)]

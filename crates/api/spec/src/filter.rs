@@ -7,13 +7,11 @@ mod pattern;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use serde_json::Value;
-
-use crate::time::to_nanos;
-use crate::{Filters, timestamp};
-
 pub use object::ObjectFilter;
 pub use pattern::Patterns;
+use serde_json::Value;
+use swarm_api::time::to_nanos;
+use swarm_api::{Filters, timestamp};
 
 /// Error returned for an invalid filter.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,16 +7,17 @@
 
 mod cgroup;
 mod container;
-mod kind;
 mod route;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
+use swarm_api::service_spec::Mode;
+use swarm_api::*;
+
 pub use self::route::route_grant;
-use crate::service_spec::Mode;
-use crate::*;
+use crate::log_driver;
 
 /// Maximum process limit that an operator may set for a task.
 pub const MAX_PIDS: i64 = 16_384;
@@ -53,6 +54,20 @@ pub enum Grant {
 }
 
 impl Grant {
+    /// Returns the class of the grant.
+    pub fn kind(&self) -> GrantKind {
+        match self {
+            Self::HostAccess(_) => GrantKind::HostAccess,
+            Self::Priority(_) => GrantKind::Priority,
+            Self::Port(_) => GrantKind::Ports,
+            Self::Pids(_) | Self::Ulimit(_) => GrantKind::Limits,
+            Self::Setting(_) => GrantKind::Settings,
+            Self::ConcurrentRuns => GrantKind::ConcurrentRuns,
+            Self::FullDockerSocket => GrantKind::DockerSocket,
+            Self::LogDriver(_) => GrantKind::LogDriver,
+        }
+    }
+
     /// Returns whether an operator may request `other` when updating a service that already has the grant `self`.
     pub fn covers(&self, other: &Self) -> bool {
         match (self, other) {

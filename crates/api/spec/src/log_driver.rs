@@ -8,9 +8,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use swarm_api::LogDriver;
+
 use self::destination::{Delivery, Destination};
 use self::options::Options;
-use crate::generated::LogDriver;
 
 /// Maximum number of files in a local log.
 const MAX_FILES: u32 = 1000;
@@ -184,7 +185,7 @@ fn check_mode(options: Options<'_>) -> Result<(), LogDriverError> {
         let reason = "max-buffer-size option is only supported with 'mode=non-blocking'";
         return Err(options::invalid("max-buffer-size", reason));
     }
-    options.parse("max-buffer-size", crate::size::parse_ram).map(drop)
+    options.parse("max-buffer-size", swarm_api::size::parse_ram).map(drop)
 }
 
 /// Validates the log driver of a service. The defaults of a node may still add the driver's name and required options,

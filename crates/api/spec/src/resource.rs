@@ -1,6 +1,6 @@
 //! Parsing of CPU amounts and generic node resources such as `gpu=2`.
 
-use crate::generated::GenericResource;
+use swarm_api::GenericResource;
 
 /// Error returned for an invalid resource specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

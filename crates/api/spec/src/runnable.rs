@@ -4,11 +4,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use swarm_api::mount::Type;
+use swarm_api::{
+    ContainerSpec, HostAccess, IpcMode, Mount, PortConfig, TaskSpec, host_access, limits, name,
+};
 use swarm_reference::ImageRef;
+use swarm_template as template;
 
-use crate::generated::mount::Type;
-use crate::generated::{ContainerSpec, HostAccess, IpcMode, Mount, PortConfig, TaskSpec};
-use crate::{file_target, host_access, hosts, kernel, limits, name, template};
+use crate::{file_target, hosts, kernel};
 
 /// Networks that cannot be combined with any other network.
 const EXCLUSIVE_NETWORKS: [&str; 2] = ["host", "none"];

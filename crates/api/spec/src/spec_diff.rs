@@ -7,9 +7,9 @@ use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto};
-
-use crate::generated::{ConfigSpec, FieldChange, NetworkSpec, SecretSpec, ServiceSpec};
-use crate::{duration, rpc, sanitize, time};
+use swarm_api::{
+    ConfigSpec, FieldChange, NetworkSpec, SecretSpec, ServiceSpec, duration, sanitize, schema, time,
+};
 
 /// Path prefix of a service's environment variables, which are compared by name.
 pub const ENV_PREFIX: &str = "task.container.env.";
@@ -61,7 +61,7 @@ struct Schema {
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let mut schema = Schema::default();
-    for file in rpc::file_descriptors().file {
+    for file in schema::file_descriptors().file {
         schema.add(&format!(".{}", file.package()), &file.message_type, &file.enum_type);
     }
     schema
@@ -203,8 +203,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::service_spec::Mode;
-    use crate::{Mount, ReplicatedMode, Userns};
+    use swarm_api::service_spec::Mode;
+    use swarm_api::{Mount, ReplicatedMode, Userns};
 
     fn lines<S: Spec>(before: &S, after: &S) -> Vec<String> {
         let text = |value: Option<String>| value.unwrap_or_else(|| "-".into());

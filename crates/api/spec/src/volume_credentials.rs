@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::generated::{Mount, Service, ServiceSpec, Task, TaskSpec};
+pub use swarm_api::REDACTED;
+use swarm_api::mount::is_local_driver;
+use swarm_api::{Mount, Service, ServiceSpec, Task, TaskSpec};
+
 use crate::log_driver::credentials as log_credentials;
-use crate::mount::is_local_driver;
-pub use crate::redact::REDACTED;
 
 /// Mount options that never carry a credential.
 const PUBLIC_OPTIONS: &str = "\

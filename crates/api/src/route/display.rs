@@ -19,7 +19,7 @@ impl HttpRoute {
     }
 
     /// Returns the options that determine the precedence among the routes with the same name, each with a leading comma.
-    pub(crate) fn match_options(&self) -> String {
+    pub fn match_options(&self) -> String {
         let path_match = (self.path_match() != PathMatch::Prefix)
             .then(|| format!(",path-match={}", name_of(&PATH_MATCHES, &self.path_match())));
         let headers = self.headers.iter().map(|(name, value)| format!(",header={name}:{value}"));

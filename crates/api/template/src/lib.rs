@@ -4,6 +4,7 @@
 //!
 //! Templates are untrusted input that the daemon evaluates. Their size is limited before they are parsed, and all
 //! templates of a task share the budget of one [`Expander`].
+#![forbid(unsafe_code)]
 
 pub mod blocks;
 mod budget;

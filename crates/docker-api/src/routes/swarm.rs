@@ -68,7 +68,7 @@ pub async fn init(State(api): State<Api>, body: Fields) -> Result<Json<String>> 
     if request.auto_lock_managers {
         changes.encryption_config.auto_lock_managers = Some(true);
     }
-    let mut request = request.into_api()?;
+    let mut request = to_init_request(request)?;
     if local_state(&api).await? == LocalState::Inactive {
         request.force_new_cluster = false;
     } else if !request.force_new_cluster {
@@ -90,6 +90,30 @@ pub async fn init(State(api): State<Api>, body: Fields) -> Result<Json<String>> 
     wait_until_active(&api, Instant::now() + ACTIVE_TIMEOUT).await;
     wait_until_ready(&api, &response.node_id).await?;
     Ok(Json(response.node_id))
+}
+
+fn to_init_request(body: InitRequest) -> Result<swarm_rpc::InitRequest> {
+    Ok(swarm_rpc::InitRequest {
+        listen_addr: body.listen_addr,
+        advertise_addr: body.advertise_addr,
+        data_path_addr: body.data_path_addr,
+        data_path_port: body.data_path_port,
+        default_addr_pool: body.default_addr_pool,
+        subnet_size: body.subnet_size,
+        availability: body.availability.into_api()?,
+        force_new_cluster: body.force_new_cluster,
+    })
+}
+
+fn to_join_request(body: JoinRequest) -> Result<swarm_rpc::JoinRequest> {
+    Ok(swarm_rpc::JoinRequest {
+        listen_addr: body.listen_addr,
+        advertise_addr: body.advertise_addr,
+        data_path_addr: body.data_path_addr,
+        remote_addrs: body.remote_addrs,
+        token: body.token.into_api()?,
+        availability: body.availability.into_api()?,
+    })
 }
 
 fn require_address(field: &str, address: &str) -> Result<()> {
@@ -153,7 +177,7 @@ async fn apply_initial_settings(api: &Api, cluster: Cluster, changes: ClusterSpe
 
 /// `POST /swarm/join`
 pub async fn join(State(api): State<Api>, body: Fields) -> Result<()> {
-    let request = body.convert::<JoinRequest>()?;
+    let request = to_join_request(body.decode()?)?;
     if local_state(&api).await? != LocalState::Inactive {
         return Err(unavailable(ALREADY_IN_SWARM_MESSAGE));
     }

@@ -9,7 +9,6 @@ use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Json, Response};
 use swarm_api::constraint::normalize_arch;
 use swarm_api::{InfoRequest, InfoResponse, LocalState, NodeRole};
-use swarm_docker_types::system::local_state_name;
 use swarm_docker_types::system::{Component, PlatformName, Version};
 
 use crate::api::Api;
@@ -21,7 +20,7 @@ const BUILDER_VERSION: &str = "2";
 /// `GET /_ping`
 pub async fn ping(State(api): State<Api>) -> Response {
     let membership = fetch_membership(&api).await;
-    let state = match (local_state_name(&membership), is_manager(&membership)) {
+    let state = match (membership.state_name(), is_manager(&membership)) {
         ("active", true) => "active/manager",
         ("active", false) => "active/worker",
         (state, _) => state,

@@ -57,8 +57,7 @@ pub async fn update(
                 let mut spec = log_settings::resolve(spec, cluster.spec.as_ref())?;
                 spec.http.take_if(|settings| *settings == HttpSettings::default());
                 if let Some(settings) = &mut spec.http {
-                    settings
-                        .canonicalize()
+                    swarm_spec::route::canonicalize_settings(settings)
                         .map_err(|error| ApiError::Invalid(format!("HTTP settings: {error}")))?;
                 }
                 cluster.spec = Some(spec);

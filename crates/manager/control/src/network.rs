@@ -117,7 +117,7 @@ pub async fn usage(
     let mut usage =
         swarm_orchestrator::address_usage(&view, service.map(|s| (s, request.replicas)));
     usage.networks.retain(|n| network_ids.is_empty() || network_ids.contains(&n.network_id));
-    Ok(usage)
+    Ok(GetAddressUsageResponse { networks: usage.networks, pools: usage.pools })
 }
 
 pub async fn list(

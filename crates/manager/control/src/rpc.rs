@@ -27,7 +27,7 @@ use crate::redact;
 /// `canary::get(&context, &self.statuses, request)`.
 ///
 /// `audit` returns the kind and name of the object in the audit event. Compilation fails unless
-/// exactly the audited RPCs have it. The calling crate must depend on `tonic`.
+/// exactly the audited RPCs have it. The calling crate must depend on `tonic` and `swarm-rpc`.
 #[macro_export]
 macro_rules! control_service {
     (

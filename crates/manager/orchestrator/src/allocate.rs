@@ -26,4 +26,4 @@ pub(crate) use service::allocate_service;
 pub(crate) use static_address::has_obsolete_address;
 pub use static_address::holds_address;
 pub(crate) use task::{allocate_address, attach_task, claim_address};
-pub use usage::address_usage;
+pub use usage::{AddressUsage, address_usage};

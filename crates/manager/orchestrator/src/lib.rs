@@ -42,7 +42,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::Service;
 use swarm_raft_store::View;
 
-pub use allocate::{address_usage, holds_address, host_routes};
+pub use allocate::{AddressUsage, address_usage, holds_address, host_routes};
 pub use connect::NetworkConnector;
 pub use explain::explain;
 pub use orchestrate::global::should_have_task;

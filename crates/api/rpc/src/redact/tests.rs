@@ -1,8 +1,7 @@
 use std::collections::BTreeSet;
 
-use super::*;
-use crate::RegistryState;
-use crate::rpc;
+use crate::prelude::*;
+use crate::schema;
 
 /// Substrings of field names that indicate sensitive data.
 const SENSITIVE_KEYWORDS: [&str; 7] =
@@ -124,7 +123,7 @@ fn sensitive_fields_are_redacted_or_allow_listed() {
     let classified: BTreeSet<&str> =
         redacted_fields().iter().map(|(name, _)| *name).chain(NON_SECRET_FIELDS).collect();
     let mut unclassified = Vec::new();
-    for message in rpc::messages() {
+    for message in schema::messages() {
         for field in &message.field {
             let is_data = matches!(field.r#type(), Type::String | Type::Bytes);
             let name = format!("{}.{}", message.name(), field.name());

@@ -1,6 +1,11 @@
+use std::time::Duration;
+
+use swarm_api::time::to_proto;
+use swarm_api::{
+    CanaryConfig, CanaryState, GlobalMode, Mount, ReplicatedMode, TrafficSplit, mount,
+};
+
 use super::*;
-use crate::generated::{CanaryState, GlobalMode, Mount, ReplicatedMode};
-use crate::mount;
 
 fn error_after(edit: impl FnOnce(&mut ServiceSpec)) -> Option<String> {
     let mut spec = ServiceSpec { canary: Some(CanaryConfig::standard()), ..Default::default() };

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::Filters;
+use swarm_api::object::Stored;
+
 use super::has_label;
-use crate::Filters;
-use crate::object::Stored;
 
 /// A compiled filter. Every key must match; multiple IDs or names are alternatives, and all labels must match.
 #[derive(Default)]
@@ -78,7 +79,7 @@ impl<'a> Prefixes<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Annotations, Secret, SecretSpec};
+    use swarm_api::{Annotations, Secret, SecretSpec};
 
     fn secret() -> Secret {
         let labels = [("tier".to_owned(), "db".to_owned())].into();

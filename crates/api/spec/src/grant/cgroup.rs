@@ -1,9 +1,10 @@
 //! Classifies cgroup options. Operators may restrict their own tasks, but may not give them priority over other tasks or
 //! let them use resources that quotas do not count.
 
+use swarm_api::cgroup::{DEFAULT_BLKIO_WEIGHT, DEFAULT_CPU_SHARES};
+use swarm_api::{BlockDeviceLimits, CgroupOptions, TaskSpec};
+
 use super::Grant;
-use crate::cgroup::{DEFAULT_BLKIO_WEIGHT, DEFAULT_CPU_SHARES};
-use crate::{BlockDeviceLimits, CgroupOptions, TaskSpec};
 
 /// Returns the grants that the cgroup options of a task need.
 pub(super) fn grants(task: &TaskSpec) -> Vec<Grant> {
@@ -57,7 +58,7 @@ fn device_weight(device: &BlockDeviceLimits) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ContainerSpec, ResourceRequirements, Resources};
+    use swarm_api::{ContainerSpec, ResourceRequirements, Resources};
 
     fn needs_grant(edit: fn(&mut CgroupOptions)) -> bool {
         let mut container = ContainerSpec::default();

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::mount::Type;
+use swarm_api::*;
+
 use super::{Grant, MAX_LOCKED_BYTES};
-use crate::mount::Type;
-use crate::*;
 
 /// Capabilities that every container has, as with Docker.
 const DEFAULT_CAPABILITIES: [&str; 14] = [
@@ -173,7 +174,7 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
         // The managers decide which images an operator may use.
         Type::Image => None,
         // A plugin runs as root, and its options can select any storage that the node can reach.
-        Type::Volume if !crate::mount::is_local_driver(volume_driver) => {
+        Type::Volume if !swarm_api::mount::is_local_driver(volume_driver) => {
             Some(format!("a volume of the plugin {volume_driver} at {target}"))
         }
         Type::Volume if is_plain_or_tmpfs(volume_driver_opts) => None,

@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 
-use super::Grant;
-use crate::{
+use swarm_api::{
     HttpBasicAuth, HttpForwardAuth, HttpMaintenance, HttpMiddleware, HttpRateLimit, HttpRedirect,
     HttpRoute, RouteCertificate,
 };
+
+use super::Grant;
 
 /// Returns the grant that a canonical route needs, if any.
 pub fn route_grant(route: &HttpRoute) -> Option<Grant> {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::REDACTED;
+use swarm_api::{ClusterSpec, LogDriver};
+
 use super::LogDriverError;
 use super::options::invalid;
-use crate::generated::{ClusterSpec, LogDriver};
-use crate::redact::REDACTED;
 
 /// Options whose URL may contain credentials.
 const URL_OPTIONS: [&str; 2] = ["loki-url", "loki-proxy-url"];

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use swarm_api::log_export::http_url;
+
 use super::options::{Options, invalid};
 use super::{Driver, LogDriverError};
 
@@ -167,7 +169,7 @@ fn fluentd(options: Options<'_>, delivery: &mut Delivery) -> Result<Destination>
     // The local log is the buffer, and delivery is always asynchronous and retried, so these are only validated.
     options.flag("fluentd-async")?;
     options.duration("fluentd-async-reconnect-interval")?;
-    options.parse("fluentd-buffer-limit", crate::size::parse_ram)?;
+    options.parse("fluentd-buffer-limit", swarm_api::size::parse_ram)?;
     options.number("fluentd-max-retries", 0..=i32::MAX)?;
     delivery.min_backoff = options.duration("fluentd-retry-wait")?;
     delivery.timeout = options.duration("fluentd-write-timeout")?;
@@ -219,14 +221,6 @@ fn gelf(options: Options<'_>, delivery: &mut Delivery) -> Result<Destination> {
     let level = options.number("gelf-compression-level", -1..=9_i32)?;
     let level = level.and_then(|level| u32::try_from(level).ok());
     Ok(Destination::Gelf { address, compression, level })
-}
-
-/// Validates an HTTP URL. The error does not contain the URL, which may have credentials.
-pub fn http_url(text: &str) -> std::result::Result<String, &'static str> {
-    let rest = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
-    let is_valid = rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
-        && !text.contains(char::is_whitespace);
-    is_valid.then(|| text.to_owned()).ok_or("expected an http:// or https:// URL")
 }
 
 fn loki(options: Options<'_>, delivery: &mut Delivery) -> Result<Loki> {

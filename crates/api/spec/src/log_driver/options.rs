@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use swarm_api::{duration, size};
+
 use super::LogDriverError;
-use crate::{duration, size};
 
 type Result<T> = std::result::Result<T, LogDriverError>;
 

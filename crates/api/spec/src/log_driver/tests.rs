@@ -1,6 +1,7 @@
+use swarm_api::{ClusterSpec, LogExport, ServiceSpec, TaskSpec};
+
 use super::destination::Address;
 use super::*;
-use crate::generated::{ClusterSpec, LogExport, ServiceSpec, TaskSpec};
 
 /// Parses `NAME KEY=VALUE…`.
 fn driver(text: &str) -> LogDriver {

@@ -4,10 +4,11 @@
 use std::collections::HashMap;
 use std::fmt;
 
+use swarm_api::stack::stack_of;
+use swarm_api::{BackendProtocol, HttpRoute, Service};
+
 use super::effective_routes;
 use super::host::parent_domains;
-use crate::generated::{BackendProtocol, HttpRoute, Service};
-use crate::stack::stack_of;
 
 type Entry<'a> = (&'a Service, &'a HttpRoute);
 
@@ -100,20 +101,5 @@ impl<'a> RouteIndex<'a> {
         } else {
             None
         }
-    }
-}
-
-impl HttpRoute {
-    /// Returns whether both routes have the same match on one of the proxy's ports.
-    pub fn matches_same_requests(&self, other: &Self) -> bool {
-        self.has_same_match(other)
-            && ((self.uses_http_port() && other.uses_http_port())
-                || (self.uses_https_port() && other.uses_https_port()))
-    }
-
-    /// Returns whether both routes match the same host, path and headers.
-    pub fn has_same_match(&self, other: &Self) -> bool {
-        (&self.host, &self.path, self.path_match, &self.headers)
-            == (&other.host, &other.path, other.path_match, &other.headers)
     }
 }

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::REDACTED;
+use swarm_api::{HttpRoute, Service, ServiceSpec};
+
 use super::RouteError;
-use crate::generated::{HttpRoute, Service, ServiceSpec};
-use crate::redact::REDACTED;
 
 fn users_mut(route: &mut HttpRoute) -> impl Iterator<Item = &mut String> {
     let auth = route.middleware.iter_mut().flat_map(|middleware| &mut middleware.basic_auth);

@@ -6,11 +6,12 @@
 
 use std::collections::HashMap;
 
+use swarm_api::stack::{self, stack_of};
+use swarm_api::{BackendProtocol, HttpRoute, PathMatch, Service};
+
 use super::host::parent_domains;
 use super::middleware::{AuthAddress, parse_auth_address};
 use super::{DEFAULT_PORT, effective_routes, unroutable_reason};
-use crate::generated::{BackendProtocol, HttpRoute, PathMatch, Service};
-use crate::stack::{self, stack_of};
 
 /// The destination of authorization requests.
 #[derive(Debug, Clone, Copy)]

@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use regex::bytes::{Regex, RegexBuilder};
+use swarm_api::{HttpBasicAuth, HttpForwardAuth, HttpMiddleware, HttpRateLimit, HttpRedirect};
 
 use super::htpasswd;
-use crate::generated::{
-    HttpBasicAuth, HttpForwardAuth, HttpMiddleware, HttpRateLimit, HttpRedirect,
-};
 
 #[cfg(test)]
 mod tests;

@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::{HttpMiddleware, HttpRedirect, HttpRoute, RouteScheme, duration, size, time};
+
 use super::validate::invalid_port;
-use super::{DEFAULT_HTTPS_PORT, ISSUERS, PATH_MATCHES, PROTOCOLS, RouteError, SCHEMES};
-use super::{canonical_host, canonical_path, canonicalize};
-use crate::generated::{HttpMiddleware, HttpRedirect, HttpRoute, RouteScheme};
-use crate::{duration, mount, size, time};
+use super::{
+    DEFAULT_HTTPS_PORT, ISSUERS, PATH_MATCHES, PROTOCOLS, RouteError, SCHEMES, canonical_host,
+    canonical_path, canonicalize,
+};
+use crate::mount;
 
 const SYNTAX: &str = "expected [http://]HOST[/PATH][:PORT], such as shop.example.com/api:8080";
 const PUBLIC_PORT: &str = "the port is the container port, not the public port: remove :443, or \

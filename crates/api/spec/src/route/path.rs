@@ -1,7 +1,8 @@
 //! Paths of routes. They are stored in the form to which the proxy normalizes the paths of requests.
 
+use swarm_api::PathMatch;
+
 use super::RouteError;
-use crate::generated::PathMatch;
 
 const MAX_PATH_LEN: usize = 1024;
 /// Characters other than letters and digits that never need percent-encoding (RFC 3986, section 2.3).

@@ -1,6 +1,9 @@
+use swarm_api::stack::NAMESPACE_LABEL;
+use swarm_api::{
+    Annotations, DnsScope, HttpSettings, NetworkAttachmentConfig, Service, ServiceSpec,
+};
+
 use super::*;
-use crate::generated::{Annotations, DnsScope, HttpSettings, NetworkAttachmentConfig, ServiceSpec};
-use crate::stack::NAMESPACE_LABEL;
 
 /// Returns a service whose stack is the part of `name` before the underscore.
 fn service(name: &str, routes: &[&str]) -> Service {
@@ -178,14 +181,17 @@ fn removed_labels_stay_redacted() {
     let mut read = Service { previous_spec: Some(spec), ..service("web", &["a.test"]) };
     redact_routes(&mut read);
     let labels = read.previous_spec.unwrap().annotations.unwrap().labels;
-    assert_eq!(labels[key], crate::redact::REDACTED);
+    assert_eq!(labels[key], swarm_api::REDACTED);
 }
 
 #[test]
 fn validates_settings() {
     let trusted_proxies = vec!["10.1.2.3/8".into(), "::1".into()];
     let mut settings = HttpSettings { trusted_proxies, ..HttpSettings::default() };
-    settings.canonicalize().unwrap();
+    canonicalize_settings(&mut settings).unwrap();
     assert_eq!(settings.trusted_proxies, ["10.0.0.0/8", "::1/128"]);
-    assert!(HttpSettings { http_port: 443, ..HttpSettings::default() }.canonicalize().is_err());
+    assert!(
+        canonicalize_settings(&mut HttpSettings { http_port: 443, ..HttpSettings::default() })
+            .is_err()
+    );
 }

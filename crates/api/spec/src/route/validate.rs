@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
+use swarm_api::REDACTED;
+use swarm_api::{
+    BackendProtocol, CertificateIssuer, HttpMiddleware, HttpRoute, PathMatch, RouteCertificate,
+    RouteScheme, ServiceSpec, name,
+};
 
 use super::{
     DEFAULT_PORT, MAX_ROUTE_BYTES_PER_SERVICE, MAX_ROUTES_PER_SERVICE, RouteError, RouteIndex,
     canonical_host, canonical_path, credentials,
 };
-use crate::generated::{
-    BackendProtocol, CertificateIssuer, HttpMiddleware, HttpRoute, PathMatch, RouteCertificate,
-    RouteScheme, ServiceSpec,
-};
-use crate::name;
-use crate::redact::REDACTED;
 
 /// Maximum number of headers that a route matches, as in Gateway API.
 const MAX_HEADER_MATCHES: usize = 16;
@@ -94,7 +93,7 @@ pub fn canonicalize_all(routes: &mut [HttpRoute]) -> Result<(), RouteError> {
     for route in routes.iter_mut() {
         canonicalize(route).map_err(|error| {
             let mut name = route.name().escape_debug().to_string();
-            crate::sanitize::truncate_middle(&mut name, 120);
+            swarm_api::sanitize::truncate_middle(&mut name, 120);
             RouteError(format!("route {name}: {error}"))
         })?;
     }

@@ -1,11 +1,12 @@
 //! Named volumes in service specs. A claim is a mount of a volume with local data whose name does not depend on the node or
 //! the task ID, so that the managers can compute it.
 
+use swarm_api::service_spec::Mode;
+use swarm_api::{Mount, Service, TaskSpec};
+use swarm_template::{Context, Expander};
+
 use super::policy::{self, NodeLoss};
-use crate::generated::service_spec::Mode;
-use crate::generated::{Mount, Service, TaskSpec};
 use crate::mount;
-use crate::template::{Context, Expander};
 
 /// A named volume that a slot of a service mounts.
 #[derive(Debug, Clone, PartialEq)]
@@ -130,7 +131,7 @@ fn runs_one_task(service: &Service) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generated::{Annotations, ContainerSpec, GlobalMode, ReplicatedMode, ServiceSpec};
+    use swarm_api::{Annotations, ContainerSpec, GlobalMode, ReplicatedMode, ServiceSpec};
 
     fn service(mode: Mode, mount: &str) -> Service {
         let mounts = vec![mount::parse_csv(&format!("target=/data,{mount}")).unwrap()];

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::generated::BackupRetention;
+use swarm_api::BackupRetention;
 
 /// `wait` (the default) or `recreate`.
 pub const NODE_LOSS_LABEL: &str = "swarm.on-node-loss";

@@ -43,7 +43,7 @@ impl HttpFlags {
         if !is_new {
             (settings.http_port, settings.https_port) = (0, 0);
         }
-        Ok(settings.canonicalize()?)
+        Ok(swarm_spec::route::canonicalize_settings(&mut settings)?)
     }
 
     /// Replaces the settings that the options specify.

@@ -12,7 +12,6 @@ use swarm_api::{
 };
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::info::Info;
-use swarm_docker_types::system::local_state_name;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};
@@ -90,14 +89,13 @@ fn to_json(
     engine: Option<Document<Info>>,
 ) -> Record {
     let pool = |(base, size): &(String, u32)| Record::new().set("Base", base).set("Size", size);
-    let swarm =
-        Record::new().set("LocalNodeState", local_state_name(info)).set("NodeID", &info.node_id);
+    let swarm = Record::new().set("LocalNodeState", info.state_name()).set("NodeID", &info.node_id);
     Record::new()
         .set("Swarm", swarm)
         .merge(engine.map(Document::into_json).unwrap_or_default())
         .set("Name", &info.hostname)
         .set("ServerVersion", &info.version)
-        .set("State", local_state_name(info))
+        .set("State", info.state_name())
         .set("Error", &info.error)
         .set("NodeID", &info.node_id)
         .set("ClusterID", &info.cluster_id)
@@ -154,7 +152,7 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
     let mut lines = vec![
         format!("Name: {}", info.hostname),
         format!("Version: {}", info.version),
-        format!("Swarm: {}", local_state_name(info)),
+        format!("Swarm: {}", info.state_name()),
     ];
     if !info.error.is_empty() {
         lines.push(format!(" Error: {}", info.error));

@@ -14,7 +14,6 @@ use swarm_docker_types::non_empty;
 use swarm_docker_types::system::info::{
     DeviceInfo, IndexConfig, Info, Peer, Plugins, RegistryConfig, Runtime, SwarmInfo,
 };
-use swarm_docker_types::system::local_state_name;
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::wire::Mirror;
 use swarm_engine::{Phase, cdi, cgroup};
@@ -180,7 +179,7 @@ async fn swarm_info(api: &Api) -> SwarmInfo {
     let mut info = SwarmInfo {
         node_id: membership.node_id.clone(),
         node_addr: strip_port(&membership.addr).to_owned(),
-        local_node_state: local_state_name(&membership).to_owned(),
+        local_node_state: membership.state_name().to_owned(),
         control_available: is_manager(&membership),
         remote_managers: non_empty::<Vec<_>>(managers.collect()),
         ..SwarmInfo::default()

@@ -2,7 +2,7 @@
 
 use ipnet::Ipv4Net;
 use swarm_api::object::Stored;
-use swarm_api::{Driver, GetAddressUsageResponse, Network, NetworkUsage, PoolUsage, Service};
+use swarm_api::{Driver, Network, NetworkUsage, PoolUsage, Service};
 use swarm_raft_store::View;
 
 use super::address_pool::ipv4_pools;
@@ -17,11 +17,16 @@ use crate::pass::cache::PassCache;
 /// A service with a hypothetical replica count.
 pub type ScaleProjection<'a> = (&'a Service, u64);
 
+/// Allocated and free addresses of a cluster.
+#[derive(Debug)]
+pub struct AddressUsage {
+    /// Sorted by name.
+    pub networks: Vec<NetworkUsage>,
+    pub pools: Vec<PoolUsage>,
+}
+
 /// Returns the usage of all networks and pools, including the maximum additional demand of `projection`.
-pub fn address_usage(
-    view: &View,
-    projection: Option<ScaleProjection<'_>>,
-) -> GetAddressUsageResponse {
+pub fn address_usage(view: &View, projection: Option<ScaleProjection<'_>>) -> AddressUsage {
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, 0, &mut no_ids);
@@ -32,7 +37,7 @@ pub fn address_usage(
     if let Some(projection) = projection {
         add_projection(&pass, projection, &mut networks);
     }
-    GetAddressUsageResponse { networks, pools: pool_usages(&pass) }
+    AddressUsage { networks, pools: pool_usages(&pass) }
 }
 
 fn network_usage(pass: &Pass<'_>, pools: &mut IpPools, network: &Network) -> NetworkUsage {

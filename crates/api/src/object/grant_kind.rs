@@ -1,6 +1,5 @@
 //! Classes of grants, which an admin can give to the repository of a followed stack.
 
-use super::Grant;
 use crate::{ApiClient, GrantKind};
 
 impl GrantKind {
@@ -28,22 +27,6 @@ impl GrantKind {
             Self::ConcurrentRuns => "concurrent-runs",
             Self::DockerSocket => "docker-socket",
             Self::LogDriver => "log-driver",
-        }
-    }
-}
-
-impl Grant {
-    /// Returns the class of the grant.
-    pub fn kind(&self) -> GrantKind {
-        match self {
-            Self::HostAccess(_) => GrantKind::HostAccess,
-            Self::Priority(_) => GrantKind::Priority,
-            Self::Port(_) => GrantKind::Ports,
-            Self::Pids(_) | Self::Ulimit(_) => GrantKind::Limits,
-            Self::Setting(_) => GrantKind::Settings,
-            Self::ConcurrentRuns => GrantKind::ConcurrentRuns,
-            Self::FullDockerSocket => GrantKind::DockerSocket,
-            Self::LogDriver(_) => GrantKind::LogDriver,
         }
     }
 }

@@ -7,10 +7,10 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, FieldDescriptorProto};
+use swarm_api::feature_gate::{CURRENT_LEVEL, GATES};
+use swarm_api::{Service, ServiceSpec};
 
-use crate::feature_gate::{CURRENT_LEVEL, GATES};
 use crate::volume_credentials::redacted_spec;
-use crate::{Service, ServiceSpec};
 
 const SAMPLE_TEXT: &[u8] = b"https://user:password@example.com";
 
@@ -98,7 +98,7 @@ fn delimited(number: i32, value: &[u8]) -> Vec<u8> {
 
 fn fields() -> Vec<Field> {
     let mut messages = BTreeMap::new();
-    for file in crate::rpc::file_descriptors().file {
+    for file in swarm_api::schema::file_descriptors().file {
         if file.package() == "swarm.v1" {
             index_messages(".swarm.v1", &file.message_type, &mut messages);
         }

@@ -1,0 +1,32 @@
+//! The gRPC API: requests, responses, clients and servers, and the rules of each method.
+//!
+//! The messages refer to the objects of `swarm-api`. Crates that neither make nor serve calls do not
+//! depend on this one, so that an edit to an RPC does not rebuild them.
+#![forbid(unsafe_code)]
+
+mod error_reason;
+mod grpc;
+mod node_info;
+mod redact;
+mod shared_changes;
+
+pub mod audit;
+pub mod impersonation;
+pub mod replica_read;
+pub mod request_id;
+pub mod schema;
+
+/// Code generated from `proto/rpc`.
+#[allow(clippy::all, missing_docs, rustdoc::all, reason = "generated code")]
+mod generated {
+    tonic::include_proto!("swarm.v1");
+}
+
+pub use generated::*;
+
+/// All requests, responses and objects, for modules that use many of them.
+pub mod prelude {
+    pub use swarm_api::*;
+
+    pub use crate::generated::*;
+}

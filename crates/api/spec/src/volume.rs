@@ -1,0 +1,9 @@
+//! Managed volumes in specs. See ADR 55.
+//!
+//! - [`claim`]: the volumes that a service's tasks use, and which of them are managed.
+//! - [`policy`]: the volume labels that configure backups and the behavior on node loss.
+
+pub mod claim;
+pub mod policy;
+
+pub use swarm_api::volume::*;
