@@ -3,16 +3,17 @@
 use futures::executor::block_on;
 use serde_json::{Value, json};
 use swarm_access::managers::Managers;
-use swarm_api::services_server::Services as _;
 use swarm_api::{
-    Annotations, Cluster, ClusterSpec, ContainerSpec, CreateServiceRequest, EndpointMode,
-    EndpointSpec, FileTarget, Mount, Network, NetworkSpec, PortConfig, PublishMode, Resources,
-    RestartPolicy, Secret, SecretReference, SecretSpec, ServiceSpec, UpdateConfig, mount, port,
+    Annotations, Cluster, ClusterSpec, ContainerSpec, EndpointMode, EndpointSpec, FileTarget,
+    Mount, Network, NetworkSpec, PortConfig, PublishMode, Resources, RestartPolicy, Secret,
+    SecretReference, SecretSpec, ServiceSpec, UpdateConfig, mount, port,
 };
 use swarm_control::Control;
 use swarm_controller::clock::Clock;
 use swarm_manager::quorum_of;
 use swarm_raft_store::{Store, StoreError};
+use swarm_rpc::CreateServiceRequest;
+use swarm_rpc::services_server::Services as _;
 use tonic::{Code, Request, Status};
 
 use crate::case::{Case, CaseResult};

@@ -9,15 +9,13 @@ use std::path::{Path, PathBuf};
 
 use futures::executor::block_on;
 use serde_json::{Value, json};
-use swarm_api::configs_server::Configs as _;
-use swarm_api::networks_server::Networks as _;
-use swarm_api::secrets_server::Secrets as _;
-use swarm_api::{
-    ConfigSpec, CreateConfigRequest, CreateNetworkRequest, CreateSecretRequest, Mount, NetworkSpec,
-    PortConfig, SecretSpec, ServiceSpec, name,
-};
+use swarm_api::{ConfigSpec, Mount, NetworkSpec, PortConfig, SecretSpec, ServiceSpec, name};
 use swarm_compose::{HostFiles, LoadOptions, Source, Stack};
 use swarm_control::Control;
+use swarm_rpc::configs_server::Configs as _;
+use swarm_rpc::networks_server::Networks as _;
+use swarm_rpc::secrets_server::Secrets as _;
+use swarm_rpc::{CreateConfigRequest, CreateNetworkRequest, CreateSecretRequest};
 use tonic::{Request, Status};
 
 use crate::case::{Case, CaseResult};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use swarm_api::mount;
 use swarm_api::port::{self, protocol_name};
-use swarm_api::template::{Context, Expander};
 use swarm_api::{Mount, PortConfig, PublishMode, duration, name, size};
 use swarm_ca::JoinToken;
 use swarm_reference::ImageRef;
+use swarm_spec::mount;
+use swarm_template::{Context, Expander};
 
 use crate::case::{Case, CaseResult};
 

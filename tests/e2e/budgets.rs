@@ -7,8 +7,8 @@ use futures::future::try_join_all;
 use serde_json::{Map, Value, json};
 use support::docker::Docker;
 use support::{Cluster, Flood, eventually};
-use swarm_api::{ListNodesRequest, WatchRequest};
 use swarm_client::call;
+use swarm_rpc::{ListNodesRequest, WatchRequest};
 use tonic::Code;
 
 /// Maximum number of concurrent requests for a viewer or a client of the read-only socket.

@@ -5,10 +5,10 @@ use std::fs;
 use std::process::Command;
 
 use support::{Cluster, Outcome, Registry, binary, busybox, eventually};
-use swarm_api::dispatcher_client::DispatcherClient;
-use swarm_api::peer_client::PeerClient;
-use swarm_api::{FetchBlobRequest, FindImageRequest, SessionRequest};
 use swarm_ca::{Credentials, Identity};
+use swarm_rpc::dispatcher_client::DispatcherClient;
+use swarm_rpc::peer_client::PeerClient;
+use swarm_rpc::{FetchBlobRequest, FindImageRequest, SessionRequest};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tonic::Code;

@@ -96,7 +96,7 @@ fn sops_plaintext_equals_output_of_sops() {
     ];
     for (name, content, flags) in cases {
         let encrypted = sops.encrypt(flags, name, content);
-        assert!(swarm_api::sops::is_encrypted(encrypted.as_bytes()));
+        assert!(swarm_spec::sops::is_encrypted(encrypted.as_bytes()));
         let expected = sops.run(&["--decrypt"], name, encrypted.as_bytes());
         let actual = sops.decrypt(name, &encrypted, "");
         let actual = actual.unwrap_or_else(|error| panic!("{flags:?}: {error}\n{encrypted}"));

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
-use swarm_api::assignments_message::Type;
 use swarm_api::{
-    AssignmentsMessage, ConfigAssignment, EndpointAssignment, NetworkAssignment, PeerAssignment,
-    RegistryAuth, SecretAssignment, Task, VolumeAssignment,
+    ConfigAssignment, EndpointAssignment, NetworkAssignment, PeerAssignment, RegistryAuth,
+    SecretAssignment, Task, VolumeAssignment,
 };
 use swarm_http_proxy::protocol::update::ConfigItems;
+use swarm_rpc::AssignmentsMessage;
+use swarm_rpc::assignments_message::Type;
 use zeroize::Zeroizing;
 
 /// Secret or config payload, zeroized when the last reference is dropped.

@@ -244,7 +244,7 @@ impl Attachments {
             code if is_transient(code) => AttachmentError::Timeout,
             code => AttachmentError::Rejected { code, reason: status.message().to_owned() },
         })?;
-        let is_match = |rejected: &swarm_api::RejectedAttachment| {
+        let is_match = |rejected: &swarm_rpc::RejectedAttachment| {
             (&rejected.container_id, &rejected.network_id)
                 == (&attachment.container_id, &attachment.network_id)
         };

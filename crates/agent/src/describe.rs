@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use swarm_api::constraint::normalize_arch;
-use swarm_api::template::Context;
 use swarm_api::{
     Driver, EngineDescription, GenericResource, NodeDescription, Platform, Plugin, Resources, Task,
     feature_gate,
 };
 use swarm_engine::plugin::Registry;
+use swarm_template::Context;
 use tokio::sync::watch;
 
 /// Nano-CPUs per CPU.
@@ -165,7 +165,7 @@ fn plugins(volume_drivers: &[String]) -> Vec<Plugin> {
     let networks = Driver::ALL.map(Driver::name).into_iter().chain(["host", "none"]);
     let all = networks.map(|name| ("Network", name));
     let all = all.chain([("Volume", "local")]);
-    let all = all.chain(swarm_api::log_driver::Driver::LISTED.map(|log| ("Log", log.name())));
+    let all = all.chain(swarm_spec::log_driver::Driver::LISTED.map(|log| ("Log", log.name())));
     let all = all.chain(volume_drivers.iter().map(|name| ("Volume", name.as_str())));
     all.map(|(kind, name)| Plugin { kind: kind.into(), name: name.into() }).collect()
 }

@@ -19,11 +19,12 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
 use swarm_api::time::{timestamp, unix_nanos};
-use swarm_api::{DiskPressure, NodeDiagnosis, ProblemReport};
+use swarm_api::{DiskPressure, ProblemReport};
 use swarm_ca::Credentials;
 use swarm_problem::list::withhold_admin_details;
 use swarm_problem::node::outgoing;
 use swarm_problem::{CHECK_FAILED, Checks, Depth, Report};
+use swarm_rpc::NodeDiagnosis;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

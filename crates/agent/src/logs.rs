@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use swarm_api::TASK_LABEL;
-use swarm_api::log_broker_client::LogBrokerClient;
 use swarm_api::time::{from_nanos, to_nanos};
-use swarm_api::{
+use swarm_engine::log::{LogOptions as ReadOptions, LogStream as EngineStream};
+use swarm_engine::{ContainerState, Engine};
+use swarm_rpc::log_broker_client::LogBrokerClient;
+use swarm_rpc::{
     ListenSubscriptionsRequest, LogContext, LogMessage, LogOptions, LogStream, PublishLogsMessage,
     SubscriptionMessage,
 };
-use swarm_engine::log::{LogOptions as ReadOptions, LogStream as EngineStream};
-use swarm_engine::{ContainerState, Engine};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;

@@ -9,15 +9,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
-use swarm_api::peer_server::Peer;
-use swarm_api::{
+use swarm_ca::Caller;
+use swarm_engine::Engine;
+use swarm_overlay_net::NetError;
+use swarm_rpc::peer_server::Peer;
+use swarm_rpc::{
     AwaitTrustPolicyRequest, AwaitTrustPolicyResponse, BlobChunk, DiagnoseNodeRequest,
     FetchBlobRequest, FindImageRequest, FindImageResponse, ListTrustViolationsRequest,
     ListTrustViolationsResponse, NodeDiagnosis, ProbeNetworkRequest, ProbeNetworkResponse,
 };
-use swarm_ca::Caller;
-use swarm_engine::Engine;
-use swarm_overlay_net::NetError;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 

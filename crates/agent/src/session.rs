@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use swarm_api::dispatcher_client::DispatcherClient;
 use swarm_api::time::{timestamp, to_std_or};
-use swarm_api::{
-    AssignmentsRequest, DiskPressure, ErrorReason, HeartbeatRequest, NodeDescription,
-    ProblemReport, SessionMessage, SessionRequest,
-};
+use swarm_api::{DiskPressure, NodeDescription, ProblemReport};
 use swarm_ca::Credentials;
 use swarm_problem::node::REPORT_INTERVAL;
+use swarm_rpc::dispatcher_client::DispatcherClient;
+use swarm_rpc::{
+    AssignmentsRequest, ErrorReason, HeartbeatRequest, SessionMessage, SessionRequest,
+};
 use swarm_throttle::Delays;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

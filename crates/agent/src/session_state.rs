@@ -1,6 +1,7 @@
 //! Session state shared with the rest of the node: the current connection and the latest message from the managers.
 
-use swarm_api::{ApiClient, SessionMessage};
+use swarm_api::ApiClient;
+use swarm_rpc::SessionMessage;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 

@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::{TASK_LABEL, TaskUsage, UsageSample};
+use swarm_api::TASK_LABEL;
 use swarm_engine::{ContainerState, Engine, Phase, Sample};
+use swarm_rpc::{TaskUsage, UsageSample};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

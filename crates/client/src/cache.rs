@@ -11,10 +11,8 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use swarm_api::object::Stored;
-use swarm_api::{
-    ChangeAction, Network, Node, Object, Service, ServiceStatus, Task, Volume, WatchEvent,
-    WatchMessage,
-};
+use swarm_api::{ChangeAction, Network, Node, Object, Service, ServiceStatus, Task, Volume};
+use swarm_rpc::{WatchEvent, WatchMessage};
 
 pub use focus::{Coverage, Focus, FocusGuard, MAX_CACHED_TASKS, Sample, TaskSource};
 pub use subscription::{Selection, Subscription, SyncError};

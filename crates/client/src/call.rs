@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use swarm_api::control_client::ControlClient;
 use swarm_api::trust::MAX_ADMISSION_TIME;
-use swarm_api::{ErrorReason, InfoRequest, InfoResponse, replica_read, request_id};
+use swarm_rpc::control_client::ControlClient;
+use swarm_rpc::{ErrorReason, InfoRequest, InfoResponse, replica_read, request_id};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;

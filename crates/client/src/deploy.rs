@@ -8,7 +8,7 @@ mod pin;
 
 use std::collections::BTreeSet;
 
-use swarm_api::{ApplyStackRequest, ErrorReason, StackResult};
+use swarm_rpc::{ApplyStackRequest, ErrorReason, StackResult};
 
 pub use error::DeployError;
 pub use images::{BUILD_LABEL, ServiceBuild, StackBuilds};

@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
+use swarm_api::Task;
 use swarm_api::time::timestamp;
-use swarm_api::{DiagnoseRequest, DiagnoseResponse, InfoResponse, ListProblemsRequest, Task};
 use swarm_problem::list::root_causes;
 use swarm_problem::node::{NODE_DOWN, NODE_NOT_REPORTING};
 use swarm_problem::{CHECK_FAILED, Object, Problem, Report};
+use swarm_rpc::{DiagnoseRequest, DiagnoseResponse, InfoResponse, ListProblemsRequest};
 use tonic::Status;
 
 use crate::{Client, call};
@@ -139,7 +140,7 @@ pub fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::NodeDiagnosis;
+    use swarm_rpc::NodeDiagnosis;
 
     use super::*;
 

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use swarm_api::{ErrorReason, InfoResponse, LocalState, NodeRole};
+use swarm_api::NodeRole;
+use swarm_rpc::{ErrorReason, InfoResponse, LocalState};
 use tonic::{Code, Status};
 
 /// Error returned by a failed call.

@@ -5,8 +5,9 @@ pub mod registry;
 pub mod signing;
 pub mod transfer;
 
-use swarm_api::{ErrorReason, Platform, ResolveImageRequest, ResolveImageResponse, ServiceSpec};
+use swarm_api::{Platform, ServiceSpec};
 use swarm_reference::ImageRef;
+use swarm_rpc::{ErrorReason, ResolveImageRequest, ResolveImageResponse};
 
 pub use error::ImageError;
 

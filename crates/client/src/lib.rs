@@ -43,19 +43,19 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use swarm_api::audit_client::AuditClient;
-use swarm_api::control_client::ControlClient;
-use swarm_api::diagnostics_client::DiagnosticsClient;
-use swarm_api::images_client::ImagesClient;
-use swarm_api::logs_client::LogsClient;
-use swarm_api::node_control_client::NodeControlClient;
-use swarm_api::scanner_control_client::ScannerControlClient;
-use swarm_api::signatures_client::SignaturesClient;
-use swarm_api::snapshot_uploads_client::SnapshotUploadsClient;
-use swarm_api::snapshots_client::SnapshotsClient;
-use swarm_api::usage_client::UsageClient;
-use swarm_api::vulnerabilities_client::VulnerabilitiesClient;
-use swarm_api::watch_client::WatchClient;
+use swarm_rpc::audit_client::AuditClient;
+use swarm_rpc::control_client::ControlClient;
+use swarm_rpc::diagnostics_client::DiagnosticsClient;
+use swarm_rpc::images_client::ImagesClient;
+use swarm_rpc::logs_client::LogsClient;
+use swarm_rpc::node_control_client::NodeControlClient;
+use swarm_rpc::scanner_control_client::ScannerControlClient;
+use swarm_rpc::signatures_client::SignaturesClient;
+use swarm_rpc::snapshot_uploads_client::SnapshotUploadsClient;
+use swarm_rpc::snapshots_client::SnapshotsClient;
+use swarm_rpc::usage_client::UsageClient;
+use swarm_rpc::vulnerabilities_client::VulnerabilitiesClient;
+use swarm_rpc::watch_client::WatchClient;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tonic::body::Body;
@@ -245,7 +245,7 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::InfoRequest;
+    use swarm_rpc::InfoRequest;
     use tonic::Status;
 
     use super::*;

@@ -5,10 +5,10 @@
 mod retry;
 mod service;
 
-use swarm_api::{
-    GetClusterRequest, GetNetworkRequest, GetNodeRequest, Network, NetworkSpec, Node,
-    NodeAvailability, NodeSpec, UpdateClusterRequest, UpdateClusterResponse, UpdateNetworkRequest,
-    UpdateNodeRequest,
+use swarm_api::{Network, NetworkSpec, Node, NodeAvailability, NodeSpec};
+use swarm_rpc::{
+    GetClusterRequest, GetNetworkRequest, GetNodeRequest, UpdateClusterRequest,
+    UpdateClusterResponse, UpdateNetworkRequest, UpdateNodeRequest,
 };
 
 use self::retry::Retry;

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
-use swarm_api::volume::claim::find_mount;
-use swarm_api::{Filters, GetCanaryRequest, ListServicesRequest, Service, Task, Volume};
+use swarm_api::{Filters, Service, Task, Volume};
+use swarm_rpc::{GetCanaryRequest, ListServicesRequest};
+use swarm_spec::volume::claim::find_mount;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 

@@ -3,11 +3,12 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::object::Stored;
-use swarm_api::simulate_change_request::Change;
 use swarm_api::stack::NAMESPACE_LABEL;
-use swarm_api::{
-    ApplyStackRequest, Filters, ListServicesRequest, RollbackStackRequest, Service,
-    SimulateChangeRequest, SimulateChangeResponse, StackResult, StackSpec, UploadStackFilesRequest,
+use swarm_api::{Filters, Service, StackSpec};
+use swarm_rpc::simulate_change_request::Change;
+use swarm_rpc::{
+    ApplyStackRequest, ListServicesRequest, RollbackStackRequest, SimulateChangeRequest,
+    SimulateChangeResponse, StackResult, UploadStackFilesRequest,
 };
 use tonic::Status;
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use swarm_api::{Kind, WatchMessage, WatchRequest, WatchSelector, replica_read};
+use swarm_api::Kind;
+use swarm_rpc::{WatchMessage, WatchRequest, WatchSelector, replica_read};
 use tokio::time::timeout;
 use tonic::{Request, Status, Streaming};
 

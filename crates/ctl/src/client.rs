@@ -10,11 +10,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow};
-use swarm_api::{InfoRequest, InfoResponse};
 pub(crate) use swarm_client::call;
 use swarm_client::endpoint::Endpoint;
 use swarm_client::volume::REPOSITORY_TIMEOUT;
 use swarm_client::{CallError, Connection, Control, format_cause, is_transient};
+use swarm_rpc::{InfoRequest, InfoResponse};
 use tokio::net::UnixStream;
 use tonic::{Response, Status};
 
@@ -164,8 +164,8 @@ fn report_retry(error: &CallError) {
             format!("waiting for a cluster leader{}", format_cause(status))
         }
         CallError::Rejected(status)
-            if swarm_api::ErrorReason::from_status(status)
-                == swarm_api::ErrorReason::VerifyingImages =>
+            if swarm_rpc::ErrorReason::from_status(status)
+                == swarm_rpc::ErrorReason::VerifyingImages =>
         {
             "waiting for the verification of the images".to_owned()
         }

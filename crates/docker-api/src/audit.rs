@@ -15,9 +15,9 @@ use axum::response::Response;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use swarm_api::AuditEvent;
-use swarm_api::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN};
 use swarm_api::time::timestamp;
 use swarm_builder::buildkit::{AuditedCall, Auditor};
+use swarm_rpc::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN};
 use tonic::Code;
 
 use crate::api::Api;

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use swarm_api::{TASK_LABEL, Task, grant};
+use swarm_api::{TASK_LABEL, Task};
+use swarm_spec::grant;
 
 use crate::api::Api;
 use crate::error::{Error, Result};

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use swarm_api::log_driver::Driver;
 use swarm_engine::{ContainerSpec, Healthcheck, LogConfig};
+use swarm_spec::log_driver::Driver;
 use swarm_standalone::host_config::{ContainerSettings, Endpoint};
 use swarm_standalone::restart::RestartPolicy;
 

@@ -4,8 +4,7 @@ pub mod hints;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
-use swarm_api::filter::FilterError;
-use swarm_api::{InfoResponse, LocalState, NodeRole, sanitize};
+use swarm_api::{NodeRole, sanitize};
 use swarm_client::CallError;
 use swarm_docker_types::response::ErrorResponse;
 use swarm_docker_types::wire::decode::DecodeError;
@@ -14,7 +13,9 @@ use swarm_engine::plugin::PluginError;
 use swarm_image::ImageError;
 use swarm_plugin::PluginError as ManagedPluginError;
 use swarm_reference::ImageRefError;
+use swarm_rpc::{InfoResponse, LocalState};
 use swarm_sandbox::SandboxError;
+use swarm_spec::filter::FilterError;
 use swarm_standalone::ContainersError;
 use tonic::{Code, Status};
 

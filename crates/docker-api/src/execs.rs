@@ -9,10 +9,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use swarm_api::detach_keys::DetachKeys;
 use swarm_api::time::unix_nanos;
 use swarm_docker_types::exec::{ExecInspect, ProcessConfig};
 use swarm_engine::{Command, ContainerState, Phase, SessionTerminal, TerminalSize};
+use swarm_spec::detach_keys::DetachKeys;
 
 use crate::error::{Error, Result};
 use crate::events::{Event, EventBus};

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use swarm_api::time::{from_nanos, to_nanos, unix_nanos};
-use swarm_api::{LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsRequest};
 use swarm_docker_types::time::rfc3339;
+use swarm_rpc::{LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsRequest};
 use tokio::time::sleep;
 use tonic::Streaming;
 
@@ -187,7 +187,7 @@ pub async fn task_logs(
     Ok(format.response(chunks.take_until(deadline)))
 }
 
-type Messages = Streaming<swarm_api::SubscribeLogsMessage>;
+type Messages = Streaming<swarm_rpc::SubscribeLogsMessage>;
 
 /// Returns the next chunk and the remaining stream state, or `None` as the state after the last chunk.
 async fn next_chunk(
@@ -287,7 +287,7 @@ impl LineAssembler {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::LogContext;
+    use swarm_rpc::LogContext;
 
     use super::*;
 

@@ -12,9 +12,9 @@ use axum::response::Response;
 use hyper::upgrade::{OnUpgrade, on};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use swarm_api::FindTaskContainerRequest;
 use swarm_client::engine::TunnelError;
 use swarm_docker_types::response::IdResponse;
+use swarm_rpc::FindTaskContainerRequest;
 use tokio::io::copy_bidirectional;
 
 use crate::api::Api;

@@ -2,7 +2,7 @@
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use swarm_api::filter::FilterSet;
+use swarm_spec::filter::FilterSet;
 
 use crate::error::{Error, Result};
 

@@ -3,18 +3,18 @@
 //! Build containers are hidden. Standalone containers belong to admins: their names, labels, networks, state and
 //! statistics are visible, because proxies and monitoring need them, but their environment, command line, logs and files
 //! are not. Task containers expose only information that is already in the service spec. For volume options, see
-//! [`swarm_api::volume_credentials`].
+//! [`swarm_spec::volume_credentials`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 use serde_json::json;
-use swarm_api::log_driver::credentials;
 use swarm_docker_types::container::ContainerInspect;
 use swarm_docker_types::image::ImageInspect;
 use swarm_docker_types::plugin::Plugin;
 use swarm_engine::{ContainerState, Owner};
+use swarm_spec::log_driver::credentials;
 
 use crate::api::Api;
 use crate::error::{Error, Result};

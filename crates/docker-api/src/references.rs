@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures::future::BoxFuture;
-use swarm_api::node_volumes_client::NodeVolumesClient;
-use swarm_api::{FindReferencesRequest, FindReferencesResponse, ReleaseVolumeRequest};
 use swarm_engine::image_gc::ImageReferences;
 use swarm_image::ImageSummary;
+use swarm_rpc::node_volumes_client::NodeVolumesClient;
+use swarm_rpc::{FindReferencesRequest, FindReferencesResponse, ReleaseVolumeRequest};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};

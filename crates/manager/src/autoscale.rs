@@ -150,10 +150,9 @@ mod tests {
     use futures::executor::block_on;
     use swarm_api::service_spec::Mode;
     use swarm_api::time::to_proto;
-    use swarm_api::{
-        Autoscale, HttpRoute, ReplicatedMode, ServiceSpec, TaskState, TaskStatus, TrafficRate,
-    };
+    use swarm_api::{Autoscale, HttpRoute, ReplicatedMode, ServiceSpec, TaskState, TaskStatus};
     use swarm_raft_store::StoreError;
+    use swarm_rpc::TrafficRate;
 
     use super::*;
 

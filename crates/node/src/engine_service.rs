@@ -8,12 +8,13 @@ use std::task::{Context, Poll, ready};
 
 use futures::{Stream, StreamExt};
 use swarm_agent::session_state::SessionState;
-use swarm_api::impersonation::Impersonation;
-use swarm_api::node_engine_server::NodeEngine;
-use swarm_api::{EngineChunk, NodeRole};
+use swarm_api::NodeRole;
 use swarm_ca::Caller;
 use swarm_client::engine::{chunk_reader, chunk_writer};
 use swarm_docker_api::{ApiServer, User};
+use swarm_rpc::EngineChunk;
+use swarm_rpc::impersonation::Impersonation;
+use swarm_rpc::node_engine_server::NodeEngine;
 use tokio::io::{AsyncRead, ReadBuf, join};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};

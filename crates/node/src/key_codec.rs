@@ -1,8 +1,8 @@
 //! Generates and decodes the keys for image signatures.
 
 use futures::future::BoxFuture;
-use swarm_api::KeyFile;
 use swarm_api::sanitize::error_message;
+use swarm_rpc::KeyFile;
 use swarm_signature::{Key, PublicKey, SigningKey};
 use swarm_trust::{KeyCodec, KeyMaterial};
 use tokio::sync::Semaphore;

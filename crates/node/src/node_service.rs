@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt};
-use swarm_api::node_control_server::NodeControl;
-use swarm_api::{
+use swarm_manager::raft::discovery::AnnounceResult;
+use swarm_problem::Depth;
+use swarm_rpc::node_control_server::NodeControl;
+use swarm_rpc::{
     DiagnoseRequest, DiagnoseResponse, InfoRequest, InfoResponse, InitRequest, InitResponse,
     JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, ListSnapshotsRequest,
     ListSnapshotsResponse, LocalState, ManagerAddress, ManagerPeer, ManagerProbeResult,
     PrepareShutdownRequest, SetManagersRequest, SetManagersResponse, ShutdownProgress,
     UnlockRequest, UnlockResponse, audit,
 };
-use swarm_manager::raft::discovery::AnnounceResult;
-use swarm_problem::Depth;
 use tonic::{Request, Response, Status};
 
 use crate::host::STOPPING;

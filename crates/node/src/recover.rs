@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
-use swarm_api::{data_path, id};
+use swarm_api::id;
 use swarm_ca::{CertificateSubject, StoredIdentity};
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState, restore};
+use swarm_spec::data_path;
 
 use crate::address::{self, interface_addrs};
 use crate::args::{Args, RecoverArgs};

@@ -45,7 +45,8 @@ fn on_loopback(
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{ClusterRegistry, SessionMessage};
+    use swarm_api::ClusterRegistry;
+    use swarm_rpc::SessionMessage;
 
     use super::*;
 

@@ -6,14 +6,15 @@ use std::time::SystemTime;
 
 use swarm_agent::session_state::SessionState;
 use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_PATH};
-use swarm_api::registry_storage_server::{RegistryStorage, RegistryStorageServer};
-use swarm_api::{
-    ExpireImagesRequest, ListRegistryImagesResponse, RegistryGarbage, RegistryStorageRequest,
-    RemoveRegistryImageResponse, RemoveStoredImageRequest, SweepResponse, TASK_LABEL, sanitize,
-};
+use swarm_api::{RegistryGarbage, TASK_LABEL, sanitize};
 use swarm_ca::Caller;
 use swarm_engine::{ContainerState, Engine};
 use swarm_registry_storage::{Storage, StorageError};
+use swarm_rpc::registry_storage_server::{RegistryStorage, RegistryStorageServer};
+use swarm_rpc::{
+    ExpireImagesRequest, ListRegistryImagesResponse, RegistryStorageRequest,
+    RemoveRegistryImageResponse, RemoveStoredImageRequest, SweepResponse,
+};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};

@@ -7,12 +7,10 @@ use futures::future::BoxFuture;
 use swarm_agent::images::fetch::Fetcher;
 use swarm_agent::images::fetch::export::ExportedImage;
 use swarm_api::sanitize::error_message;
-use swarm_api::{
-    ScanDatabase, ScanImageResponse, ScanOutput, ScanReport, ScannerConfig, ScannerFile,
-    ScannerTool,
-};
+use swarm_api::{ScanDatabase, ScanReport, ScannerConfig, ScannerFile, ScannerTool};
 use swarm_control::image_query::ImageQuery;
 use swarm_engine::Engine;
+use swarm_rpc::{ScanImageResponse, ScanOutput};
 use swarm_scan::Scanners;
 use swarm_trust::scanner::{ByteStream, Scanner, ScannerHost};
 

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use swarm_agent::ImageService;
 use swarm_agent::images::{credentials, service};
 use swarm_api::sanitize::error_message;
-use swarm_api::signatures_server::Signatures;
 use swarm_api::signing::{KeyError, signing_keys};
 use swarm_api::trust::Evaluator;
-use swarm_api::{
+use swarm_image::{AdmissionOptions, ImageStore, RegistryAuth};
+use swarm_reference::ImageRef;
+use swarm_rpc::signatures_server::Signatures;
+use swarm_rpc::{
     GetAutoSigningRequest, GetAutoSigningResponse, KeyFile, SignImageRequest, SignImageResponse,
     VerifyImageRequest, VerifyImageResponse, audit,
 };
-use swarm_image::{AdmissionOptions, ImageStore, RegistryAuth};
-use swarm_reference::ImageRef;
 use swarm_signature::{Key, SignatureError, SigningKey};
 use tonic::{Request, Response, Status};
 

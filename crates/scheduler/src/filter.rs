@@ -158,7 +158,7 @@ fn required_drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, St
     let mounts = container.map_or(&[][..], |c| &c.mounts).iter();
     let volumes = mounts.map(|mount| ("Volume", mount.volume_driver.as_str()));
     let log = spec.log_driver.iter().map(|driver| {
-        let known = swarm_api::log_driver::Driver::parse(&driver.name);
+        let known = swarm_spec::log_driver::Driver::parse(&driver.name);
         ("Log", known.map_or(driver.name.as_str(), |known| known.name()))
     });
     let networks = networks.iter().map(|driver| ("Network", *driver));

@@ -1,7 +1,8 @@
 //! Service and node actions of the web UI: parses the form values and formats the results of SDK operations.
 
-use swarm_api::{NodeAvailability, PromoteServiceRequest, RemoveServiceRequest};
+use swarm_api::NodeAvailability;
 use swarm_client::{CallError, Client, call};
+use swarm_rpc::{PromoteServiceRequest, RemoveServiceRequest};
 use tonic::Status;
 
 /// An operation on a service.

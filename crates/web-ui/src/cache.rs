@@ -9,14 +9,15 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{RwLock, RwLockReadGuard};
 use swarm_api::object::Stored;
-use swarm_api::{
-    GetCanaryRequest, GetClusterRequest, GetUsageRequest, ListStackQuotasRequest,
-    ListVolumesRequest, Node, UsageSeries, Volume, WatchEvent,
-};
+use swarm_api::{Node, Volume};
 use swarm_client::cache::{
     Coverage, Focus, FocusGuard, Selection, Subscription, SyncStatus, TaskSource, Update,
 };
 use swarm_client::{Connection, call};
+use swarm_rpc::{
+    GetCanaryRequest, GetClusterRequest, GetUsageRequest, ListStackQuotasRequest,
+    ListVolumesRequest, UsageSeries, WatchEvent,
+};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tonic::Code;

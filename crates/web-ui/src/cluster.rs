@@ -9,10 +9,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Deref;
 
 use swarm_api::natural_sort::natural_cmp;
-use swarm_api::{
-    LogExport, Node, Service, StackQuotaStatus, Task, UsageSample, VolumeSummary, stack,
-};
+use swarm_api::{LogExport, Node, Service, StackQuotaStatus, Task, stack};
 use swarm_client::cache::Cache;
+use swarm_rpc::{UsageSample, VolumeSummary};
 
 /// Snapshot of the cluster objects that pages display.
 #[derive(Debug, Default)]

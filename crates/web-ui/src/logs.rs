@@ -8,11 +8,11 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use serde::Serialize;
 use swarm_api::time::{from_nanos, to_nanos};
-use swarm_api::{
-    LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsMessage, SubscribeLogsRequest,
-};
 use swarm_client::Client;
 use swarm_client::engine::{Engine, EngineError};
+use swarm_rpc::{
+    LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsMessage, SubscribeLogsRequest,
+};
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
@@ -203,7 +203,7 @@ fn encode_events(lines: &[LogLine], read_errors: &[String]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::LogContext;
+    use swarm_rpc::LogContext;
 
     use super::*;
 

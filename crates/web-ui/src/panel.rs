@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use serde::Deserialize;
-use swarm_api::{
-    GetServiceRequest, GetUsageRequest, GetUsageResponse, ListAuditEventsRequest, ServiceSpec,
-    UsageSample, UsageSeries, time,
-};
+use swarm_api::{ServiceSpec, time};
 use swarm_client::{CallError, Client, call};
 use swarm_docker_types::display::without_digest;
 use swarm_docker_types::history::versions as service_versions;
 use swarm_docker_types::wire::Mirror;
+use swarm_rpc::{
+    GetServiceRequest, GetUsageRequest, GetUsageResponse, ListAuditEventsRequest, UsageSample,
+    UsageSeries,
+};
 
 use crate::cache::{ClusterCache, is_unsupported_or_denied};
 use crate::cluster::ClusterState;

@@ -1,6 +1,7 @@
 //! Determines which controls a user is offered. This only affects rendering: the managers authorize every request.
 
-use swarm_api::{Annotations, ApiClient, ClientRole, TaskSpec, grant};
+use swarm_api::{Annotations, ApiClient, ClientRole, TaskSpec};
+use swarm_spec::grant;
 
 /// The role and stacks of a user. Users with equal permissions see the same pages, and share their live updates.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use serde::Deserialize;
-use swarm_api::UsageSample;
+use swarm_rpc::UsageSample;
 
 use crate::view::format::format_size;
 

@@ -28,9 +28,9 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use serde::Deserialize;
-use swarm_api::LogSelector;
 use swarm_api::id::random_id;
 use swarm_client::Connection;
+use swarm_rpc::LogSelector;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::challenge::{Authenticator, Challenges};

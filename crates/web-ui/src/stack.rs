@@ -20,8 +20,8 @@ pub mod source_diff;
 pub mod summary;
 
 use maud::{Markup, html};
-use swarm_api::{GetStackRequest, GetStackResponse};
 use swarm_client::{CallError, Client, call};
+use swarm_rpc::{GetStackRequest, GetStackResponse};
 
 /// Interval in seconds at which pages reload the state of stacks.
 const REFRESH_SECONDS: u32 = 2;

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use swarm_api::assignment::Item;
-use swarm_api::dispatcher_server::Dispatcher as _;
 use swarm_api::time::to_std;
-use swarm_api::{
-    AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, NodeRole, SessionRequest, TaskState,
-    TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest,
-};
+use swarm_api::{NodeRole, TaskState, TaskStatus, TaskStatusUpdate};
 use swarm_ca::Caller;
 use swarm_dispatcher::Dispatcher;
+use swarm_rpc::dispatcher_server::Dispatcher as _;
+use swarm_rpc::{
+    AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, SessionRequest,
+    UpdateTaskStatusRequest,
+};
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};

@@ -5,12 +5,12 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use swarm_api::{
+use swarm_client::cache::{Cache, Selection, Subscription, Update};
+use swarm_client::{Client, call};
+use swarm_rpc::{
     GetClusterRequest, GetUsageRequest, ListServicesRequest, ListStackQuotasRequest,
     ListTasksRequest, ListVolumesRequest,
 };
-use swarm_client::cache::{Cache, Selection, Subscription, Update};
-use swarm_client::{Client, call};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

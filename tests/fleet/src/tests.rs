@@ -1,13 +1,13 @@
 //! Tests of the client cache against the real API, for clusters with too many tasks to cache.
 
 use swarm_access::managers::Managers;
-use swarm_api::watch_server::WatchServer;
 use swarm_api::{Cluster, ClusterSpec, Task};
 use swarm_client::Client;
 use swarm_client::cache::{Cache, Coverage, Focus, Selection, Subscription, TaskSource};
 use swarm_control::Control;
 use swarm_control::watch::WatchService;
 use swarm_raft_store::{StoreError, Transaction};
+use swarm_rpc::watch_server::WatchServer;
 
 use super::*;
 

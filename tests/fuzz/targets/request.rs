@@ -4,10 +4,10 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use http::{HeaderMap, HeaderValue};
 use serde_json::json;
-use swarm_api::filter::FilterSet;
 use swarm_docker_api::parsers::{Fields, for_all_registries, for_image, parse_container};
 use swarm_docker_types::spec::ServiceSpec;
 use swarm_docker_types::wire::Mirror;
+use swarm_spec::filter::FilterSet;
 
 /// Checks one input, and panics on a violation.
 pub fn check(body: &[u8]) {

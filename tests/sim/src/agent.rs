@@ -11,16 +11,17 @@ use rand::seq::SliceRandom;
 use swarm_access::managers::Managers;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
-use swarm_api::assignments_message::Type;
-use swarm_api::dispatcher_server::Dispatcher as _;
-use swarm_api::{
-    AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, NodeRole, SessionRequest, Task,
-    TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest, VolumeBinding,
-};
+use swarm_api::{NodeRole, Task, TaskState, TaskStatus, TaskStatusUpdate, VolumeBinding};
 use swarm_ca::Caller;
 use swarm_control::node_volumes::NodeVolumesService;
 use swarm_dispatcher::Dispatcher;
 use swarm_manager::simulation::LeaderState;
+use swarm_rpc::assignments_message::Type;
+use swarm_rpc::dispatcher_server::Dispatcher as _;
+use swarm_rpc::{
+    AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, SessionRequest,
+    UpdateTaskStatusRequest,
+};
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};

@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use rand::RngExt;
 use swarm_access::managers::Managers;
-use swarm_api::nodes_server::Nodes as _;
 use swarm_api::service_spec::Mode;
-use swarm_api::services_server::Services as _;
-use swarm_api::volumes_server::Volumes as _;
 use swarm_api::{
-    Annotations, CancelVolumeOperationRequest, ContainerSpec, CreateServiceRequest, FailureAction,
-    ListNodesRequest, ListServicesRequest, Mount, MoveVolumeRequest, Node, NodeAvailability,
-    NodeRole, PlacementPreference, PortConfig, PublishMode, RemoveServiceRequest, ReplicatedMode,
-    Service, ServiceSpec, TaskSpec, UpdateConfig, UpdateNodeRequest, UpdateOrder,
-    UpdateServiceRequest, request_id,
+    Annotations, ContainerSpec, FailureAction, Mount, Node, NodeAvailability, NodeRole,
+    PlacementPreference, PortConfig, PublishMode, ReplicatedMode, Service, ServiceSpec, TaskSpec,
+    UpdateConfig, UpdateOrder,
 };
 use swarm_control::Control;
+use swarm_rpc::nodes_server::Nodes as _;
+use swarm_rpc::services_server::Services as _;
+use swarm_rpc::volumes_server::Volumes as _;
+use swarm_rpc::{
+    CancelVolumeOperationRequest, CreateServiceRequest, ListNodesRequest, ListServicesRequest,
+    MoveVolumeRequest, RemoveServiceRequest, UpdateNodeRequest, UpdateServiceRequest, request_id,
+};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 

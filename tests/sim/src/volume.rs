@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::{
-    CopyReport, OperationReport, ReportVolumesRequest, Volume, VolumeBinding, VolumeCondition,
-    VolumeOperation, VolumePhase, VolumeProgress, VolumeStage,
+    Volume, VolumeBinding, VolumeCondition, VolumeOperation, VolumePhase, VolumeProgress,
+    VolumeStage,
 };
+use swarm_rpc::{CopyReport, OperationReport, ReportVolumesRequest};
 
 /// Volume state of one worker.
 #[derive(Default)]

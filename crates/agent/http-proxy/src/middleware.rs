@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
 use prost::Message;
-use swarm_api::route::middleware::InvalidMiddleware;
 use swarm_api::{HttpMiddleware, HttpRoute};
+use swarm_spec::route::middleware::InvalidMiddleware;
 
 mod basic_auth;
 mod body_limit;

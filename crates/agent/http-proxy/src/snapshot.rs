@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swarm_api::route::middleware::parse_network;
 use swarm_api::{BackendProtocol, HttpRoute, HttpServiceAssignment, HttpSettings, RouteScheme};
+use swarm_spec::route::middleware::parse_network;
 
 use crate::certificates::{CertificateLoader, Certificates, LoadError};
 use crate::client::Scheme;

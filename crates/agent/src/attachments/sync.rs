@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use swarm_api::attachments_client::AttachmentsClient;
-use swarm_api::{ContainerAttachment, SyncAttachmentsRequest, SyncAttachmentsResponse};
+use swarm_api::ContainerAttachment;
+use swarm_rpc::attachments_client::AttachmentsClient;
+use swarm_rpc::{SyncAttachmentsRequest, SyncAttachmentsResponse};
 use tokio::time::timeout;
 use tonic::Status;
 

@@ -7,11 +7,12 @@ use std::time::{Duration, SystemTime};
 
 use futures::StreamExt;
 use prost::Message;
-use swarm_api::peer_client::PeerClient;
+use swarm_api::PeerAssignment;
 use swarm_api::time::{timestamp, unix_nanos};
-use swarm_api::{DiagnoseNodeRequest, DiagnoseResponse, NodeDiagnosis, PeerAssignment};
 use swarm_problem::node::{NODE_DOWN, incoming};
 use swarm_problem::{Kind, Object, Problem, Report, Severity};
+use swarm_rpc::peer_client::PeerClient;
+use swarm_rpc::{DiagnoseNodeRequest, DiagnoseResponse, NodeDiagnosis};
 use tokio::time::{sleep, timeout};
 
 use super::{Doctor, RECHECK_DELAY};

@@ -98,7 +98,7 @@ mod tests {
             ..HttpBackend::default()
         };
         let service = HttpServiceAssignment {
-            routes: routes.map(|text| swarm_api::route::parse(text).unwrap()).into(),
+            routes: routes.map(|text| swarm_spec::route::parse(text).unwrap()).into(),
             backends: vec![backend("1"), backend("2")],
             ..HttpServiceAssignment::default()
         };

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use swarm_api::WakeServiceRequest;
-use swarm_api::dispatcher_client::DispatcherClient;
 use swarm_http_proxy::protocol::MAX_WAKE_BYTES;
+use swarm_rpc::WakeServiceRequest;
+use swarm_rpc::dispatcher_client::DispatcherClient;
 use tokio::net::UnixDatagram;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

@@ -7,13 +7,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::peer_client::PeerClient;
 use swarm_api::{
-    ContainerSpec, FindImageRequest, ImageAccess, PeerAssignment, PullPolicy, RegistryAuth, Task,
-    stack,
+    ContainerSpec, ImageAccess, PeerAssignment, PullPolicy, RegistryAuth, Task, stack,
 };
 use swarm_ca::Credentials;
 use swarm_image::{Image, ImageError, ImageStore, PullOptions, Restriction};
+use swarm_rpc::FindImageRequest;
+use swarm_rpc::peer_client::PeerClient;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 

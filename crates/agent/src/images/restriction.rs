@@ -1,7 +1,8 @@
 //! Converts the [`ImageAccess`] that the managers granted for an image into the engine's [`Restriction`].
 
-use swarm_api::{ImageAccess, ImageRestriction};
+use swarm_api::ImageAccess;
 use swarm_image::Restriction;
+use swarm_rpc::ImageRestriction;
 
 /// Returns the restriction for an image of `stack`; `None` if an admin selected the image.
 pub fn from_access(access: ImageAccess, stack: &str) -> Option<Restriction> {

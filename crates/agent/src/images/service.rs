@@ -5,19 +5,20 @@ mod scan;
 
 use std::sync::Arc;
 
+use swarm_api::ApiClient;
 use swarm_api::image_access::ImagePolicy;
-use swarm_api::images_server::Images;
 use swarm_api::sanitize;
-use swarm_api::{
-    ApiClient, CheckRegistryAuthRequest, CheckRegistryAuthResponse, CopyImageRequest,
-    CopyImageResponse, CreateManifestListRequest, CreateManifestListResponse, ErrorReason,
-    GetManifestRequest, GetManifestResponse, ManifestListEntry, ResolveImageRequest,
-    ResolveImageResponse, ScanImageRequest, ScanImageResponse,
-};
 use swarm_ca::Caller;
 use swarm_engine::Engine;
 use swarm_image::{CopyResult, ImageError, IndexEntrySpec, RepositoryAccess, Restriction};
 use swarm_reference::ImageRef;
+use swarm_rpc::images_server::Images;
+use swarm_rpc::{
+    CheckRegistryAuthRequest, CheckRegistryAuthResponse, CopyImageRequest, CopyImageResponse,
+    CreateManifestListRequest, CreateManifestListResponse, ErrorReason, GetManifestRequest,
+    GetManifestResponse, ManifestListEntry, ResolveImageRequest, ResolveImageResponse,
+    ScanImageRequest, ScanImageResponse,
+};
 use tokio::sync::watch;
 use tonic::{Code, Extensions, Request, Response, Status};
 
@@ -107,7 +108,7 @@ impl Images for ImageService {
         &self,
         request: Request<CreateManifestListRequest>,
     ) -> Result<Response<CreateManifestListResponse>, Status> {
-        swarm_api::audit::set_object(&request, |request| format!("image {}", request.name));
+        swarm_rpc::audit::set_object(&request, |request| format!("image {}", request.name));
         let CreateManifestListRequest { name, images, amend } = request.into_inner();
         let images = images.into_iter().map(to_manifest_entry).collect();
         let digest = self.engine.images().create_index(&name, images, amend).await;
@@ -118,7 +119,7 @@ impl Images for ImageService {
         &self,
         request: Request<CopyImageRequest>,
     ) -> Result<Response<CopyImageResponse>, Status> {
-        swarm_api::audit::set_object(&request, |request| {
+        swarm_rpc::audit::set_object(&request, |request| {
             format!("image {} to {}", request.source, request.destination)
         });
         let request = request.into_inner();

@@ -10,11 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use swarm_api::image_authorization_client::ImageAuthorizationClient;
-use swarm_api::{
+use swarm_image::{ImageError, ImageStore, Restriction};
+use swarm_rpc::image_authorization_client::ImageAuthorizationClient;
+use swarm_rpc::{
     AuthorizeImageRequest, AuthorizeImageResponse, FetchBlobRequest, FindImageRequest,
 };
-use swarm_image::{ImageError, ImageStore, Restriction};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::io::ReaderStream;

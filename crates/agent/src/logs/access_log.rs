@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use swarm_api::time::{from_nanos, to_nanos};
-use swarm_api::{LogContext, LogMessage, LogStream, PublishLogsMessage, SubscriptionMessage};
 use swarm_http_proxy::log_reader::{Line, LogReader, Selection};
+use swarm_rpc::{LogContext, LogMessage, LogStream, PublishLogsMessage, SubscriptionMessage};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

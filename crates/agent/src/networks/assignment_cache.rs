@@ -13,8 +13,9 @@ use std::sync::Arc;
 use prost::Message;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
-use swarm_api::assignments_message::Type;
-use swarm_api::{Assignment, AssignmentChange, AssignmentsMessage};
+use swarm_api::{Assignment, AssignmentChange};
+use swarm_rpc::AssignmentsMessage;
+use swarm_rpc::assignments_message::Type;
 
 use crate::assignment::{Assignments, ById};
 

@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swarm_api::dispatcher_client::DispatcherClient;
-use swarm_api::{AwaitDrainedRequest, NetworksAppliedRequest, Task};
+use swarm_api::Task;
 use swarm_http_proxy::supervisor::Report;
+use swarm_rpc::dispatcher_client::DispatcherClient;
+use swarm_rpc::{AwaitDrainedRequest, NetworksAppliedRequest};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use swarm_api::workload_violation::Kind;
-use swarm_api::{ListTrustViolationsResponse, TrustMode, WorkloadViolation};
+use swarm_api::TrustMode;
 use swarm_engine::spec::Owner;
 use swarm_engine::{ContainerState, Engine, Phase};
 use swarm_image::{AdmissionOptions, PolicyViolation};
+use swarm_rpc::workload_violation::Kind;
+use swarm_rpc::{ListTrustViolationsResponse, WorkloadViolation};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::time::Duration;
 
-use swarm_api::request_id;
+use swarm_rpc::request_id;
 use swarm_throttle::Backoff;
 use tokio::time::Instant;
 use tonic::{Code, Status};

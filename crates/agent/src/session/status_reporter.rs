@@ -4,8 +4,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swarm_api::dispatcher_client::DispatcherClient;
-use swarm_api::{RejectedStatus, TaskState, TaskStatus, TaskStatusUpdate, UpdateTaskStatusRequest};
+use swarm_api::{RejectedStatus, TaskState, TaskStatus, TaskStatusUpdate};
+use swarm_rpc::UpdateTaskStatusRequest;
+use swarm_rpc::dispatcher_client::DispatcherClient;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};

@@ -146,7 +146,7 @@ impl Controller for ContainerController {
         Box::pin(async move {
             let ports = self.task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
             let spec = self.task.spec.as_ref();
-            spec.map_or(Ok(()), |spec| swarm_api::runnable::check(spec, ports)).map_err(fatal)?;
+            spec.map_or(Ok(()), |spec| swarm_spec::runnable::check(spec, ports)).map_err(fatal)?;
             let images = self.fetch_images().await?;
             self.wait_for_volumes().await;
             if self.waits_for_address() { Ok(()) } else { self.create_container(&images).await }

@@ -86,7 +86,7 @@ impl Context {
             locks.retain(|_, lock| {
                 Arc::strong_count(lock) > 1 || lock.try_lock().is_ok_and(|error| error.is_some())
             });
-            let url = swarm_api::backup::repository_url(&repository.url, &repository.path);
+            let url = swarm_spec::backup::repository_url(&repository.url, &repository.path);
             locks.entry(url).or_default().clone()
         };
         let prune_error = lock.lock_owned().await;

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use swarm_api::volume_data_client::VolumeDataClient;
-use swarm_api::{VolumeChunk, VolumeStage};
+use swarm_api::VolumeStage;
+use swarm_rpc::VolumeChunk;
+use swarm_rpc::volume_data_client::VolumeDataClient;
 use swarm_throttle::Backoff;
 use swarm_volume::job::{ErrorKind, Event, Job, JobError};
 use swarm_volume::worker::Worker;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use swarm_api::object::Stored;
-use swarm_api::{CopyState, Volume, VolumeCondition};
+use swarm_api::{Volume, VolumeCondition};
 use swarm_engine::volume::{Copies, CopyId};
+use swarm_rpc::CopyState;
 
 /// The only generation that adopts existing data. A later generation is new only if the volume was abandoned.
 const FIRST_GENERATION: u64 = 1;

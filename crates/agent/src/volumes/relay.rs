@@ -3,7 +3,7 @@
 use std::future::ready;
 
 use futures::{Stream, StreamExt};
-use swarm_api::VolumeChunk;
+use swarm_rpc::VolumeChunk;
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_util::io::ReaderStream;

@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swarm_api::node_volumes_client::NodeVolumesClient;
-use swarm_api::{
-    CopyReport, CopyState, LocalVolume, OperationReport, ReportVolumesRequest, VolumeInventory,
-    VolumeProgress, VolumeStage,
-};
+use swarm_api::{LocalVolume, VolumeProgress, VolumeStage};
 use swarm_engine::volume::CopyId;
+use swarm_rpc::node_volumes_client::NodeVolumesClient;
+use swarm_rpc::{CopyReport, CopyState, OperationReport, ReportVolumesRequest, VolumeInventory};
 use swarm_throttle::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};

@@ -1,7 +1,7 @@
 //! Conversions between the backup types of the API and those of `swarmd-volume`.
 
-use swarm_api::backup::{self, InvalidUrl, Location};
 use swarm_api::{Backup, BackupConsistency, BackupRepository, time};
+use swarm_spec::backup::{self, InvalidUrl, Location};
 use swarm_volume::job::{Bucket, Repository, Snapshot, Storage};
 
 /// Converts a repository for use in a job.

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use parking_lot::Mutex;
-use swarm_api::volume_data_server::VolumeData;
-use swarm_api::{
-    ReadBackupsRequest, ReadBackupsResponse, VolumeChunk, VolumeOperationKind, sanitize,
-};
+use swarm_api::{VolumeOperationKind, sanitize};
 use swarm_ca::Caller;
+use swarm_rpc::volume_data_server::VolumeData;
+use swarm_rpc::{ReadBackupsRequest, ReadBackupsResponse, VolumeChunk};
 use swarm_volume::job::{ErrorKind, Job, JobError};
 use swarm_volume::worker::Worker;
 use tokio::sync::{Semaphore, watch};

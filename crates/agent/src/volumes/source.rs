@@ -3,7 +3,8 @@
 
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, future};
-use swarm_api::{VolumeChunk, sanitize};
+use swarm_api::sanitize;
+use swarm_rpc::VolumeChunk;
 use swarm_volume::job::{Command, ErrorKind, Event, Job, JobError};
 use swarm_volume::worker::Worker;
 use tokio_util::sync::CancellationToken;

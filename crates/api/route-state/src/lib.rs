@@ -9,12 +9,11 @@ mod traefik;
 use std::collections::BTreeSet;
 
 use prost::Message;
-use swarm_api::grant::route_grant;
 use swarm_api::object::Stored;
-use swarm_api::route::{
-    AuthResolver, MAX_ROUTE_BYTES_PER_SERVICE, effective_routes, unroutable_reason,
-};
+use swarm_api::route::{MAX_ROUTE_BYTES_PER_SERVICE, effective_routes};
 use swarm_api::{HttpRoute, HttpSettings, LabelRoutes, Service, ServiceSpec};
+use swarm_spec::grant::route_grant;
+use swarm_spec::route::{AuthResolver, unroutable_reason};
 
 use self::traefik::Translator;
 pub use self::traefik::has_routers;

@@ -2,12 +2,11 @@
 //! requires an emulator for `RUN` instructions. The images are then combined into a manifest list.
 
 use swarm_api::constraint::normalize_arch;
-use swarm_api::{
-    CreateManifestListRequest, InfoRequest, ListNodesRequest, ManifestListEntry, Node, NodeRole,
-};
+use swarm_api::{Node, NodeRole};
 use swarm_docker_types::image::ImageInspect;
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_reference::ImageRef;
+use swarm_rpc::{CreateManifestListRequest, InfoRequest, ListNodesRequest, ManifestListEntry};
 
 use super::request::ImageBuild;
 use crate::engine::Engine;

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use swarm_api::image_access::ImagePolicy;
-use swarm_api::{ApiClient, ClientRole, GetRegistryRequest, ImageAccess, ListStacksRequest};
+use swarm_api::{ApiClient, ClientRole, ImageAccess};
 use swarm_reference::ImageRef;
+use swarm_rpc::{GetRegistryRequest, ListStacksRequest};
 
 use crate::{CallError, Client, call};
 

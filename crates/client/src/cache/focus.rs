@@ -4,10 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swarm_api::{
-    GetServiceRequest, GetTaskRequest, ListServicesRequest, ListTasksRequest, ServiceCounts,
-    ServiceStatus, Task,
-};
+use swarm_api::{ServiceCounts, ServiceStatus, Task};
+use swarm_rpc::{GetServiceRequest, GetTaskRequest, ListServicesRequest, ListTasksRequest};
 use tokio::sync::watch;
 
 use super::index_by_id;

@@ -8,12 +8,12 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use swarm_api::object::Stored;
-use swarm_api::volume::claim::named_mounts;
-use swarm_api::{
-    ChangeAction, Filters, GetClusterRequest, Kind, ListNetworksRequest, ListNodesRequest,
-    ListServicesRequest, ListTasksRequest, ListVolumesRequest, NodeRole, Service, Task,
-    WatchMessage, WatchRequest, WatchSelector,
+use swarm_api::{ChangeAction, Filters, Kind, NodeRole, Service, Task};
+use swarm_rpc::{
+    GetClusterRequest, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
+    ListTasksRequest, ListVolumesRequest, WatchMessage, WatchRequest, WatchSelector,
 };
+use swarm_spec::volume::claim::named_mounts;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;

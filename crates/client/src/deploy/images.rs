@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use swarm_api::object::Stored;
 use swarm_api::stack::IMAGE_LABEL;
-use swarm_api::{ClusterRegistry, GetRegistryRequest, Service, ServiceSpec, StackSpec};
+use swarm_api::{ClusterRegistry, Service, ServiceSpec, StackSpec};
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_reference::ImageRef;
+use swarm_rpc::GetRegistryRequest;
 
 use super::error::DeployError;
 use crate::build::{

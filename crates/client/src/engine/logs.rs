@@ -6,7 +6,7 @@ use bytes::{Buf, BytesMut};
 use futures::{Stream, TryStreamExt};
 use http_body_util::BodyExt;
 use hyper::Method;
-use swarm_api::{LogMessage, LogOptions, LogStream};
+use swarm_rpc::{LogMessage, LogOptions, LogStream};
 use tokio_util::codec::{Decoder, FramedRead};
 use tokio_util::io::StreamReader;
 

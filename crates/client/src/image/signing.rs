@@ -1,9 +1,9 @@
 //! Automatic signing of the images that builds push. See ADR 89.
 
-use swarm_api::{GetAutoSigningRequest, GetAutoSigningResponse};
-use swarm_api::{SignImageRequest, VerifyImageRequest};
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_reference::ImageRef;
+use swarm_rpc::{GetAutoSigningRequest, GetAutoSigningResponse};
+use swarm_rpc::{SignImageRequest, VerifyImageRequest};
 use tonic::Status;
 
 use super::ImageError;

@@ -1,6 +1,7 @@
 //! Service operations: update, scale, restart and roll back.
 
-use swarm_api::{GetServiceRequest, RegistryAuth, Service, ServiceSpec, UpdateServiceRequest};
+use swarm_api::{RegistryAuth, Service, ServiceSpec};
+use swarm_rpc::{GetServiceRequest, UpdateServiceRequest};
 use tonic::Status;
 
 use super::retry::Retry;

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, anyhow, bail};
 use futures::{StreamExt, stream};
-use swarm_api::ListNodesRequest;
 use swarm_client::engine::{Engine, EngineError, MAX_CONCURRENT_NODES, NodeError};
+use swarm_rpc::ListNodesRequest;
 
 use crate::client::{Client, call};
 use crate::output;

@@ -5,7 +5,8 @@ mod enable;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use swarm_api::{AcmeAccount, DisableAcmeRequest};
+use swarm_api::AcmeAccount;
+use swarm_rpc::DisableAcmeRequest;
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;

@@ -4,9 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{AuditEvent, ListAuditEventsRequest};
+use swarm_api::AuditEvent;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
+use swarm_rpc::ListAuditEventsRequest;
 use tokio::time::sleep;
 
 use crate::client::Client;

@@ -4,12 +4,12 @@ use std::time::SystemTime;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::UpdateDataResponse;
-use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::object::Stored;
 use swarm_client::rollout::WaitTarget;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
+use swarm_rpc::UpdateDataResponse;
+use swarm_spec::filter::{Filter, FilterSet};
 
 use crate::client::Client;
 use crate::input::filter::FilterKeys;

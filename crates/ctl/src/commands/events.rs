@@ -5,10 +5,10 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use futures::TryStreamExt;
-use swarm_api::filter::{Filter, FilterSet};
 use swarm_client::engine::Engine;
 use swarm_docker_types::event::EventMessage;
 use swarm_docker_types::time::rfc3339;
+use swarm_spec::filter::{Filter, FilterSet};
 
 use crate::client::Client;
 use crate::input::filter::FilterKeys;

@@ -12,7 +12,8 @@ mod update;
 
 use anyhow::{Context, Result};
 use clap::Subcommand;
-use swarm_api::{GetNodeRequest, Node, NodeSpec};
+use swarm_api::{Node, NodeSpec};
+use swarm_rpc::GetNodeRequest;
 
 use crate::client::{Client, call};
 

@@ -5,7 +5,7 @@ mod ls;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use swarm_api::{RemoveNotificationTargetRequest, TestNotificationTargetRequest};
+use swarm_rpc::{RemoveNotificationTargetRequest, TestNotificationTargetRequest};
 
 use crate::batch;
 use crate::client::{Client, call};

@@ -8,7 +8,7 @@ mod upload;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use swarm_api::RemoveScannerRequest;
+use swarm_rpc::RemoveScannerRequest;
 use tonic::{Response, Status};
 
 use crate::client::Client;

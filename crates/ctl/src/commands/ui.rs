@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use swarm_api::GetClusterRequest;
 use swarm_client::dial::Endpoints;
 use swarm_client::endpoint::Endpoint;
+use swarm_rpc::GetClusterRequest;
 use swarm_web_ui::{BusyFlag, Deployer, Server, ServerConfig, User};
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::join_all;
+use swarm_api::TASK_LABEL;
 use swarm_api::object::Stored;
-use swarm_api::{
-    ListConfigsRequest, ListNodesRequest, ListSecretsRequest, ListServicesRequest,
-    ListTasksRequest, ListVolumesRequest, TASK_LABEL,
-};
 use swarm_client::config::store::{ContextStore, DEFAULT_CONTEXT};
 use swarm_client::engine::Engine;
 use swarm_compose::NAMESPACE_LABEL;
 use swarm_docker_types::container::ContainerSummary;
+use swarm_rpc::{
+    ListConfigsRequest, ListNodesRequest, ListSecretsRequest, ListServicesRequest,
+    ListTasksRequest, ListVolumesRequest,
+};
 use tokio::time::timeout;
 
 use crate::client::target::DaemonTarget;
@@ -79,16 +80,16 @@ fn context_names() -> Result<Vec<String>> {
 async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
     Ok(match kind {
         Kind::Certificate => {
-            let request = swarm_api::ListCertificatesRequest::default();
+            let request = swarm_rpc::ListCertificatesRequest::default();
             let all = call!(client, list_certificates, request)?.certificates;
             all.iter().flat_map(|s| &s.certificate).map(|c| c.name().to_owned()).collect()
         }
         Kind::Route => {
-            let all = call!(client, list_routes, swarm_api::ListRoutesRequest::default())?.routes;
+            let all = call!(client, list_routes, swarm_rpc::ListRoutesRequest::default())?.routes;
             all.iter().flat_map(|status| &status.route).map(swarm_api::HttpRoute::name).collect()
         }
         Kind::NotificationTarget => {
-            let request = swarm_api::ListNotificationTargetsRequest {};
+            let request = swarm_rpc::ListNotificationTargetsRequest {};
             let targets = call!(client, list_notification_targets, request)?.targets;
             targets.iter().map(|target| target.name().to_owned()).collect()
         }

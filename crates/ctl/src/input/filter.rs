@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use clap::builder::{PossibleValue, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
-use swarm_api::filter::{Filter, FilterKey};
+use swarm_spec::filter::{Filter, FilterKey};
 
 /// Filter keys of the `prune` commands.
 pub const PRUNE_KEYS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[]), ("until", &[])]);

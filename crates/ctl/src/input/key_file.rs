@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use swarm_api::KeyFile;
 use swarm_api::signing::MAX_KEY_FILE_SIZE;
+use swarm_rpc::KeyFile;
 
 use super::terminal;
 

@@ -1,4 +1,4 @@
-//! Go templates for `--format`, compatible with the Docker CLI. `swarm_api::template` parses and executes templates; this
+//! Go templates for `--format`, compatible with the Docker CLI. `swarm_template` parses and executes templates; this
 //! module adds data conversion, Docker's functions and Docker's handling of omitted fields.
 //!
 //! - [`field`]: field lookup.
@@ -9,8 +9,8 @@ mod value;
 
 use anyhow::{Error, Result, anyhow};
 use serde_json::Value as Json;
-use swarm_api::template::docker_functions as functions;
-use swarm_api::template::{self, Budget, Cause, Environment, Failure, Value};
+use swarm_template::docker_functions as functions;
+use swarm_template::{self as template, Budget, Cause, Environment, Failure, Value};
 
 /// Template name used in error messages.
 const TEMPLATE_NAME: &str = "--format";

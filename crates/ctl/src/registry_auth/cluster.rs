@@ -1,8 +1,9 @@
 //! Cluster registry lookup for commands that use it implicitly.
 
 use anyhow::{Context, Error, Result, anyhow};
-use swarm_api::{ClusterRegistry, GetClusterRequest, GetRegistryRequest};
+use swarm_api::ClusterRegistry;
 use swarm_client::image::registry::{has_registry, push_reference};
+use swarm_rpc::{GetClusterRequest, GetRegistryRequest};
 use tonic::Code;
 
 use crate::client::{Client, call};

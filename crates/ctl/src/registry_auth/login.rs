@@ -4,7 +4,8 @@ use std::io::{self, IsTerminal};
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{CheckRegistryAuthRequest, RegistryAuth};
+use swarm_api::RegistryAuth;
+use swarm_rpc::CheckRegistryAuthRequest;
 use tokio::task::spawn_blocking;
 
 use super::credentials::{CredentialStore, StorageLocation};

@@ -1,8 +1,8 @@
 //! Simulates changes on the managers and prints their effect on tasks, for `--dry-run` and `what-if`.
 
 use anyhow::Result;
-pub use swarm_api::simulate_change_request::Change;
-use swarm_api::{SimulateChangeRequest, SimulateChangeResponse, SimulatedChanges, SimulatedSlot};
+pub use swarm_rpc::simulate_change_request::Change;
+use swarm_rpc::{SimulateChangeRequest, SimulateChangeResponse, SimulatedChanges, SimulatedSlot};
 
 use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;

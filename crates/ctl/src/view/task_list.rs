@@ -6,11 +6,12 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::filter::{Filter, FilterSet};
-use swarm_api::{ListNodesRequest, ListTasksRequest, Node, Task};
+use swarm_api::{Node, Task};
 use swarm_docker_types::display::{
     capitalize, format_ago, host_ports, waiting_reason, without_digest,
 };
+use swarm_rpc::{ListNodesRequest, ListTasksRequest};
+use swarm_spec::filter::{Filter, FilterSet};
 
 use crate::client::{Client, call};
 use crate::input::filter::FilterKeys;

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::size::{format_binary, format_decimal};
 use swarm_api::time::{to_nanos, to_proto, unix_nanos};
-use swarm_api::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
+use swarm_rpc::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
 
 use crate::client::Client;
 use crate::input::time::parse_since;

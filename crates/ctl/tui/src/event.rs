@@ -3,9 +3,10 @@
 use std::time::SystemTime;
 
 use swarm_api::object::Stored;
-use swarm_api::{ChangeAction, Node, Service, Task, TaskState, WatchEvent};
+use swarm_api::{ChangeAction, Node, Service, Task, TaskState};
 use swarm_client::cache::Cache;
 use swarm_docker_types::{node, service, task};
+use swarm_rpc::WatchEvent;
 
 use super::table::Highlight;
 

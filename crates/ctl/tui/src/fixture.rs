@@ -6,13 +6,13 @@ use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
 use swarm_api::time::timestamp;
 use swarm_api::{
-    Annotations, ChangeAction, ContainerSpec, EngineDescription, GetUsageResponse, ManagerStatus,
-    Meta, Node, NodeAvailability, NodeDescription, NodeSpec, NodeState, NodeStatus, Reachability,
+    Annotations, ChangeAction, ContainerSpec, EngineDescription, ManagerStatus, Meta, Node,
+    NodeAvailability, NodeDescription, NodeSpec, NodeState, NodeStatus, Reachability,
     ReplicatedMode, Resources, Service, ServiceCounts, ServiceSpec, ServiceStatus, Task, TaskError,
-    TaskSpec, TaskState, TaskStatus, UpdateState, UpdateStatus, UsageSample, UsageSeries,
-    WatchEvent, WatchMessage,
+    TaskSpec, TaskState, TaskStatus, UpdateState, UpdateStatus,
 };
 use swarm_client::cache::{Cache, Update, index_by_id};
+use swarm_rpc::{GetUsageResponse, UsageSample, UsageSeries, WatchEvent, WatchMessage};
 
 use super::state::{Now, State};
 

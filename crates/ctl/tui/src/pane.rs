@@ -7,8 +7,8 @@ mod tasks;
 
 use std::time::SystemTime;
 
-use swarm_api::UsageSample;
 use swarm_api::size::format_binary;
+use swarm_rpc::UsageSample;
 
 use super::state::State;
 use super::table::{Cell, Column, Highlight, Row};

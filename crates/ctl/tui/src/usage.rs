@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{Stream, stream};
-use swarm_api::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
 use swarm_client::Connection;
+use swarm_rpc::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
 use tokio::time::{sleep, timeout};
 
 /// Interval between usage requests, and their timeout. Nodes sample usage every few seconds.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use swarm_api::hosts::HOST_GATEWAY;
 use swarm_engine::ContainerSpec;
+use swarm_spec::hosts::HOST_GATEWAY;
 use swarm_standalone::HOST_NETWORK_LINK_CONFLICT;
 use swarm_standalone::host_config::{
     ContainerSettings, Endpoint, InterfaceName, InterfaceOptions, InterfaceSysctl, NetworkMode,

@@ -6,11 +6,11 @@ use swarm_api::object::Stored;
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_api::{
     ChangeAction, Config, Kind, Meta, Network, Node, NodeSpec, NodeStatus, Secret, Service, Stack,
-    WatchEvent, WatchRequest, WatchSelector,
 };
 use swarm_client::Client;
 use swarm_client::watch::{Watch, select_all};
 use swarm_docker_types as json;
+use swarm_rpc::{WatchEvent, WatchRequest, WatchSelector};
 use tonic::Code;
 
 use super::managed_volume::VolumeEvents;

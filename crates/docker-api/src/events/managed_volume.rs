@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
-use swarm_api::volume::claim::named_mounts;
 use swarm_api::{
-    ChangeAction, Kind, ListServicesRequest, ListTasksRequest, ListVolumesRequest, Meta, Node,
-    Service, Task, TaskSpec, TaskState, Volume, VolumeCondition, VolumeOperation, WatchEvent,
-    WatchSelector,
+    ChangeAction, Kind, Meta, Node, Service, Task, TaskSpec, TaskState, Volume, VolumeCondition,
+    VolumeOperation,
 };
 use swarm_client::volume::phase_name;
 use swarm_client::watch::select_all;
 use swarm_client::{CallError, Client, call};
+use swarm_rpc::{
+    ListServicesRequest, ListTasksRequest, ListVolumesRequest, WatchEvent, WatchSelector,
+};
+use swarm_spec::volume::claim::named_mounts;
 use tokio::time::timeout;
 
 use super::{Event, Scope};

@@ -3,8 +3,9 @@
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::{CheckRegistryAuthRequest, RegistryAuth};
+use swarm_api::RegistryAuth;
 use swarm_docker_types::auth::AuthResponse;
+use swarm_rpc::CheckRegistryAuthRequest;
 use tonic::Code;
 
 use crate::api::Api;

@@ -3,13 +3,13 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::{
-    CreateConfigRequest, GetConfigRequest, ListConfigsRequest, RemoveConfigRequest,
-    UpdateConfigRequest,
-};
 use swarm_client::call;
 use swarm_docker_types::config::{Config, ConfigSpec, config as to_json};
 use swarm_docker_types::header::Created;
+use swarm_rpc::{
+    CreateConfigRequest, GetConfigRequest, ListConfigsRequest, RemoveConfigRequest,
+    UpdateConfigRequest,
+};
 
 use crate::api::Api;
 use crate::error::{Error, Result};

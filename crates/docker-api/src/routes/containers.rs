@@ -31,11 +31,11 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use futures::{StreamExt, future};
-use swarm_api::filter::{BOOL_VALUES, FilterSet, Patterns, is_true};
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_docker_types::container::{ContainerSummary, MountPoint};
 use swarm_docker_types::time::{parse, rfc3339};
 use swarm_engine::{ContainerState, EngineError, LogLine, LogOptions, LogStream, Phase};
+use swarm_spec::filter::{BOOL_VALUES, FilterSet, Patterns, is_true};
 
 use crate::api::Api;
 use crate::error::{Error, Result};

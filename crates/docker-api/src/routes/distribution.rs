@@ -3,8 +3,8 @@
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Json;
-use swarm_api::ResolveImageRequest;
 use swarm_docker_types::image::{Descriptor, DistributionInspect, Platform};
+use swarm_rpc::ResolveImageRequest;
 
 use crate::api::Api;
 use crate::error::Result;

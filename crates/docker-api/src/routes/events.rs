@@ -8,9 +8,9 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, future, stream};
-use swarm_api::filter::FilterSet;
 use swarm_api::time::unix_nanos;
 use swarm_reference::strip_tag;
+use swarm_spec::filter::FilterSet;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 

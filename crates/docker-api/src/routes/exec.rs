@@ -9,10 +9,10 @@ use axum::extract::{FromRequest, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use serde_json::Value;
-use swarm_api::detach_keys::DetachKeys;
 use swarm_docker_types::exec::ExecInspect;
 use swarm_docker_types::response::IdResponse;
 use swarm_engine::{Command, ContainerState, Phase, TerminalSize};
+use swarm_spec::detach_keys::DetachKeys;
 
 use crate::api::Api;
 use crate::error::{Error, Result};

@@ -10,14 +10,15 @@ mod spec;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
+use swarm_api::Network;
 use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
-use swarm_api::{CreateNetworkRequest, Network, RemoveNetworkRequest};
 use swarm_client::{CallError, call};
 use swarm_docker_types::network::{NetworkCreate, NetworkCreated, NetworkInspect, NetworksPruned};
 use swarm_docker_types::non_empty;
+use swarm_rpc::{CreateNetworkRequest, RemoveNetworkRequest};
+use swarm_spec::filter::{BOOL_VALUES, FilterSet, is_true};
 use tonic::Code;
 
 use crate::api::Api;

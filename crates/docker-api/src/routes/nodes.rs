@@ -3,15 +3,15 @@
 use axum::extract::State;
 use axum::response::Json;
 use futures::future::try_join;
-use swarm_api::filter::FilterSet;
 use swarm_api::object::Stored;
-use swarm_api::{
-    Filters as ListFilters, GetClusterRequest, GetNodeRequest, ListNodesRequest, Node, NodeRole,
-    RemoveNodeRequest, UpdateNodeRequest,
-};
+use swarm_api::{Filters as ListFilters, Node, NodeRole};
 use swarm_client::call;
 use swarm_docker_types::node::{self as json, NodeSpec, node_with_roots};
 use swarm_docker_types::tls::RootCas;
+use swarm_rpc::{
+    GetClusterRequest, GetNodeRequest, ListNodesRequest, RemoveNodeRequest, UpdateNodeRequest,
+};
+use swarm_spec::filter::FilterSet;
 
 use crate::api::Api;
 use crate::error::{Error, Result};

@@ -7,12 +7,12 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use serde::de::DeserializeOwned;
-use swarm_api::filter::{BOOL_VALUES, is_true};
 use swarm_docker_types::plugin::{Plugin, PluginPrivilege};
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_docker_types::wire::decode::decode;
 use swarm_plugin::{PullRequest, normalize_name};
 use swarm_reference::ImageRef;
+use swarm_spec::filter::{BOOL_VALUES, is_true};
 use tokio::time::timeout;
 
 use super::images::pull::PullReporter;

@@ -3,13 +3,13 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::{
-    CreateSecretRequest, GetSecretRequest, ListSecretsRequest, RemoveSecretRequest,
-    UpdateSecretRequest,
-};
 use swarm_client::call;
 use swarm_docker_types::header::Created;
 use swarm_docker_types::secret::{Secret, SecretSpec, secret as to_json};
+use swarm_rpc::{
+    CreateSecretRequest, GetSecretRequest, ListSecretsRequest, RemoveSecretRequest,
+    UpdateSecretRequest,
+};
 
 use crate::api::Api;
 use crate::error::{Error, Result};

@@ -8,16 +8,17 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use futures::future::try_join;
-use swarm_api::volume_credentials::redact_service;
-use swarm_api::{
-    CreateServiceRequest, Filters, GetServiceRequest, ListNetworksRequest, ListServicesRequest,
-    LogSelector, RemoveServiceRequest, Service, ServiceCounts, ServiceSpec, UpdateServiceRequest,
-};
+use swarm_api::{Filters, Service, ServiceCounts, ServiceSpec};
 use swarm_client::call;
 use swarm_docker_types::attachment::Networks;
 use swarm_docker_types::service::{self as json, ServiceResponse, service as to_json, status};
 use swarm_docker_types::spec;
 use swarm_docker_types::wire::Mirror;
+use swarm_rpc::{
+    CreateServiceRequest, GetServiceRequest, ListNetworksRequest, ListServicesRequest, LogSelector,
+    RemoveServiceRequest, UpdateServiceRequest,
+};
+use swarm_spec::volume_credentials::redact_service;
 
 use crate::api::Api;
 use crate::error::{Error, Result};

@@ -5,15 +5,16 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::{
-    Cluster, GetClusterRequest, GetNodeRequest, GetUnlockKeyRequest, InfoRequest, LeaveRequest,
-    LocalState, Node, RotateRootCaRequest, UnlockRequest, UpdateClusterRequest,
-};
+use swarm_api::{Cluster, Node};
 use swarm_client::call;
 use swarm_docker_types::cluster::spec::ClusterSpec;
 use swarm_docker_types::cluster::{InitRequest, JoinRequest, Swarm, UnlockKey, swarm as to_json};
 use swarm_docker_types::wire::Mirror;
 use swarm_docker_types::wire::value::Sensitive;
+use swarm_rpc::{
+    GetClusterRequest, GetNodeRequest, GetUnlockKeyRequest, InfoRequest, LeaveRequest, LocalState,
+    RotateRootCaRequest, UnlockRequest, UpdateClusterRequest,
+};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 

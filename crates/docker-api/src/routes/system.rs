@@ -7,9 +7,10 @@ pub mod support;
 use axum::extract::State;
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Json, Response};
+use swarm_api::NodeRole;
 use swarm_api::constraint::normalize_arch;
-use swarm_api::{InfoRequest, InfoResponse, LocalState, NodeRole};
 use swarm_docker_types::system::{Component, PlatformName, Version};
+use swarm_rpc::{InfoRequest, InfoResponse, LocalState};
 
 use crate::api::Api;
 use crate::version::{MAX_VERSION, MIN_VERSION, server_version};

@@ -4,13 +4,12 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse, Json, Response};
 use futures::future::try_join;
-use swarm_api::filter::FilterSet;
-use swarm_api::volume_credentials::redact_task;
-use swarm_api::{
-    GetNodeRequest, GetServiceRequest, GetTaskRequest, ListTasksRequest, LogSelector, Task,
-};
+use swarm_api::Task;
 use swarm_client::call;
 use swarm_docker_types::task::{self as json, parse_state, task as to_json};
+use swarm_rpc::{GetNodeRequest, GetServiceRequest, GetTaskRequest, ListTasksRequest, LogSelector};
+use swarm_spec::filter::FilterSet;
+use swarm_spec::volume_credentials::redact_task;
 
 use crate::api::Api;
 use crate::error::{Error, Result};

@@ -6,9 +6,8 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
+use swarm_api::name;
 use swarm_api::time::from_nanos;
-use swarm_api::{mount, name, volume_credentials};
 use swarm_docker_types::non_empty;
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::volume::{
@@ -16,6 +15,8 @@ use swarm_docker_types::volume::{
 };
 use swarm_engine::EngineError;
 use swarm_engine::volume::{VolumeDetails, anonymous_name};
+use swarm_spec::filter::{BOOL_VALUES, FilterSet, is_true};
+use swarm_spec::{mount, volume_credentials};
 
 use crate::api::Api;
 use crate::audit::AuditHandle;

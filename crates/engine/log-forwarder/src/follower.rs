@@ -4,9 +4,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::log_driver::destination::Delivery;
 use swarm_engine::LogLine;
 use swarm_engine::log::{Batch, Cursor, Position};
+use swarm_spec::log_driver::destination::Delivery;
 use swarm_throttle::Backoff;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;

@@ -9,12 +9,12 @@ use std::{fs, io};
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use swarm_api::log_driver::destination::Delivery;
 use swarm_api::{LogDriver, LogExport};
 use swarm_engine::{
     ContainerAction, ContainerEvent, ContainerSpec, ContainerState, Engine, LogDrivers, Owner,
     Phase,
 };
+use swarm_spec::log_driver::destination::Delivery;
 use tokio::runtime::Handle;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;

@@ -3,9 +3,9 @@
 use std::io;
 
 use swarm_api::LogExport;
-use swarm_api::log_driver::destination::Loki;
 use swarm_http_client::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use swarm_http_client::{Client, Options, ProxySettings, StatusCode, Tls};
+use swarm_spec::log_driver::destination::Loki;
 
 use crate::error::DeliveryError;
 use crate::tls;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use regex::RegexBuilder;
-use swarm_api::log_driver::credentials;
-use swarm_api::template::{Budget, Cause, Environment, Template, Value, docker_functions};
 use swarm_engine::ContainerState;
+use swarm_spec::log_driver::credentials;
+use swarm_template::{Budget, Cause, Environment, Template, Value, docker_functions};
 
 /// Maximum size of a compiled regular expression in bytes.
 const MAX_REGEX_SIZE: usize = 1 << 20;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use swarm_api::TASK_LABEL;
-use swarm_api::log_driver::destination::{Delivery, Destination};
-use swarm_api::log_driver::{Config, Driver};
 use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_engine::{ContainerState, LogConfig};
+use swarm_spec::log_driver::destination::{Delivery, Destination};
+use swarm_spec::log_driver::{Config, Driver};
 
 use crate::options::{self, short_id};
 

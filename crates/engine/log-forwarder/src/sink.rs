@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::log_driver::destination::{Address, Destination};
 use swarm_engine::LogLine;
+use swarm_spec::log_driver::destination::{Address, Destination};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 

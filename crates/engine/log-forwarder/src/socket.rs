@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use rustls::pki_types::ServerName;
-use swarm_api::log_driver::destination::Address;
+use swarm_spec::log_driver::destination::Address;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
 use tokio::task::spawn_blocking;

@@ -1,7 +1,7 @@
 //! Reads the files that the TLS options of a log driver name.
 
-use swarm_api::log_driver::destination;
 use swarm_http_client::{Error, Identity, Tls, read_pem_file};
+use swarm_spec::log_driver::destination;
 
 /// Returns the TLS settings for a receiver. Performs blocking I/O.
 pub fn load(options: &destination::Tls) -> Result<Tls, Error> {

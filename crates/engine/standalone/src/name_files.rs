@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use swarm_api::hosts::HOST_GATEWAY;
+use swarm_spec::hosts::HOST_GATEWAY;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};

@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use swarm_api::backups_server::BackupsServer;
-use swarm_api::snapshot_uploads_server::SnapshotUploadsServer;
 use swarm_control::ControlContext;
 use swarm_control::write::WriteChecks;
 use swarm_controller::Controllers;
@@ -12,6 +10,8 @@ use swarm_manager::feature::{Core, Environment, Feature, Scrape, Services, Term}
 use swarm_metrics::Metric;
 use swarm_problem::Checks;
 use swarm_raft_store::View;
+use swarm_rpc::backups_server::BackupsServer;
+use swarm_rpc::snapshot_uploads_server::SnapshotUploadsServer;
 
 use crate::rpc::BackupService;
 use crate::schedule::BackupScheduler;

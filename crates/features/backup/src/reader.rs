@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use swarm_access::error::status_cause;
-use swarm_api::volume_data_client::VolumeDataClient;
-use swarm_api::{Backup, BackupRepository, Node, ReadBackupsRequest};
+use swarm_api::{Backup, BackupRepository, Node};
 use swarm_ca::Credentials;
+use swarm_rpc::ReadBackupsRequest;
+use swarm_rpc::volume_data_client::VolumeDataClient;
 
 /// Timeout for reading a repository. It includes the key derivation and one request per backup.
 const READ_TIMEOUT: Duration = Duration::from_secs(90);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use swarm_access::error::ApiError;
 use swarm_api::time::to_nanos;
-use swarm_api::*;
 use swarm_control::context::ControlContext;
 use swarm_control::volume::lookup;
 use swarm_control::volume::reported::{sanitize_backup, sanitize_error};
 use swarm_identity::backup_target;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
 
 use crate::BackupReader;
 use crate::target::volume_path;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
-use swarm_api::*;
 use swarm_control::context::ControlContext;
 use swarm_control::operator;
 use swarm_control::volume::movement::{check_destination, companions};
@@ -13,6 +12,7 @@ use swarm_control::volume::users::VolumeUsers;
 use swarm_control::volume::{lookup, operation};
 use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
 
 use crate::BackupReader;
 use crate::{repository, volume_backup};

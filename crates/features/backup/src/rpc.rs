@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use swarm_api::snapshot_uploads_server::SnapshotUploads;
-use swarm_api::{UploadSnapshotRequest, UploadSnapshotResponse};
 use swarm_control::ControlContext;
 use swarm_control::audit_resource::describe_volume;
+use swarm_rpc::snapshot_uploads_server::SnapshotUploads;
+use swarm_rpc::{UploadSnapshotRequest, UploadSnapshotResponse};
 use tonic::{Request, Response, Status};
 
 use crate::snapshot_upload::SnapshotUploader;
@@ -48,7 +48,7 @@ impl SnapshotUploads for SnapshotUploader {
         &self,
         request: Request<UploadSnapshotRequest>,
     ) -> Result<Response<UploadSnapshotResponse>, Status> {
-        swarm_api::audit::set_object(&request, |request| request.target.clone());
+        swarm_rpc::audit::set_object(&request, |request| request.target.clone());
         let backup = self.upload(&request.get_ref().target).await?;
         Ok(Response::new(UploadSnapshotResponse { backup: Some(backup) }))
     }

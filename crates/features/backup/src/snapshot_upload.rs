@@ -7,14 +7,15 @@ use std::{fs, io};
 
 use futures::future::BoxFuture;
 use swarm_access::error::ApiError;
-use swarm_api::backup::CLUSTER_REPOSITORY;
-use swarm_api::{Backup, BackupRepository, BackupTarget, Cluster, SnapshotFile, time};
+use swarm_api::{Backup, BackupRepository, BackupTarget, Cluster, time};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_identity::backup_target;
 use swarm_manager::snapshot::schedule::{self, POLL_INTERVAL};
 use swarm_raft_store::{Change, Replica, View};
+use swarm_rpc::SnapshotFile;
+use swarm_spec::backup::CLUSTER_REPOSITORY;
 use tokio::sync::Mutex;
 
 /// Subdirectory of the snapshot directory that contains the snapshot being uploaded.

@@ -4,13 +4,14 @@ mod validate;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::volume::{claim, policy};
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::in_use;
 use swarm_control::write::WriteCheck;
 use swarm_identity::backup_target::{find, repository, stored_credentials};
 use swarm_raft_store::{Transaction, View};
+use swarm_rpc::prelude::*;
+use swarm_spec::backup;
+use swarm_spec::volume::{claim, policy};
 
 /// Maximum number of targets. They are part of the cluster object, which is rewritten on every change.
 const MAX_TARGETS: usize = 32;

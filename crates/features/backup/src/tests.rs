@@ -6,11 +6,11 @@ mod targets;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_control::testing::volumes::*;
 use swarm_control::testing::*;
 use swarm_control::volume::{abandon, list, removal};
 use swarm_control::{ControlContext, cluster, redact, service};
+use swarm_rpc::prelude::*;
 
 use crate::{target, volume_backup};
 

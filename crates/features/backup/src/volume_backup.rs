@@ -2,9 +2,6 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::volume::claim;
-use swarm_api::volume::policy::{self, BackupPolicy, PolicyError};
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::in_use::bound_tasks;
 use swarm_control::operator::ownership::stack_name;
@@ -12,6 +9,10 @@ use swarm_control::volume::users::{VolumeUsers, slot_claims};
 use swarm_control::volume::{lookup, operation};
 use swarm_identity::backup_target;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
+use swarm_spec::grant;
+use swarm_spec::volume::claim;
+use swarm_spec::volume::policy::{self, BackupPolicy, PolicyError};
 
 /// Backup policy and the service that declares it.
 pub struct DeclaredPolicy<'v> {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use swarm_api::gitops_server::GitopsServer;
 use swarm_control::ControlContext;
 use swarm_controller::Controllers;
 use swarm_manager::feature::{Core, Feature, Scrape, Services, Term};
 use swarm_metrics::Metric;
 use swarm_problem::Checks;
 use swarm_raft_store::View;
+use swarm_rpc::gitops_server::GitopsServer;
 use tokio::sync::watch;
 
 use crate::rpc::GitopsService;

@@ -2,12 +2,12 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::gitops::url::Scheme;
-use swarm_api::*;
 use swarm_control::stack::follow::{advance, check_attempt, find, is_controller};
 use swarm_control::stack::revision;
 use swarm_control::stack::sync_status::Transition;
 use swarm_control::{ControlContext, operator};
 use swarm_raft_store::Transaction;
+use swarm_rpc::prelude::*;
 
 use crate::authorize;
 

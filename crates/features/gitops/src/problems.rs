@@ -2,11 +2,11 @@
 
 use swarm_api::gitops::short_commit;
 use swarm_api::object::Stored;
-use swarm_api::volume_credentials::REDACTED;
 use swarm_api::{EventType, FollowStatus, Stack, SyncState};
 use swarm_control::stack::drift::has_drifted;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
+use swarm_spec::volume_credentials::REDACTED;
 
 const COMMIT_FAILED: Kind = Kind::new(
     "commit-failed",

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use swarm_api::time::to_nanos;
 use swarm_api::trust::ViolationReason;
-use swarm_api::{
-    ApplyStackRequest, ErrorReason, GetStackRequest, ReportStackSyncRequest, Service, SyncAttempt,
-    SyncOutcome, UpdateState,
-};
+use swarm_api::{Service, UpdateState};
 use swarm_client::build::BuildRestriction;
 use swarm_client::deploy::{DeployError, Pipeline, StackBuilds};
 use swarm_client::stack::{StackChange, list_services};
 use swarm_client::{CallError, Client, call};
+use swarm_rpc::{
+    ApplyStackRequest, ErrorReason, GetStackRequest, ReportStackSyncRequest, SyncAttempt,
+    SyncOutcome,
+};
 use swarm_stack_source::{Credentials, LoadOptions, Repository, SourceError, StackHelper};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;

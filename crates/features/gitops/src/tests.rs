@@ -2,10 +2,10 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_control::testing::stacks::*;
 use swarm_control::testing::*;
 use swarm_control::{ControlContext, stack as handlers};
+use swarm_rpc::prelude::*;
 
 use crate::follow;
 
@@ -140,7 +140,7 @@ async fn builds_are_signed_only_if_an_admin_selected_the_repository() {
 async fn repository_needs_a_grant_to_route_every_host() {
     let root = test_context().await;
     let routed = |route: &str| {
-        shop_with(|stack| web(stack).routes = vec![swarm_api::route::parse(route).unwrap()])
+        shop_with(|stack| web(stack).routes = vec![swarm_spec::route::parse(route).unwrap()])
     };
     follow(&root, repository()).await.unwrap();
     finish(&begin(&root, "a"), routed("shop.test")).await.unwrap();

@@ -18,9 +18,10 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_api::gitops::WEBHOOK_PATH;
-use swarm_api::{ApiClient, Secret, Stack, SyncStackRequest};
+use swarm_api::{ApiClient, Secret, Stack};
 use swarm_client::call;
 use swarm_raft_store::View;
+use swarm_rpc::SyncStackRequest;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::coalescer::Coalescer;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_acme::{Client, ExternalAccount, Registration};
 use swarm_api::certificate::is_in_domain;
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::Transaction;
+use swarm_rpc::prelude::*;
 
 /// Maximum size of the account settings in bytes.
 const MAX_ACCOUNT_BYTES: usize = 32 << 10;

@@ -7,13 +7,14 @@ use swarm_access::error::ApiError;
 use swarm_acme::dns::Rfc2136;
 use swarm_api::dns_provider::Kind;
 use swarm_api::object::Stored;
-use swarm_api::route::canonical_host;
 use swarm_api::time::to_std;
-use swarm_api::{
-    DnsProvider, RemoveDnsProviderRequest, RemoveDnsProviderResponse, Service,
-    SetDnsProviderRequest, SetDnsProviderResponse, TsigAlgorithm, name,
-};
+use swarm_api::{DnsProvider, Service, TsigAlgorithm, name};
 use swarm_control::context::ControlContext;
+use swarm_rpc::{
+    RemoveDnsProviderRequest, RemoveDnsProviderResponse, SetDnsProviderRequest,
+    SetDnsProviderResponse,
+};
+use swarm_spec::route::canonical_host;
 
 use crate::acme_account::update_settings;
 

@@ -1,6 +1,5 @@
 //! Registers the parts of this feature with a manager.
 
-use swarm_api::ingress_server::IngressServer;
 use swarm_control::ControlContext;
 use swarm_control::write::WriteChecks;
 use swarm_controller::Controllers;
@@ -8,6 +7,7 @@ use swarm_manager::feature::{Core, Feature, Scrape, Services, Term};
 use swarm_metrics::Metric;
 use swarm_problem::Checks;
 use swarm_raft_store::View;
+use swarm_rpc::ingress_server::IngressServer;
 
 use crate::canary::{self, CanaryAnalyzer, CanaryStatuses};
 use crate::certificate::{self, AcmeController, CertificateInventory};

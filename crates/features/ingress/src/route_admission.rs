@@ -6,12 +6,13 @@ mod references;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::route::{RouteIndex, effective_routes};
+use swarm_api::route::effective_routes;
 use swarm_api::{ApiClient, Cluster, HttpSettings, Network, Service};
 use swarm_control::operator::ownership::stack_name;
 use swarm_control::write::Locate;
 use swarm_raft_store::Transaction;
 use swarm_route_state::ServiceChange;
+use swarm_spec::route::RouteIndex;
 
 /// Maximum number of conflicts in one error.
 const MAX_REPORTED_CONFLICTS: usize = 10;

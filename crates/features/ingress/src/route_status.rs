@@ -7,16 +7,18 @@ use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::route::{AuthResolver, effective_routes, redact_route};
+use swarm_api::route::effective_routes;
 use swarm_api::{
-    Certificate, Cluster, HttpBackend, HttpRoute, ListRoutesRequest, ListRoutesResponse, Node,
-    RouteEndpoint, RouteState, RouteStatus, Service, Task, certificate,
+    Certificate, Cluster, HttpBackend, HttpRoute, Node, RouteEndpoint, RouteState, RouteStatus,
+    Service, Task, certificate,
 };
 use swarm_control::context::ControlContext;
 use swarm_control::operator::ownership::stack_name;
 use swarm_dispatcher::http_backends;
 use swarm_raft_store::View;
 use swarm_route_state::has_routers;
+use swarm_rpc::{ListRoutesRequest, ListRoutesResponse};
+use swarm_spec::route::{AuthResolver, redact_route};
 
 /// Maximum number of nodes whose proxy errors are reported as warnings.
 const MAX_PROXY_WARNINGS: usize = 5;

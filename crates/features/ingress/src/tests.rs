@@ -6,10 +6,10 @@ mod routes;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_control::testing::stacks::*;
 use swarm_control::testing::{self, *};
 use swarm_control::{ControlContext, cluster, network, redact, secret, service};
+use swarm_rpc::prelude::*;
 
 use crate::route_status;
 use crate::write_check::IngressRules;

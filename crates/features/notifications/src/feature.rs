@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use swarm_api::notifications_server::NotificationsServer;
 use swarm_control::ControlContext;
 use swarm_controller::Controllers;
 use swarm_manager::feature::{Core, Feature, Scrape, Services, Term};
 use swarm_metrics::Metric;
 use swarm_problem::Checks;
 use swarm_raft_store::View;
+use swarm_rpc::notifications_server::NotificationsServer;
 
 use crate::delivery::{Delivery, WebhookSender};
 use crate::queue::Detector;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_api::limits::{MAX_NOTIFICATION_TARGETS, MAX_PENDING_NOTIFICATIONS};
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_control::context::ControlContext;
 use swarm_control::redact;
 use swarm_problem::Checks;
 use swarm_raft_store::{Action, Subscription, View};
+use swarm_rpc::prelude::*;
 
 use crate::events::Events;
 

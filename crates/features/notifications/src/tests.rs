@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_control::ControlContext;
 use swarm_control::testing::*;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::Transaction;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_access::audit::Recorder;
 use swarm_access::error::ApiError;
-use swarm_api::audit::OUTCOME_DONE;
 use swarm_api::auto_update::{self, TagVersion};
 use swarm_api::object::Stored;
 use swarm_api::sanitize;
@@ -20,6 +19,7 @@ use swarm_control::image_query::ImageQuery;
 use swarm_control::service::auto_update::update_image;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Transaction, View};
+use swarm_rpc::audit::OUTCOME_DONE;
 
 /// Maximum duration of one check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);

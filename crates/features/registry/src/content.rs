@@ -7,9 +7,9 @@ mod storage;
 pub(crate) mod uses;
 
 use swarm_access::error::ApiError;
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_reference::ImageRef;
+use swarm_rpc::prelude::*;
 
 use self::storage::Storage;
 

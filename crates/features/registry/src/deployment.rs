@@ -10,9 +10,9 @@ mod service_spec;
 
 use swarm_access::error::ApiError;
 use swarm_api::stack::REGISTRY_NAME;
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
 
 use self::instance::Instance;
 

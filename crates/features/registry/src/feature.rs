@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use swarm_access::audit::Recorder;
-use swarm_api::registry_server::RegistryServer;
 use swarm_control::ControlContext;
 use swarm_controller::Controllers;
 use swarm_manager::feature::{Core, Environment, Feature, Scrape, Services, Term};
 use swarm_metrics::Metric;
 use swarm_problem::Checks;
 use swarm_raft_store::View;
+use swarm_rpc::registry_server::RegistryServer;
 
 use crate::auto_update::{self, ImageRegistry, ImageUpdater};
 use crate::content::collection::GarbageCollector;

@@ -2,11 +2,6 @@
 
 use std::sync::Arc;
 
-use swarm_api::file_replica_server::FileReplicaServer;
-use swarm_api::node_trust_server::NodeTrustServer;
-use swarm_api::scanner_control_server::ScannerControlServer;
-use swarm_api::trust_server::TrustServer;
-use swarm_api::vulnerabilities_server::VulnerabilitiesServer;
 use swarm_control::ControlContext;
 use swarm_control::write::WriteChecks;
 use swarm_controller::Controllers;
@@ -14,6 +9,11 @@ use swarm_manager::feature::{Core, Environment, Feature, Scrape, Services, Term}
 use swarm_metrics::Metric;
 use swarm_problem::Checks;
 use swarm_raft_store::View;
+use swarm_rpc::file_replica_server::FileReplicaServer;
+use swarm_rpc::node_trust_server::NodeTrustServer;
+use swarm_rpc::scanner_control_server::ScannerControlServer;
+use swarm_rpc::trust_server::TrustServer;
+use swarm_rpc::vulnerabilities_server::VulnerabilitiesServer;
 
 use crate::admission::{Admission, Review};
 use crate::file_replication::FileReplication;

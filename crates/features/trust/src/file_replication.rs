@@ -9,15 +9,16 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use swarm_api::file_replica_client::FileReplicaClient;
-use swarm_api::file_replica_server::FileReplica;
-use swarm_api::{
-    Cluster, FetchFileRequest, FileSet, Node, ScannerChunk, ScannerConfig, ScannerFile,
-    ScannerReplicaStatus, WatchFilesRequest, WatchFilesResponse,
-};
+use swarm_api::{Cluster, Node, ScannerConfig, ScannerFile};
 use swarm_controller::changes::{Signal, affects, wait_for_change};
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Leadership, Member, View};
+use swarm_rpc::file_replica_client::FileReplicaClient;
+use swarm_rpc::file_replica_server::FileReplica;
+use swarm_rpc::{
+    FetchFileRequest, FileSet, ScannerChunk, ScannerReplicaStatus, WatchFilesRequest,
+    WatchFilesResponse,
+};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};

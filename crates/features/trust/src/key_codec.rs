@@ -1,7 +1,7 @@
 //! Generation and decoding of the keys for image signatures. The node provides the implementation.
 
 use futures::future::BoxFuture;
-use swarm_api::KeyFile;
+use swarm_rpc::KeyFile;
 
 /// A key in the form in which it is stored.
 #[derive(Clone)]

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use swarm_access::error::ApiError;
 use swarm_api::signing::{MAX_KEY_FILE_SIZE, MAX_KEYS, find_key, signing_keys};
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
 
 use crate::{KeyCodec, KeyMaterial};
 

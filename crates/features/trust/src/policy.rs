@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use swarm_access::error::ApiError;
 use swarm_api::trust::normalize_prefix;
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
+use swarm_rpc::prelude::*;
 
 use crate::KeyCodec;
 

@@ -12,13 +12,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use swarm_access::managers::peers::PeerChannels;
-use swarm_api::{
-    ScanDatabase, ScanImageResponse, ScanOutput, ScanReport, ScannerConfig, ScannerFile,
-    ScannerTool,
-};
+use swarm_api::{ScanDatabase, ScanReport, ScannerConfig, ScannerFile, ScannerTool};
 use swarm_control::image_query::ImageQuery;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Replica, View};
+use swarm_rpc::{ScanImageResponse, ScanOutput};
 use tokio::sync::Mutex;
 
 /// Content of a file.

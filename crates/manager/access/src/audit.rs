@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use swarm_api::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN};
 use swarm_api::{AuditBatch, AuditEvent, id, sanitize};
 use swarm_raft_store::{Store, StoreError};
+use swarm_rpc::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN};
 use tokio::sync::Notify;
 
 use eviction::Eviction;

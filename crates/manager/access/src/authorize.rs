@@ -17,7 +17,7 @@ use swarm_controller::clock::Clock;
 mod guard;
 
 pub use guard::AuthService;
-pub use swarm_api::rpc::{Effect, RequiredRole, effect, required_role};
+pub use swarm_rpc::schema::{Effect, RequiredRole, effect, required_role};
 
 /// Authorizes callers against the latest store view.
 #[derive(Clone)]

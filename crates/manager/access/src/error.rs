@@ -1,10 +1,11 @@
 //! API errors and their gRPC status codes. Each message is a single actionable line.
 
+use swarm_api::sanitize;
 use swarm_api::signing::KeyError;
 use swarm_api::trust::Violation;
-use swarm_api::{ErrorReason, request_id, sanitize};
 use swarm_controller::JobError;
 use swarm_raft_store::{ResolveError, StoreError};
+use swarm_rpc::{ErrorReason, request_id};
 use tonic::{Code, Status};
 
 /// Likely cause of a missing leader, shown if the actual cause is unknown.

@@ -12,10 +12,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm_api::control_client::ControlClient;
-use swarm_api::{ListNodesRequest, ManagerStatus, Node, NodeRole, Reachability};
+use swarm_api::{ManagerStatus, Node, NodeRole, Reachability};
 use swarm_disk::InsufficientSpace;
 use swarm_raft_store::{Member, MemberState, Replica, StoreError};
+use swarm_rpc::ListNodesRequest;
+use swarm_rpc::control_client::ControlClient;
 
 use crate::managers::peers::PeerChannels;
 

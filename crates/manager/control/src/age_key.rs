@@ -1,8 +1,9 @@
 //! The age keys that decrypt SOPS files: one series for the cluster and one for each stack. No RPC returns a private key.
 
 use swarm_access::error::ApiError;
-use swarm_api::{AgeKey, EnsureAgeKeyRequest, EnsureAgeKeyResponse, name};
+use swarm_api::{AgeKey, name};
 use swarm_raft_store::View;
+use swarm_rpc::{EnsureAgeKeyRequest, EnsureAgeKeyResponse};
 
 use crate::Sops;
 use crate::context::{ControlContext, stored_cluster};

@@ -5,10 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
 use swarm_api::time::{timestamp, to_nanos, to_std};
-use swarm_api::*;
 use swarm_ca::pem_digest;
 use swarm_identity::ca::{Signer, issuing_digest, trusted_roots};
 use swarm_raft_store::Transaction;
+use swarm_rpc::prelude::*;
 
 use crate::context::{ControlContext, stored_cluster};
 

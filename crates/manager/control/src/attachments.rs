@@ -5,13 +5,13 @@ use prost::Message;
 use swarm_access::authorize::calling_node;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::{
-    ContainerAttachment, Driver, Network, Node, NodeRole, RejectedAttachment,
-    SyncAttachmentsRequest, SyncAttachmentsResponse, attachments_server, name,
-};
+use swarm_api::{ContainerAttachment, Driver, Network, Node, NodeRole, name};
 use swarm_controller::clock::Clock;
 use swarm_orchestrator::NetworkConnector;
 use swarm_raft_store::{Store, Transaction, View};
+use swarm_rpc::{
+    RejectedAttachment, SyncAttachmentsRequest, SyncAttachmentsResponse, attachments_server,
+};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 

@@ -4,12 +4,12 @@ use swarm_access::audit::{MAX_BATCH_SIZE, Recorder};
 use swarm_access::authorize::calling_node;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
-use swarm_api::audit::OUTCOME_UNKNOWN;
 use swarm_api::time::{from_nanos, to_nanos};
-use swarm_api::*;
 use swarm_ca::Caller;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, View};
+use swarm_rpc::audit::OUTCOME_UNKNOWN;
+use swarm_rpc::prelude::*;
 use tonic::{Request, Response, Status};
 
 /// Serves [`Audit`](audit_server::Audit).

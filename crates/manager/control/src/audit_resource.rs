@@ -1,8 +1,9 @@
 //! Describes the target resource of audited requests: all mutations and all requests that return keys.
 
 use swarm_api::object::Stored;
-use swarm_api::{Annotations, BatchUpdateServicesRequest, Node, Service, Volume};
+use swarm_api::{Annotations, Node, Service, Volume};
 use swarm_raft_store::View;
+use swarm_rpc::BatchUpdateServicesRequest;
 
 /// Maximum number of services listed in one audit event.
 const MAX_LISTED_SERVICES: usize = 20;
@@ -50,7 +51,7 @@ pub fn describe_services(view: &View, request: &BatchUpdateServicesRequest) -> S
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::RemoveServiceRequest;
+    use swarm_rpc::RemoveServiceRequest;
 
     use super::*;
 

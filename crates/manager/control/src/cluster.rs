@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::time::to_std;
-use swarm_api::*;
 use swarm_ca::{JoinToken, Root};
 use swarm_identity::tunnel_secret;
+use swarm_rpc::prelude::*;
 
 use crate::context::{ControlContext, stored_cluster};
 use crate::redact;

@@ -4,7 +4,7 @@ mod rpc;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
+use swarm_rpc::prelude::*;
 
 use crate::context::ControlContext;
 use crate::operator::ownership::stack_name;

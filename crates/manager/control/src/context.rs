@@ -10,9 +10,10 @@ use swarm_access::managers::Managers;
 use swarm_access::managers::replica_read::ReplicaRead;
 use swarm_access::object_id;
 use swarm_api::object::Stored;
-use swarm_api::{ApiClient, Cluster, ManagerStatus, id, request_id};
+use swarm_api::{ApiClient, Cluster, ManagerStatus, id};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, View};
+use swarm_rpc::request_id;
 use tonic::{Request, Status};
 
 use crate::Sops;

@@ -7,10 +7,10 @@ use futures::{StreamExt, stream};
 use swarm_access::error::ApiError;
 use swarm_access::error::status_cause;
 use swarm_access::managers::Managers;
-use swarm_api::peer_client::PeerClient;
-use swarm_api::*;
 use swarm_ca::Credentials;
 use swarm_raft_store::{Store, View};
+use swarm_rpc::peer_client::PeerClient;
+use swarm_rpc::prelude::*;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 

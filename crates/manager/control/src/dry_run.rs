@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_raft_store::{View, quorum};
+use swarm_rpc::prelude::*;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 

@@ -2,7 +2,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::Filters;
-use swarm_api::filter::ObjectFilter;
+use swarm_spec::filter::ObjectFilter;
 
 /// Maximum number of values in a request list.
 pub const MAX_VALUES: usize = 4096;

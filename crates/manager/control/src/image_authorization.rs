@@ -1,9 +1,8 @@
 //! Authorizes peer-to-peer image transfers. This runs on the leader because workers do not have each other's tasks.
 
-use swarm_api::{
-    AuthorizeImageRequest, AuthorizeImageResponse, Node, Task, image_authorization_server, stack,
-};
+use swarm_api::{Node, Task, stack};
 use swarm_raft_store::{Store, View};
+use swarm_rpc::{AuthorizeImageRequest, AuthorizeImageResponse, image_authorization_server};
 use tonic::{Request, Response, Status};
 
 /// Serves [`ImageAuthorization`](image_authorization_server::ImageAuthorization).

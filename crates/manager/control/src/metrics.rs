@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use swarm_api::object::Stored;
 use swarm_api::{
     Config, Network, Node, NodeAvailability, NodeRole, NodeState, Secret, Service, ServiceCounts,
-    Stack, StackQuotaStatus, Task, TaskState, UpdateState, UsageSample, Volume,
+    Stack, StackQuotaStatus, Task, TaskState, UpdateState, Volume,
 };
 use swarm_raft_store::{ReplicaMetrics, View};
+use swarm_rpc::UsageSample;
 
 use crate::operator::quota;
 use crate::status::task_counts;

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
+use swarm_rpc::prelude::*;
+use swarm_spec::spec_diff;
 
 use crate::context::ControlContext;
 use crate::{filter, in_use};

@@ -12,11 +12,11 @@ use swarm_access::managers::quorum::desired_workers;
 use swarm_access::managers::quorum::{check_removal, describe_removal};
 use swarm_api::object::Stored;
 use swarm_api::time::{timestamp, to_nanos, to_std_or};
-use swarm_api::*;
 use swarm_identity::ca::DEFAULT_CERT_VALIDITY;
 use swarm_identity::hostname;
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::{MemberState, Transaction, View};
+use swarm_rpc::prelude::*;
 
 use crate::context::ControlContext;
 use crate::filter;

@@ -14,12 +14,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use swarm_api::Volume;
 use swarm_api::object::Stored;
-use swarm_api::{
-    FindReferencesRequest, FindReferencesResponse, ReleaseVolumeRequest, ReleaseVolumeResponse,
-    ReportVolumesRequest, ReportVolumesResponse, Volume, node_volumes_server,
-};
 use swarm_raft_store::{Store, Transaction};
+use swarm_rpc::{
+    FindReferencesRequest, FindReferencesResponse, ReleaseVolumeRequest, ReleaseVolumeResponse,
+    ReportVolumesRequest, ReportVolumesResponse, node_volumes_server,
+};
 use swarm_throttle::{Rate, RateLimiter};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};

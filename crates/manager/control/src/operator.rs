@@ -1,5 +1,5 @@
 //! Authorization of writes by operators. An operator may change only objects in its stacks, using names owned by these
-//! stacks and settings allowed by [`swarm_api::grant`], and within the stack quotas.
+//! stacks and settings allowed by [`swarm_spec::grant`], and within the stack quotas.
 //!
 //! The checks inspect a transaction's writes, so they apply to every RPC.
 
@@ -9,6 +9,7 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
+use swarm_spec::grant;
 
 pub mod dns_scope;
 pub mod ownership;

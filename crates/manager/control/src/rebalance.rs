@@ -1,8 +1,8 @@
 //! Rebalances tasks across nodes on request.
 
 use swarm_access::error::ApiError;
-use swarm_api::{RebalanceRequest, RebalanceResponse, TaskMove};
 use swarm_orchestrator::{Relocation, plan_relocations, relocate};
+use swarm_rpc::{RebalanceRequest, RebalanceResponse, TaskMove};
 use swarm_scheduler::RebalanceLimits;
 
 use crate::context::ControlContext;

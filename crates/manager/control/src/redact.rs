@@ -4,9 +4,10 @@
 use std::any::Any;
 
 use swarm_api::object::Stored;
-use swarm_api::volume::policy::BEFORE_LABEL;
-use swarm_api::volume_credentials::{REDACTED, redact_service, redact_task};
-use swarm_api::*;
+use swarm_rpc::prelude::*;
+use swarm_spec::log_driver;
+use swarm_spec::volume::policy::BEFORE_LABEL;
+use swarm_spec::volume_credentials::{REDACTED, redact_service, redact_task};
 
 fn is_restricted(client: Option<&ApiClient>) -> bool {
     client.is_some_and(|client| client.role() != ClientRole::Admin)

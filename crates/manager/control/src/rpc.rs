@@ -37,11 +37,11 @@ macro_rules! control_service {
                 $($handler:ident)::+ $(($($field:ident),+))? $(, audit $describe:expr)?;
         )*
     ) => {
-        impl swarm_api::$module::$service for $type {
+        impl swarm_rpc::$module::$service for $type {
             $(async fn $call(
                 &self,
-                request: tonic::Request<swarm_api::$request>,
-            ) -> std::result::Result<tonic::Response<swarm_api::$response>, tonic::Status> {
+                request: tonic::Request<swarm_rpc::$request>,
+            ) -> std::result::Result<tonic::Response<swarm_rpc::$response>, tonic::Status> {
                 let context = self.context.for_request(stringify!($call), &request)?;
                 $(context.set_audit_object(&request, $describe);)?
 
@@ -52,7 +52,7 @@ macro_rules! control_service {
         }
 
         $(const _: () = assert!(
-            swarm_api::$module::is_audited::$call != stringify!($($describe)?).is_empty(),
+            swarm_rpc::$module::is_audited::$call != stringify!($($describe)?).is_empty(),
             concat!(stringify!($call), " must have `audit` if and only if its effect is AUDITED"),
         );)*
     };
@@ -61,7 +61,7 @@ macro_rules! control_service {
 impl ControlContext {
     /// Names the object of the request's audit event.
     pub fn set_audit_object<T>(&self, request: &Request<T>, describe: fn(&T, &View) -> String) {
-        swarm_api::audit::set_object(request, |message| describe(message, &self.store.view()));
+        swarm_rpc::audit::set_object(request, |message| describe(message, &self.store.view()));
     }
 
     /// Returns `message` without the data that the caller may not see.

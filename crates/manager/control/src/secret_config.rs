@@ -3,10 +3,9 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::route::effective_routes;
-use swarm_api::{
-    Annotations, Config, Secret, Service, ServiceSpec, Version, limits, name, template,
-};
+use swarm_api::{Annotations, Config, Secret, Service, ServiceSpec, Version, limits, name};
 use swarm_raft_store::{Transaction, View};
+use swarm_template as template;
 
 use crate::context::ControlContext;
 use crate::write::Updatable;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
-use swarm_api::*;
 use swarm_orchestrator::{job, revision};
 use swarm_raft_store::{Transaction, View};
+use swarm_rpc::prelude::*;
 
 use crate::context::{ControlContext, stored_cluster};
 use crate::operator::update::enforce_private_userns;

@@ -1,7 +1,7 @@
 //! Handlers that list and configure stack quotas. `operator::quota` enforces them.
 
 use swarm_access::error::ApiError;
-use swarm_api::*;
+use swarm_rpc::prelude::*;
 
 use crate::context::{ControlContext, stored_cluster};
 use crate::operator;

@@ -7,10 +7,10 @@ mod rpc;
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::filter::ObjectFilter;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
+use swarm_spec::filter::ObjectFilter;
 
 use crate::context::ControlContext;
 use crate::filter;

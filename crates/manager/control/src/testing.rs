@@ -8,9 +8,10 @@ use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
-use swarm_api::*;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError};
+use swarm_rpc::prelude::*;
+use swarm_rpc::request_id;
 use tonic::Request;
 
 use crate::{ControlContext, network, secret, service};

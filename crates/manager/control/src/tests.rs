@@ -3,8 +3,8 @@ use std::time::{Duration, SystemTime};
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::stack;
-use swarm_api::*;
 use swarm_raft_store::Transaction;
+use swarm_rpc::prelude::*;
 use tonic::{Request, Status};
 
 use super::*;
@@ -91,7 +91,7 @@ async fn only_secret_labels_are_mutable() {
     let expected = "only updates to Labels are allowed";
     assert_eq!(error.to_string(), expected);
     labeled.data.clear();
-    labeled.template_driver = template::DRIVER.into();
+    labeled.template_driver = swarm_template::DRIVER.into();
     let error = secret::update(&context, update(labeled)).await.unwrap_err();
     assert_eq!(error.to_string(), "only updates to Labels are allowed");
 }
@@ -99,7 +99,7 @@ async fn only_secret_labels_are_mutable() {
 #[tokio::test]
 async fn label_update_preserves_template_driver() {
     let context = test_context().await;
-    let template_driver = template::DRIVER.to_owned();
+    let template_driver = swarm_template::DRIVER.to_owned();
     let data = b"{{.Node.Hostname}}".to_vec();
     let spec = ConfigSpec { annotations: annotations("conf"), data, template_driver };
     let request = CreateConfigRequest { spec: Some(spec.clone()) };

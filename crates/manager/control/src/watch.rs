@@ -11,8 +11,8 @@ use swarm_access::authorize::calling_client;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_access::managers::replica_read::ReplicaRead;
-use swarm_api::*;
 use swarm_raft_store::{Action, Change, Lagged, Selector, Store, Subscription};
+use swarm_rpc::prelude::*;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 

@@ -9,8 +9,9 @@ use prost::Message;
 use prost::bytes::Bytes;
 use rustc_hash::FxHashMap;
 use swarm_api::assignment_change::Action;
-use swarm_api::assignments_message::Type;
-use swarm_api::{Assignment, AssignmentChange, AssignmentsMessage, assignment};
+use swarm_api::{Assignment, AssignmentChange, assignment};
+use swarm_rpc::AssignmentsMessage;
+use swarm_rpc::assignments_message::Type;
 
 use super::assignments::{AssignmentKey, Scope, removal_assignment};
 use super::peer_list;

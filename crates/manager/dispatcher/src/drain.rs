@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_api::{AwaitDrainedRequest, Node};
+use swarm_api::Node;
+use swarm_rpc::AwaitDrainedRequest;
 use tokio::time::{sleep, timeout};
 
 use super::Shared;

@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use swarm_api::{
     Backend, DnsScope, EndpointAssignment, Network, NetworkAttachment, Node, PublishMode, Service,
-    ServiceSpec, Task, TaskState, id, stack, template,
+    ServiceSpec, Task, TaskState, id, stack,
 };
 use swarm_raft_store::View;
+use swarm_template as template;
 
 /// Length of a container ID in hexadecimal digits.
 const CONTAINER_ID_LEN: usize = 64;

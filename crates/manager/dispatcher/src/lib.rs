@@ -47,15 +47,15 @@ use swarm_access::authorize::{calling_node, is_removed};
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_api::time::{to_nanos, to_proto};
-use swarm_api::{
-    AssignmentsMessage, AssignmentsRequest, AwaitDrainedRequest, AwaitDrainedResponse,
-    HeartbeatRequest, HeartbeatResponse, NetworksAppliedRequest, NetworksAppliedResponse,
-    RejectedStatus, SessionMessage, SessionRequest, Task, TaskStatusUpdate,
-    UpdateTaskStatusRequest, UpdateTaskStatusResponse, WakeServiceRequest, WakeServiceResponse,
-    dispatcher_server,
-};
+use swarm_api::{RejectedStatus, Task, TaskStatusUpdate};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError, Subscription};
+use swarm_rpc::{
+    AssignmentsMessage, AssignmentsRequest, AwaitDrainedRequest, AwaitDrainedResponse,
+    HeartbeatRequest, HeartbeatResponse, NetworksAppliedRequest, NetworksAppliedResponse,
+    SessionMessage, SessionRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse,
+    WakeServiceRequest, WakeServiceResponse, dispatcher_server,
+};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;

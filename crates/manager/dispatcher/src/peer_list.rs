@@ -7,10 +7,9 @@ use prost::Message;
 use prost::bytes::Bytes;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
-use swarm_api::{
-    Assignment, AssignmentChange, AssignmentsMessage, ManagerPeer, Node, PeerAssignment,
-};
+use swarm_api::{Assignment, AssignmentChange, Node, PeerAssignment};
 use swarm_raft_store::View;
+use swarm_rpc::{AssignmentsMessage, ManagerPeer};
 
 /// Peers in one view, ordered by their last change. Removed nodes remain as tombstones; there are few per term.
 #[derive(Debug, Default)]

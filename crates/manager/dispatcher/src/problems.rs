@@ -46,9 +46,10 @@ impl Dispatcher {
 mod tests {
     use std::time::Duration;
 
-    use swarm_api::dispatcher_server::Dispatcher as _;
-    use swarm_api::{HeartbeatRequest, Problem};
+    use swarm_api::Problem;
     use swarm_orchestrator::testing::World;
+    use swarm_rpc::HeartbeatRequest;
+    use swarm_rpc::dispatcher_server::Dispatcher as _;
 
     use super::*;
     use crate::testing::{request_from, start_dispatcher};

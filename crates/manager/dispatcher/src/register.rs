@@ -4,13 +4,11 @@ use ipnet::Ipv4Net;
 use swarm_access::error::ApiError;
 use swarm_api::sanitize::{escape_single_line, truncate_middle};
 use swarm_api::time::to_proto;
-use swarm_api::{
-    DiskPressure, ManagerPeer, Node, NodeDescription, NodeRole, NodeState, NodeTlsInfo,
-    SessionMessage, TunnelKey,
-};
+use swarm_api::{DiskPressure, Node, NodeDescription, NodeRole, NodeState, NodeTlsInfo, TunnelKey};
 use swarm_identity::ca::{issuing_digest, trusted_roots};
 use swarm_identity::hostname;
 use swarm_raft_store::{Transaction, View};
+use swarm_rpc::{ManagerPeer, SessionMessage};
 
 use super::Shared;
 use super::liveness::{heartbeat_period, set_state};

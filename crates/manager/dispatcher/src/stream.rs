@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use swarm_access::error::ApiError;
-use swarm_api::{Assignment, AssignmentsMessage, NodeState, SessionMessage};
+use swarm_api::{Assignment, NodeState};
 use swarm_raft_store::View;
+use swarm_rpc::{AssignmentsMessage, SessionMessage};
 use tokio::sync::mpsc;
 use tonic::Status;
 

@@ -3,13 +3,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::dispatcher_server::Dispatcher as _;
-use swarm_api::{
-    AssignmentsRequest, HeartbeatRequest, Node, SessionRequest, TaskState, TaskStatus,
-    TaskStatusUpdate, UpdateTaskStatusRequest,
-};
+use swarm_api::{Node, TaskState, TaskStatus, TaskStatusUpdate};
 use swarm_ca::Caller;
 use swarm_raft_store::Store;
+use swarm_rpc::dispatcher_server::Dispatcher as _;
+use swarm_rpc::{AssignmentsRequest, HeartbeatRequest, SessionRequest, UpdateTaskStatusRequest};
 use tokio_stream::StreamExt;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Request;

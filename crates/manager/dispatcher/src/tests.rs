@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use swarm_api::dispatcher_server::Dispatcher as Service;
-use swarm_api::{
-    HeartbeatRequest, Node, NodeDescription, NodeState, SessionRequest, Task, TaskState,
-    TaskStatus, TaskStatusUpdate,
-};
+use swarm_api::{Node, NodeDescription, NodeState, Task, TaskState, TaskStatus, TaskStatusUpdate};
 use swarm_orchestrator::testing::World;
+use swarm_rpc::dispatcher_server::Dispatcher as Service;
+use swarm_rpc::{HeartbeatRequest, SessionRequest};
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request};

@@ -14,8 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::{HttpTraffic, Node, Service, TrafficRate};
+use swarm_api::{HttpTraffic, Node, Service};
 use swarm_raft_store::View;
+use swarm_rpc::TrafficRate;
 use tokio::time::Instant;
 
 pub use self::canary_record::{StepId, VersionCounts};

@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::time::{from_nanos, to_std};
-use swarm_api::{
-    GetUsageRequest, GetUsageResponse, Node, Service, Task, TaskUsage, UsageSample, UsageSeries,
-};
+use swarm_api::{Node, Service, Task};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Store, View};
+use swarm_rpc::{GetUsageRequest, GetUsageResponse, TaskUsage, UsageSample, UsageSeries};
 use tokio::time::Instant;
 
 use self::history::History;

@@ -1,9 +1,10 @@
 //! Assignments of managed volumes.
 
 use swarm_api::object::Stored;
-use swarm_api::{Volume, VolumeAssignment, VolumeOperationKind, backup};
+use swarm_api::{Volume, VolumeAssignment, VolumeOperationKind};
 use swarm_identity::backup_target;
 use swarm_raft_store::View;
+use swarm_spec::backup;
 
 /// Returns the assignment for one of the volume's nodes. Only the node that performs a backup, restore or verification
 /// receives the repository.

@@ -11,10 +11,11 @@ use parking_lot::Mutex;
 use swarm_access::authorize::{calling_node, is_removed};
 use swarm_access::error::ApiError;
 use swarm_access::object_id;
-use swarm_api::*;
 use swarm_ca::JoinToken;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, View};
+use swarm_rpc::audit;
+use swarm_rpc::prelude::*;
 use swarm_throttle::{Rate, RateLimiter};
 use tonic::{Request, Response, Status};
 

@@ -5,13 +5,13 @@ use std::net::Ipv4Addr;
 
 use prost::Message;
 use swarm_api::time::from_nanos;
-use swarm_api::volume::claim;
 use swarm_api::{
     NetworkAttachment, RejectedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate,
     TerminationReason, id, name,
 };
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError, Transaction};
+use swarm_spec::volume::claim;
 
 use crate::budget::CommitBudget;
 

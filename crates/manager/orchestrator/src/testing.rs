@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use futures::executor::block_on;
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
-use swarm_api::volume::policy::NODE_LOSS_LABEL;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, EndpointSpec, GlobalMode, Mount, Network,
     NetworkAttachmentConfig, NetworkSpec, Node, NodeAvailability, NodeDescription, NodeSpec,
@@ -16,6 +15,7 @@ use swarm_api::{
     TaskSpec, TaskState, TaskStatus, UpdateConfig, UpdateState, service_spec,
 };
 use swarm_raft_store::{Store, StoreError};
+use swarm_spec::volume::policy::NODE_LOSS_LABEL;
 
 use super::{PassCache, Plan, Scope, compute_scoped_plan};
 use crate::job;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Autoscale, Service, Task, TrafficRate};
+use swarm_api::{Autoscale, Service, Task};
+use swarm_rpc::TrafficRate;
 
 /// Deviation from the target, as a percentage of the target, that does not trigger scaling.
 const TOLERANCE_PERCENT: u128 = 10;

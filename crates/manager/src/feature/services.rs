@@ -88,7 +88,7 @@ impl Services {
 }
 
 async fn reject_missing_service(uri: http::Uri) -> Response<Body> {
-    let message = match swarm_api::rpc::method(uri.path()) {
+    let message = match swarm_rpc::schema::method(uri.path()) {
         Some(method) => format!(
             "the {} API requires a feature that this manager's build of swarmd does not include",
             method.service

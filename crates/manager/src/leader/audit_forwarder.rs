@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use swarm_access::audit::{Recorder, write_batch};
 use swarm_access::managers::peers::PeerChannels;
-use swarm_api::audit_client::AuditClient;
-use swarm_api::{AuditEvent, ReportAuditEventsRequest};
+use swarm_api::AuditEvent;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Store, View};
+use swarm_rpc::ReportAuditEventsRequest;
+use swarm_rpc::audit_client::AuditClient;
 use tokio::time::timeout;
 
 use crate::leader::state::{LeaderState, LeaderWatch};

@@ -11,6 +11,7 @@ use swarm_ca::{JoinToken, RecoveryKey, Root};
 use swarm_controller::clock::Clock;
 use swarm_identity::ca::{DEFAULT_CERT_VALIDITY, new_node};
 use swarm_raft_store::Store;
+use swarm_spec::data_path;
 
 /// Name of the cluster object.
 const CLUSTER_NAME: &str = "default";

@@ -4,8 +4,8 @@
 
 use dispatcher_server::Dispatcher as DispatcherRpc;
 use swarm_access::error::ApiError;
-use swarm_api::*;
 use swarm_dispatcher::Dispatcher;
+use swarm_rpc::prelude::*;
 use tonic::{Request, Response, Status};
 
 use crate::leader::state::LeaderWatch;

@@ -7,8 +7,8 @@ use futures::{Stream, StreamExt};
 use swarm_access::authorize::calling_node;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
-use swarm_api::*;
 use swarm_dispatcher::logs::Broker;
+use swarm_rpc::prelude::*;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 

@@ -1,8 +1,8 @@
 //! The `Usage` gRPC service. Responds from the current term's usage records if this manager is the leader.
 
 use swarm_access::error::ApiError;
-use swarm_api::*;
 use swarm_controller::clock::Clock;
+use swarm_rpc::prelude::*;
 use tonic::{Request, Response, Status};
 
 use crate::leader::state::LeaderWatch;

@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 use std::time::{Instant, SystemTime};
 
-use swarm_api::control_client::ControlClient;
-use swarm_api::manager_discovery_server::ManagerDiscoveryServer;
-use swarm_api::node_ca_client::NodeCaClient;
-use swarm_api::*;
 use swarm_ca::{Connection, Identity, JoinToken, Root, anonymous_channel, fetch_root, new_csr};
+use swarm_rpc::control_client::ControlClient;
+use swarm_rpc::manager_discovery_server::ManagerDiscoveryServer;
+use swarm_rpc::node_ca_client::NodeCaClient;
+use swarm_rpc::prelude::*;
+use swarm_rpc::request_id;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Server};
@@ -308,7 +309,7 @@ async fn forwarded_stream_fails_when_leader_stops() {
     let second = join(&first, &first.manager_token().await).await;
     let third = join(&first, &first.manager_token().await).await;
     let channel = second.credentials.manager_channel(&second.addr.to_string()).unwrap();
-    let mut client = swarm_api::watch_client::WatchClient::new(channel);
+    let mut client = swarm_rpc::watch_client::WatchClient::new(channel);
     let selector = WatchSelector { kind: Kind::Secret.into(), ..WatchSelector::default() };
     let request = WatchRequest { selectors: vec![selector], ..WatchRequest::default() };
     let mut changes = client.watch(request).await.unwrap().into_inner();

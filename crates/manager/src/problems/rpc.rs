@@ -3,9 +3,10 @@
 use swarm_access::authorize::calling_client;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
-use swarm_api::{ClientRole, ListProblemsRequest, ListProblemsResponse, problems_server};
+use swarm_api::ClientRole;
 use swarm_problem::Depth;
 use swarm_problem::list::{abbreviate, withhold_admin_details};
+use swarm_rpc::{ListProblemsRequest, ListProblemsResponse, problems_server};
 use tonic::{Request, Response, Status};
 
 use super::ProblemList;

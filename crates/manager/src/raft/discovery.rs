@@ -9,10 +9,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use swarm_access::error::status_cause;
 use swarm_access::managers::address_book::AddressBook;
-use swarm_api::manager_discovery_client::ManagerDiscoveryClient;
-use swarm_api::{AnnounceRequest, AnnounceResponse};
 use swarm_ca::Credentials;
 use swarm_raft_store::Member;
+use swarm_rpc::manager_discovery_client::ManagerDiscoveryClient;
+use swarm_rpc::{AnnounceRequest, AnnounceResponse};
 
 /// Timeout for an announcement. Connecting alone can take three seconds.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(4);

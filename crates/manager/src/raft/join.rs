@@ -8,9 +8,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand::RngExt;
 use swarm_access::error::status_cause;
-use swarm_api::raft_membership_client::RaftMembershipClient;
-use swarm_api::{Node, RaftJoinRequest, RaftJoinResponse};
+use swarm_api::Node;
 use swarm_raft_store::{Member, Replica};
+use swarm_rpc::raft_membership_client::RaftMembershipClient;
+use swarm_rpc::{RaftJoinRequest, RaftJoinResponse};
 use swarm_throttle::Backoff;
 use tokio::sync::{Notify, watch};
 

@@ -10,11 +10,11 @@ use futures::future::BoxFuture;
 use swarm_access::authorize::calling_node;
 use swarm_access::error::status_cause;
 use swarm_access::managers::peers::PeerChannels;
-use swarm_api::raft_client::RaftClient;
-use swarm_api::{RaftEnvelope, raft_server};
 use swarm_raft_store::{
     CHUNK_BYTES, ChunkStream, Member, RaftRpc, Replica, Transport, TransportError,
 };
+use swarm_rpc::raft_client::RaftClient;
+use swarm_rpc::{RaftEnvelope, raft_server};
 use tokio_stream::{Stream, StreamExt};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};

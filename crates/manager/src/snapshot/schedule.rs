@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use swarm_api::time::{to_std, unix_nanos};
-use swarm_api::{AutoSnapshots, Cluster, SnapshotFile, time};
+use swarm_api::{AutoSnapshots, Cluster, time};
 use swarm_ca::RecoveryKey;
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
@@ -17,6 +17,7 @@ use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_disk::Level;
 use swarm_identity::cluster_keys::ManagerKeys;
 use swarm_raft_store::{ArchiveError, ArchiveMeta, Change, Replica, Store, View, write_archive};
+use swarm_rpc::SnapshotFile;
 
 /// Default snapshot interval. With the default retention, snapshots cover two days.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3600);

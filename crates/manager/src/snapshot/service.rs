@@ -5,10 +5,11 @@ use std::pin::Pin;
 
 use futures::Stream;
 use swarm_access::error::ApiError;
-use swarm_api::*;
 use swarm_controller::clock::Clock;
 use swarm_identity::cluster_keys::ManagerKeys;
 use swarm_raft_store::{ArchiveMeta, Replica, View, write_archive};
+use swarm_rpc::audit;
+use swarm_rpc::prelude::*;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};

@@ -1,8 +1,9 @@
 //! Validation of settings that the flag parser accepts as plain text, or that depend on each other. Pure.
 
-use swarm_api::{name, resource};
+use swarm_api::name;
 use swarm_engine::cgroup::driver::Layout;
 use swarm_log_forwarder::DefaultDriver;
+use swarm_spec::resource;
 
 use crate::address::{self, AddressError};
 use crate::args::Args;
@@ -20,7 +21,7 @@ type Violation = (&'static str, String);
 pub fn check(args: &Args) -> Result<(), Violation> {
     rule("host", server::socket_path(&args.host))?;
     rule("log-level", logging::parse_filter(&args.log_level, args.debug))?;
-    rule("log-driver", swarm_api::log_driver::Driver::parse(&args.log_driver))?;
+    rule("log-driver", swarm_spec::log_driver::Driver::parse(&args.log_driver))?;
     rule("log-opt", DefaultDriver::new(&args.log_driver, args.log_opt.iter().cloned().collect()))?;
     rule("node-generic-resource", resource::parse_advertised(&args.node_generic_resource))?;
     rule("label", check_label_size(&args.labels))?;

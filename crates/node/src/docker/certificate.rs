@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swarm_agent::session_state::SessionState;
-use swarm_api::node_ca_client::NodeCaClient;
-use swarm_api::{IssueApiCertificateRequest, SessionMessage};
 use swarm_ca::{ApiTls, new_csr};
+use swarm_rpc::node_ca_client::NodeCaClient;
+use swarm_rpc::{IssueApiCertificateRequest, SessionMessage};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swarm_access::managers::address_book::AddressBook;
-use swarm_api::*;
 use swarm_ca::{Credentials, Identity, Root, new_csr};
 use swarm_controller::clock::Clock;
 use swarm_manager::{ClusterSeed, Manager, ManagerConfig, Mode};
+use swarm_rpc::prelude::*;
 use tokio::sync::watch;
 
 use self::offline::Offline;

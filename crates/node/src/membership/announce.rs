@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::manager_discovery_server::ManagerDiscovery;
-use swarm_api::{AnnounceRequest, AnnounceResponse, ManagerAddress, NodeRole};
+use swarm_api::NodeRole;
 use swarm_ca::Caller;
+use swarm_rpc::manager_discovery_server::ManagerDiscovery;
+use swarm_rpc::{AnnounceRequest, AnnounceResponse, ManagerAddress};
 use tonic::{Request, Response, Status};
 
 use crate::membership::managers::KnownManagers;

@@ -8,12 +8,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use swarm_api::node_ca_client::NodeCaClient;
-use swarm_api::node_recovery_client::NodeRecoveryClient;
-use swarm_api::{
+use swarm_ca::{CaError, Credentials, Identity, new_csr, prove_recovery, recovery_channel};
+use swarm_rpc::node_ca_client::NodeCaClient;
+use swarm_rpc::node_recovery_client::NodeRecoveryClient;
+use swarm_rpc::{
     RecoverCertificateRequest, RenewCertificateRequest, RenewCertificateResponse, SessionMessage,
 };
-use swarm_ca::{CaError, Credentials, Identity, new_csr, prove_recovery, recovery_channel};
 use tokio::sync::{Mutex, Notify, watch};
 use tonic::{Code, Status};
 

@@ -3,11 +3,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::node_ca_client::NodeCaClient;
-use swarm_api::{
-    ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest, NodeAvailability,
-};
+use swarm_api::NodeAvailability;
 use swarm_ca::{CaError, Identity, JoinToken, anonymous_channel, fetch_root, new_csr};
+use swarm_rpc::node_ca_client::NodeCaClient;
+use swarm_rpc::{ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 

@@ -2,9 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::{InitRequest, JoinRequest, NodeRole, data_path, id};
+use swarm_api::{NodeRole, id};
 use swarm_ca::{CaError, Identity, JoinToken, Root, new_csr};
 use swarm_manager::{ClusterSeed, Mode};
+use swarm_rpc::{InitRequest, JoinRequest};
+use swarm_spec::data_path;
 use tokio::time::timeout;
 use tonic::Status;
 

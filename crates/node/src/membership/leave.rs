@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use swarm_access::error::status_cause;
-use swarm_api::raft_membership_client::RaftMembershipClient;
-use swarm_api::{Config, Network, Node, NodeRole, RaftLeaveRequest, Secret, Service};
+use swarm_api::{Config, Network, Node, NodeRole, Secret, Service};
 use swarm_manager::{Manager, RemovalImpact, View};
+use swarm_rpc::RaftLeaveRequest;
+use swarm_rpc::raft_membership_client::RaftMembershipClient;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 

@@ -1,10 +1,10 @@
 //! Tracks the known managers: addresses reported by the cluster, addresses announced since, and the local manager.
 
 use swarm_access::managers::address_book::AddressBook;
-use swarm_api::{ManagerPeer, SessionMessage};
 use swarm_ca::{Caller, Credentials};
 use swarm_manager::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use swarm_manager::{Manager, ManagerConfig, ManagerError, ManagerMember, Mode};
+use swarm_rpc::{ManagerPeer, SessionMessage};
 use tokio::sync::{Mutex, watch};
 use tonic::Status;
 

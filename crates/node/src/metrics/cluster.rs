@@ -1,12 +1,13 @@
 //! Cluster metrics, exported by each manager from its local state. Queries should use the maximum across managers.
 
 use swarm_api::quota::{Resource, UNLIMITED};
-use swarm_api::{StackQuotaStatus, UpdateState, UsageSample};
+use swarm_api::{StackQuotaStatus, UpdateState};
 use swarm_control::metrics::{Metrics, ServiceMetrics, VolumeMetrics};
 use swarm_docker_types::node::{availability, role, state};
 use swarm_docker_types::service::update_state;
 use swarm_docker_types::task;
 use swarm_metrics::Metric;
+use swarm_rpc::UsageSample;
 
 /// Number of nano-CPUs in one CPU.
 const NANO_CPUS_PER_CPU: f64 = 1e9;

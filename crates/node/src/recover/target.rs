@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use swarm_api::backup::{CLUSTER_REPOSITORY, Location};
 use swarm_api::{BackupCredentials, BackupRepository};
 use swarm_manager::snapshot::schedule;
+use swarm_spec::backup::{CLUSTER_REPOSITORY, Location};
 
 use super::prompt;
 use crate::args::{Args, RecoverArgs};

@@ -72,7 +72,7 @@ pub fn request_owner<B>(
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::SessionMessage;
+    use swarm_rpc::SessionMessage;
 
     use super::*;
 

@@ -33,7 +33,7 @@ type Descriptors = HashMap<String, DescriptorProto>;
 /// The fields of each message by number.
 static SCHEMA: LazyLock<HashMap<String, HashMap<usize, FieldLayout>>> = LazyLock::new(|| {
     let mut descriptors = Descriptors::new();
-    add_descriptors(&mut descriptors, PACKAGE, &swarm_api::rpc::messages());
+    add_descriptors(&mut descriptors, PACKAGE, &swarm_rpc::schema::messages());
     let mut schema = HashMap::new();
     for (name, message) in &descriptors {
         let fields = message.field.iter();
@@ -91,7 +91,7 @@ fn value_size(descriptors: &Descriptors, field: &FieldDescriptorProto, depth: us
 
 /// Returns the request message fields for the RPC at `path`, or `None` if its service is not checked.
 fn request_fields(path: &str) -> Option<&'static HashMap<usize, FieldLayout>> {
-    let method = swarm_api::rpc::method(path).filter(|method| method.has_large_requests)?;
+    let method = swarm_rpc::schema::method(path).filter(|method| method.has_large_requests)?;
     SCHEMA.get(method.request_type)
 }
 
@@ -165,8 +165,9 @@ pub async fn reserve(
 #[cfg(test)]
 mod tests {
     use prost::Message;
-    use swarm_api::{BatchUpdateServicesRequest, CreateServiceRequest, ServiceSpec};
+    use swarm_api::ServiceSpec;
     use swarm_budget::{Budgets, Caller};
+    use swarm_rpc::{BatchUpdateServicesRequest, CreateServiceRequest};
     use tonic::Code;
 
     use super::*;
@@ -187,7 +188,7 @@ mod tests {
 
     #[test]
     fn all_checked_methods_have_descriptors() {
-        for call in swarm_api::rpc::methods() {
+        for call in swarm_rpc::schema::methods() {
             let is_checked = call.has_large_requests;
             assert_eq!(request_fields(call.path).is_some(), is_checked, "{}", call.path);
         }

@@ -27,7 +27,7 @@ pub struct RpcMetrics(Arc<Mutex<BTreeMap<(&'static str, i32), RpcStats>>>);
 
 /// Returns the path under which a request is counted.
 pub fn normalize_path(path: &str) -> &'static str {
-    swarm_api::rpc::method(path).map_or(UNKNOWN_PATH, |method| method.path)
+    swarm_rpc::schema::method(path).map_or(UNKNOWN_PATH, |method| method.path)
 }
 
 impl RpcMetrics {

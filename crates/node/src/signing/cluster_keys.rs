@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swarm_api::control_client::ControlClient;
-use swarm_api::{Cluster, GetClusterRequest, NodeTrustPolicy, TrustKey, TrustPolicy};
+use swarm_api::{Cluster, NodeTrustPolicy, TrustKey, TrustPolicy};
 use swarm_ca::Caller;
 use swarm_manager::Manager;
+use swarm_rpc::GetClusterRequest;
+use swarm_rpc::control_client::ControlClient;
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
 

@@ -5,13 +5,14 @@
 use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
-use swarm_api::node_trust_client::NodeTrustClient;
 use swarm_api::sanitize::{error_message, truncate_middle};
 use swarm_api::trust::Evaluator;
-use swarm_api::vulnerabilities_client::VulnerabilitiesClient;
-use swarm_api::{GetImageEvidenceRequest, GetScanVerdictRequest, ImageEvidence, TrustRule, time};
+use swarm_api::{ImageEvidence, TrustRule, time};
 use swarm_image::{AdmissionOptions, Candidate, ImageError, ImageStore, RegistryAuth};
 use swarm_reference::ImageRef;
+use swarm_rpc::node_trust_client::NodeTrustClient;
+use swarm_rpc::vulnerabilities_client::VulnerabilitiesClient;
+use swarm_rpc::{GetImageEvidenceRequest, GetScanVerdictRequest};
 use tokio::time::timeout;
 use tonic::Code;
 use tonic::transport::Channel;

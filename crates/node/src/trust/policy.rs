@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use prost::Message;
 use swarm_agent::session_state::SessionState;
 use swarm_api::trust::ANY_IMAGE;
-use swarm_api::{NodeTrustPolicy, SessionMessage, TrustPolicy, TrustRule};
+use swarm_api::{NodeTrustPolicy, TrustPolicy, TrustRule};
+use swarm_rpc::SessionMessage;
 use tokio::sync::watch;
 
 use crate::state::StateDir;

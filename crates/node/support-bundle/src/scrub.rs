@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
 use regex::Regex;
-use swarm_api::volume_credentials::REDACTED;
+use swarm_spec::volume_credentials::REDACTED;
 
 /// Forms of secrets. The first group of each expression is removed.
 const PATTERNS: [&str; 7] = [

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::volume_credentials::REDACTED;
 use swarm_api::{
     Annotations, ContainerSpec, HealthConfig, HttpRoute, LogDriver, Mount, Network,
-    NetworkAttachmentConfig, NetworkSpec, Service, ServiceSpec, Task, TaskSpec, volume_credentials,
+    NetworkAttachmentConfig, NetworkSpec, Service, ServiceSpec, Task, TaskSpec,
 };
+use swarm_spec::volume_credentials;
+use swarm_spec::volume_credentials::REDACTED;
 
 use super::scrub::Scrubber;
 

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use swarm_api::object::Stored;
-use swarm_api::volume_credentials::REDACTED;
 use swarm_api::{Cluster, ClusterSpec, Config, Network, Node, Secret, Service, Task, Volume};
 use swarm_docker_types as docker;
 use swarm_docker_types::attachment::Networks;
 use swarm_docker_types::network::NetworkInspect;
 use swarm_engine::{ContainerState, Phase};
 use swarm_raft_store::View;
+use swarm_spec::volume_credentials::REDACTED;
 
 use super::files::Files;
 use super::scrub::Scrubber;

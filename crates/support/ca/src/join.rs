@@ -7,8 +7,8 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use swarm_api::GetRootCaRequest;
-use swarm_api::node_ca_client::NodeCaClient;
+use swarm_rpc::GetRootCaRequest;
+use swarm_rpc::node_ca_client::NodeCaClient;
 use tonic::transport::Channel;
 
 use crate::caller::MANAGER_OU;

@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
 use swarm_api::time::timestamp;
-use swarm_api::*;
+use swarm_rpc::prelude::*;
 use tokio::sync::broadcast;
 use tokio_stream::wrappers::BroadcastStream;
 

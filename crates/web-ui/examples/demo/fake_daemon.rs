@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::{HeaderMap, Request, Response};
 use prost::Message;
-use swarm_api::*;
+use swarm_rpc::prelude::*;
 use tonic::Status;
 use tonic::body::Body;
 use tower::Service;

@@ -7,13 +7,14 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use maud::{Markup, html};
 use serde::Deserialize;
+use swarm_api::FollowSpec;
 use swarm_api::limits::MAX_STACK_BYTES;
-use swarm_api::{
-    FollowSpec, GetStackResponse, RemoveStackRequest, ResumeStackRequest, RollbackStackRequest,
-    SuspendStackRequest, SyncStackRequest, UnfollowStackRequest,
-};
 use swarm_client::stack::StackChange;
 use swarm_client::{Client, call};
+use swarm_rpc::{
+    GetStackResponse, RemoveStackRequest, ResumeStackRequest, RollbackStackRequest,
+    SuspendStackRequest, SyncStackRequest, UnfollowStackRequest,
+};
 
 use super::error::HttpError;
 use super::{Server, deploy, fragment_response};

@@ -10,12 +10,13 @@ use maud::{Markup, html};
 use prost::Message;
 use swarm_api::object::Stored;
 use swarm_api::stack::IMAGE_LABEL;
-use swarm_api::{ApplyStackRequest, GetStackResponse, Service, ServiceSpec, StackResult};
+use swarm_api::{Service, ServiceSpec};
 use swarm_client::deploy::{BUILD_LABEL, DeployError, Pipeline, ResolveImage};
 use swarm_client::frontend::{Frontend, Unattended};
 use swarm_client::image::PinnedImage;
 use swarm_client::stack::{StackChange, list_services};
 use swarm_client::{CallError, Client};
+use swarm_rpc::{ApplyStackRequest, GetStackResponse, StackResult};
 use swarm_stack_source::{ConvertedStack, Converter, SourceError};
 use tonic::Code;
 

@@ -1,7 +1,8 @@
 //! The editor for the Compose files of a stack. [`super::draft`] parses the submitted form.
 
 use maud::{Markup, html};
-use swarm_api::{ComposeFile, GetStackResponse};
+use swarm_api::ComposeFile;
+use swarm_rpc::GetStackResponse;
 
 use super::draft::{DEFAULT_NAME, editable_files};
 use super::latest_revision;

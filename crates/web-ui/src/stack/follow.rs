@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 use swarm_api::gitops::DEFAULT_INTERVAL;
-use swarm_api::{FollowSpec, FollowStackRequest, GrantKind, duration, time};
+use swarm_api::{FollowSpec, GrantKind, duration, time};
+use swarm_rpc::FollowStackRequest;
 
 use super::draft::parse_variables;
 use super::editor::name_field;

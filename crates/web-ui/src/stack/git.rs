@@ -2,9 +2,8 @@
 
 use maud::{Markup, html};
 use swarm_api::gitops::{WEBHOOK_PATH, short_commit};
-use swarm_api::{
-    FollowSpec, FollowStatus, GetStackResponse, StackFollow, SyncError, SyncState, duration,
-};
+use swarm_api::{FollowSpec, FollowStatus, StackFollow, SyncError, SyncState, duration};
+use swarm_rpc::GetStackResponse;
 
 use super::Section;
 use crate::permissions::Permissions;

@@ -1,10 +1,11 @@
 //! The revisions of a stack, their changes, and the preview of a rollback.
 
 use maud::{Markup, html};
+use swarm_api::StackRevision;
 use swarm_api::gitops::short_commit;
-use swarm_api::{DiffStackRequest, GetStackResponse, RollbackStackRequest, StackRevision};
 use swarm_client::stack::StackChange;
 use swarm_client::{CallError, Client, call};
+use swarm_rpc::{DiffStackRequest, GetStackResponse, RollbackStackRequest};
 
 use super::source::missing_reason;
 use super::{Section, get, latest_revision, plan, source_diff};

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 
 use maud::{Markup, html};
+use swarm_api::Service;
 use swarm_api::gitops::short_commit;
-use swarm_api::{ListStacksRequest, Service, StackSummary};
 use swarm_client::{CallError, Client, call};
+use swarm_rpc::{ListStacksRequest, StackSummary};
 
 use super::summary::health_badge;
 use super::{REFRESH_SECONDS, git};

@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 use swarm_api::natural_sort::natural_cmp;
-use swarm_api::{ChangeAction, ObjectChange, SimulateChangeResponse, SimulatedSlot};
+use swarm_api::{ChangeAction, ObjectChange};
+use swarm_rpc::{SimulateChangeResponse, SimulatedSlot};
 
 /// Maximum number of tasks to list.
 const MAX_SLOTS: usize = 200;

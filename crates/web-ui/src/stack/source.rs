@@ -1,7 +1,7 @@
 //! Viewer for the Compose files of a revision.
 
 use maud::{Markup, html};
-use swarm_api::GetStackResponse;
+use swarm_rpc::GetStackResponse;
 
 use super::latest_revision;
 

@@ -1,7 +1,8 @@
 //! The status line and the objects of one stack.
 
 use maud::{Markup, html};
-use swarm_api::{GetStackResponse, Service};
+use swarm_api::Service;
+use swarm_rpc::GetStackResponse;
 
 use super::{Section, git, latest_revision};
 use crate::cluster::stack_health::{Health, StackHealth};

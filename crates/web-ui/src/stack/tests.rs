@@ -1,7 +1,7 @@
 use swarm_api::stack::IMAGE_LABEL;
-use swarm_api::*;
 use swarm_client::deploy::ServiceBuild;
 use swarm_client::image::image_mut;
+use swarm_rpc::prelude::*;
 use swarm_stack_source::ConvertedStack;
 
 use super::draft::Draft;

@@ -2,9 +2,10 @@ use std::collections::BTreeMap;
 
 use swarm_api::{
     Annotations, Service, ServiceSpec, ServiceStatus, Task, TaskError, TaskState, TaskStatus,
-    Volume, VolumeOperation, VolumeProgress, VolumeSummary,
+    Volume, VolumeOperation, VolumeProgress,
 };
 use swarm_client::cache::Cache;
+use swarm_rpc::VolumeSummary;
 
 use super::*;
 

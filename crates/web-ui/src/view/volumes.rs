@@ -1,9 +1,10 @@
 //! Volume list, for the whole cluster and for one service.
 
 use maud::{Markup, html};
-use swarm_api::{Volume, VolumeOperation, VolumePhase, VolumeSummary};
+use swarm_api::{Volume, VolumeOperation, VolumePhase};
 use swarm_client::engine::api_path;
 use swarm_client::volume::{describe_progress, describe_result, percent_done, retry_reason};
+use swarm_rpc::VolumeSummary;
 
 use super::PageContent;
 use super::format::{format_size, time_element};

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::header::{AUTHORIZATION, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use swarm_api::HttpBasicAuth;
-use swarm_api::route::htpasswd::{self, Entry};
+use swarm_spec::route::htpasswd::{self, Entry};
 use zeroize::Zeroizing;
 
 use super::headers;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Request, Response, StatusCode};
 use ipnet::IpNet;
-use swarm_api::route::middleware::{InvalidMiddleware, parse_network};
 use swarm_api::{HttpMaintenance, HttpMiddleware, HttpRoute};
+use swarm_spec::route::middleware::{InvalidMiddleware, parse_network};
 
 use super::basic_auth::{BasicAuth, Verifier};
 use super::body_limit;

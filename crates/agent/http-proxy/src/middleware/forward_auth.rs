@@ -8,7 +8,7 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::BodyExt;
 use swarm_api::HttpForwardAuth;
-use swarm_api::route::middleware::parse_auth_address;
+use swarm_spec::route::middleware::parse_auth_address;
 use tokio::time::timeout;
 
 use super::headers;

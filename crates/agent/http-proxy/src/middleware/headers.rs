@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use swarm_api::route::middleware::check_header_name;
+use swarm_spec::route::middleware::check_header_name;
 
 /// Headers to set, or to remove if they have no value.
 pub struct HeaderChanges(Vec<(HeaderName, Option<HeaderValue>)>);

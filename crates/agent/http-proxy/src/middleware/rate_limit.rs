@@ -9,8 +9,8 @@ use http::header::RETRY_AFTER;
 use http::{HeaderValue, Response, StatusCode};
 use lru::LruCache;
 use parking_lot::Mutex;
-use swarm_api::route::middleware::DEFAULT_RATE_PERIOD;
 use swarm_api::{HttpRateLimit, HttpRoute, time};
+use swarm_spec::route::middleware::DEFAULT_RATE_PERIOD;
 use swarm_throttle::{Rate, RateLimiter};
 
 use crate::body::Body;

@@ -10,7 +10,7 @@ use regex::bytes::Regex;
 use regex_automata::nfa::thompson::{self, NFA};
 use regex_automata::util::syntax;
 use swarm_api::HttpRedirect;
-use swarm_api::route::middleware::compile_pattern;
+use swarm_spec::route::middleware::compile_pattern;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

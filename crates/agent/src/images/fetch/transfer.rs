@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
-use swarm_api::peer_client::PeerClient;
-use swarm_api::{BlobChunk, FetchBlobRequest, FindImageRequest};
 use swarm_image::{Image, ImageStore, MAX_JSON_SIZE, PullProgress, PullStep};
+use swarm_rpc::peer_client::PeerClient;
+use swarm_rpc::{BlobChunk, FetchBlobRequest, FindImageRequest};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;

@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Task, grant};
+use swarm_api::Task;
 use swarm_engine::Engine;
 use swarm_engine::spec::{ContainerSpec, MountKind};
+use swarm_spec::grant;
 
 use super::error::SpecError;
 

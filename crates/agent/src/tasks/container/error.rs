@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use swarm_api::gpu::MissingDevice;
-use swarm_api::template::TemplateError;
+use swarm_template::TemplateError;
 
 /// Error returned when a task spec cannot be converted to a container spec.
 #[derive(Debug, thiserror::Error)]

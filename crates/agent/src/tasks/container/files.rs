@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use swarm_api::file_target::File;
-use swarm_api::template::{Expander, LookupSource, TemplateError};
 use swarm_api::{ContainerSpec, SecretReference, env_secret};
 use swarm_engine::spec as engine;
+use swarm_spec::file_target::File;
+use swarm_template::{Expander, LookupSource, TemplateError};
 use zeroize::Zeroizing;
 
 use super::error::SpecError;

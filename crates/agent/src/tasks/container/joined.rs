@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use futures::future::select_all;
-use swarm_api::{HostAccess, Task, TaskSpec, grant};
+use swarm_api::{HostAccess, Task, TaskSpec};
 use swarm_engine::spec::{ContainerSpec, NetworkMode, SharedMemory, Sharing};
 use swarm_engine::{ContainerState, Owner, Phase};
+use swarm_spec::grant;
 
 use super::{ContainerController, fatal};
 use crate::tasks::controller::StepError;

@@ -6,14 +6,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use swarm_api::mount::Type;
-use swarm_api::template::{Context, Expander, TemplateError};
 use swarm_api::time::to_std;
 use swarm_api::{
     ContainerSpec, GenericResource, HealthConfig, LogDriver, Mount, SeccompOptions, TASK_LABEL,
-    Task, hosts, name, seccomp_options,
+    Task, name, seccomp_options,
 };
 use swarm_dns::resolv_conf::{DnsOverrides, ResolvConf};
 use swarm_engine::spec as engine;
+use swarm_spec::hosts;
+use swarm_template::{Context, Expander, TemplateError};
 
 use super::access::to_engine_access;
 use super::error::SpecError;

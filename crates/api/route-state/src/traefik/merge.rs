@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::route::{self, MAX_ROUTES_PER_SERVICE, RouteIndex, host_matches};
+use swarm_api::route::MAX_ROUTES_PER_SERVICE;
 use swarm_api::{BackendProtocol, HttpRoute, RouteScheme};
+use swarm_spec::route::{self, RouteIndex, host_matches};
 
 /// Maximum number of candidates, which bounds the quadratic work of merging.
 const MAX_CANDIDATES: usize = 4 * MAX_ROUTES_PER_SERVICE;

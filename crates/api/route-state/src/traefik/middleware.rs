@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use swarm_api::route::middleware::{check_header_name, parse_network};
 use swarm_api::{
     HttpBasicAuth, HttpForwardAuth, HttpMiddleware, HttpRateLimit, HttpRedirect, Service, duration,
     time,
 };
+use swarm_spec::route::middleware::{check_header_name, parse_network};
 
 use super::definitions::Definitions;
 use super::headers::{security_headers, single_line};

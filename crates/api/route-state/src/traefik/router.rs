@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::{BackendProtocol, HttpMiddleware, HttpRoute, Service, route};
+use swarm_api::{BackendProtocol, HttpMiddleware, HttpRoute, Service};
+use swarm_spec::route;
 
 use super::Translator;
 use super::entry_points::{self, Binding, Selection};

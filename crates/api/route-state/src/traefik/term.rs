@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_api::PathMatch;
-use swarm_api::route::{canonical_host, canonical_path, host_matches};
+use swarm_spec::route::{canonical_host, canonical_path, host_matches};
 
 /// Patterns that accept any subdomain. They become a wildcard, which also accepts several labels.
 const SUBDOMAIN_PATTERNS: [&str; 6] =

@@ -221,7 +221,7 @@ fn combines_middleware() {
 fn redirects_keep_the_rest_of_the_url() {
     let follow = |labels: &str, url: &str| {
         let redirect = middleware(labels).redirects.remove(0);
-        let pattern = swarm_api::route::middleware::compile_pattern(&redirect.pattern).unwrap();
+        let pattern = swarm_spec::route::middleware::compile_pattern(&redirect.pattern).unwrap();
         let mut location = Vec::new();
         pattern.captures(url.as_bytes())?.expand(redirect.location.as_bytes(), &mut location);
         String::from_utf8(location).ok()

@@ -1,6 +1,7 @@
 //! Conversion of `deploy.update_config.x-canary`.
 
-use swarm_api::{CanaryConfig, CanaryTimeoutAction, ServiceSpec, canary};
+use swarm_api::{CanaryConfig, CanaryTimeoutAction, ServiceSpec};
+use swarm_spec::canary;
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

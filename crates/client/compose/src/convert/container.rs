@@ -6,10 +6,12 @@ use std::net::IpAddr;
 use swarm_api::app_armor_options::Mode as AppArmorMode;
 use swarm_api::seccomp_options::Mode as SeccompMode;
 use swarm_api::{
-    ContainerSpec, DnsConfig, HostAccess, Privileges, PullPolicy, Ulimit, Userns, duration, hosts,
-    limits, template, userns,
+    ContainerSpec, DnsConfig, HostAccess, Privileges, PullPolicy, Ulimit, Userns, duration, limits,
+    userns,
 };
 use swarm_reference::ImageRef;
+use swarm_spec::hosts;
+use swarm_template as template;
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

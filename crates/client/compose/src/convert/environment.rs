@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use swarm_api::{SecretReference, template};
+use swarm_api::SecretReference;
+use swarm_template as template;
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

@@ -2,8 +2,9 @@
 
 use swarm_api::{
     ConfigReference, ConfigSpec, EnvTarget, FileTarget, SecretReference, SecretSpec, defaults,
-    limits, name, template,
+    limits, name,
 };
+use swarm_template as template;
 
 use super::{Converter, ExternalConflict, ObjectMeta, file_mode};
 use crate::diagnostic::Diagnostic;

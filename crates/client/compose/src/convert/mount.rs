@@ -1,8 +1,10 @@
 //! Conversion of service mounts: `volumes` in long syntax, and `tmpfs`.
 
-use swarm_api::mount::{Type, check_options, check_tmpfs_option, parse_csv};
-use swarm_api::{Mount, docker_socket, template};
+use swarm_api::mount::Type;
+use swarm_api::{Mount, docker_socket};
 use swarm_reference::ImageRef;
+use swarm_spec::mount::{check_options, check_tmpfs_option, parse_csv};
+use swarm_template as template;
 
 use super::extension::DOCKER_SOCKET_KEY;
 use super::{Converter, file_mode};

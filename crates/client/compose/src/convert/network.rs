@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Annotations, Driver, IpamConfig, NetworkSpec, mount, name, template};
+use swarm_api::{Annotations, Driver, IpamConfig, NetworkSpec, name};
+use swarm_spec::mount;
+use swarm_template as template;
 
 use super::{Converter, ExternalConflict};
 use crate::diagnostic::Diagnostic;

@@ -1,7 +1,8 @@
 //! Conversion of `deploy.resources` and the equivalent service-level keys, such as `mem_limit`.
 
 use swarm_api::cgroup::quota_to_nano_cpus;
-use swarm_api::{GenericResource, ResourceRequirements, Resources, resource};
+use swarm_api::{GenericResource, ResourceRequirements, Resources};
+use swarm_spec::resource;
 
 use super::Converter;
 use super::cgroup::parse_micros;

@@ -1,10 +1,11 @@
 //! Conversion of `x-http`: a route in the syntax of `--route`, or a list of routes in that syntax or as maps.
 
-use swarm_api::route::{self, ISSUERS, PATH_MATCHES, PROTOCOLS, SCHEMES};
+use swarm_api::route::{ISSUERS, PATH_MATCHES, PROTOCOLS, SCHEMES};
 use swarm_api::{
     HttpBasicAuth, HttpForwardAuth, HttpMaintenance, HttpMiddleware, HttpRateLimit, HttpRedirect,
     HttpRoute, RouteCertificate, ServiceSpec,
 };
+use swarm_spec::route;
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

@@ -2,10 +2,11 @@
 
 use std::sync::LazyLock;
 
+use swarm_api::service_spec::Mode;
 use swarm_api::{
-    Annotations, EndpointMode, EndpointSpec, LogDriver, PublishMode, ServiceSpec, TaskSpec,
-    log_driver, name, service_spec::Mode,
+    Annotations, EndpointMode, EndpointSpec, LogDriver, PublishMode, ServiceSpec, TaskSpec, name,
 };
+use swarm_spec::log_driver;
 
 use super::Converter;
 use crate::diagnostic::Position;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use swarm_api::{Annotations, EnvTarget, SecretReference, SecretSpec, SopsSource, sops};
+use swarm_api::{Annotations, EnvTarget, SecretReference, SecretSpec, SopsSource};
+use swarm_spec::sops;
 
 use super::Converter;
 use crate::diagnostic::{Diagnostic, Position};

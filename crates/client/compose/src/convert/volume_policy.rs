@@ -1,10 +1,10 @@
-//! Conversion of `x-on-node-loss` and `x-backup` to the volume labels of [`swarm_api::volume::policy`]. The managers
+//! Conversion of `x-on-node-loss` and `x-backup` to the volume labels of [`swarm_spec::volume::policy`]. The managers
 //! validate the backup target, the cron expressions and the time zone.
 
 use std::collections::BTreeMap;
 
 use swarm_api::Mount;
-use swarm_api::volume::policy::{self, NODE_LOSS_LABEL};
+use swarm_spec::volume::policy::{self, NODE_LOSS_LABEL};
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

@@ -7,9 +7,9 @@ use clap::{ArgGroup, Args, Subcommand};
 use swarm_api::dns_provider::Kind;
 use swarm_api::time::to_proto;
 use swarm_api::{
-    CloudflareProvider, DnsProvider, HookProvider, RemoveDnsProviderRequest, Rfc2136Provider,
-    SetDnsProviderRequest, TsigAlgorithm, duration,
+    CloudflareProvider, DnsProvider, HookProvider, Rfc2136Provider, TsigAlgorithm, duration,
 };
+use swarm_rpc::{RemoveDnsProviderRequest, SetDnsProviderRequest};
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;

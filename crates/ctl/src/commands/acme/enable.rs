@@ -3,7 +3,8 @@
 use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::certificate::{LETS_ENCRYPT, LETS_ENCRYPT_STAGING};
-use swarm_api::{AcmeAccount, AcmeChallenge, EnableAcmeRequest};
+use swarm_api::{AcmeAccount, AcmeChallenge};
+use swarm_rpc::EnableAcmeRequest;
 
 use crate::client::{Client, call};
 use crate::input::{read_secret, read_utf8};

@@ -7,11 +7,11 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use swarm_api::duration::parse_with_days;
 use swarm_api::time::to_proto;
-use swarm_api::{CreateApiClientRequest, ListNodesRequest, RemoveApiClientRequest};
 use swarm_ca::new_csr;
 use swarm_client::config::context::{Context, TlsFiles};
 use swarm_client::config::private_file::{StagingDir, write_private_file};
 use swarm_client::endpoint::{DEFAULT_PORT, Endpoint, manager_endpoints};
+use swarm_rpc::{CreateApiClientRequest, ListNodesRequest, RemoveApiClientRequest};
 
 use super::Role;
 use crate::client::{Client, call};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::RemoveApiClientRequest;
+use swarm_rpc::RemoveApiClientRequest;
 
 use crate::batch;
 use crate::client::{Client, call};

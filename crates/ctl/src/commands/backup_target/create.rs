@@ -2,9 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::backup::Location;
+use swarm_api::BackupTarget;
 use swarm_api::id::random_id;
-use swarm_api::{BackupTarget, SetBackupTargetRequest};
+use swarm_rpc::SetBackupTargetRequest;
+use swarm_spec::backup::Location;
 
 use super::flags::TargetFlags;
 use crate::client::{Client, call};

@@ -3,8 +3,9 @@
 use anyhow::{Context, Result};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::backup::repository_url;
-use swarm_api::{BackupRepository, GetBackupRepositoryRequest};
+use swarm_api::BackupRepository;
+use swarm_rpc::GetBackupRepositoryRequest;
+use swarm_spec::backup::repository_url;
 
 use crate::client::{Client, call};
 use crate::output;

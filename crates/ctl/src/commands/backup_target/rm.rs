@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::RemoveBackupTargetRequest;
+use swarm_rpc::RemoveBackupTargetRequest;
 
 use crate::batch;
 use crate::client::{Client, call};

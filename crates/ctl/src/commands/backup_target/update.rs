@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::SetBackupTargetRequest;
+use swarm_rpc::SetBackupTargetRequest;
 
 use super::flags::TargetFlags;
 use crate::client::{Client, call};

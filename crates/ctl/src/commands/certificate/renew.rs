@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use swarm_api::RenewRouteCertificateRequest;
+use swarm_rpc::RenewRouteCertificateRequest;
 
 use super::summary;
 use crate::batch;

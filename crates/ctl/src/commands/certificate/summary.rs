@@ -1,7 +1,9 @@
 //! Looks up certificates.
 
 use anyhow::{Context, Result, ensure};
-use swarm_api::{Certificate, CertificateStatus, ListCertificatesRequest, certificate, route};
+use swarm_api::{Certificate, CertificateStatus, certificate};
+use swarm_rpc::ListCertificatesRequest;
+use swarm_spec::route;
 
 use crate::client::{Client, call};
 

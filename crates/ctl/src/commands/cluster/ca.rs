@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{Cluster, ListNodesRequest, RotateRootCaRequest};
+use swarm_api::Cluster;
+use swarm_rpc::{ListNodesRequest, RotateRootCaRequest};
 
 use super::edit::get_cluster;
 use super::update;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::Problem;
 use swarm_api::sanitize::escape_control;
-use swarm_api::{DiagnoseResponse, NodeDiagnosis, Problem};
 use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts, is_healthy};
+use swarm_rpc::{DiagnoseResponse, NodeDiagnosis};
 use tonic::Response;
 
 use crate::client::{Client, into_local_response};

@@ -1,7 +1,8 @@
 //! Helpers for reading and updating the cluster object.
 
 use anyhow::{Context, Result};
-use swarm_api::{Cluster, GetClusterRequest, UpdateClusterRequest};
+use swarm_api::Cluster;
+use swarm_rpc::{GetClusterRequest, UpdateClusterRequest};
 
 use crate::client::{Client, call};
 use crate::commands::service::print_warnings;

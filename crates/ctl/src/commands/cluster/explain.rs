@@ -4,8 +4,9 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{ExplainPlacementRequest, ExplainPlacementResponse, NodeFit, Task, TaskState};
+use swarm_api::{Task, TaskState};
 use swarm_docker_types::display::{capitalize, waiting_reason};
+use swarm_rpc::{ExplainPlacementRequest, ExplainPlacementResponse, NodeFit};
 
 use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;

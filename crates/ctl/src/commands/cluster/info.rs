@@ -7,11 +7,11 @@ use clap::Args;
 use futures::future::join;
 use swarm_api::size::format_binary;
 use swarm_api::{
-    Cluster, ClusterSpec, DockerSocket, GetClusterRequest, HttpSettings, InfoResponse, LocalState,
-    NodeRole, Userns, docker_socket, userns,
+    Cluster, ClusterSpec, DockerSocket, HttpSettings, NodeRole, Userns, docker_socket, userns,
 };
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::info::Info;
+use swarm_rpc::{GetClusterRequest, InfoResponse, LocalState};
 use tokio::time::timeout;
 
 use crate::client::{Client, call};

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{InitRequest, NodeAvailability, data_path};
+use swarm_api::NodeAvailability;
+use swarm_rpc::InitRequest;
+use swarm_spec::data_path;
 use tokio::time::{Instant, sleep};
 
 use super::{Availability, Role, join_command, unlock_key, update};

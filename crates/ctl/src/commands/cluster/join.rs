@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use swarm_api::{JoinRequest, NodeAvailability};
+use swarm_api::NodeAvailability;
+use swarm_rpc::JoinRequest;
 use tokio::time::timeout;
 
 use super::{Availability, Role};

@@ -7,10 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::time::to_proto;
-use swarm_api::{
-    Cluster, CreateJoinTokenRequest, JoinTokens, NodeRole, UpdateClusterRequest, duration,
-};
+use swarm_api::{Cluster, JoinTokens, NodeRole, duration};
 use swarm_ca::JoinToken;
+use swarm_rpc::{CreateJoinTokenRequest, UpdateClusterRequest};
 
 use super::Role;
 use super::edit::{get_cluster, update_cluster};

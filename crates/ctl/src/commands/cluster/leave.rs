@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::LeaveRequest;
+use swarm_rpc::LeaveRequest;
 
 use crate::client::{Client, into_local_response};
 use crate::output;

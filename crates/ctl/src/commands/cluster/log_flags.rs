@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{ClusterSpec, LogDriver, LogExport, log_driver};
+use swarm_api::{ClusterSpec, LogDriver, LogExport};
+use swarm_spec::log_driver;
 
 /// Value of `--log-export` that disables the export.
 const OFF: &str = "off";

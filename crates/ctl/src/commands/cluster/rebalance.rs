@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{RebalanceRequest, RebalanceResponse};
+use swarm_rpc::{RebalanceRequest, RebalanceResponse};
 
 use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;
@@ -37,7 +37,7 @@ fn format_moves(mut response: RebalanceResponse, dry_run: bool) -> String {
     }
     response.moves.sort_by(|a, b| natural_cmp(&a.name, &b.name));
     let mut lines = vec!["TASK\tFROM\tTO\tREASON".to_owned()];
-    let row = |m: &swarm_api::TaskMove| format!("{}\t{}\t{}\t{}", m.name, m.from, m.to, m.reason);
+    let row = |m: &swarm_rpc::TaskMove| format!("{}\t{}\t{}\t{}", m.name, m.from, m.to, m.reason);
     lines.extend(response.moves.iter().map(row));
     let tasks = if count == 1 { "1 task".to_owned() } else { format!("{count} tasks") };
     let summary = if dry_run {
@@ -50,7 +50,7 @@ fn format_moves(mut response: RebalanceResponse, dry_run: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::TaskMove;
+    use swarm_rpc::TaskMove;
 
     use super::*;
 

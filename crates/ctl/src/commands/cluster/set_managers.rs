@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use swarm_api::{ManagerProbeResult, SetManagersRequest};
+use swarm_rpc::{ManagerProbeResult, SetManagersRequest};
 
 use crate::client::{Client, into_local_response};
 use crate::output;

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{LocalState, UnlockRequest};
+use swarm_rpc::{LocalState, UnlockRequest};
 
 use crate::client::{Client, into_local_response};
 use crate::input::terminal;

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::GetUnlockKeyRequest;
+use swarm_rpc::GetUnlockKeyRequest;
 
 use super::edit::update_cluster;
 use crate::client::{Client, call};

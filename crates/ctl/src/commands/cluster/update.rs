@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_api::{
-    AutoSnapshots, ClusterSpec, DockerSocket, PlacementStrategy, UpdateClusterRequest, Userns,
-    docker_socket, duration, userns,
+    AutoSnapshots, ClusterSpec, DockerSocket, PlacementStrategy, Userns, docker_socket, duration,
+    userns,
 };
+use swarm_rpc::UpdateClusterRequest;
 
 use super::edit::update_cluster;
 use super::http_flags::HttpFlags;

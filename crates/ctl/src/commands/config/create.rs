@@ -3,7 +3,8 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::limits::CONFIG_SIZE_LIMIT;
-use swarm_api::{Annotations, Config, ConfigSpec, CreateConfigRequest};
+use swarm_api::{Annotations, Config, ConfigSpec};
+use swarm_rpc::CreateConfigRequest;
 
 use crate::client::{Client, call};
 use crate::commands::data_object::read_data;

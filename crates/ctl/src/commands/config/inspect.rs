@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{Config, GetConfigRequest};
+use swarm_api::Config;
+use swarm_rpc::GetConfigRequest;
 
 use crate::batch;
 use crate::client::{Client, call};

@@ -1,8 +1,8 @@
 //! `swarmctl config ls`.
 
 use anyhow::Result;
-use swarm_api::ListConfigsRequest;
-use swarm_api::filter::FilterSet;
+use swarm_rpc::ListConfigsRequest;
+use swarm_spec::filter::FilterSet;
 
 use crate::client::{Client, call};
 use crate::commands::data_object::{LsFlags, rows};

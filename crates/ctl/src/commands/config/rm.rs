@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::RemoveConfigRequest;
+use swarm_rpc::RemoveConfigRequest;
 
 use crate::batch;
 use crate::client::{Client, call};

@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::Config;
 use swarm_api::limits::CONFIG_SIZE_LIMIT;
-use swarm_api::{Config, UpdateConfigDataRequest};
+use swarm_rpc::UpdateConfigDataRequest;
 
 use crate::client::{Client, call};
 use crate::commands::data_object::{RolloutFlags, read_data};

@@ -4,8 +4,8 @@ use std::future::pending;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::detach_keys::DetachKeys;
 use swarm_client::engine::PendingWait;
+use swarm_spec::detach_keys::DetachKeys;
 
 use super::resolve::{NodeFlag, ResolvedContainer};
 use super::signals::SignalHandlers;

@@ -2,10 +2,10 @@
 
 use anyhow::{Context, Result, bail};
 use clap::{ArgAction, Args, ValueEnum};
-use swarm_api::detach_keys::DetachKeys;
 use swarm_client::engine::Engine;
 use swarm_docker_types::container::{CreateRequest, RestartPolicy};
 use swarm_docker_types::non_empty;
+use swarm_spec::detach_keys::DetachKeys;
 
 use super::flags::limits::LimitFlags;
 use super::flags::network::NetworkFlags;

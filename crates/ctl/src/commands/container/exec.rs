@@ -2,9 +2,9 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::detach_keys::DetachKeys;
 use swarm_client::engine::EngineError;
 use swarm_docker_types::exec::CreateRequest;
+use swarm_spec::detach_keys::DetachKeys;
 
 use super::resolve::{NodeFlag, ResolvedContainer};
 use super::streams::{RemoteTty, StreamEnd, StreamOptions, console_size};

@@ -6,10 +6,11 @@ use anyhow::{Result, bail};
 use clap::Args;
 use futures::{StreamExt, stream};
 use hyper::StatusCode;
-use swarm_api::{FindTaskContainerRequest, ListNodesRequest, LocalState, TASK_LABEL};
+use swarm_api::TASK_LABEL;
 use swarm_client::CallError;
 use swarm_client::engine::{Document, Engine, EngineError, api_path};
 use swarm_docker_types::container::{ContainerInspect, ContainerSummary};
+use swarm_rpc::{FindTaskContainerRequest, ListNodesRequest, LocalState};
 use tokio::time::timeout;
 use tonic::Code;
 

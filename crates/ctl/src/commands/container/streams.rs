@@ -7,8 +7,8 @@ use std::io::IsTerminal;
 use anyhow::{Result, bail};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use swarm_api::detach_keys::DetachKeys;
 use swarm_client::engine::Engine;
+use swarm_spec::detach_keys::DetachKeys;
 use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf, split, stderr, stdin, stdout,
 };

@@ -5,11 +5,11 @@ use std::time::SystemTime;
 use anyhow::{Result, bail};
 use clap::Args;
 use prost_types::Timestamp;
-use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_api::size::format_decimal;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::image::ImageSummary;
 use swarm_docker_types::time::rfc3339;
+use swarm_spec::filter::{BOOL_VALUES, Filter, FilterSet};
 
 use super::NodeFlag;
 use crate::client::Client;

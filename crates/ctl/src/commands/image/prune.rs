@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::size::format_decimal;
 use swarm_client::engine::Engine;
+use swarm_spec::filter::{Filter, FilterSet};
 
 use super::{NodeFlag, rm};
 use crate::client::Client;

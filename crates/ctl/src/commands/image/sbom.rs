@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
-use swarm_api::ScanOutput;
+use swarm_rpc::ScanOutput;
 
 use super::scan::request_scan;
 use crate::client::Client;

@@ -4,11 +4,9 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{
-    ScanImageRequest, ScanImageResponse, ScanOutput, ScanReport, VulnerabilityFinding,
-    VulnerabilitySeverity,
-};
+use swarm_api::{ScanReport, VulnerabilityFinding, VulnerabilitySeverity};
 use swarm_docker_types::time::rfc3339;
+use swarm_rpc::{ScanImageRequest, ScanImageResponse, ScanOutput};
 
 use crate::client::{Client, into_local_response};
 use crate::commands::scan::with_finding;

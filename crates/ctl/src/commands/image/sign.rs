@@ -4,7 +4,8 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use swarm_api::{SignImageRequest, name};
+use swarm_api::name;
+use swarm_rpc::SignImageRequest;
 
 use crate::client::{Client, into_local_response};
 use crate::input::key_file::PasswordFlag;

@@ -5,11 +5,12 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::{StreamExt, stream};
 use hyper::Request;
-use swarm_api::{ListNodesRequest, NodeRole, RegistryAuth};
+use swarm_api::{NodeRole, RegistryAuth};
 use swarm_client::engine::{Engine, api_path, empty_body};
 use swarm_client::image::transfer;
 pub use swarm_client::image::transfer::{copy_image, with_auth};
 use swarm_reference::ImageRef;
+use swarm_rpc::ListNodesRequest;
 use tokio::time::timeout;
 
 use crate::client::{Client, call};

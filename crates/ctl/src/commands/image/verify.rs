@@ -2,7 +2,8 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{KeylessIdentity, VerifyImageRequest, VerifyImageResponse};
+use swarm_api::KeylessIdentity;
+use swarm_rpc::{VerifyImageRequest, VerifyImageResponse};
 
 use super::sign::is_key_file;
 use crate::client::{Client, into_local_response};

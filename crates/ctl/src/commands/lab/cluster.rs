@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use futures::future::try_join_all;
-use swarm_api::{
-    ErrorReason, InitRequest, JoinRequest, ListNodesRequest, LocalState, Node, NodeRole, NodeState,
-    Reachability,
-};
+use swarm_api::{Node, NodeRole, NodeState, Reachability};
+use swarm_rpc::{ErrorReason, InitRequest, JoinRequest, ListNodesRequest, LocalState};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{CreateManifestListRequest, ManifestListEntry};
+use swarm_rpc::{CreateManifestListRequest, ManifestListEntry};
 
 use crate::client::{Client, into_local_response};
 

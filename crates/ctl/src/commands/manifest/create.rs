@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{CreateManifestListRequest, ManifestListEntry};
 use swarm_client::engine::Engine;
 use swarm_reference::ImageRef;
+use swarm_rpc::{CreateManifestListRequest, ManifestListEntry};
 
 use crate::client::{Client, into_local_response};
 use crate::commands::image;

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::Value;
-use swarm_api::GetManifestRequest;
+use swarm_rpc::GetManifestRequest;
 
 use crate::client::{Client, into_local_response};
 use crate::output::format::OutputFormat;

@@ -2,7 +2,8 @@
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{GetAddressUsageRequest, GetAddressUsageResponse, NetworkUsage, PoolUsage};
+use swarm_api::{NetworkUsage, PoolUsage};
+use swarm_rpc::{GetAddressUsageRequest, GetAddressUsageResponse};
 
 use crate::client::{Client, call};
 use crate::output;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::filter::{Filter, FilterSet};
+use swarm_spec::filter::{Filter, FilterSet};
 
 use super::NodeFlag;
 use crate::client::Client;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::UpdateClusterRequest;
+use swarm_rpc::UpdateClusterRequest;
 
 use crate::client::{Client, call};
 use crate::output;

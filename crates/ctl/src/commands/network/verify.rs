@@ -7,9 +7,9 @@ use anyhow::{Error, Result, anyhow};
 use clap::Args;
 use swarm_api::object::Stored;
 use swarm_api::time::to_std;
-use swarm_api::{
+use swarm_api::{Network, NetworkDiagnosis, NetworkProbeResult, Node, PeerPath};
+use swarm_rpc::{
     DiagnoseNetworksRequest, DiagnoseNetworksResponse, ListNetworksRequest, ListNodesRequest,
-    Network, NetworkDiagnosis, NetworkProbeResult, Node, PeerPath,
 };
 
 use crate::client::{Client, call, into_local_response};

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use swarm_api::{ListTasksRequest, Task, TaskState};
+use swarm_api::{Task, TaskState};
+use swarm_rpc::ListTasksRequest;
 use tokio::time::{Instant, sleep};
 
 use self::volumes::NodeVolumes;

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::filter::{Filter, FilterSet};
-use swarm_api::{FirewallBlock, ListNodesRequest, Node};
+use swarm_api::{FirewallBlock, Node};
 use swarm_docker_types::display::{capitalize, manager_status};
+use swarm_rpc::ListNodesRequest;
+use swarm_spec::filter::{Filter, FilterSet};
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;

@@ -4,7 +4,7 @@ mod uninstall;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use swarm_api::RemoveNodeRequest;
+use swarm_rpc::RemoveNodeRequest;
 
 use crate::batch;
 use crate::client::{Client, call};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::ListNodesRequest;
+use swarm_rpc::ListNodesRequest;
 
 use super::find;
 use crate::client::{Client, call};

@@ -2,7 +2,8 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use swarm_api::{CreateNotificationTargetRequest, EventType, NotificationFormat, WebhookEndpoint};
+use swarm_api::{EventType, NotificationFormat, WebhookEndpoint};
+use swarm_rpc::CreateNotificationTargetRequest;
 
 use crate::client::{Client, call};
 use crate::input::{read_secret, read_utf8};

@@ -5,8 +5,9 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use swarm_api::object::Stored;
-use swarm_api::{EventType, ListNotificationTargetsRequest, NotificationTarget};
+use swarm_api::{EventType, NotificationTarget};
 use swarm_docker_types::display::format_ago;
+use swarm_rpc::ListNotificationTargetsRequest;
 
 use crate::client::{Client, call};
 use crate::output::listing::{Column, ListFlags, Listing};

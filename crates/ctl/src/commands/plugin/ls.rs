@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_docker_types::plugin::Plugin;
+use swarm_spec::filter::{BOOL_VALUES, Filter, FilterSet};
 
 use super::NodeSelection;
 use crate::client::Client;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use swarm_api::{
-    CreateRegistryCacheRequest, GetClusterRequest, GetServiceRequest, RegistryCache,
-    RemoveRegistryCacheRequest, ServiceCounts,
+use swarm_api::{RegistryCache, ServiceCounts};
+use swarm_rpc::{
+    CreateRegistryCacheRequest, GetClusterRequest, GetServiceRequest, RemoveRegistryCacheRequest,
 };
 
 use super::build_image::build_image;

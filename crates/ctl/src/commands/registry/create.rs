@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use swarm_api::{
-    CheckRegistryAuthRequest, CreateRegistryRequest, RegistryAuth, RegistryServiceOptions,
-};
+use swarm_api::RegistryAuth;
+use swarm_rpc::{CheckRegistryAuthRequest, CreateRegistryRequest, RegistryServiceOptions};
 use tokio::time::{Instant, sleep};
 
 use super::build_image::{IMAGE, build_image};

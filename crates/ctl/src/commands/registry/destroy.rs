@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::RemoveRegistryRequest;
+use swarm_rpc::RemoveRegistryRequest;
 
 use crate::client::{Client, call};
 use crate::output;

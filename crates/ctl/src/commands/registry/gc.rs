@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::CollectRegistryGarbageRequest;
 use swarm_api::size::format_decimal;
+use swarm_rpc::CollectRegistryGarbageRequest;
 
 use crate::client::{Client, call};
 use crate::output;

@@ -4,12 +4,13 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::RegistryImage;
 use swarm_api::registry_content::{ANY_REPOSITORY, has_prefix, normalize_prefix};
 use swarm_api::size::format_decimal;
-use swarm_api::{GetClusterRequest, ListRegistryImagesRequest, RegistryImage};
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
 use swarm_reference::strip_tag;
+use swarm_rpc::{GetClusterRequest, ListRegistryImagesRequest};
 
 use crate::client::{Client, call};
 use crate::output::listing::{Column, ListFlags, Listing};

@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use swarm_api::{
-    CopyImageRequest, CopyImageResponse, RegistryAuth, SignImageRequest, VerifyImageRequest,
-    VerifyImageResponse,
-};
+use swarm_api::RegistryAuth;
 use swarm_reference::ImageRef;
+use swarm_rpc::{
+    CopyImageRequest, CopyImageResponse, SignImageRequest, VerifyImageRequest, VerifyImageResponse,
+};
 use tonic::{Code, Response, Status};
 
 use crate::client::{Client, into_local_response};

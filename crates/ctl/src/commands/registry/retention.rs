@@ -6,9 +6,10 @@ use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
 use swarm_api::duration::parse_with_days;
 use swarm_api::time::{to_proto, to_std};
-use swarm_api::{
-    GetClusterRequest, RegistryRetention, RemoveRetentionRuleRequest, RetentionRule,
-    SetRetentionRuleRequest, SetRetentionScheduleRequest, duration,
+use swarm_api::{RegistryRetention, RetentionRule, duration};
+use swarm_rpc::{
+    GetClusterRequest, RemoveRetentionRuleRequest, SetRetentionRuleRequest,
+    SetRetentionScheduleRequest,
 };
 
 use crate::client::{Client, call};

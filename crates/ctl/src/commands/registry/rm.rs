@@ -2,10 +2,10 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{
+use swarm_reference::ImageRef;
+use swarm_rpc::{
     ListRegistryImagesRequest, RemoveRegistryImageRequest, RemoveRegistryImageResponse,
 };
-use swarm_reference::ImageRef;
 
 use super::ls::SHORT_DIGEST_LEN;
 use crate::client::{Client, call};

@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{RegistryServiceOptions, ServiceSpec};
+use swarm_api::ServiceSpec;
 use swarm_client::rollout::WaitTarget;
+use swarm_rpc::RegistryServiceOptions;
 
 use crate::client::Client;
 use crate::commands::service;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{GetRegistryRequest, GetServiceRequest};
+use swarm_rpc::{GetRegistryRequest, GetServiceRequest};
 
 use crate::client::{Client, call};
 use crate::error::is_not_found;

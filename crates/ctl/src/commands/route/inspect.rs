@@ -2,12 +2,12 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use swarm_api::{
-    CertificateStatus, ListRoutesRequest, ListRoutesResponse, RouteEndpoint, RouteStatus, route,
-};
+use swarm_api::{CertificateStatus, RouteEndpoint, RouteStatus};
 use swarm_docker_types::spec::route::Route;
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::wire::Mirror;
+use swarm_rpc::{ListRoutesRequest, ListRoutesResponse};
+use swarm_spec::route;
 
 use super::{describe_certificate, middleware};
 use crate::client::{Client, call};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{LogOptions, LogSelector};
+use swarm_rpc::{LogOptions, LogSelector};
 
 use crate::client::Client;
 use crate::commands::service::find;

@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::RouteStatus;
 use swarm_api::route::{PROTOCOLS, SCHEMES, name_of};
-use swarm_api::{ListRoutesRequest, RouteStatus};
+use swarm_rpc::ListRoutesRequest;
 
 use super::describe_certificate;
 use crate::client::{Client, call};

@@ -111,7 +111,7 @@ mod tests {
             basic-auth-user=ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=,\
             forward-auth=http://auth/verify?key=hunter2,request-header=x-key:hunter2,\
             response-header=set-cookie:hunter2,response-header=x-frame-options:DENY";
-        let middleware = swarm_api::route::parse(text).unwrap().middleware.unwrap();
+        let middleware = swarm_spec::route::parse(text).unwrap().middleware.unwrap();
         let expected = [
             "allow=10.0.0.0/8",
             "rate-limit=5/1s",

@@ -5,7 +5,8 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Subcommand;
-use swarm_api::{ImportScanDatabaseRequest, ScanDatabase, UpdateScanDatabaseRequest};
+use swarm_api::ScanDatabase;
+use swarm_rpc::{ImportScanDatabaseRequest, UpdateScanDatabaseRequest};
 
 use super::upload::Upload;
 use super::{into_response, status};

@@ -5,11 +5,10 @@ use std::time::SystemTime;
 use anyhow::{Result, ensure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::{
-    ListVulnerabilitiesRequest, ServiceImageScan, VulnerabilityFinding, VulnerabilitySeverity,
-};
+use swarm_api::{ServiceImageScan, VulnerabilityFinding, VulnerabilitySeverity};
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
+use swarm_rpc::ListVulnerabilitiesRequest;
 
 use crate::client::Client;
 use crate::output;

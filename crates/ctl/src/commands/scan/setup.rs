@@ -6,8 +6,8 @@ use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_api::scanner::NO_DATABASE;
-use swarm_api::scanner_tool_source::Source;
-use swarm_api::{ScannerToolSource, SetupScannerRequest};
+use swarm_rpc::scanner_tool_source::Source;
+use swarm_rpc::{ScannerToolSource, SetupScannerRequest};
 
 use super::upload::Upload;
 use super::{db, into_response, status};

@@ -5,12 +5,10 @@ use std::time::SystemTime;
 use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
-use swarm_api::{
-    GetScannerStatusRequest, GetScannerStatusResponse, ScanDatabase, ScannerConfig,
-    ScannerReplicaStatus, ScannerTool,
-};
+use swarm_api::{ScanDatabase, ScannerConfig, ScannerTool};
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
+use swarm_rpc::{GetScannerStatusRequest, GetScannerStatusResponse, ScannerReplicaStatus};
 
 use crate::client::Client;
 use crate::output::listing::{Listing, TableFlags};

@@ -4,8 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use futures::StreamExt;
+use swarm_api::ScannerFile;
 use swarm_api::scanner::CHUNK_SIZE;
-use swarm_api::{ScannerChunk, ScannerFile};
+use swarm_rpc::ScannerChunk;
 use tokio::fs::File;
 use tokio_util::io::ReaderStream;
 

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::EnsureAgeKeyRequest;
+use swarm_rpc::EnsureAgeKeyRequest;
 
 use crate::client::{Client, call};
 use crate::output;

@@ -3,7 +3,8 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::limits::SECRET_SIZE_LIMIT;
-use swarm_api::{Annotations, CreateSecretRequest, Secret, SecretSpec};
+use swarm_api::{Annotations, Secret, SecretSpec};
+use swarm_rpc::CreateSecretRequest;
 
 use super::sops::SopsFlags;
 use crate::client::{Client, call};

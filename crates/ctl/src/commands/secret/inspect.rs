@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::GetSecretRequest;
+use swarm_rpc::GetSecretRequest;
 
 use crate::batch;
 use crate::client::{Client, call};

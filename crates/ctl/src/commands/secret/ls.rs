@@ -1,8 +1,8 @@
 //! `swarmctl secret ls`.
 
 use anyhow::Result;
-use swarm_api::ListSecretsRequest;
-use swarm_api::filter::FilterSet;
+use swarm_rpc::ListSecretsRequest;
+use swarm_spec::filter::FilterSet;
 
 use crate::client::{Client, call};
 use crate::commands::data_object::{LsFlags, rows};

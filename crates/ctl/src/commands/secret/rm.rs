@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::RemoveSecretRequest;
+use swarm_rpc::RemoveSecretRequest;
 
 use crate::batch;
 use crate::client::{Client, call};

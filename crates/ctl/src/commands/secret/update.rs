@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::Secret;
 use swarm_api::limits::SECRET_SIZE_LIMIT;
-use swarm_api::{Secret, UpdateSecretDataRequest};
+use swarm_rpc::UpdateSecretDataRequest;
 
 use super::sops::SopsFlags;
 use crate::client::{Client, call};

@@ -4,10 +4,11 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_api::constraint::Constraint;
 use swarm_api::{
-    Annotations, ContainerSpec, CreateServiceRequest, DnsConfig, GlobalJobMode, GlobalMode, Mount,
-    Placement, ReplicatedJobMode, ReplicatedMode, ServiceSpec, TaskSpec, service_spec,
+    Annotations, ContainerSpec, DnsConfig, GlobalJobMode, GlobalMode, Mount, Placement,
+    ReplicatedJobMode, ReplicatedMode, ServiceSpec, TaskSpec, service_spec,
 };
 use swarm_client::rollout::WaitTarget;
+use swarm_rpc::CreateServiceRequest;
 
 use super::flags::route::parse_routes;
 use super::flags::{SharedFlags, lists};
@@ -48,7 +49,7 @@ pub struct CreateFlags {
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
     /// Add a mount (format: type=volume|bind|tmpfs,source=...,target=...)
-    #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
+    #[arg(long, value_name = "MOUNT", value_parser = swarm_spec::mount::parse_csv)]
     mount: Vec<Mount>,
     /// Network attachments (format: NAME or name=...,alias=...,ip=...,ip6=...)
     #[arg(long, value_name = "NETWORK")]
@@ -161,7 +162,7 @@ impl CreateFlags {
         for flag in &self.generic_resource {
             let reservations =
                 task.resources.get_or_insert_default().reservations.get_or_insert_default();
-            reservations.generic.push(swarm_api::resource::parse_generic(flag)?);
+            reservations.generic.push(swarm_spec::resource::parse_generic(flag)?);
         }
         Ok(task)
     }

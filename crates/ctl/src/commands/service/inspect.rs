@@ -6,9 +6,10 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::object::Stored;
 use swarm_api::{
-    CanaryStatus, ContainerSpec, GetCanaryRequest, LbPolicy, ListNetworksRequest, PublishMode,
-    Resources, Service, TaskSpec, UpdateConfig, UpdateState,
+    CanaryStatus, ContainerSpec, LbPolicy, PublishMode, Resources, Service, TaskSpec, UpdateConfig,
+    UpdateState,
 };
+use swarm_rpc::{GetCanaryRequest, ListNetworksRequest};
 
 use swarm_docker_types::display::{capitalize, mode};
 use swarm_docker_types::service::{run_state, update_state};

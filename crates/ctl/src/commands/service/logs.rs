@@ -11,7 +11,8 @@ use std::time::SystemTime;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{GetTaskRequest, LogOptions, LogSelector, Service, TaskSpec};
+use swarm_api::{Service, TaskSpec};
+use swarm_rpc::{GetTaskRequest, LogOptions, LogSelector};
 
 use super::find;
 use crate::client::{Client, call};

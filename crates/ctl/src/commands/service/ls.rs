@@ -2,10 +2,11 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::object::Stored;
-use swarm_api::{ListServicesRequest, Service, ServiceCounts, ServiceSpec};
+use swarm_api::{Service, ServiceCounts, ServiceSpec};
 use swarm_docker_types::display::{mode, ports, without_digest};
+use swarm_rpc::ListServicesRequest;
+use swarm_spec::filter::{Filter, FilterSet};
 
 use crate::client::{Client, call};
 use crate::input::filter::FilterKeys;

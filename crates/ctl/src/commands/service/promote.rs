@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::PromoteServiceRequest;
 use swarm_client::rollout::WaitTarget;
+use swarm_rpc::PromoteServiceRequest;
 
 use super::find;
 use crate::client::{Client, call};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::ListTasksRequest;
+use swarm_rpc::ListTasksRequest;
 
 use super::find;
 use crate::client::Client;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::RemoveServiceRequest;
+use swarm_rpc::RemoveServiceRequest;
 
 use crate::batch;
 use crate::client::{Client, call};

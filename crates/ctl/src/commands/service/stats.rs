@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::ListServicesRequest;
+use swarm_rpc::ListServicesRequest;
 
 use super::find;
 use super::ls::format_replicas;

@@ -3,12 +3,10 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::constraint::Constraint;
-use swarm_api::{
-    ContainerSpec, DnsConfig, GetNetworkRequest, Mount, Placement, RegistryAuth, ServiceSpec,
-    TaskSpec,
-};
+use swarm_api::{ContainerSpec, DnsConfig, Mount, Placement, RegistryAuth, ServiceSpec, TaskSpec};
 use swarm_client::operation::{ServiceUpdate, rollback_request, update_request};
 use swarm_client::rollout::WaitTarget;
+use swarm_rpc::GetNetworkRequest;
 
 use super::create::check_unique_targets;
 use super::flags::route::RouteFlags;
@@ -70,7 +68,7 @@ struct CommonListFlags {
     #[arg(long, value_name = "KEY")]
     env_rm: Vec<String>,
     /// Add or replace a mount
-    #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
+    #[arg(long, value_name = "MOUNT", value_parser = swarm_spec::mount::parse_csv)]
     mount_add: Vec<Mount>,
     /// Remove the mount at a target path
     #[arg(long, value_name = "TARGET")]
@@ -246,7 +244,7 @@ impl AdvancedListFlags {
         let reservations =
             task.resources.get_or_insert_default().reservations.get_or_insert_default();
         for flag in &self.generic_resource_add {
-            let new = swarm_api::resource::parse_generic(flag)?;
+            let new = swarm_spec::resource::parse_generic(flag)?;
             reservations.generic.retain(|old| old.kind != new.kind);
             reservations.generic.push(new);
         }

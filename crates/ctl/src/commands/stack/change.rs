@@ -2,9 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{AppliedService, ChangeAction, Kind, ObjectChange, StackResult};
+use swarm_api::{ChangeAction, Kind, ObjectChange};
 use swarm_client::rollout::WaitTarget;
 use swarm_client::stack::StackChange;
+use swarm_rpc::{AppliedService, StackResult};
 
 use super::diff::format_changes;
 use crate::client::Client;

@@ -2,12 +2,12 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
-use swarm_api::ApplyStackRequest;
 use swarm_client::build::LocalContexts;
 use swarm_client::deploy::{
     DeployError, Pipeline, Prepared, ResolveImage, ServiceBuild, StackBuilds,
 };
 use swarm_client::stack::StackChange;
+use swarm_rpc::ApplyStackRequest;
 use swarm_stack_source::ConvertedStack;
 use swarm_stack_source::convert::from_stack;
 

@@ -3,7 +3,8 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::sanitize::escape_single_line;
-use swarm_api::{ChangeAction, DiffStackRequest, ObjectChange};
+use swarm_api::{ChangeAction, ObjectChange};
+use swarm_rpc::DiffStackRequest;
 
 use super::revision_parser;
 use crate::client::{Client, call};

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use swarm_api::{FollowSpec, FollowStackRequest, GrantKind, time};
+use swarm_api::{FollowSpec, GrantKind, time};
+use swarm_rpc::FollowStackRequest;
 
 use super::sync::WaitFlags;
 use super::validate_name;

@@ -4,9 +4,10 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::StackRevision;
 use swarm_api::gitops::short_commit;
-use swarm_api::{GetStackRequest, StackRevision};
 use swarm_docker_types::display::format_ago;
+use swarm_rpc::GetStackRequest;
 
 use crate::client::{Client, call};
 use crate::output;

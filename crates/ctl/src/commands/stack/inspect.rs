@@ -5,8 +5,9 @@ mod follow;
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
-use swarm_api::{ComposeFile, GetStackRequest, GetStackResponse};
+use swarm_api::ComposeFile;
 use swarm_docker_types::time::rfc3339;
+use swarm_rpc::{GetStackRequest, GetStackResponse};
 
 use self::follow::FollowDetails;
 use super::revision_parser;

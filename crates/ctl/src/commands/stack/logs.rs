@@ -5,9 +5,10 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{LogSelector, Service, stack};
+use swarm_api::{Service, stack};
 use swarm_client::Connection;
 use swarm_client::cache::{Cache, Selection, Subscription};
+use swarm_rpc::LogSelector;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::gitops::short_commit;
-use swarm_api::{ListStacksRequest, StackSummary};
+use swarm_rpc::{ListStacksRequest, StackSummary};
 
 use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;

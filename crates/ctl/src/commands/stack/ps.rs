@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::ListTasksRequest;
+use swarm_rpc::ListTasksRequest;
 
 use super::{list_stack_services, validate_name};
 use crate::client::Client;

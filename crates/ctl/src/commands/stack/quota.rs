@@ -3,10 +3,9 @@
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
 use swarm_api::quota::{Resource, UNLIMITED};
-use swarm_api::{
-    ListStackQuotasRequest, RemoveStackQuotaRequest, SetStackQuotaRequest, StackQuota,
-    StackQuotaStatus, resource, size,
-};
+use swarm_api::{StackQuota, StackQuotaStatus, size};
+use swarm_rpc::{ListStackQuotasRequest, RemoveStackQuotaRequest, SetStackQuotaRequest};
+use swarm_spec::resource;
 
 use super::validate_name;
 use crate::client::{Client, call};

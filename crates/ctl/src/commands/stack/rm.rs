@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow, bail};
 use clap::Args;
-use swarm_api::{ListNodesRequest, ListTasksRequest, RemoveStackRequest, Task, time};
+use swarm_api::{Task, time};
+use swarm_rpc::{ListNodesRequest, ListTasksRequest, RemoveStackRequest};
 use tokio::time::{Instant, sleep};
 
 use super::change::format_action;

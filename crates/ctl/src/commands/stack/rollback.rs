@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::RollbackStackRequest;
 use swarm_client::stack::StackChange;
+use swarm_rpc::RollbackStackRequest;
 
 use super::change::ChangeFlags;
 use super::revision_parser;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::filter::Filter;
+use swarm_spec::filter::Filter;
 
 use super::{list_stack_services, stack_name, validate_name};
 use crate::client::Client;

@@ -5,12 +5,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_api::gitops::short_commit;
-use swarm_api::{
-    FollowResponse, FollowStatus, GetStackRequest, Kind, ResumeStackRequest, Service,
-    SuspendStackRequest, SyncStackRequest, SyncState, UnfollowStackRequest, WatchRequest,
-};
+use swarm_api::{FollowStatus, Kind, Service, SyncState};
 use swarm_client::rollout::WaitTarget;
 use swarm_client::watch::{Watch, select_all};
+use swarm_rpc::{
+    FollowResponse, GetStackRequest, ResumeStackRequest, SuspendStackRequest, SyncStackRequest,
+    UnfollowStackRequest, WatchRequest,
+};
 use tokio::time::{sleep, timeout};
 
 use super::list_stack_services;

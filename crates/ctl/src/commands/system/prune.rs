@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::filter::{Filter, FilterSet};
 use swarm_api::size::format_decimal;
+use swarm_spec::filter::{Filter, FilterSet};
 
 use super::NodeFlag;
 use crate::client::Client;

@@ -5,7 +5,7 @@ mod ls;
 
 use anyhow::{Context, Result};
 use clap::{ArgAction, Args, Subcommand};
-use swarm_api::{ListTrustKeysRequest, RemoveTrustKeyRequest, UpdateTrustKeyRequest};
+use swarm_rpc::{ListTrustKeysRequest, RemoveTrustKeyRequest, UpdateTrustKeyRequest};
 
 use crate::client::{Client, call};
 use crate::{batch, output};

@@ -6,7 +6,7 @@ mod test;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use swarm_api::RemoveTrustRuleRequest;
+use swarm_rpc::RemoveTrustRuleRequest;
 
 use crate::client::{Client, call};
 use crate::{batch, output};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{GetTrustStatusRequest, WorkloadViolation};
+use swarm_rpc::{GetTrustStatusRequest, WorkloadViolation};
 
 use crate::client::{Client, call};
 use crate::output::listing::{Column, ListFlags, Listing};

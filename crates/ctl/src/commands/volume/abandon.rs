@@ -6,8 +6,8 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_api::size::format_decimal;
-use swarm_api::{AbandonVolumeRequest, VolumeSummary};
 use swarm_docker_types::display::format_ago;
+use swarm_rpc::{AbandonVolumeRequest, VolumeSummary};
 
 use super::lookup::find_managed;
 use crate::client::{Client, call};

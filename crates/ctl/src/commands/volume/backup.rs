@@ -3,8 +3,9 @@
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use swarm_api::id;
 use swarm_api::size::format_decimal;
-use swarm_api::{BackupVolumeRequest, id};
+use swarm_rpc::BackupVolumeRequest;
 
 use super::TargetFlag;
 use super::operation::{DetachFlag, Outcome};

@@ -4,8 +4,9 @@ use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_api::size::format_decimal;
-use swarm_api::{Backup, ListBackupsRequest, id};
+use swarm_api::{Backup, id};
 use swarm_docker_types::time::rfc3339;
+use swarm_rpc::ListBackupsRequest;
 
 use super::TargetFlag;
 use crate::client::{Client, call};

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::CancelVolumeOperationRequest;
+use swarm_rpc::CancelVolumeOperationRequest;
 
 use crate::client::{Client, call};
 use crate::output;

@@ -4,10 +4,11 @@ use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::Value;
-use swarm_api::{BackupStatus, RetainedCopy, Volume, VolumeOperation, VolumeSummary};
+use swarm_api::{BackupStatus, RetainedCopy, Volume, VolumeOperation};
 use swarm_client::engine::{Engine, EngineError, api_path};
 use swarm_client::volume::phase_name;
 use swarm_docker_types::time::rfc3339;
+use swarm_rpc::VolumeSummary;
 
 use super::backups;
 use super::lookup::{ClusterVolumes, OnWorker, to_docker_volume};

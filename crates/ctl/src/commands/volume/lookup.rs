@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use swarm_api::object::Stored;
-use swarm_api::{
-    Filters, InfoResponse, ListServicesRequest, ListVolumesRequest, LocalState, Service,
-    VolumeSummary,
-};
+use swarm_api::{Filters, Service};
 use swarm_client::CallError;
 use swarm_client::engine::Engine;
 use swarm_docker_types::volume::Volume;
+use swarm_rpc::{InfoResponse, ListServicesRequest, ListVolumesRequest, LocalState, VolumeSummary};
 
 use crate::client::{Client, call};
 use crate::output;

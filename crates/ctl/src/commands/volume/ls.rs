@@ -6,9 +6,9 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::filter::{BOOL_VALUES, Filter, FilterSet};
 use swarm_client::engine::Engine;
 use swarm_docker_types::volume::{Volume, VolumeList};
+use swarm_spec::filter::{BOOL_VALUES, Filter, FilterSet};
 
 use super::lookup::{ClusterVolumes, OnWorker};
 use crate::client::Client;

@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::MoveVolumeRequest;
 use swarm_api::size::parse_ram;
+use swarm_rpc::MoveVolumeRequest;
 
 use super::operation::DetachFlag;
 use crate::client::{Client, call};

@@ -9,10 +9,11 @@ use clap::Args;
 use swarm_api::object::Stored;
 use swarm_api::{
     Backup, BackupConsistency, Service, UpdateState, VolumeOperation, VolumeOperationKind,
-    VolumeOperationResponse, VolumePhase,
+    VolumePhase,
 };
 use swarm_client::rollout::WaitTarget;
 use swarm_client::volume::describe_result;
+use swarm_rpc::VolumeOperationResponse;
 use tokio::time::sleep;
 
 use super::lookup::{find_managed, find_services};

@@ -5,7 +5,8 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::{BackupConsistency, RestoreVolumeRequest, id};
+use swarm_api::{BackupConsistency, id};
+use swarm_rpc::RestoreVolumeRequest;
 
 use super::TargetFlag;
 use super::operation::{DetachFlag, Outcome};

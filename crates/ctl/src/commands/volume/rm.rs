@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::RemoveVolumeRequest;
 use swarm_client::engine::{Engine, api_path};
 use swarm_docker_types::volume::Volume;
+use swarm_rpc::RemoveVolumeRequest;
 use tokio::time::{sleep, timeout};
 
 use super::lookup::{ClusterVolumes, OnWorker};

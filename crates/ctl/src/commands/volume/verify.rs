@@ -3,7 +3,8 @@
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::{VerifyVolumeRequest, id};
+use swarm_api::id;
+use swarm_rpc::VerifyVolumeRequest;
 
 use super::TargetFlag;
 use super::operation::{DetachFlag, Outcome};

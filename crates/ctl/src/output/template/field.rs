@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use swarm_api::template::{Cause, Value};
+use swarm_template::{Cause, Value};
 
 use super::DataKind;
 

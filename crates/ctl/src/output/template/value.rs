@@ -1,7 +1,7 @@
 //! Conversion from JSON to template values.
 
 use serde_json::Value as Json;
-use swarm_api::template::Value;
+use swarm_template::Value;
 
 /// Row field that contains the labels as a map. Templates access them with `.Label "k"`.
 pub const LABELS_FIELD: &str = "_Labels";

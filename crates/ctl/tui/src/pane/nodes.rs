@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Node, NodeAvailability, UsageSample};
+use swarm_api::{Node, NodeAvailability};
 use swarm_docker_types::display::capitalize;
 use swarm_docker_types::display::manager_status;
 use swarm_docker_types::node::{availability, state as state_name};
+use swarm_rpc::UsageSample;
 
 use super::percent_cell;
 use crate::state::State;

@@ -1,9 +1,9 @@
 //! Parses the entries of `Mounts`.
 
-use swarm_api::mount::{check_options, check_subpath, check_tmpfs_option};
 use swarm_docker_types::spec::mount as docker;
 use swarm_docker_types::wire::Mirror;
 use swarm_engine::{Mount, MountKind, MountOptions, Propagation};
+use swarm_spec::mount::{check_options, check_subpath, check_tmpfs_option};
 
 use super::{parse_absolute, parse_target};
 use crate::error::{Error, Result};

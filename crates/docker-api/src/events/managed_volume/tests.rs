@@ -1,8 +1,9 @@
 //! Tests for the conversion of store changes to volume events.
 
 use swarm_api::{
-    Annotations, ContainerSpec, NodeState, NodeStatus, ServiceSpec, TaskStatus, VolumePhase, mount,
+    Annotations, ContainerSpec, NodeState, NodeStatus, ServiceSpec, TaskStatus, VolumePhase,
 };
+use swarm_spec::mount;
 
 use super::*;
 

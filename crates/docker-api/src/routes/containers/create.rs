@@ -4,12 +4,13 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
+use swarm_api::FirewallBlock;
 use swarm_api::object::Stored;
-use swarm_api::{FirewallBlock, GetNetworkRequest};
 use swarm_client::call;
 use swarm_docker_types::container::CreateResponse;
 use swarm_engine::EngineError;
 use swarm_image::{ImageError, Platform};
+use swarm_rpc::GetNetworkRequest;
 use swarm_standalone::host_config::{ContainerSettings, Endpoint, NetworkMode};
 
 use super::{limits, mounts};

@@ -6,11 +6,11 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::filter::FilterSet;
 use swarm_api::time::unix_nanos;
 use swarm_docker_types::container::{PruneReport, UpdateResponse};
 use swarm_docker_types::non_empty;
 use swarm_engine::{ContainerState, Phase, RemoveVolumes, TerminalSize, parse_signal};
+use swarm_spec::filter::FilterSet;
 use swarm_standalone::ContainersError;
 use swarm_standalone::host_config::ContainerSettings;
 

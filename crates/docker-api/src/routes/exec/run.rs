@@ -8,10 +8,10 @@ use axum::response::Response;
 use futures::stream;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use swarm_api::detach_keys::DetachKeys;
 use swarm_engine::{
     EngineError, LogStream, Session, SessionEvent, SessionInput, StreamOptions, TerminalSize,
 };
+use swarm_spec::detach_keys::DetachKeys;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, split};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;

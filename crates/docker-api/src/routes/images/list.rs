@@ -5,12 +5,12 @@ use std::cmp::Reverse;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Json;
-use swarm_api::filter::{BOOL_VALUES, FilterSet, is_true};
 use swarm_api::time::to_nanos;
 use swarm_docker_types::{image, non_empty};
 use swarm_dockerfile::Glob;
 use swarm_image::ImageSummary;
 use swarm_reference::strip_tag;
+use swarm_spec::filter::{BOOL_VALUES, FilterSet, is_true};
 
 use super::{find, usage};
 use crate::api::Api;

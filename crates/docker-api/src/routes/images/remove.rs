@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use axum::extract::State;
 use axum::response::Json;
-use swarm_api::filter::{BOOL_VALUES, is_true};
 use swarm_docker_types::image::{PruneReport, Removal};
 use swarm_docker_types::non_empty;
 use swarm_engine::{ContainerState, Phase};
 use swarm_image::{ImageError, ImageSummary, ImageUser, Removed};
 use swarm_reference::ImageRef;
+use swarm_spec::filter::{BOOL_VALUES, is_true};
 
 use super::list::created_nanos;
 use super::{emit_event, find, map_not_found, platform};

@@ -6,11 +6,10 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
-use swarm_api::{
-    ConnectTaskRequest, DisconnectTaskRequest, GetTaskRequest, Network, TASK_LABEL, Task,
-};
+use swarm_api::{Network, TASK_LABEL, Task};
 use swarm_client::call;
 use swarm_engine::{Owner, Phase};
+use swarm_rpc::{ConnectTaskRequest, DisconnectTaskRequest, GetTaskRequest};
 use swarm_standalone::host_config::Endpoint;
 use tokio::time::{Instant, sleep};
 

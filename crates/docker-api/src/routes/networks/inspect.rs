@@ -5,12 +5,12 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Json;
 use swarm_api::name::is_predefined_network;
-use swarm_api::{
-    DiagnoseNetworksRequest, InfoRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
-    Network, Node,
-};
+use swarm_api::{Network, Node};
 use swarm_client::{CallError, call};
 use swarm_docker_types::network::{Members, NetworkInspect, containers, peers};
+use swarm_rpc::{
+    DiagnoseNetworksRequest, InfoRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
+};
 
 use super::lookup::find;
 use super::{local, predefined};

@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
+use swarm_api::Network;
 use swarm_api::object::Stored;
-use swarm_api::{
-    GetNetworkRequest, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
-    ListTasksRequest, Network,
-};
 use swarm_client::{CallError, call};
+use swarm_rpc::{
+    GetNetworkRequest, ListNetworksRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
+};
 use tonic::Code;
 
 use super::local;

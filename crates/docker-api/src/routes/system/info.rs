@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
 use swarm_api::time::timestamp;
-use swarm_api::{GetClusterRequest, InfoResponse, ListNodesRequest, NodeDescription, NodeRole};
+use swarm_api::{NodeDescription, NodeRole};
 use swarm_client::call;
 use swarm_docker_types::non_empty;
 use swarm_docker_types::system::info::{
@@ -17,6 +17,7 @@ use swarm_docker_types::system::info::{
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::wire::Mirror;
 use swarm_engine::{Phase, cdi, cgroup};
+use swarm_rpc::{GetClusterRequest, InfoResponse, ListNodesRequest};
 
 use super::{fetch_membership, is_manager};
 use crate::api::{Api, SystemInfo};

@@ -6,8 +6,8 @@ use std::io::{self, Write};
 
 use flate2::write::{GzEncoder, ZlibEncoder};
 use serde::Serialize;
-use swarm_api::log_driver::destination::Compression;
 use swarm_engine::LogLine;
+use swarm_spec::log_driver::destination::Compression;
 
 use super::{Encoder, Payload, severity, timestamp};
 use crate::origin::Origin;

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use jiff::tz::TimeZone;
-use swarm_api::log_driver::destination::SyslogFormat;
 use swarm_engine::LogLine;
+use swarm_spec::log_driver::destination::SyslogFormat;
 
 use super::{Encoder, Payload, severity, timestamp};
 use crate::origin::Origin;

@@ -1,8 +1,8 @@
 use std::io::Read;
 
-use swarm_api::log_driver::destination::{Compression, SyslogFormat};
 use swarm_engine::LogConfig;
 use swarm_engine::log::MAX_PAYLOAD_SIZE;
+use swarm_spec::log_driver::destination::{Compression, SyslogFormat};
 
 use super::*;
 use crate::origin::Origin;

@@ -11,7 +11,6 @@ use prost_types::Timestamp;
 use swarm_api::VolumeOperationKind as Kind;
 use swarm_api::object::Stored;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
-use swarm_api::volume::policy::BackupPolicy;
 use swarm_api::{BackupStatus, Schedule, Service, Volume, VolumeCondition, VolumePhase};
 use swarm_control::volume::operation;
 use swarm_control::volume::users::VolumeUsers;
@@ -19,6 +18,7 @@ use swarm_identity::backup_target;
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_orchestrator::cron::CronSchedule;
 use swarm_raft_store::View;
+use swarm_spec::volume::policy::BackupPolicy;
 
 use crate::volume_backup::DeclaredPolicy;
 

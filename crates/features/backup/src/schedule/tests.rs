@@ -7,6 +7,7 @@ use swarm_api::*;
 use swarm_control::volume::health;
 use swarm_controller::changes::wait_for_change;
 use swarm_orchestrator::testing::{World, annotations, task_template};
+use swarm_spec::mount;
 use tokio_util::sync::CancellationToken;
 
 use super::plan::{MAX_OPERATIONS_PER_NODE, RETRY_DELAYS};

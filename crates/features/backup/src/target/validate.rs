@@ -1,8 +1,8 @@
 //! Validation of backup targets and their credentials.
 
 use swarm_access::error::ApiError;
-use swarm_api::backup::Location;
 use swarm_api::{BackupCredentials, BackupTarget, name};
+use swarm_spec::backup::Location;
 
 /// Maximum length of a region, in bytes.
 const MAX_REGION_LEN: usize = 64;

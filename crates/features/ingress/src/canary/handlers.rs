@@ -1,10 +1,11 @@
 //! Canary release handlers: the live comparison and the manual promotion.
 
 use swarm_access::error::ApiError;
-use swarm_api::{
-    GetCanaryRequest, GetCanaryResponse, PromoteServiceRequest, PromoteServiceResponse, Service,
-};
+use swarm_api::Service;
 use swarm_control::context::ControlContext;
+use swarm_rpc::{
+    GetCanaryRequest, GetCanaryResponse, PromoteServiceRequest, PromoteServiceResponse,
+};
 
 use super::CanaryStatuses;
 

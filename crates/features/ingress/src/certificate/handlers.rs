@@ -6,10 +6,10 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::time::{nanos, to_nanos};
-use swarm_api::*;
 use swarm_control::context::ControlContext;
 use swarm_control::redact;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
 
 pub(crate) async fn list(
     context: &ControlContext,

@@ -4,10 +4,11 @@ use std::cell::LazyCell;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::route::{AuthResolver, effective_routes, htpasswd};
+use swarm_api::route::effective_routes;
 use swarm_api::{ApiClient, HttpRoute, Secret, Service};
 use swarm_control::operator::check_readable;
 use swarm_raft_store::{Transaction, View};
+use swarm_spec::route::{AuthResolver, htpasswd};
 
 use super::Locate;
 

@@ -6,7 +6,7 @@ fn canary_spec(image: &str, replicas: u64) -> ServiceSpec {
     let mut spec = spec("web");
     spec.task.as_mut().unwrap().container.as_mut().unwrap().image = image.into();
     spec.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
-    spec.routes = vec![swarm_api::route::parse("web.example.com:80").unwrap()];
+    spec.routes = vec![swarm_spec::route::parse("web.example.com:80").unwrap()];
     spec.canary = Some(CanaryConfig::default());
     spec
 }

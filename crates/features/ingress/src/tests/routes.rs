@@ -1,7 +1,8 @@
 //! Admission of HTTP routes.
 
-use swarm_api::route::{effective_routes, parse};
+use swarm_api::route::effective_routes;
 use swarm_problem::Check;
+use swarm_spec::route::parse;
 
 use super::*;
 

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use swarm_access::audit::Recorder;
 use swarm_access::error::ApiError;
-use swarm_api::audit::OUTCOME_DONE;
 use swarm_api::time::{from_nanos, nanos, to_nanos};
 use swarm_api::{
-    AuditEvent, Cluster, ExpireImagesRequest, Node, RegistryCollection, RegistryGarbage,
-    RegistryRetention, sanitize,
+    AuditEvent, Cluster, Node, RegistryCollection, RegistryGarbage, RegistryRetention, sanitize,
 };
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Transaction, View};
+use swarm_rpc::ExpireImagesRequest;
+use swarm_rpc::audit::OUTCOME_DONE;
 
 use super::storage::Storage;
 

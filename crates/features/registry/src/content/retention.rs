@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::registry_content::{ANY_REPOSITORY, normalize_prefix};
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::Transaction;
 use swarm_reference::ImageRef;
+use swarm_rpc::prelude::*;
 
 /// Maximum number of rules.
 const MAX_RULES: usize = 100;

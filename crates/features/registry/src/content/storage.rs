@@ -4,11 +4,12 @@ use swarm_access::error::ApiError;
 use swarm_access::error::status_cause;
 use swarm_api::object::Stored;
 use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
-use swarm_api::registry_storage_client::RegistryStorageClient;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
-use swarm_api::{Node, NodeState, RegistryStorageRequest, Service, Task, TaskState};
+use swarm_api::{Node, NodeState, Service, Task, TaskState};
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::View;
+use swarm_rpc::RegistryStorageRequest;
+use swarm_rpc::registry_storage_client::RegistryStorageClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 

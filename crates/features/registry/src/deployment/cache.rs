@@ -2,8 +2,8 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::stack::REGISTRY_CACHE_PREFIX;
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
+use swarm_rpc::prelude::*;
 
 use super::instance::{self, Instance};
 use super::{files, hosts, service_spec};

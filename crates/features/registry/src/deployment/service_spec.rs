@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_api::service_spec::Mode;
 use swarm_api::stack::REGISTRY_LABEL;
-use swarm_api::*;
+use swarm_rpc::prelude::*;
 
 use super::files::{self, CONTAINER_PORT};
 

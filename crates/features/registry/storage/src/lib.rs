@@ -21,10 +21,8 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use swarm_api::registry_content::rule_for;
-use swarm_api::{
-    ListRegistryImagesResponse, RegistryGarbage, RegistryImageName, RegistryImageUse,
-    RemoveRegistryImageResponse, RetentionRule, SweepResponse,
-};
+use swarm_api::{RegistryGarbage, RegistryImageName, RegistryImageUse, RetentionRule};
+use swarm_rpc::{ListRegistryImagesResponse, RemoveRegistryImageResponse, SweepResponse};
 
 use self::error::Result;
 pub use self::error::StorageError;

@@ -6,7 +6,8 @@
 use std::collections::HashSet;
 use std::time::SystemTime;
 
-use swarm_api::{RegistryImageName, RegistryImageUse, SweepResponse};
+use swarm_api::{RegistryImageName, RegistryImageUse};
+use swarm_rpc::SweepResponse;
 
 use crate::error::Result;
 use crate::files::Files;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use swarm_api::scanner::{GRYPE, MAX_SBOM_SIZE, SYFT};
-use swarm_api::{ScanImageResponse, ScanOutput, ScanReport, ScannerConfig};
+use swarm_api::{ScanReport, ScannerConfig};
+use swarm_rpc::{ScanImageResponse, ScanOutput};
 use tokio::task::spawn_blocking;
 
 use crate::container::{Command, WORK_DIR};

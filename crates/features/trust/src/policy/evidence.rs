@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::image_query::ImageQuery;
 use swarm_control::operator;
 use swarm_control::service::image_access::image_rule;
 use swarm_reference::ImageRef;
+use swarm_rpc::prelude::*;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use swarm_access::error::status_cause;
-use swarm_api::peer_client::PeerClient;
 use swarm_api::sanitize::escape_single_line;
-use swarm_api::workload_violation::Kind;
-use swarm_api::*;
 use swarm_control::context::ControlContext;
+use swarm_rpc::peer_client::PeerClient;
+use swarm_rpc::prelude::*;
+use swarm_rpc::workload_violation::Kind;
 use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Response, Status};

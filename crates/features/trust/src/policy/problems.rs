@@ -1,10 +1,11 @@
 //! Reports the workloads that violate the trust policy. This calls nodes and registries.
 
 use futures::future::BoxFuture;
-use swarm_api::{GetTrustStatusRequest, Node, TrustMode, WorkloadViolation};
+use swarm_api::{Node, TrustMode};
 use swarm_control::ControlContext;
 use swarm_problem::{Kind, Object, Probe, Report, Severity};
 use swarm_raft_store::View;
+use swarm_rpc::{GetTrustStatusRequest, WorkloadViolation};
 
 use super::status;
 use crate::admission::Admission;

@@ -7,11 +7,11 @@ use futures::{StreamExt, stream};
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::trust::{Evaluator, Violation, ViolationReason};
-use swarm_api::workload_violation::Kind;
-use swarm_api::*;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::image_query::ImageQuery;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
+use swarm_rpc::workload_violation::Kind;
 use tokio::time::{Instant, timeout_at};
 
 use super::nodes;

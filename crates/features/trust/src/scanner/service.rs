@@ -7,12 +7,13 @@ use std::io;
 use futures::{StreamExt, TryStreamExt};
 use swarm_access::error::ApiError;
 use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
-use swarm_api::scanner_control_server::ScannerControl;
-use swarm_api::*;
 use swarm_ca::Caller;
 use swarm_control::context::ControlContext;
 use swarm_raft_store::View;
 use swarm_reference::{ImageRef, is_image_id};
+use swarm_rpc::audit;
+use swarm_rpc::prelude::*;
+use swarm_rpc::scanner_control_server::ScannerControl;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 

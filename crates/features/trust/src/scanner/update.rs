@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::scanner::NOT_SET_UP;
-use swarm_api::{Cluster, ScanDatabase, ScannerConfig, UpdateScanDatabaseResponse, time};
+use swarm_api::{Cluster, ScanDatabase, ScannerConfig, time};
 use swarm_controller::changes::affects;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Transaction, View};
+use swarm_rpc::UpdateScanDatabaseResponse;
 
 use super::{ClusterScanner, stored_config};
 

@@ -162,7 +162,7 @@ async fn stopped_service_cannot_be_started_with_an_unsigned_image() {
     let error = update(&fixture.root, |spec| spec.mode = mode(1)).await.unwrap_err();
     assert!(error.contains(NOT_SIGNED), "{error}");
     let wake_on_request = |spec: &mut ServiceSpec| {
-        spec.routes = vec![swarm_api::route::parse("web.example.com:80").unwrap()];
+        spec.routes = vec![swarm_spec::route::parse("web.example.com:80").unwrap()];
         let autoscale = spec.autoscale.get_or_insert_default();
         (autoscale.max, autoscale.requests_per_second) = (2, 10);
     };
@@ -252,7 +252,7 @@ async fn unauthorized_request_does_not_reach_the_registry() {
 async fn canary_release_of_a_service_that_predates_its_rule_can_be_aborted() {
     let fixture = Fixture::without_rules().await;
     let (root, mut stack) = (&fixture.root, shop_running(&pinned("1", 'c')));
-    web(&mut stack).routes = vec![swarm_api::route::parse("web.example.com:80").unwrap()];
+    web(&mut stack).routes = vec![swarm_spec::route::parse("web.example.com:80").unwrap()];
     web(&mut stack).canary = Some(CanaryConfig::default());
     deploy(root, stack).await.unwrap();
     fixture.set_policy(|_| {}).await;
@@ -267,7 +267,7 @@ async fn canary_release_of_a_service_that_predates_its_rule_can_be_aborted() {
 async fn stopped_canary_release_does_not_restart_an_unsigned_stable_version() {
     let fixture = Fixture::without_rules().await;
     let (root, mut stack) = (&fixture.root, shop_running(&pinned("1", 'c')));
-    web(&mut stack).routes = vec![swarm_api::route::parse("web.example.com:80").unwrap()];
+    web(&mut stack).routes = vec![swarm_spec::route::parse("web.example.com:80").unwrap()];
     web(&mut stack).canary = Some(CanaryConfig::default());
     deploy(root, stack).await.unwrap();
     fixture.set_policy(|_| {}).await;

@@ -1,10 +1,10 @@
 //! The audit event of one gRPC call, from the request to the response. Managers and node-local services both use it.
 
-use swarm_api::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN, ObjectName};
 use swarm_api::time::from_nanos;
 use swarm_api::{AuditEvent, Node};
 use swarm_ca::Caller;
 use swarm_raft_store::View;
+use swarm_rpc::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN, ObjectName};
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Status};
 

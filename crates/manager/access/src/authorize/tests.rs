@@ -92,9 +92,9 @@ fn every_rpc_has_rule_and_mutations_are_audited() {
         Subscribe Info Check Resolve Diff Verify Scan Await";
     // Unlike `TestNotificationTarget`, it sends nothing.
     const DRY_RUN: &str = "TestTrustPolicy";
-    let calls = swarm_api::rpc::methods();
+    let calls = swarm_rpc::schema::methods();
     assert!(calls.iter().any(|rpc| rpc.path == "/swarm.v1.Images/CreateManifestList"));
-    for &swarm_api::rpc::Method { path, role: required, effect, .. } in calls {
+    for &swarm_rpc::schema::Method { path, role: required, effect, .. } in calls {
         let method = path.rsplit('/').next().unwrap();
         let is_plausible = match effect {
             Effect::Audited | Effect::AuditedBeforeCall => true,

@@ -1,4 +1,4 @@
-//! Reads served from a follower's local replica. Clients that poll frequently opt in; see [`swarm_api::replica_read`].
+//! Reads served from a follower's local replica. Clients that poll frequently opt in; see [`swarm_rpc::replica_read`].
 //!
 //! Writes through this manager are visible to later reads: every leader response includes the store version, and a read
 //! waits until the local replica reaches it.
@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use http::{HeaderValue, Request, Response};
 use swarm_api::ManagerStatus;
-use swarm_api::replica_read::{OPT_IN_HEADER, STORE_VERSION_HEADER};
-use swarm_api::rpc::ReadKind;
 use swarm_raft_store::{Member, Store};
+use swarm_rpc::replica_read::{OPT_IN_HEADER, STORE_VERSION_HEADER};
+use swarm_rpc::schema::ReadKind;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -121,5 +121,5 @@ pub fn read_kind<B>(request: &Request<B>) -> Option<ReadKind> {
     if !request.headers().contains_key(OPT_IN_HEADER) {
         return None;
     }
-    swarm_api::rpc::method(request.uri().path())?.replica_read
+    swarm_rpc::schema::method(request.uri().path())?.replica_read
 }

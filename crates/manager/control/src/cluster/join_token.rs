@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::time::{timestamp, to_std};
-use swarm_api::*;
 use swarm_ca::JoinToken;
 use swarm_identity::temporary_token::is_expired;
+use swarm_rpc::prelude::*;
 
 use crate::context::{ControlContext, stored_cluster};
 

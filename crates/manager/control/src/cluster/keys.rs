@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::time::to_std;
-use swarm_api::*;
 use swarm_ca::{CaError, RecoveryKey, UnlockKey};
+use swarm_rpc::prelude::*;
 
 use crate::context::{ControlContext, stored_cluster};
 

@@ -1,7 +1,8 @@
 //! Validation of the cluster's log settings.
 
 use swarm_access::error::ApiError;
-use swarm_api::{ClusterSpec, log_driver};
+use swarm_api::ClusterSpec;
+use swarm_spec::log_driver;
 
 /// Returns `spec` with the credentials that were redacted when the caller read it, and validates its log settings.
 pub(super) fn resolve(

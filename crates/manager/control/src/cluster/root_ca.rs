@@ -1,9 +1,9 @@
 //! Starts a root CA rotation, which `identity::root_rotation` completes.
 
 use swarm_access::error::ApiError;
-use swarm_api::*;
 use swarm_ca::Root;
 use swarm_identity::root_rotation;
+use swarm_rpc::prelude::*;
 
 use super::CLUSTER_NAME;
 use crate::context::{ControlContext, stored_cluster};

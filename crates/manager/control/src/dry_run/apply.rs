@@ -1,9 +1,9 @@
 //! Applies dry-run changes to a copy of the cluster through the regular handlers, so that the same validation applies.
 
 use swarm_access::error::ApiError;
-use swarm_api::simulate_change_request::Change;
-use swarm_api::*;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
+use swarm_rpc::simulate_change_request::Change;
 
 use crate::context::ControlContext;
 use crate::{service, stack};

@@ -1,10 +1,10 @@
 //! Describes the effect of a simulated change on the volumes of a slot.
 
 use swarm_api::size::format_decimal;
-use swarm_api::volume::claim;
 use swarm_api::{Mount, Node, Service, Task, Volume};
 use swarm_orchestrator::volume::owner_hostname;
 use swarm_raft_store::View;
+use swarm_spec::volume::claim;
 
 /// Returns the note for the slot in which `new` replaces `old`. Empty if the task finds its data in place.
 pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> String {

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::time::{nanos, to_nanos};
-use swarm_api::{
-    OperationReport, Volume, VolumeOperationKind, VolumePhase, VolumeProgress, VolumeStage,
-};
+use swarm_api::{Volume, VolumeOperationKind, VolumePhase, VolumeProgress, VolumeStage};
+use swarm_rpc::OperationReport;
 
 use crate::volume::reported::{MAX_SIZE_BYTES, sanitize_backup, sanitize_error};
 

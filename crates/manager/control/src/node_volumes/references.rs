@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use swarm_api::object::Stored;
-use swarm_api::{FindReferencesRequest, FindReferencesResponse, Service, name};
+use swarm_api::{Service, name};
 use swarm_raft_store::View;
 use swarm_reference::{ImageRef, is_image_id};
+use swarm_rpc::{FindReferencesRequest, FindReferencesResponse};
 
 use crate::volume::users::VolumeUsers;
 

@@ -3,11 +3,10 @@
 
 use prost::Message;
 use swarm_access::error::ApiError;
-use swarm_api::{
-    CopyReport, CopyState, Node, ReportVolumesRequest, Volume, VolumeCondition, VolumeInventory,
-};
+use swarm_api::{Node, Volume, VolumeCondition};
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::Transaction;
+use swarm_rpc::{CopyReport, CopyState, ReportVolumesRequest, VolumeInventory};
 
 use super::{inventory, progress};
 

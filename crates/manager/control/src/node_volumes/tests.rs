@@ -6,8 +6,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use swarm_api::VolumeStage::{AwaitingStop, Failed, Finished, Working};
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
-use swarm_api::*;
 use swarm_orchestrator::testing::{World, annotations, task_template};
+use swarm_rpc::prelude::*;
+use swarm_spec::mount;
 
 use super::progress::PROGRESS_INTERVAL;
 use super::*;

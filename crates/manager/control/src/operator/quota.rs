@@ -10,6 +10,7 @@ use swarm_access::error::ApiError;
 use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
+use swarm_spec::grant;
 
 use super::ownership::{assigned_stacks, stack_name};
 use super::usage::{QuotaUsage, Usage, is_lingering, task_usage};

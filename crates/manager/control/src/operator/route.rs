@@ -1,9 +1,10 @@
 //! Authorizes the routes of an operator's service. `control::route` checks their references.
 
 use swarm_access::error::ApiError;
+use swarm_api::Service;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
-use swarm_api::{Service, grant};
+use swarm_spec::grant;
 
 use super::{OperatorAuthorizer, missing_grant};
 

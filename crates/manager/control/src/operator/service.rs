@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 
 use swarm_access::error::ApiError;
-use swarm_api::grant::Grant;
 use swarm_api::object::Stored;
 use swarm_api::*;
+use swarm_spec::grant;
+use swarm_spec::grant::Grant;
 
 use super::ownership::{literal_prefix, named_volumes, stack_name};
 use super::update::{changes_tasks, only_scales_or_restarts};

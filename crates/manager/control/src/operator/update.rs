@@ -3,6 +3,7 @@
 use swarm_access::error::ApiError;
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
+use swarm_spec::grant;
 
 use super::restricted_client;
 

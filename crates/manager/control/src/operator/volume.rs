@@ -6,9 +6,10 @@ use std::ops::Bound::{Included, Unbounded};
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::volume::claim;
 use swarm_api::*;
 use swarm_raft_store::View;
+use swarm_spec::grant;
+use swarm_spec::volume::claim;
 
 use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_name};
 use super::{OperatorAuthorizer, admin_only, check_access, out_of_scope};

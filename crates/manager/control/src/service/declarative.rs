@@ -2,8 +2,8 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_raft_store::Transaction;
+use swarm_rpc::prelude::*;
 
 use super::batch::BatchLimiter;
 use super::{ServiceUpdate, create_one, new_service};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
-use swarm_api::volume_credentials::REDACTED;
 use swarm_api::{EventType, RunState, Service, Task, UpdateState};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
+use swarm_spec::volume_credentials::REDACTED;
 
 use crate::status::{service_status, task_counts};
 

@@ -6,9 +6,10 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{
     ApiClient, Config, Network, NetworkAttachmentConfig, PortConfig, Secret, SecretReference,
-    Service, ServiceSpec, env_secret, limits, name, volume_credentials,
+    Service, ServiceSpec, env_secret, limits, name,
 };
 use swarm_raft_store::{ResolveError, View};
+use swarm_spec::volume_credentials;
 
 use crate::network;
 use crate::operator::check_readable;
@@ -75,10 +76,10 @@ fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiErr
     let stored = view.by_name::<Service>(spec.name()).and_then(|service| service.spec.as_ref());
     if let Some(task) = &mut spec.task {
         let stored = stored.and_then(|spec| spec.task.as_ref()?.log_driver.as_ref());
-        swarm_api::log_driver::credentials::restore(&mut task.log_driver, stored)
+        swarm_spec::log_driver::credentials::restore(&mut task.log_driver, stored)
             .map_err(|error| ApiError::Invalid(error.to_string()))?;
     }
-    swarm_api::route::restore_redacted(spec, stored)
+    swarm_spec::route::restore_redacted(spec, stored)
         .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))?;
     volume_credentials::restore_redacted(spec, stored)
         .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))

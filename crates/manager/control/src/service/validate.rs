@@ -7,6 +7,9 @@ use swarm_api::constraint::Constraint;
 use swarm_api::limits::MAX_REPLICAS;
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
+use swarm_spec::log_driver;
+use swarm_spec::route;
+use swarm_spec::runnable;
 
 mod container;
 mod endpoint;
@@ -115,7 +118,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_log_driver(task.log_driver.as_ref())?;
     network::check(&task.networks)?;
     static_address::validate(spec).map_err(invalid)?;
-    swarm_api::canary::validate(spec).map_err(invalid)?;
+    swarm_spec::canary::validate(spec).map_err(invalid)?;
     check_userns(task)?;
     check_shared_settings(spec, replicas)?;
     let container = task.container.as_ref();

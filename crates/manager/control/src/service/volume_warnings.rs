@@ -1,9 +1,9 @@
 //! Warnings for service changes that separate tasks from their data or end its backups.
 
-use swarm_api::volume::{claim, policy};
 use swarm_api::{LocalVolume, Mount, Node, Service, Volume};
 use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
+use swarm_spec::volume::{claim, policy};
 
 use crate::context::ControlContext;
 use crate::operator;

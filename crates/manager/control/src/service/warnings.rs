@@ -5,6 +5,7 @@ use swarm_api::constraint::Constraint;
 use swarm_api::time::{to_std, to_std_or};
 use swarm_api::*;
 use swarm_raft_store::View;
+use swarm_spec::runnable;
 
 use crate::context::ControlContext;
 

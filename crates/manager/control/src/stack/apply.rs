@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_raft_store::{StoreError, View};
+use swarm_rpc::prelude::*;
 
 use super::declaration::{Declared, DeclaredStack};
 use super::revision::{self, Origin};

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
-use swarm_api::spec_diff::{self, ENV_PREFIX, Spec};
-use swarm_api::volume_credentials::{REDACTED, redacted_spec};
 use swarm_api::*;
 use swarm_raft_store::View;
+use swarm_spec::spec_diff::{self, ENV_PREFIX, Spec};
+use swarm_spec::volume_credentials::{REDACTED, redacted_spec};
 
 use super::file::StackFile;
 use super::manifest::declared_state;

@@ -2,8 +2,8 @@
 //! recorded in their transaction. The gitops feature performs the syncs.
 
 use swarm_access::error::ApiError;
-use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
+use swarm_rpc::prelude::*;
 
 use super::sync_status::{self, Transition};
 use crate::context::ControlContext;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
 
 use super::{diff, drift, manifest, revision};
 use crate::context::ControlContext;

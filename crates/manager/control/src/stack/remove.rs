@@ -3,8 +3,8 @@
 use swarm_access::error::ApiError;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_raft_store::Transaction;
+use swarm_rpc::prelude::*;
 
 use super::query;
 use crate::context::ControlContext;

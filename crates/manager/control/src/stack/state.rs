@@ -5,9 +5,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use prost::Message;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::volume_credentials::redacted_spec;
 use swarm_api::{Config, Network, Secret, Service, Stack};
 use swarm_raft_store::View;
+use swarm_spec::volume_credentials::redacted_spec;
 
 use crate::operator::ownership::members;
 

@@ -1,6 +1,6 @@
 //! State transitions of a followed stack. Pure.
 
-use swarm_api::*;
+use swarm_rpc::prelude::*;
 
 /// Limits of the messages in a status. Their text comes from the repository.
 const MAX_ERROR_BYTES: usize = 4 << 10;

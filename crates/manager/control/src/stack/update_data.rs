@@ -5,11 +5,9 @@ use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::{
-    AppliedService, ChangeAction, ContainerSpec, HttpRoute, Secret, Service, ServiceSpec, Stack,
-    UpdateDataResponse,
-};
+use swarm_api::{ChangeAction, ContainerSpec, HttpRoute, Secret, Service, ServiceSpec, Stack};
 use swarm_raft_store::{Transaction, View};
+use swarm_rpc::{AppliedService, UpdateDataResponse};
 
 use super::file::StackFile;
 use super::revision::{self, Origin};

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::{AppliedService, Stack};
+use swarm_api::Stack;
 use swarm_raft_store::Transaction;
+use swarm_rpc::AppliedService;
 
 use crate::context::ControlContext;
 

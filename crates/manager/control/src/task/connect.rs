@@ -3,9 +3,9 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_orchestrator::NetworkConnector;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
 
 use super::find;
 use crate::context::ControlContext;

@@ -1,7 +1,7 @@
 //! The stack `shop`, and requests about it.
 
 use swarm_api::object::Stored;
-use swarm_api::*;
+use swarm_rpc::prelude::*;
 
 use super::{annotations, spec, update_request};
 use crate::{ControlContext, service, stack as handlers};

@@ -2,7 +2,8 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
+use swarm_rpc::prelude::*;
+use swarm_spec::mount;
 
 use super::{annotations, spec};
 use crate::ControlContext;

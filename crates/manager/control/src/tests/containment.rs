@@ -2,17 +2,19 @@
 
 use swarm_access::audit::Recorder;
 use swarm_access::managers::Managers;
-use swarm_api::audit_server::Audit as _;
-use swarm_api::dispatcher_server::Dispatcher as _;
-use swarm_api::services_server::Services as _;
 use swarm_api::{
     AuditEvent, ContainerAttachment, ContainerStatus, IpamConfig, Network, Node, NodeDescription,
-    NodeRole, Platform, ReportAuditEventsRequest, SessionRequest, SyncAttachmentsRequest,
-    SyncAttachmentsResponse, TaskState, TaskStatus, TaskStatusUpdate, TunnelKey,
-    UpdateServiceRequest, feature_gate, id, time,
+    NodeRole, Platform, TaskState, TaskStatus, TaskStatusUpdate, TunnelKey, feature_gate, id, time,
 };
 use swarm_dispatcher::testing::{Agent, TestDispatcher, clock, request_from, start_dispatcher};
 use swarm_orchestrator::testing::{World, as_global, on_network, publish_port, task_template};
+use swarm_rpc::audit_server::Audit as _;
+use swarm_rpc::dispatcher_server::Dispatcher as _;
+use swarm_rpc::services_server::Services as _;
+use swarm_rpc::{
+    ReportAuditEventsRequest, SessionRequest, SyncAttachmentsRequest, SyncAttachmentsResponse,
+    UpdateServiceRequest,
+};
 use tokio_stream::StreamExt;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Request, Status};

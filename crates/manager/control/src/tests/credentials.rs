@@ -1,6 +1,7 @@
 //! Volume credentials in specs, and the total size of a task's files.
 
 use swarm_api::object::Stored;
+use swarm_spec::volume_credentials;
 
 use super::*;
 use crate::redact;

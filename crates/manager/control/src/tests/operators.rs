@@ -128,7 +128,7 @@ async fn operator_cannot_mount_secret_from_another_stack() {
 #[tokio::test]
 async fn operator_cannot_request_host_access() {
     let (root, ci) = root_and_operator(&[]).await;
-    let mount = |text: &str| vec![mount::parse_csv(text).unwrap()];
+    let mount = |text: &str| vec![swarm_spec::mount::parse_csv(text).unwrap()];
     let volume = |kind: &str, options: &str| {
         let mut mounts = mount("source=net,dst=/d,volume-opt=type=nfs,volume-opt=device=/");
         mounts[0].source.clear();

@@ -61,8 +61,8 @@ async fn retried_create_does_not_restore_removed_object() {
 async fn rejects_malformed_request_id() {
     let context = test_context().await;
     let mut request = Request::new(());
-    let long = "x".repeat(request_id::MAX_LEN + 1);
-    request.metadata_mut().insert(request_id::HEADER, long.parse().unwrap());
+    let long = "x".repeat(swarm_rpc::request_id::MAX_LEN + 1);
+    request.metadata_mut().insert(swarm_rpc::request_id::HEADER, long.parse().unwrap());
     let status = context.for_request("update_secret", &request).err().unwrap();
     assert_eq!(status.code(), tonic::Code::InvalidArgument);
 }

@@ -352,7 +352,7 @@ async fn dry_run_succeeds_after_status_update() {
 fn routed_spec(replicas: u64) -> ServiceSpec {
     ServiceSpec {
         mode: Some(service_spec::Mode::Replicated(ReplicatedMode { replicas })),
-        routes: vec![swarm_api::route::parse("a.test").unwrap()],
+        routes: vec![swarm_spec::route::parse("a.test").unwrap()],
         ..spec("web")
     }
 }

@@ -1,8 +1,9 @@
 //! Abandons the current copy of a volume, so that its tasks start with an empty one.
 
 use swarm_access::error::ApiError;
+use swarm_api::VolumeCondition;
 use swarm_api::object::Stored;
-use swarm_api::{AbandonVolumeRequest, AbandonVolumeResponse, VolumeCondition};
+use swarm_rpc::{AbandonVolumeRequest, AbandonVolumeResponse};
 
 use super::{lookup, operation};
 use crate::context::ControlContext;

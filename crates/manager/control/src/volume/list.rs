@@ -2,9 +2,9 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::*;
 use swarm_orchestrator::volume::unavailable_reason;
 use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
 
 use super::users::VolumeUsers;
 use super::{health, lookup};

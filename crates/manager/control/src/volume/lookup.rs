@@ -3,10 +3,10 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::volume::claim;
 use swarm_api::{Annotations, LocalVolume, Node, Volume, name};
 use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
+use swarm_spec::volume::claim;
 
 use super::users::{VolumeUsers, unbound_reason};
 use crate::context::ControlContext;

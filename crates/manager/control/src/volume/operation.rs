@@ -3,8 +3,8 @@
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
-use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
+use swarm_rpc::prelude::*;
 
 use super::lookup;
 use crate::context::ControlContext;

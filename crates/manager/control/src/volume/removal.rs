@@ -2,9 +2,10 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::volume::claim;
-use swarm_api::{Node, RemoveVolumeRequest, RemoveVolumeResponse, Service, Volume};
+use swarm_api::{Node, Service, Volume};
 use swarm_raft_store::Transaction;
+use swarm_rpc::{RemoveVolumeRequest, RemoveVolumeResponse};
+use swarm_spec::volume::claim;
 
 use super::{lookup, operation};
 use crate::context::ControlContext;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::volume::claim::{self, Claim};
-use swarm_api::volume::policy::{self, NodeLoss};
 use swarm_api::{Mount, Service, Volume, mount};
 use swarm_raft_store::View;
+use swarm_spec::volume::claim::{self, Claim};
+use swarm_spec::volume::policy::{self, NodeLoss};
 
 use crate::in_use::bound_tasks;
 use crate::operator::ownership::{literal_prefix, named_volumes};

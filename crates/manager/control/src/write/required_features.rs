@@ -4,9 +4,9 @@
 //! have such a setting can be removed, and do not affect other writes.
 
 use swarm_access::error::ApiError;
-use swarm_api::volume::{claim, policy};
 use swarm_api::{Cluster, Service};
 use swarm_raft_store::{Transaction, View};
+use swarm_spec::volume::{claim, policy};
 
 use super::{Locate, WriteChecks};
 

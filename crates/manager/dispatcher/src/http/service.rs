@@ -4,12 +4,13 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use swarm_api::canary::traffic_split;
-use swarm_api::route::{AuthResolver, effective_routes};
+use swarm_api::route::effective_routes;
 use swarm_api::{
     HttpBackend, HttpBasicAuth, HttpForwardAuth, HttpRoute, HttpServiceAssignment, Secret, Service,
     Task,
 };
 use swarm_raft_store::View;
+use swarm_spec::route::AuthResolver;
 
 use crate::endpoint::{ingress_network, is_ready};
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use swarm_access::error::ApiError;
-use swarm_api::{
-    LogSelector, Node, PublishLogsMessage, Service, SubscribeLogsMessage, SubscribeLogsRequest,
-    SubscriptionMessage, Task, id, sanitize,
-};
+use swarm_api::{Node, Service, Task, id, sanitize};
 use swarm_raft_store::{ResolveError, Store, View};
+use swarm_rpc::{
+    LogSelector, PublishLogsMessage, SubscribeLogsMessage, SubscribeLogsRequest,
+    SubscriptionMessage,
+};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

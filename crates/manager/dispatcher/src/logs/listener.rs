@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use swarm_api::SubscriptionMessage;
+use swarm_rpc::SubscriptionMessage;
 use tokio::sync::mpsc;
 
 /// Capacity of an agent's request queue. Agents consume requests immediately, so a full queue indicates a stuck agent.

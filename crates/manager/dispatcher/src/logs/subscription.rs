@@ -5,11 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swarm_api::{
-    LogMessage, LogOptions, LogSelector, Node, Service, SubscribeLogsMessage, SubscriptionMessage,
-    Task, TaskState,
-};
+use swarm_api::{Node, Service, Task, TaskState};
 use swarm_raft_store::View;
+use swarm_rpc::{LogMessage, LogOptions, LogSelector, SubscribeLogsMessage, SubscriptionMessage};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

@@ -1,5 +1,5 @@
-use swarm_api::*;
 use swarm_raft_store::{Store, StoreError};
+use swarm_rpc::prelude::*;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

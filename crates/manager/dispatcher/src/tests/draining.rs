@@ -1,8 +1,8 @@
 //! A stopping task waits until no node routes new connections to it.
 
 use futures::FutureExt;
-use swarm_api::{AwaitDrainedRequest, NetworksAppliedRequest};
 use swarm_orchestrator::testing::publish_port;
+use swarm_rpc::{AwaitDrainedRequest, NetworksAppliedRequest};
 
 use super::*;
 

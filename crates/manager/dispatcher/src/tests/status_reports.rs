@@ -2,8 +2,9 @@
 
 use prost::Message;
 use swarm_api::time::to_nanos;
-use swarm_api::{ContainerStatus, GetUsageRequest, PortConfig, TaskUsage, UsageSample};
+use swarm_api::{ContainerStatus, PortConfig};
 use swarm_orchestrator::testing::on_network;
+use swarm_rpc::{GetUsageRequest, TaskUsage, UsageSample};
 
 use super::*;
 

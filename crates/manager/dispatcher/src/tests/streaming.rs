@@ -6,11 +6,11 @@ use futures::FutureExt;
 use proptest::prelude::*;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
-use swarm_api::assignments_message::Type;
 use swarm_api::{Assignment, HttpRoute, PeerAssignment, UpdateConfig};
 use swarm_orchestrator::testing::events::{Event, NODES, apply_event, config_with_cases, event};
 use swarm_orchestrator::testing::{on_network, publish_port, set_update_config};
 use swarm_raft_store::View;
+use swarm_rpc::assignments_message::Type;
 
 use super::*;
 use crate::affected::Affected;

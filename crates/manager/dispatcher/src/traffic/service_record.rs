@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use swarm_api::{HttpTraffic, Service, TrafficRate};
+use swarm_api::{HttpTraffic, Service};
+use swarm_rpc::TrafficRate;
 use tokio::time::Instant;
 
 use super::canary_record::CanaryRecord;

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use prost_types::Timestamp;
-use swarm_api::UsageSample;
+use swarm_rpc::UsageSample;
 
 /// Number of values per sample.
 const VALUE_COUNT: usize = 6;

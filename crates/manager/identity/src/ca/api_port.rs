@@ -7,8 +7,9 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use swarm_access::error::ApiError;
-use swarm_api::{IssueApiCertificateRequest, IssueApiCertificateResponse, Node, NodeRole, name};
+use swarm_api::{Node, NodeRole, name};
 use swarm_raft_store::View;
+use swarm_rpc::{IssueApiCertificateRequest, IssueApiCertificateResponse};
 
 use super::find_member;
 use super::signer::Signer;

@@ -7,8 +7,8 @@
 
 use swarm_access::authorize::is_removed;
 use swarm_access::error::ApiError;
-use swarm_api::*;
 use swarm_ca::check_recovery;
+use swarm_rpc::prelude::*;
 use tonic::{Request, Response, Status};
 
 use super::{IssuedCertificate, NodeCa, issue_for_member, trusted_roots};

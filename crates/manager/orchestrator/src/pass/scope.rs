@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::volume::claim;
 use swarm_api::{
     Cluster, LocalVolume, Network, Node, NodeDescription, Service, Task, Volume, VolumeOperation,
 };
 use swarm_raft_store::{Action, Change, View};
+use swarm_spec::volume::claim;
 
 /// Services and nodes to reconcile.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::volume::claim;
 use swarm_api::{Service, Task};
+use swarm_spec::volume::claim;
 
 use super::PendingTasks;
 use crate::pass::Pass;

@@ -5,9 +5,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
-use swarm_api::volume::claim::{self, Claim};
 use swarm_api::{Node, NodeAvailability, Service, Task, TaskSpec, TaskState, Volume};
 use swarm_scheduler::{ClusterView, Decision, Outcome, TaskGroup, explain, schedule};
+use swarm_spec::volume::claim::{self, Claim};
 
 use super::{PendingTasks, apply_decision, predecessor, task_group};
 use crate::allocate::IpPools;

@@ -1,7 +1,7 @@
 //! The copies of managed volumes that a task uses.
 
-use swarm_api::volume::claim;
 use swarm_api::{Service, Task, Volume, VolumeOperation};
+use swarm_spec::volume::claim;
 
 use crate::pass::Pass;
 

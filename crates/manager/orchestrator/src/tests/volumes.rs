@@ -2,8 +2,9 @@
 
 use swarm_api::{
     LocalVolume, Volume, VolumeCondition, VolumeOperation, VolumeOperationKind as Kind,
-    VolumePhase, VolumeStage, mount,
+    VolumePhase, VolumeStage,
 };
+use swarm_spec::mount;
 
 use super::*;
 

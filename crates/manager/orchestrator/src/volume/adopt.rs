@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use swarm_api::volume::claim::{self, Claim};
 use swarm_api::{Service, Task, VolumeCondition};
+use swarm_spec::volume::claim::{self, Claim};
 
 use super::binding::{bind, ensure_volume, managed_claims};
 use super::unmanaged::data_node;

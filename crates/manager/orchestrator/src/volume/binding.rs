@@ -1,9 +1,9 @@
 //! Bindings between tasks and volumes: the volumes that a task needs, and their creation.
 
 use swarm_api::object::Stored;
-use swarm_api::volume::claim::{self, Claim};
 use swarm_api::{Annotations, Node, Service, Task, TaskSpec, Volume, VolumeBinding};
 use swarm_scheduler::matches_placement;
+use swarm_spec::volume::claim::{self, Claim};
 
 use super::{set_owner, unmanaged};
 use crate::pass::Pass;

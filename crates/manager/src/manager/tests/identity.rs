@@ -1,7 +1,7 @@
 //! Authentication tests over real connections: forged callers, removed nodes and root CA rotation.
 
-use swarm_api::dispatcher_client::DispatcherClient;
-use swarm_api::log_broker_client::LogBrokerClient;
+use swarm_rpc::dispatcher_client::DispatcherClient;
+use swarm_rpc::log_broker_client::LogBrokerClient;
 use tonic::Code;
 use tonic::metadata::MetadataValue;
 
@@ -55,7 +55,7 @@ async fn caller_header_is_accepted_only_from_managers() {
     request
         .metadata_mut()
         .insert("swarm-caller", MetadataValue::try_from(&forged_callers[1]).unwrap());
-    let mut raft = swarm_api::raft_client::RaftClient::new(channel(&worker, &first));
+    let mut raft = swarm_rpc::raft_client::RaftClient::new(channel(&worker, &first));
     assert_eq!(raft.vote(request).await.unwrap_err().code(), Code::PermissionDenied);
     second.stop().await;
     first.stop().await;

@@ -75,7 +75,7 @@ async fn follower_serves_replica_reads_with_read_your_writes() {
     let second = join(&first, &first.manager_token().await).await;
     let read = async || {
         let mut request = Request::new(ListSecretsRequest::default());
-        replica_read::allow(&mut request);
+        swarm_rpc::replica_read::allow(&mut request);
         second.control_client().list_secrets(request).await
     };
     for n in 1..=30 {
@@ -85,8 +85,9 @@ async fn follower_serves_replica_reads_with_read_your_writes() {
         assert_eq!(secrets.len(), n);
     }
     // Only responses from the leader carry the store version.
-    let has_version =
-        |metadata: &MetadataMap| metadata.contains_key(replica_read::STORE_VERSION_HEADER);
+    let has_version = |metadata: &MetadataMap| {
+        metadata.contains_key(swarm_rpc::replica_read::STORE_VERSION_HEADER)
+    };
     let served_locally = async || match read().await {
         Ok(response) if !has_version(response.metadata()) => Ok(()),
         other => Err(format!("{other:?}")),

@@ -5,9 +5,9 @@ use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_access::managers::quorum::check_removal;
 use swarm_access::managers::quorum::desired_workers;
-use swarm_api::*;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Member, Store};
+use swarm_rpc::prelude::*;
 use tonic::{Request, Response, Status};
 
 use super::{apply_role, store_manager_addresses};
@@ -107,7 +107,7 @@ impl raft_membership_server::RaftMembership for MembershipService {
         let requested_node_id = request.get_ref().node_id.clone();
         let node_id =
             if requested_node_id.is_empty() { calling_node(&request)? } else { requested_node_id };
-        swarm_api::audit::set_object(&request, |_| {
+        swarm_rpc::audit::set_object(&request, |_| {
             let view = self.store.view();
             format!("manager {}", view.get::<Node>(&node_id).map_or(&*node_id, Node::hostname))
         });

@@ -127,7 +127,7 @@ async fn every_rpc_has_and_enforces_authorization_rule() {
     let routes = first.manager.routes();
     let identity = first.credentials.identity();
     let callers = callers(&format!("{}/{}", identity.node_id, identity.cluster_id));
-    let rpcs = swarm_api::rpc::methods();
+    let rpcs = swarm_rpc::schema::methods();
     assert!(rpcs.len() > 50);
     let mut failures = Vec::new();
     for rpc in rpcs {

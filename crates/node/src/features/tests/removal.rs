@@ -1,8 +1,9 @@
 //! Each feature can be removed from the list without affecting the core or the other features.
 
-use swarm_api::control_client::ControlClient;
 use swarm_ca::Caller;
 use swarm_control::testing::stacks::{container, shop_with, web};
+use swarm_rpc::control_client::ControlClient;
+use swarm_spec::mount;
 use tonic::{Request, Status};
 
 use super::callers::call;
@@ -43,7 +44,7 @@ async fn assert_only_missing(removed: &'static str) {
         check(feature, call(&manager.routes(), path, &Caller::Local).await);
     }
 
-    let route = swarm_api::route::parse("shop.test:80").unwrap();
+    let route = swarm_spec::route::parse("shop.test:80").unwrap();
     check("ingress", deploy(manager, |spec| spec.routes.push(route)).await.err());
 
     let mount =

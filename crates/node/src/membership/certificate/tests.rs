@@ -2,11 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::control_client::ControlClient;
-use swarm_api::*;
 use swarm_ca::{JoinToken, Root, StoredIdentity};
 use swarm_controller::clock::Clock;
 use swarm_manager::{ClusterSeed, Manager, ManagerConfig, Mode};
+use swarm_rpc::control_client::ControlClient;
+use swarm_rpc::prelude::*;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;

@@ -7,13 +7,13 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::time::{to_nanos, to_proto, unix_nanos};
-use swarm_api::{
-    ApiClient, ClientRole, CreateApiClientRequest, GetClusterRequest, ListNodesRequest,
-    RemoveApiClientRequest,
-};
+use swarm_api::{ApiClient, ClientRole};
 use swarm_client::call;
 use swarm_client::config::context::{Context as ClientContext, TlsFiles};
 use swarm_client::endpoint::manager_endpoints;
+use swarm_rpc::{
+    CreateApiClientRequest, GetClusterRequest, ListNodesRequest, RemoveApiClientRequest,
+};
 
 use super::context::{Context, Panel, Target};
 use super::control::{

@@ -4,12 +4,13 @@ use axum::extract::{Form, Path};
 use futures::future::join_all;
 use maud::{Markup, html};
 use serde::Deserialize;
-use swarm_api::{
-    Backup, BackupTarget, BackupVolumeRequest, GetClusterRequest, ListBackupsRequest,
-    ListVolumesRequest, RestoreVolumeRequest, VolumeSummary, id,
-};
+use swarm_api::{Backup, BackupTarget, id};
 use swarm_client::volume::{REPOSITORY_TIMEOUT, describe_progress};
 use swarm_client::{CallError, Client, call};
+use swarm_rpc::{
+    BackupVolumeRequest, GetClusterRequest, ListBackupsRequest, ListVolumesRequest,
+    RestoreVolumeRequest, VolumeSummary,
+};
 
 use super::context::{Context, Panel};
 use super::control::{FormButton, field, may_access_volume, optional_field};

@@ -3,12 +3,10 @@
 use axum::extract::Query;
 use maud::{Markup, html};
 use swarm_api::object::Stored;
-use swarm_api::{
-    Certificate, CertificateIssuer, CertificateState, CertificateStatus, CertificateSummary,
-    HttpRoute, ListCertificatesRequest, RenewRouteCertificateRequest,
-};
+use swarm_api::{Certificate, CertificateIssuer, CertificateState, CertificateStatus, HttpRoute};
 use swarm_client::call;
 use swarm_client::engine::api_path;
+use swarm_rpc::{CertificateSummary, ListCertificatesRequest, RenewRouteCertificateRequest};
 
 use super::context::{Context, Panel, Target};
 use super::control::{ConfirmButton, action_url};

@@ -4,11 +4,12 @@ use std::time::SystemTime;
 
 use axum::extract::Extension;
 use maud::{Markup, html};
+use swarm_api::Problem;
 use swarm_api::time::timestamp;
-use swarm_api::{InfoRequest, NodeDiagnosis, Problem};
 use swarm_client::Client;
 use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts};
 use swarm_client::engine::api_path;
+use swarm_rpc::{InfoRequest, NodeDiagnosis};
 use tonic::Status;
 
 use super::context::Panel;

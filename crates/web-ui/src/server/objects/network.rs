@@ -7,13 +7,15 @@ use swarm_api::driver::Driver;
 use swarm_api::name::is_predefined_network;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::object::Stored;
-use swarm_api::{
-    CreateNetworkRequest, GetAddressUsageRequest, GetNetworkRequest, IpamConfig,
-    ListNetworksRequest, Network, NetworkSpec, Node, RemoveNetworkRequest, Service, Task, grant,
-};
+use swarm_api::{IpamConfig, Network, NetworkSpec, Node, Service, Task};
 use swarm_client::call;
 use swarm_client::engine::Engine;
 use swarm_docker_types::network::NetworkInspect;
+use swarm_rpc::{
+    CreateNetworkRequest, GetAddressUsageRequest, GetNetworkRequest, ListNetworksRequest,
+    RemoveNetworkRequest,
+};
+use swarm_spec::grant;
 
 use super::context::{ACTION_TIMEOUT, Context, Panel, READ_TIMEOUT, Target};
 use super::control::{

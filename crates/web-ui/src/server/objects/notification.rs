@@ -4,12 +4,12 @@ use axum::extract::{Form, Query};
 use maud::{Markup, html};
 use serde::Deserialize;
 use swarm_api::object::Stored;
-use swarm_api::{
-    CreateNotificationTargetRequest, EventType, ListNotificationTargetsRequest, NotificationFormat,
-    NotificationTarget, RemoveNotificationTargetRequest, TestNotificationTargetRequest,
-    WebhookEndpoint,
-};
+use swarm_api::{EventType, NotificationFormat, NotificationTarget, WebhookEndpoint};
 use swarm_client::call;
+use swarm_rpc::{
+    CreateNotificationTargetRequest, ListNotificationTargetsRequest,
+    RemoveNotificationTargetRequest, TestNotificationTargetRequest,
+};
 
 use super::context::{Context, Panel, Target};
 use super::control::{

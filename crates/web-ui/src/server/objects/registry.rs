@@ -3,11 +3,12 @@
 use axum::extract::Query;
 use maud::{Markup, html};
 use swarm_api::time::to_std;
-use swarm_api::{
-    CollectRegistryGarbageRequest, GetClusterRequest, ListRegistryImagesRequest, RegistryCache,
-    RegistryImage, RegistryRetention, RemoveRegistryImageRequest, RetentionRule, duration,
-};
+use swarm_api::{RegistryCache, RegistryImage, RegistryRetention, RetentionRule, duration};
 use swarm_client::call;
+use swarm_rpc::{
+    CollectRegistryGarbageRequest, GetClusterRequest, ListRegistryImagesRequest,
+    RemoveRegistryImageRequest,
+};
 
 use super::context::{ACTION_TIMEOUT, Context, Panel, Target};
 use super::control::{ConfirmButton, action_url};

@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use axum::extract::Path;
 use maud::{Markup, html};
 use swarm_api::route::effective_routes;
-use swarm_api::{
-    BackendProtocol, CertificateStatus, GetUsageRequest, HttpRoute, ListRoutesRequest, RouteScheme,
-    Service, TrafficRate,
-};
+use swarm_api::{BackendProtocol, CertificateStatus, HttpRoute, RouteScheme, Service};
 use swarm_client::call;
+use swarm_rpc::{GetUsageRequest, ListRoutesRequest, TrafficRate};
 
 use super::certificate;
 use super::context::{Context, Panel};

@@ -5,10 +5,10 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use swarm_api::object::{Stored, TASK_LABEL};
 use swarm_api::route::effective_routes;
-use swarm_api::{GetClusterRequest, ListStacksRequest, ListVolumesRequest};
 use swarm_client::call;
 use swarm_client::engine::api_path;
 use swarm_docker_types::display::without_digest;
+use swarm_rpc::{GetClusterRequest, ListStacksRequest, ListVolumesRequest};
 
 use super::context::{Context, Panel, READ_TIMEOUT};
 use super::file::kind::{Configs, Kind, Secrets};

@@ -4,10 +4,10 @@ use axum::extract::Path;
 use maud::{Markup, html};
 use swarm_api::mount::Type;
 use swarm_api::{
-    ContainerSpec, GetServiceRequest, GpuRequest, Hook, Mount, NetworkAttachmentConfig, Resources,
-    ServiceSpec, size,
+    ContainerSpec, GpuRequest, Hook, Mount, NetworkAttachmentConfig, Resources, ServiceSpec, size,
 };
 use swarm_client::call;
+use swarm_rpc::GetServiceRequest;
 
 use super::context::{Context, Panel};
 use super::table::{found, link, properties, section, table, text};

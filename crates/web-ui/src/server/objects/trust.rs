@@ -1,11 +1,10 @@
 //! The image trust policy, its keys and its violations.
 
 use maud::{Markup, html};
-use swarm_api::workload_violation::Kind;
-use swarm_api::{
-    GetTrustStatusRequest, ListTrustKeysRequest, TrustKey, TrustMode, TrustRule, WorkloadViolation,
-};
+use swarm_api::{TrustKey, TrustMode, TrustRule};
 use swarm_client::call;
+use swarm_rpc::workload_violation::Kind;
+use swarm_rpc::{GetTrustStatusRequest, ListTrustKeysRequest, WorkloadViolation};
 
 use super::context::{ACTION_TIMEOUT, Context, Panel};
 use super::table::{ago, empty, link, section, table, text, used_by};

@@ -3,13 +3,14 @@
 use axum::extract::{Form, Path, Query};
 use maud::{Markup, html};
 use swarm_api::object::Stored;
-use swarm_api::{
-    CancelVolumeOperationRequest, ListVolumesRequest, MoveVolumeRequest, RemoveVolumeRequest,
-    Volume, VolumeOperation, VolumePhase, VolumeSummary,
-};
+use swarm_api::{Volume, VolumeOperation, VolumePhase};
 use swarm_client::call;
 use swarm_client::engine::Engine;
 use swarm_client::volume::phase_name;
+use swarm_rpc::{
+    CancelVolumeOperationRequest, ListVolumesRequest, MoveVolumeRequest, RemoveVolumeRequest,
+    VolumeSummary,
+};
 
 use super::backup;
 use super::context::{ACTION_TIMEOUT, Context, Panel, Target};

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use lru::LruCache;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
-use swarm_api::route::htpasswd::{Algorithm, Entry};
+use swarm_spec::route::htpasswd::{Algorithm, Entry};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use zeroize::Zeroizing;
@@ -142,7 +142,7 @@ fn is_match(entry: &Entry, password: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::route::htpasswd;
+    use swarm_spec::route::htpasswd;
 
     use super::*;
 

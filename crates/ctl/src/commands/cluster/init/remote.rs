@@ -2,12 +2,12 @@
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
-use swarm_api::data_path;
 use swarm_client::config::ConfigError;
 use swarm_client::config::context::Context;
 use swarm_client::config::store::ContextStore;
 use swarm_client::ssh::Destination;
 use swarm_provision::{DESTINATION_LABEL, Facts, Host, MANAGEMENT_PORT, Packages, Ports};
+use swarm_spec::data_path;
 
 use super::InitFlags;
 use crate::client::Client;

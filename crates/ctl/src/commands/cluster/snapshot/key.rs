@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::GetRecoveryKeyRequest;
+use swarm_rpc::GetRecoveryKeyRequest;
 
 use crate::client::{Client, call};
 use crate::commands::cluster::edit::update_cluster;

@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{ListSnapshotsRequest, SnapshotFile};
 use swarm_docker_types::display::format_ago;
+use swarm_rpc::{ListSnapshotsRequest, SnapshotFile};
 
 use crate::client::{Client, into_local_response};
 use crate::output::listing::{Column, ListFlags, Listing};

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{SaveSnapshotRequest, SnapshotInfo, UploadSnapshotRequest, id, size};
+use swarm_api::{id, size};
+use swarm_rpc::{SaveSnapshotRequest, SnapshotInfo, UploadSnapshotRequest};
 
 use super::key;
 use crate::client::Client;

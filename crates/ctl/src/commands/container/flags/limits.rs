@@ -2,9 +2,9 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::resource::parse_cpus;
 use swarm_api::size::{SizeError, parse_ram};
 use swarm_docker_types::container::{HostConfig, Resources, Ulimit};
+use swarm_spec::resource::parse_cpus;
 
 use crate::input::block_io::BlockIoFlags;
 

@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use swarm_api::mount::{MountError, parse_csv};
 use swarm_docker_types::container::HostConfig;
 use swarm_docker_types::non_empty;
 use swarm_docker_types::spec::mount::Mount;
 use swarm_docker_types::wire::Mirror;
+use swarm_spec::mount::{MountError, parse_csv};
 
 #[derive(Args, Debug)]
 pub struct StorageFlags {

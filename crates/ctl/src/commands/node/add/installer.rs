@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use swarm_api::{
-    ListNodesRequest, Node, NodeRole, Reachability, RemoveNodeRequest, RevokeJoinTokenRequest,
-    data_path,
-};
+use swarm_api::{Node, NodeRole, Reachability};
 use swarm_ca::JoinToken;
 use swarm_provision::{
     DESTINATION_LABEL, Facts, Host, JoinOptions, MANAGEMENT_PORT, Membership, Packages, Ports,
 };
+use swarm_rpc::{ListNodesRequest, RemoveNodeRequest, RevokeJoinTokenRequest};
+use swarm_spec::data_path;
 use tokio_util::sync::CancellationToken;
 
 use super::hostnames::Hostnames;

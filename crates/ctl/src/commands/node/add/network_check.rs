@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use swarm_api::{DiagnoseNetworksRequest, ListNetworksRequest, NetworkDiagnosis, Node};
+use swarm_api::{NetworkDiagnosis, Node};
+use swarm_rpc::{DiagnoseNetworksRequest, ListNetworksRequest};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 

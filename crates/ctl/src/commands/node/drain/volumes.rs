@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use swarm_api::object::Stored;
-use swarm_api::volume::claim::claims;
-use swarm_api::{
-    ListTasksRequest, ListVolumesRequest, Service, Task, TaskState, Volume, VolumeOperationKind,
-};
+use swarm_api::{Service, Task, TaskState, Volume, VolumeOperationKind};
 use swarm_client::volume::FailedMoves;
+use swarm_rpc::{ListTasksRequest, ListVolumesRequest};
+use swarm_spec::volume::claim::claims;
 
 use crate::client::{Client, call};
 use crate::commands::volume::find_services;
@@ -78,8 +77,9 @@ impl NodeVolumes {
 #[cfg(test)]
 mod tests {
     use swarm_api::{
-        Annotations, ContainerSpec, ServiceSpec, TaskSpec, TaskStatus, VolumeOperation, mount,
+        Annotations, ContainerSpec, ServiceSpec, TaskSpec, TaskStatus, VolumeOperation,
     };
+    use swarm_spec::mount;
 
     use super::*;
 

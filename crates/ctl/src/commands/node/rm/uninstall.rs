@@ -5,12 +5,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use swarm_api::{
-    ListNodesRequest, ListVolumesRequest, Node, NodeAvailability, NodeRole, RemoveNodeRequest,
-    VolumeCondition,
-};
+use swarm_api::{Node, NodeAvailability, NodeRole, VolumeCondition};
 use swarm_client::ssh::Destination;
 use swarm_provision::{DESTINATION_LABEL, Facts, Host};
+use swarm_rpc::{ListNodesRequest, ListVolumesRequest, RemoveNodeRequest};
 
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;

@@ -86,7 +86,7 @@ pub fn update_map(
 /// Converts `host:ip` to the `/etc/hosts` entry `ip host`.
 pub fn parse_host(flag: &str) -> Result<String> {
     match flag.split_once(':') {
-        Some((host, ip)) if !host.is_empty() && swarm_api::hosts::is_address(ip) => {
+        Some((host, ip)) if !host.is_empty() && swarm_spec::hosts::is_address(ip) => {
             Ok(format!("{ip} {host}"))
         }
         _ => bail!("invalid host \"{flag}\": expected NAME:IP or NAME:host-gateway"),

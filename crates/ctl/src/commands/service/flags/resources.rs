@@ -2,8 +2,8 @@
 
 use clap::Args;
 use swarm_api::TaskSpec;
-use swarm_api::resource::parse_cpus;
 use swarm_api::size::parse_ram;
+use swarm_spec::resource::parse_cpus;
 
 // Resource options for `service create` and `service update`. CPU values are in nano-CPUs and memory values in bytes.
 #[derive(Args, Debug, Default, PartialEq)]

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{HttpMaintenance, HttpRoute, ServiceSpec, UpdateConfig, UpdateOrder, route};
+use swarm_api::{HttpMaintenance, HttpRoute, ServiceSpec, UpdateConfig, UpdateOrder};
+use swarm_spec::route;
 
 // Route options of `service update`.
 #[derive(Args, Debug, Default, PartialEq)]

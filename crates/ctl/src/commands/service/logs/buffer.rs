@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use swarm_api::LogMessage;
 use swarm_api::time::to_nanos;
+use swarm_rpc::LogMessage;
 
 /// Time for which a line is buffered in follow mode, so that older lines from other tasks can arrive.
 const REORDER_DELAY: Duration = Duration::from_millis(250);
@@ -113,8 +113,8 @@ impl LineBuffer {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::LogContext;
     use swarm_api::time::from_nanos;
+    use swarm_rpc::LogContext;
 
     use super::*;
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use swarm_api::{
-    GetTaskRequest, ListNodesRequest, ListTasksRequest, LogContext, LogMessage, LogSelector, Task,
+use swarm_api::Task;
+use swarm_rpc::{
+    GetTaskRequest, ListNodesRequest, ListTasksRequest, LogContext, LogMessage, LogSelector,
 };
 
 use super::ReadFlags;

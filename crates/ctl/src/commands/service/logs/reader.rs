@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use swarm_api::sanitize::escape_single_line;
 use swarm_api::time::{from_nanos, to_nanos};
-use swarm_api::{
+use swarm_client::is_transient;
+use swarm_rpc::{
     LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsMessage, SubscribeLogsRequest,
 };
-use swarm_client::is_transient;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, sleep_until};
 use tonic::{Status, Streaming};

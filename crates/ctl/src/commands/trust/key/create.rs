@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{CreateTrustKeyRequest, KeyFile};
+use swarm_rpc::{CreateTrustKeyRequest, KeyFile};
 
 use crate::client::{Client, call};
 use crate::input::key_file::PasswordFlag;

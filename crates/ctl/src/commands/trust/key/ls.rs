@@ -4,8 +4,9 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{ListTrustKeysRequest, TrustKey, TrustRule};
+use swarm_api::{TrustKey, TrustRule};
 use swarm_docker_types::display::format_ago;
+use swarm_rpc::ListTrustKeysRequest;
 
 use crate::client::{Client, call};
 use crate::output::listing::{Column, ListFlags, Listing};

@@ -2,9 +2,8 @@
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{
-    AddTrustRuleRequest, KeylessIdentity, TrustMode, TrustRule, VulnerabilitySeverity,
-};
+use swarm_api::{KeylessIdentity, TrustMode, TrustRule, VulnerabilitySeverity};
+use swarm_rpc::AddTrustRuleRequest;
 
 use crate::client::{Client, call};
 use crate::{input, output};

@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{KeylessIdentity, ListTrustKeysRequest, TrustKey, TrustRule};
+use swarm_api::{KeylessIdentity, TrustKey, TrustRule};
+use swarm_rpc::ListTrustKeysRequest;
 
 use crate::client::{Client, call};
 use crate::output::listing::{Column, ListFlags, Listing};

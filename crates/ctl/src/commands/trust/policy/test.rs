@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::TestTrustPolicyRequest;
+use swarm_rpc::TestTrustPolicyRequest;
 
 use crate::client::{Client, call};
 use crate::{batch, registry_auth};

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use anyhow::Result;
-use swarm_api::VolumeSummary;
-use swarm_api::filter::{FilterSet, is_true};
 use swarm_api::object::Stored;
 use swarm_api::size::format_decimal;
 use swarm_client::volume::describe_progress;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::volume::Volume;
+use swarm_rpc::VolumeSummary;
+use swarm_spec::filter::{FilterSet, is_true};
 
 use crate::commands::volume::lookup::to_docker_volume;
 use crate::natural_sort::natural_cmp;

@@ -3,11 +3,12 @@
 use http::Uri;
 use swarm_access::error::ApiError;
 use swarm_api::scanner::{GRYPE, NOT_SET_UP, SYFT};
-use swarm_api::scanner_tool_source::Source;
-use swarm_api::{ImageAccess, ScannerConfig, ScannerTool, ScannerToolSource, SetupScannerRequest};
+use swarm_api::{ImageAccess, ScannerConfig, ScannerTool};
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::image_query::ImageQuery;
 use swarm_reference::ImageRef;
+use swarm_rpc::scanner_tool_source::Source;
+use swarm_rpc::{ScannerToolSource, SetupScannerRequest};
 
 use crate::scanner::{ScannerHost, stored_config};
 

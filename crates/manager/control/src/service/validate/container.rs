@@ -7,6 +7,8 @@ use swarm_access::error::ApiError;
 use swarm_api::time::to_std;
 use swarm_api::*;
 use swarm_reference::ImageRef;
+use swarm_spec::file_target;
+use swarm_spec::mount;
 
 use super::{check_duration, invalid};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
 use swarm_api::ServiceSpec;
-use swarm_api::template::{Context, Expander};
+use swarm_template::{Context, Expander};
 
 use super::invalid;
 

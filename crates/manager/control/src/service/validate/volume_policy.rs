@@ -1,10 +1,10 @@
 //! Validation of the volume labels that configure backups and the behavior on node loss.
 
 use swarm_access::error::ApiError;
-use swarm_api::volume::claim;
-use swarm_api::volume::policy::{self, BackupPolicy};
 use swarm_api::{Mount, Schedule, Service, ServiceSpec};
 use swarm_orchestrator::cron::CronSchedule;
+use swarm_spec::volume::claim;
+use swarm_spec::volume::policy::{self, BackupPolicy};
 
 use super::invalid;
 use crate::volume::users::unmanaged_reason;

@@ -6,11 +6,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use swarm_api::assignment::Item;
-use swarm_api::{
-    Assignment, HeartbeatRequest, NetworksAppliedRequest, Resources, Task, TaskUsage, UsageSample,
-};
+use swarm_api::{Assignment, Resources, Task};
 use swarm_dispatcher::testing::sleep_secs;
 use swarm_dispatcher::{AssignmentKey, node_assignments};
+use swarm_rpc::{HeartbeatRequest, NetworksAppliedRequest, TaskUsage, UsageSample};
 
 use super::*;
 

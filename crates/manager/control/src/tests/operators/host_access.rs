@@ -7,7 +7,9 @@ type Edit = fn(&mut ServiceSpec);
 
 fn spec_with_bind_mount() -> ServiceSpec {
     let mut spec = stack_service("shop_files", "shop");
-    let bind = mount::parse_csv("type=bind,source=/tenants/{{.Service.Labels.dir}},target=/data");
+    let bind = swarm_spec::mount::parse_csv(
+        "type=bind,source=/tenants/{{.Service.Labels.dir}},target=/data",
+    );
     container_mut(&mut spec).mounts = vec![bind.unwrap()];
     labels_mut(&mut spec).insert("dir".into(), "shop".into());
     spec
@@ -127,7 +129,7 @@ async fn high_limits_require_admin_and_survive_updates() {
 async fn volume_shared_with_host_access_requires_admin() {
     let (root, ci) = root_and_operator(&["shop"]).await;
     let (mut agent, mut web) = (spec_with_bind_mount(), stack_service("shop_web", "shop"));
-    let volume = mount::parse_csv("source=shop_scripts,target=/scripts").unwrap();
+    let volume = swarm_spec::mount::parse_csv("source=shop_scripts,target=/scripts").unwrap();
     container_mut(&mut agent).mounts.push(volume.clone());
     container_mut(&mut web).mounts.push(volume);
     create_service(&root, agent).await.unwrap();

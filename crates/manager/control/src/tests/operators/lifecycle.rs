@@ -29,7 +29,7 @@ async fn privileged_hook_requires_an_admin() {
 async fn mounted_image_of_an_operator_is_restricted() {
     let (_, ci) = root_and_operator(&["shop"]).await;
     let mut spec = stack_service("shop_web", "shop");
-    let mount = mount::parse_csv("type=image,source=bank/private:1,target=/i").unwrap();
+    let mount = swarm_spec::mount::parse_csv("type=image,source=bank/private:1,target=/i").unwrap();
     container_mut(&mut spec).mounts = vec![mount];
     let service = create_service(&ci, spec).await.unwrap();
     assert_eq!(service.image_access_for("bank/private:1"), ImageAccess::Registry);

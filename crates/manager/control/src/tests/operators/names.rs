@@ -42,7 +42,7 @@ async fn new_stack_cannot_adopt_operator_names() {
     create_stack_secret(&ci, "shop_db_tls", "shop").await.unwrap();
     let mut web = stack_service("shop_web", "shop");
     container_mut(&mut web).mounts =
-        vec![mount::parse_csv("source=shop_mq_data,target=/d").unwrap()];
+        vec![swarm_spec::mount::parse_csv("source=shop_mq_data,target=/d").unwrap()];
     create_service(&ci, web).await.unwrap();
     for (stack, conflict) in [("shop_db", "secret shop_db_tls"), ("shop_mq", "volume shop_mq_data")]
     {
@@ -119,7 +119,9 @@ async fn unscoped_operator_cannot_access_system_objects() {
         let labels = [(stack::REGISTRY_LABEL.to_owned(), "true".to_owned())].into();
         Some(Annotations { name: name.into(), labels })
     };
-    let volume = |name: &str| vec![mount::parse_csv(&format!("source={name},target=/d")).unwrap()];
+    let volume = |name: &str| {
+        vec![swarm_spec::mount::parse_csv(&format!("source={name},target=/d")).unwrap()]
+    };
     assert!(create_service(&ci, spec("registry")).await.unwrap_err().contains("reserved"));
     assert!(create_stack_secret(&ci, "registry.pem", "").await.unwrap_err().contains("reserved"));
     let key =

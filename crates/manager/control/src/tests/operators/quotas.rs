@@ -2,6 +2,7 @@
 
 use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::service_spec::Mode;
+use swarm_spec::mount;
 
 use super::*;
 

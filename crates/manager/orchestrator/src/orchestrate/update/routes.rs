@@ -1,7 +1,7 @@
 //! Restores the routes of a service in an automatic rollback, which does not pass through the control API.
 
-use swarm_api::route::RouteIndex;
 use swarm_api::{Cluster, HttpSettings, Network, Service};
+use swarm_spec::route::RouteIndex;
 
 use crate::http_port;
 use crate::pass::Pass;

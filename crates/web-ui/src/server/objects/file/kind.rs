@@ -2,12 +2,13 @@
 
 use swarm_api::limits::{CONFIG_SIZE_LIMIT, SECRET_SIZE_LIMIT};
 use swarm_api::object::Stored;
-use swarm_api::{
-    Annotations, ConfigSpec, ContainerSpec, CreateConfigRequest, CreateSecretRequest, FileTarget,
-    ListConfigsRequest, ListSecretsRequest, Meta, RemoveConfigRequest, RemoveSecretRequest,
-    SecretSpec, UpdateConfigDataRequest, UpdateDataResponse, UpdateSecretDataRequest,
-};
+use swarm_api::{Annotations, ConfigSpec, ContainerSpec, FileTarget, Meta, SecretSpec};
 use swarm_client::{CallError, Client, call};
+use swarm_rpc::{
+    CreateConfigRequest, CreateSecretRequest, ListConfigsRequest, ListSecretsRequest,
+    RemoveConfigRequest, RemoveSecretRequest, UpdateConfigDataRequest, UpdateDataResponse,
+    UpdateSecretDataRequest,
+};
 
 /// One version of a secret or config.
 #[derive(Debug, Default)]
