@@ -64,17 +64,25 @@ impl Client {
     /// Returns the leader's list, or a problem that says why it is unknown.
     async fn problems_of_leader(&self) -> Vec<Problem> {
         let client = self.clone().with_attempt_timeout(LIST_TIMEOUT);
-        match call!(client, list_problems, ListProblemsRequest { probe: true }) {
-            Ok(response) => response.problems,
-            Err(error) => {
-                let mut report = Report::default();
-                let remedy = "check that a majority of the managers are running";
-                report
-                    .add(&CHECK_FAILED, Object::only("cluster state"), error.to_string(), remedy)
-                    .since(Some(timestamp(SystemTime::now())));
-                report.problems
-            }
-        }
+        let mut report = Report::default();
+        let (cause, remedy) =
+            match call!(client, list_problems, ListProblemsRequest { probe: true }) {
+                Ok(response) if response.omitted_node_problems == 0 => return response.problems,
+                Ok(response) => {
+                    report.problems = response.problems;
+                    let count = response.omitted_node_problems;
+                    let cause = format!("the leader omitted {count} problems of nodes");
+                    (cause, "resolve the listed problems, and run 'swarmctl doctor' again")
+                }
+                Err(error) => {
+                    (error.to_string(), "check that a majority of the managers are running")
+                }
+            };
+
+        report
+            .add(&CHECK_FAILED, Object::only("cluster state"), cause, remedy)
+            .since(Some(timestamp(SystemTime::now())));
+        report.problems
     }
 }
 

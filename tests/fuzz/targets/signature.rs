@@ -9,7 +9,8 @@ use swarm_image::RegistryAccess;
 use swarm_reference::ImageRef;
 use swarm_signature::{PublicKey, SignatureLayer, Subject, Verifier};
 
-const TRUSTED_ROOT: &[u8] = include_bytes!("../../../crates/features/trust/signature/testdata/trusted_root.json");
+const TRUSTED_ROOT: &[u8] =
+    include_bytes!("../../../crates/features/trust/signature/testdata/trusted_root.json");
 const DIGEST: &str = "sha256:b0e859dd7bcfdeb81056095e3b205aa8e012d5738d627c8a2eb8f882d2d24d4d";
 const MEDIA_TYPES: [&str; 2] = [
     "application/vnd.dev.cosign.simplesigning.v1+json",

@@ -11,6 +11,7 @@ use swarm_control::volume::movement::{check_destination, companions};
 use swarm_control::volume::users::VolumeUsers;
 use swarm_control::volume::{lookup, operation};
 use swarm_orchestrator::meets_constraints;
+use swarm_orchestrator::volume::unavailable_reason;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 
@@ -73,7 +74,9 @@ fn prepare_volume(
     let mut volume = lookup::managed_or_new(context, view, to)?;
 
     // A volume that has a node but is not stored is a plain volume, which the restore would adopt.
-    let exists = volume.meta.is_some() || !volume.node_id.is_empty();
+    // A failed restore leaves a stored volume without a node or data, which a retry may fill.
+    let exists = !volume.node_id.is_empty()
+        || (volume.meta.is_some() && unavailable_reason(view, &volume).is_none());
     if create_only && exists {
         return Err(ApiError::Conflict(format!(
             "volume {to} already exists: choose another name, or use --force to replace its data"

@@ -135,6 +135,8 @@ impl Controller for AutomaticUploads {
     type Input = UploadSettings;
     const NAME: &'static str = "snapshot-uploads";
     const TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+    /// Each attempt can store a snapshot, so quick retries would displace the older ones.
+    const MIN_RETRY_DELAY: Duration = RETRY_DELAY;
     const MAX_RETRY_DELAY: Duration = RETRY_DELAY;
 
     fn is_relevant(change: &Change) -> bool {

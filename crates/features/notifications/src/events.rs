@@ -18,7 +18,7 @@ pub(crate) struct Events {
     /// Notifications without an ID and time, by fingerprint.
     pub notifications: BTreeMap<u64, Notification>,
     /// Whether every check has finished.
-    is_complete: bool,
+    pub(crate) is_complete: bool,
 }
 
 impl Events {

@@ -53,7 +53,10 @@ impl Controller for Detector {
         let pause = (started.elapsed() * IDLE_RATIO).clamp(MIN_INTERVAL, MAX_INTERVAL);
 
         store_events(&self.store, &events, version, self.clock.now_nanos()).await?;
-        Ok(Next::after(RESCAN_INTERVAL).not_before(pause))
+
+        // A check that failed may hide an event, and a quiet cluster causes no other run.
+        let delay = if events.is_complete { RESCAN_INTERVAL } else { MAX_INTERVAL };
+        Ok(Next::after(delay).not_before(pause))
     }
 }
 

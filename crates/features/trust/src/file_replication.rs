@@ -66,8 +66,12 @@ impl Controller for FileReplication {
         affects::<Cluster>(change)
     }
 
-    fn inputs(&self, view: &View) -> Jobs<Wanted> {
+    fn inputs(&self, _: &View) -> Jobs<Wanted> {
+        // The view must be taken after the leadership. An earlier one can predate the entries that
+        // this manager applied to become leader, and the active database would then seem unused.
         let leadership = self.scanner.replica.watch_leadership().borrow().clone();
+        let view = &self.scanner.replica.store().view();
+
         // A manager that is still loading or joining does not know which files are in use.
         if view.cluster().is_none() || !has_current_state(&leadership, &self.scanner.node_id) {
             return Jobs::none();

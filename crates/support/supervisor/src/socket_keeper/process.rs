@@ -167,7 +167,6 @@ fn handle_request(
     let mut fd: Option<BorrowedFd<'_>> = None;
     match request {
         Request::Shutdown => return Ok(false),
-        Request::Ping => {}
         Request::Take { path } => {
             let stored = stored.get(&path);
             response.file = stored.map(|stored| stored.file_id);

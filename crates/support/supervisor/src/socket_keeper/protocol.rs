@@ -19,15 +19,14 @@ pub enum Request {
     Store { path: PathBuf, file: FileId },
     /// Terminates the keeper because its sockets are no longer needed.
     Shutdown,
-    /// Requests an empty response.
-    Ping,
 }
 
 impl Protocol for Request {
     type Response = Response;
     const BINARY: &'static str = "swarmd-sockets";
     const STOP: Self = Self::Shutdown;
-    const PING: Self = Self::Ping;
+    /// Every keeper understands this request, and none has a socket for the empty path.
+    const PING: Self = Self::Take { path: PathBuf::new() };
 
     /// The keeper closes the connection instead of rejecting a request.
     fn error(_: &Response) -> Option<&str> {
