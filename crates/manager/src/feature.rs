@@ -54,7 +54,7 @@ pub trait Feature: Send + Sync + 'static {
 /// Creates the features of a manager once its store is open.
 pub type FeatureList = Box<dyn FnOnce(&Environment) -> Vec<Box<dyn Feature>> + Send + Sync>;
 
-/// What a manager offers to the constructor of a feature.
+/// The resources that a manager passes to the constructor of a feature.
 pub struct Environment {
     pub replica: Replica,
     pub clock: Clock,

@@ -39,7 +39,7 @@ pub fn list(env: &Environment, systems: ExternalSystems) -> Vec<Box<dyn Feature>
     ]
 }
 
-/// What the features use outside the manager. Tests replace it, and keep the list.
+/// The systems that the features use outside the manager. Tests replace them, and keep the list.
 pub struct ExternalSystems {
     backups: Arc<dyn BackupReader>,
     repositories: Arc<dyn RepositoryClient>,

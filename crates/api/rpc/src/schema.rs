@@ -27,7 +27,7 @@ pub struct Method {
     pub service: &'static str,
     /// Full name of the request message, such as `.swarm.v1.GetNodeRequest`.
     pub request_type: &'static str,
-    /// Who may call the method.
+    /// The role required to call the method.
     pub role: RequiredRole,
     /// Whether calls are audited.
     pub effect: Effect,

@@ -56,7 +56,7 @@ pub enum PackageError {
         "expected a .deb, .rpm, .tar.gz or .tar package of swarmd, or a directory that contains one"
     )]
     NotFound,
-    /// swarmd does not run on the host's architecture.
+    /// The daemon does not run on the host's architecture.
     #[error("the architecture {0} is not supported: expected x86_64 or aarch64")]
     UnsupportedArchitecture(String),
     /// All packages are for other architectures.

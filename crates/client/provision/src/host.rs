@@ -36,7 +36,7 @@ pub enum Event<'a> {
     StartingDaemon,
 }
 
-/// How a host joins a cluster.
+/// The settings with which a host joins a cluster.
 pub struct JoinOptions<'a> {
     pub token: &'a str,
     /// Addresses of the managers, as `HOST:PORT`.

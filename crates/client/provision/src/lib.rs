@@ -6,6 +6,7 @@
 //!
 //! This crate neither prints nor prompts: the caller supplies the sudo password and receives
 //! progress as [`Event`]s. `ssh` itself may prompt on the terminal.
+#![forbid(unsafe_code)]
 
 mod error;
 mod facts;

@@ -78,10 +78,10 @@ impl Failure {
 /// The way in which a job failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// It returned an error.
+    /// The job returned an error.
     Error,
-    /// It panicked.
+    /// The job panicked.
     Panic,
-    /// It exceeded [`crate::Controller::TIMEOUT`].
+    /// The job exceeded [`crate::Controller::TIMEOUT`].
     Timeout,
 }

@@ -36,7 +36,7 @@ where
 {
 }
 
-/// What is needed to authorize calls and to forward them to the leader.
+/// The state needed to authorize calls and to forward them to the leader.
 #[derive(Clone)]
 pub(crate) struct Middleware {
     pub leader_state: LeaderWatch,

@@ -7,6 +7,7 @@
 //! - The addresses of other origins are checked after DNS resolution, as described in `address`.
 //! - A response body can only be read with a size limit.
 //! - [`Tls`] decides which servers are trusted, also for protocols other than HTTP.
+#![forbid(unsafe_code)]
 
 mod address;
 mod client;

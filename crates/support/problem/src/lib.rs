@@ -2,7 +2,8 @@
 //!
 //! A [`Check`] declares its [`Kind`]s and derives the current problems from some state. Nothing is
 //! raised or cleared: a problem exists for as long as its check reports it. The manager registers
-//! its checks in a `Checks<View>`, and each node has [`Checks`] of its own.
+//! its checks in a `Checks<View>`, and each node has its own [`Checks`].
+#![forbid(unsafe_code)]
 
 mod check;
 mod kind;

@@ -4,11 +4,11 @@
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// Directory with tests that run in simulated time.
-const SIMULATOR_DIR: &str = "tests/sim/src/";
+/// Tests whose fixtures also run in simulated time.
+const SIMULATED_PATHS: [&str; 2] = ["tests/sim/src/", "crates/manager/controller/src/tests.rs"];
 
 pub fn check(source: &Source) -> Vec<Violation> {
-    if source.path.starts_with(SIMULATOR_DIR) {
+    if SIMULATED_PATHS.iter().any(|path| source.path.starts_with(path)) {
         return Vec::new();
     }
     let fixed_sleeps = source.outline.sleeps.iter().filter(|sleep| {

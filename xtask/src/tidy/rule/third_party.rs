@@ -69,6 +69,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-orchestrator",
     "swarm-overlay-net",
     "swarm-plugin",
+    "swarm-problem",
     "swarm-provision",
     "swarm-proxy-protocol",
     "swarm-raft-store",

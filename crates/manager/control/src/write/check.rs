@@ -50,7 +50,7 @@ pub trait WriteCheck: Send + Sync + 'static {
     }
 }
 
-/// What the features of a manager contribute to its write path.
+/// The checks that the features of a manager add to its write path.
 #[derive(Clone)]
 pub struct WriteChecks {
     features: Vec<&'static str>,

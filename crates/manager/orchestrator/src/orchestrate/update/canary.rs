@@ -1,7 +1,8 @@
 //! Canary releases: runs tasks of the new version in addition to the stable ones, and applies the verdict of each step.
 //!
 //! Canary tasks have slots of their own, so restarts and drains treat both versions independently. The promotion moves them to
-//! the regular slots, where they are the first replacements of an ordinary rolling update. The canary analysis supplies the verdicts.
+//! the regular slots, where they are the first replacements of an ordinary rolling update.
+//! The canary analysis supplies the verdicts.
 
 mod tasks;
 
