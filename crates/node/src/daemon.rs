@@ -15,6 +15,7 @@ use swarm_rpc::node_control_server::NodeControlServer;
 use swarm_rpc::node_engine_server::NodeEngineServer;
 use swarm_rpc::signatures_server::SignaturesServer;
 use swarm_standalone::{Containers, ContainersConfig};
+use swarm_trust::SignatureService;
 use tokio::signal::unix::Signal;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -34,7 +35,6 @@ use crate::server::{bind_local, serve_local, socket_path};
 use crate::service_manager;
 use crate::shutdown::Shutdown;
 use crate::shutdown::command::record_state_dir;
-use crate::signing::SignatureService;
 use crate::ui;
 
 /// Services on the local socket that do not require a manager.
@@ -58,7 +58,7 @@ pub async fn run(
     let listener = bind_local(&socket_file).await;
     let listener = listener.with_context(|| format!("failed to bind {}", socket_file.display()))?;
     record_state_dir(&host.args);
-    crate::trust::enforce(&host).await;
+    crate::features::enforce_trust_policy(&host).await;
     let repairs = spawn_network_repairs(&host);
     let log_forwarding = crate::logs::spawn(host.clone());
     // Register the plugins before any container is resumed.
@@ -158,7 +158,12 @@ fn local_routes(host: &Host, membership: &Arc<Membership>, shutdown: Shutdown) -
         fetcher_source(membership),
         host.session.subscribe(),
     ));
-    let signatures = SignatureService { membership: membership.clone(), images: images.clone() };
+    let signatures = SignatureService {
+        engine: host.engine.clone(),
+        session: host.session.subscribe(),
+        manager: membership.clone(),
+        images: images.clone(),
+    };
     let engine = EngineService::for_users(host.docker_handler.clone(), host.session.subscribe());
     let mut routes = Routes::builder();
     routes

@@ -8,24 +8,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
+use futures::future::BoxFuture;
 use swarm_agent::images::fetch::Fetcher;
-use swarm_backup::{Backup, BackupReader, RepositoryClient};
+use swarm_backup::{Backup, BackupReader, ProcessClient, RepositoryClient};
 use swarm_ca::Credentials;
 use swarm_gitops::{Gitops, Syncer};
 use swarm_ingress::Ingress;
+use swarm_manager::Manager;
 use swarm_manager::feature::{Environment, Feature};
-use swarm_notifications::{Notifications, WebhookSender};
-use swarm_registry::{ImageRegistry, Registry};
+use swarm_notifications::{HttpSender, Notifications, WebhookSender};
+use swarm_registry::{EngineRegistry, ImageRegistry, Registry};
+use swarm_trust::node_admission::{self, PolicyLocation};
 use swarm_trust::scanner::ScannerHost;
-use swarm_trust::{ImageVerifier, Trust};
+use swarm_trust::{CosignKeys, EngineScanner, EngineVerifier, ImageVerifier, ManagerSource, Trust};
 use tokio::sync::watch;
 
 use crate::host::Host;
-use crate::image_registry::EngineRegistry;
-use crate::key_codec::CosignKeys;
-use crate::repository_client::ProcessClient;
-use crate::scanner::EngineScanner;
-use crate::webhook::HttpSender;
+use crate::membership::Membership;
 
 /// Returns the features, in the order in which their write checks run.
 pub fn list(env: &Environment, systems: ExternalSystems) -> Vec<Box<dyn Feature>> {
@@ -56,13 +55,47 @@ impl ExternalSystems {
         let cluster_id = credentials.identity().cluster_id.clone();
         Ok(Self {
             backups: Arc::new(credentials.clone()),
-            repositories: Arc::new(ProcessClient::new(&host.args)?),
+            repositories: Arc::new(ProcessClient::new(
+                host.args.volume_program()?,
+                host.args.node_name(),
+            )),
             snapshot_dir: host.state_dir.snapshot_dir(),
-            verifier: Arc::new(EngineRegistry(host.engine.clone())),
-            scanner: Arc::new(EngineScanner::new(host.engine.clone(), fetcher, &host.state_dir)?),
+            verifier: Arc::new(EngineVerifier(host.engine.clone())),
+            scanner: Arc::new(EngineScanner::new(
+                host.engine.clone(),
+                fetcher,
+                &host.state_dir.scanner_dir(),
+            )?),
             registries: Arc::new(EngineRegistry(host.engine.clone())),
             syncer: host.gitops.subscribe(),
             webhooks: Arc::new(HttpSender { cluster_id }),
+        })
+    }
+}
+
+/// Applies the trust policy to the host's image store. Must precede serving any API.
+pub async fn enforce_trust_policy(host: &Host) {
+    let state_dir = host.state_dir.clone();
+    let location = PolicyLocation {
+        dir: host.state_dir.agent_dir(),
+        has_membership: Arc::new(move || state_dir.has_membership()),
+    };
+
+    node_admission::enforce(
+        host.engine.images(),
+        host.state_dir.root(),
+        location,
+        host.session.subscribe(),
+        host.cancel.clone(),
+    )
+    .await;
+}
+
+impl ManagerSource for Membership {
+    fn running_manager(&self) -> BoxFuture<'_, Option<Manager>> {
+        Box::pin(async move {
+            let member = self.try_member()?;
+            member.manager().await
         })
     }
 }

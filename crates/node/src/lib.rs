@@ -10,7 +10,7 @@
 //! - `state`: the directory that stores the cluster membership. `recover`: disaster recovery from that state.
 //! - `shutdown`: stopping all containers with the host. `service_manager`: notifications to systemd.
 //! - `support`: diagnostic data for support bundles.
-//! - `repository_client`: cluster snapshots in backup targets.
+//! - `features`: the list of features, and their connection to this node.
 #![forbid(unsafe_code)]
 
 mod address;
@@ -24,8 +24,6 @@ mod engine_service;
 mod features;
 mod gitops;
 mod host;
-mod image_registry;
-mod key_codec;
 mod logging;
 mod logs;
 mod membership;
@@ -35,21 +33,15 @@ mod node_service;
 mod problems;
 mod recover;
 mod registry;
-mod registry_storage;
 mod reload;
-mod repository_client;
-mod scanner;
 mod server;
 mod service_manager;
 mod shutdown;
-mod signing;
 mod sops;
 mod state;
 mod support;
-mod trust;
 mod ui;
 mod validate;
-mod webhook;
 
 use std::process::ExitCode;
 use std::time::Duration;

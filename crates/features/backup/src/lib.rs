@@ -10,6 +10,7 @@ mod metrics;
 mod problems;
 mod reader;
 mod repository;
+mod repository_client;
 mod restore;
 mod rpc;
 mod schedule;
@@ -21,4 +22,5 @@ mod volume_backup;
 
 pub use feature::Backup;
 pub use reader::BackupReader;
+pub use repository_client::{ProcessClient, RepositoryError};
 pub use snapshot_upload::RepositoryClient;

@@ -12,6 +12,8 @@ mod rpc;
 mod target;
 #[cfg(test)]
 mod tests;
+mod webhook;
 
 pub use delivery::{SendError, WebhookSender};
 pub use feature::Notifications;
+pub use webhook::HttpSender;

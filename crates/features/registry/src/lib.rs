@@ -1,5 +1,5 @@
-//! The managers' side of registries: the `deployment` of the cluster registry and the pull-through
-//! caches, the `content` of the cluster registry, and automatic image updates.
+//! Registries: the `deployment` of the cluster registry and the pull-through caches, the `content`
+//! of the cluster registry, and automatic image updates. Every node runs the [`storage_service`].
 //!
 //! Services are written through the core's write path, so the checks of other features apply.
 #![forbid(unsafe_code)]
@@ -8,11 +8,14 @@ mod auto_update;
 mod content;
 mod deployment;
 mod feature;
+mod image_registry;
 mod metrics;
 mod problems;
 mod rpc;
+pub mod storage_service;
 #[cfg(test)]
 mod tests;
 
 pub use auto_update::ImageRegistry;
 pub use feature::Registry;
+pub use image_registry::EngineRegistry;

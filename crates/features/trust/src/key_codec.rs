@@ -1,4 +1,4 @@
-//! Generation and decoding of the keys for image signatures. The node provides the implementation.
+//! Generation and decoding of the keys for image signatures. `cosign_keys` implements it.
 
 use futures::future::BoxFuture;
 use swarm_rpc::KeyFile;

@@ -1,4 +1,4 @@
-//! The interface to the image scanners, which the node implements with its container engine.
+//! The interface to the image scanners, which `engine_scanner` implements with the container engine.
 //!
 //! `Cluster.scanner` holds the configuration and identifies the database. Errors are messages for the user.
 

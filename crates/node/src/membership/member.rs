@@ -192,7 +192,10 @@ impl Member {
         let routes = Routes::new(PeerServer::new(peer))
             .add_service(ManagerDiscoveryServer::new(announce))
             .add_service(NodeEngineServer::new(engine))
-            .add_service(crate::registry_storage::server(host.engine.clone(), agent.session()))
+            .add_service(swarm_registry::storage_service::server(
+                host.engine.clone(),
+                agent.session(),
+            ))
             .add_service(VolumeDataServer::new(agent.volumes().service()));
         let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone());
         let router = router.with_metrics(host.rpc_metrics.clone());

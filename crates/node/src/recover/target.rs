@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use swarm_api::{BackupCredentials, BackupRepository};
+use swarm_backup::ProcessClient;
 use swarm_manager::snapshot::schedule;
 use swarm_spec::backup::{CLUSTER_REPOSITORY, Location};
 
 use super::prompt;
 use crate::args::{Args, RecoverArgs};
-use crate::repository_client::ProcessClient;
 
 /// Returns whether `--from` names a backup target. A directory is one only if a password is given.
 pub fn is_selected(options: &RecoverArgs) -> bool {
@@ -19,7 +19,8 @@ pub fn is_selected(options: &RecoverArgs) -> bool {
 
 /// Downloads the selected snapshot into the empty directory `dir`, and returns its path.
 pub fn download(args: &Args, options: &RecoverArgs, dir: &Path) -> Result<PathBuf> {
-    let (repository, client) = (repository(options)?, ProcessClient::new(args)?);
+    let repository = repository(options)?;
+    let client = ProcessClient::new(args.volume_program()?, args.node_name());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(client.restore(&repository, options.snapshot.clone(), dir));
     result.with_context(|| format!("failed to download a snapshot from {}", repository.url))?;

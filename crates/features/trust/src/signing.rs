@@ -5,12 +5,16 @@ mod signers;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use swarm_agent::ImageService;
 use swarm_agent::images::{credentials, service};
+use swarm_agent::session_state::SessionState;
 use swarm_api::sanitize::error_message;
 use swarm_api::signing::{KeyError, signing_keys};
 use swarm_api::trust::Evaluator;
+use swarm_engine::Engine;
 use swarm_image::{AdmissionOptions, ImageStore, RegistryAuth};
+use swarm_manager::Manager;
 use swarm_reference::ImageRef;
 use swarm_rpc::signatures_server::Signatures;
 use swarm_rpc::{
@@ -18,16 +22,26 @@ use swarm_rpc::{
     VerifyImageRequest, VerifyImageResponse, audit,
 };
 use swarm_signature::{Key, SignatureError, SigningKey};
+use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 use self::cluster_keys::ClusterKeys;
 use self::signers::AcceptedSigners;
-use crate::key_codec;
-use crate::membership::Membership;
+use crate::cosign_keys;
+
+/// Access to the manager of this node, which starts and stops as the node's role changes.
+pub trait ManagerSource: Send + Sync {
+    /// Returns the manager, or `None` if none is running.
+    fn running_manager(&self) -> BoxFuture<'_, Option<Manager>>;
+}
 
 /// Implementation of the [`Signatures`] gRPC service.
 pub struct SignatureService {
-    pub membership: Arc<Membership>,
+    pub engine: Engine,
+    /// Provides the private keys and the policy on a manager.
+    pub manager: Arc<dyn ManagerSource>,
+    /// Provides the policy on a worker.
+    pub session: watch::Receiver<SessionState>,
     /// Determines which images a caller may read.
     pub images: Arc<ImageService>,
 }
@@ -60,7 +74,7 @@ impl Signatures for SignatureService {
             Err(_) => format!("image {}", request.reference),
         });
         let (Signing { image, names, keys }, request) = (prepared?, request.into_inner());
-        let images = self.membership.host.engine.images();
+        let images = self.engine.images();
         let auth = credentials::for_image(&request.reference, request.auth.as_ref());
         for key in &keys {
             let auth = auth.clone();
@@ -78,11 +92,11 @@ impl Signatures for SignatureService {
         let request = request.into_inner();
         let image = service::parse_reference(&request.reference)?;
         let restriction = self.images.restriction_for_caller(client, &request.reference).await?;
-        let cluster = ClusterKeys::load(&self.membership).await;
+        let cluster = ClusterKeys::load(&*self.manager, &self.session).await;
         let (policy, registry_hosts) = (&cluster.policy, &cluster.registry_hosts[..]);
         let signers = AcceptedSigners::select(&request, Evaluator { policy, registry_hosts })?;
         let auth = credentials::for_image(&request.reference, request.auth.as_ref());
-        let (images, policy) = (self.membership.host.engine.images(), signers.to_policy());
+        let (images, policy) = (self.engine.images(), signers.to_policy());
         let evidence =
             swarm_signature::try_verify(images, &image, auth, restriction.as_ref(), &policy).await;
         let evidence = evidence.map_err(to_status)?;
@@ -94,7 +108,7 @@ impl Signatures for SignatureService {
         &self,
         _request: Request<GetAutoSigningRequest>,
     ) -> Result<Response<GetAutoSigningResponse>, Status> {
-        let cluster = ClusterKeys::load(&self.membership).await;
+        let cluster = ClusterKeys::load(&*self.manager, &self.session).await;
         let keys = signing_keys(&cluster.policy.keys, "").unwrap_or_default();
         let keys = keys.into_iter().map(|key| key.name.clone()).collect();
         Ok(Response::new(GetAutoSigningResponse { keys, is_available: cluster.can_sign() }))
@@ -115,8 +129,7 @@ impl SignatureService {
         };
         if image.digest.is_none() {
             let auth = credentials::for_image(reference, auth.as_ref());
-            let digest =
-                self.membership.host.engine.images().remote_digest(&image, auth, None).await;
+            let digest = self.engine.images().remote_digest(&image, auth, None).await;
             image.digest = Some(digest.map_err(service::to_status)?);
         }
         Ok(Signing { image, names, keys })
@@ -127,7 +140,7 @@ impl SignatureService {
         &self,
         name: &str,
     ) -> Result<(Vec<String>, Vec<SigningKey>), Status> {
-        let cluster = ClusterKeys::load(&self.membership).await;
+        let cluster = ClusterKeys::load(&*self.manager, &self.session).await;
         if !cluster.can_sign() {
             return Err(Status::failed_precondition(
                 "only managers can sign with the cluster's keys: run this command on a manager, or \
@@ -166,7 +179,7 @@ async fn refresh_evidence(images: &ImageStore, signed: &ImageRef, auth: Option<R
 }
 
 async fn decode_private_key(file: KeyFile) -> Result<SigningKey, Status> {
-    match key_codec::decode(file).await.map_err(Status::invalid_argument)? {
+    match cosign_keys::decode(file).await.map_err(Status::invalid_argument)? {
         Key::Private(key) => Ok(key),
         Key::Public(_) => Err(Status::invalid_argument(
             "a public key cannot sign: specify a private key, such as cosign.key",

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io;
+use std::path::Path;
 
 use futures::future::BoxFuture;
 use swarm_agent::images::fetch::Fetcher;
@@ -12,9 +13,8 @@ use swarm_control::image_query::ImageQuery;
 use swarm_engine::Engine;
 use swarm_rpc::{ScanImageResponse, ScanOutput};
 use swarm_scan::Scanners;
-use swarm_trust::scanner::{ByteStream, Scanner, ScannerHost};
 
-use crate::state::StateDir;
+use crate::scanner::{ByteStream, Scanner, ScannerHost};
 
 /// Implementation of [`Scanner`] and [`ScannerHost`].
 pub struct EngineScanner {
@@ -24,8 +24,9 @@ pub struct EngineScanner {
 }
 
 impl EngineScanner {
-    pub fn new(engine: Engine, fetcher: Fetcher, state: &StateDir) -> io::Result<Self> {
-        let scanners = Scanners::new(engine.clone(), std::path::absolute(state.scanner_dir())?);
+    /// Creates the scanners, which keep their files in `dir`.
+    pub fn new(engine: Engine, fetcher: Fetcher, dir: &Path) -> io::Result<Self> {
+        let scanners = Scanners::new(engine.clone(), std::path::absolute(dir)?);
         Ok(Self { engine, fetcher, scanners })
     }
 

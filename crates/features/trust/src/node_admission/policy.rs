@@ -12,14 +12,14 @@ use swarm_api::{NodeTrustPolicy, TrustPolicy, TrustRule};
 use swarm_rpc::SessionMessage;
 use tokio::sync::watch;
 
-use crate::state::StateDir;
+use super::PolicyLocation;
 
-/// File in the agent's directory, which is deleted when the node leaves the cluster.
+/// Name of the file in [`PolicyLocation::dir`].
 const FILE: &str = "trust-policy";
 
 /// Provides the policy of the latest session, including that of an earlier daemon.
 pub(super) struct PolicyStore {
-    state_dir: StateDir,
+    location: PolicyLocation,
     session: watch::Receiver<SessionState>,
     /// The last policy received. `None` if it has no rules.
     last: Mutex<Option<NodeTrustPolicy>>,
@@ -33,15 +33,18 @@ impl std::fmt::Debug for PolicyStore {
 
 impl PolicyStore {
     /// Loads the stored policy. If it is unreadable, all images are rejected until a manager sends the policy.
-    pub(super) async fn open(state_dir: StateDir, session: watch::Receiver<SessionState>) -> Self {
-        let last = match tokio::fs::read(path(&state_dir)).await {
+    pub(super) async fn open(
+        location: PolicyLocation,
+        session: watch::Receiver<SessionState>,
+    ) -> Self {
+        let last = match tokio::fs::read(path(&location)).await {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             result => Some(result.and_then(|bytes| decode(&bytes)).unwrap_or_else(|error| {
                 tracing::error!(%error, "failed to read the trust policy, rejecting all images");
                 deny_all()
             })),
         };
-        Self { state_dir, session, last: Mutex::new(last) }
+        Self { location, session, last: Mutex::new(last) }
     }
 
     /// Returns the policy, or `None` if there are no rules.
@@ -49,7 +52,7 @@ impl PolicyStore {
         if let Some(message) = &self.session.borrow().message {
             return with_rules(message);
         }
-        self.last.lock().clone().filter(|_| self.state_dir.has_membership())
+        self.last.lock().clone().filter(|_| (self.location.has_membership)())
     }
 
     /// Stores each policy that a session delivers. A failed write is repeated with the next change of the session.
@@ -80,7 +83,7 @@ impl PolicyStore {
     }
 
     async fn write(&self, policy: Option<NodeTrustPolicy>) -> io::Result<()> {
-        let (dir, path) = (self.state_dir.agent_dir(), path(&self.state_dir));
+        let (dir, path) = (self.location.dir.clone(), path(&self.location));
         let write = move || match policy {
             Some(policy) => swarm_disk::with_reserved_space(&dir, || {
                 swarm_disk::write_atomic(&path, 0o600, &policy.encode_to_vec()).map(drop)
@@ -92,8 +95,8 @@ impl PolicyStore {
     }
 }
 
-fn path(state_dir: &StateDir) -> PathBuf {
-    state_dir.agent_dir().join(FILE)
+fn path(location: &PolicyLocation) -> PathBuf {
+    location.dir.join(FILE)
 }
 
 fn with_rules(message: &SessionMessage) -> Option<NodeTrustPolicy> {
@@ -119,22 +122,26 @@ mod tests {
     #[tokio::test]
     async fn policy_outlives_the_daemon_but_not_the_membership() {
         let dir = tempfile::tempdir().unwrap();
-        let state_dir = StateDir::new(dir.path());
-        std::fs::create_dir_all(state_dir.agent_dir()).unwrap();
-        let open = || PolicyStore::open(state_dir.clone(), watch::channel(Default::default()).1);
+        let agent_dir = dir.path().join("agent");
+        let location = PolicyLocation {
+            dir: agent_dir.clone(),
+            has_membership: Arc::new(move || agent_dir.exists()),
+        };
+        std::fs::create_dir_all(&location.dir).unwrap();
+        let open = || PolicyStore::open(location.clone(), watch::channel(Default::default()).1);
         assert_eq!(open().await.current(), None);
 
         let policy = NodeTrustPolicy { registry_hosts: vec!["m1:5000".into()], ..deny_all() };
         let message = SessionMessage { trust_policy: Some(policy.clone()), ..Default::default() };
         let state = SessionState { message: Some(message), ..SessionState::default() };
         let session = watch::channel(state).1;
-        Arc::new(PolicyStore::open(state_dir.clone(), session).await).persist_changes().await;
+        Arc::new(PolicyStore::open(location.clone(), session).await).persist_changes().await;
         assert_eq!(open().await.current(), Some(policy));
 
-        std::fs::write(path(&state_dir), "").unwrap();
+        std::fs::write(path(&location), "").unwrap();
         let store = open().await;
         assert_eq!(store.current(), Some(deny_all()), "a corrupt file must fail closed");
-        std::fs::remove_dir_all(state_dir.agent_dir()).unwrap();
+        std::fs::remove_dir_all(&location.dir).unwrap();
         assert_eq!(store.current(), None);
     }
 }

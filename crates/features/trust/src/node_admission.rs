@@ -6,20 +6,30 @@ mod decision;
 mod evidence;
 mod policy;
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use swarm_agent::session_state::SessionState;
 use swarm_image::{Admission, AdmissionOptions, Candidate, ImageStore, PolicyViolation};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use self::cache::Cache;
 use self::evidence::Collector;
 use self::policy::PolicyStore;
-use crate::host::Host;
 
 /// File in the state directory with the evidence of local images.
 const CACHE_FILE: &str = "image-evidence";
+
+/// Where the node keeps its copy of the policy.
+#[derive(Clone)]
+pub struct PolicyLocation {
+    /// The agent's directory, which is deleted when the node leaves the cluster.
+    pub dir: PathBuf,
+    /// Returns whether the node belongs to a cluster, even if it is locked or still starting.
+    pub has_membership: Arc<dyn Fn() -> bool + Send + Sync>,
+}
 
 #[derive(Debug)]
 struct NodeAdmission {
@@ -29,12 +39,17 @@ struct NodeAdmission {
 }
 
 /// Installs the policy in the image store, and keeps it on disk until the daemon stops. Must precede serving any API.
-pub async fn enforce(host: &Host) {
-    let session = host.session.subscribe();
-    let policy = Arc::new(PolicyStore::open(host.state_dir.clone(), session.clone()).await);
-    tokio::spawn(host.cancel.clone().run_until_cancelled_owned(policy.clone().persist_changes()));
-    let cache = Cache::new(host.state_dir.root().join(CACHE_FILE));
-    host.engine.images().set_admission(Arc::new(NodeAdmission { policy, cache, session }));
+pub async fn enforce(
+    images: &ImageStore,
+    state_dir: &Path,
+    location: PolicyLocation,
+    session: watch::Receiver<SessionState>,
+    cancel: CancellationToken,
+) {
+    let policy = Arc::new(PolicyStore::open(location, session.clone()).await);
+    tokio::spawn(cancel.run_until_cancelled_owned(policy.clone().persist_changes()));
+    let cache = Cache::new(state_dir.join(CACHE_FILE));
+    images.set_admission(Arc::new(NodeAdmission { policy, cache, session }));
 }
 
 impl Admission for NodeAdmission {

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_agent::session_state::SessionState;
 use swarm_api::{Cluster, NodeTrustPolicy, TrustKey, TrustPolicy};
 use swarm_ca::Caller;
 use swarm_manager::Manager;
 use swarm_rpc::GetClusterRequest;
 use swarm_rpc::control_client::ControlClient;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
 
-use crate::membership::Membership;
+use super::ManagerSource;
 
 /// Timeout for a replica to catch up with the leader. Afterwards its state is used as it is, because a signature by a key
 /// that was removed in the meantime is not accepted anywhere.
@@ -30,10 +32,8 @@ pub struct ClusterKeys {
 
 impl ClusterKeys {
     /// Reads the current state.
-    pub async fn load(membership: &Membership) -> Self {
-        if let Some(member) = membership.try_member()
-            && let Some(manager) = member.manager().await
-        {
+    pub async fn load(source: &dyn ManagerSource, session: &watch::Receiver<SessionState>) -> Self {
+        if let Some(manager) = source.running_manager().await {
             if timeout(CATCH_UP_TIMEOUT, catch_up(&manager)).await.is_err() {
                 tracing::debug!("reading the signing keys from a replica that may be stale");
             }
@@ -41,7 +41,7 @@ impl ClusterKeys {
                 return Self::from_cluster(cluster);
             }
         }
-        let session = membership.host.session.borrow();
+        let session = session.borrow();
         let delivered = session.message.as_ref().and_then(|message| message.trust_policy.clone());
         let NodeTrustPolicy { policy, registry_hosts, .. } = delivered.unwrap_or_default();
         Self { policy: policy.unwrap_or_default(), registry_hosts, private_keys: None }

@@ -9,7 +9,8 @@ use swarm_api::{Notification, NotificationFormat, NotificationTarget};
 use swarm_docker_types::time::rfc3339;
 use swarm_http_client::header::CONTENT_TYPE;
 use swarm_http_client::{Client, Options, StatusCode, Tls};
-use swarm_notifications::{SendError, WebhookSender};
+
+use crate::{SendError, WebhookSender};
 
 /// Maximum duration of one request.
 const TIMEOUT: Duration = Duration::from_secs(10);

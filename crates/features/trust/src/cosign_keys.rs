@@ -4,9 +4,10 @@ use futures::future::BoxFuture;
 use swarm_api::sanitize::error_message;
 use swarm_rpc::KeyFile;
 use swarm_signature::{Key, PublicKey, SigningKey};
-use swarm_trust::{KeyCodec, KeyMaterial};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
+
+use crate::{KeyCodec, KeyMaterial};
 
 /// Allows one decryption at a time, because deriving a key from a password uses much memory.
 static DECRYPTIONS: Semaphore = Semaphore::const_new(1);

@@ -1,16 +1,29 @@
 //! Access to the repositories of cluster snapshots through `swarmd-volume`.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
 use futures::future::BoxFuture;
 use swarm_agent::volumes::repository::{to_backup, to_job_repository};
 use swarm_api::{Backup, BackupConsistency, BackupRepository};
-use swarm_backup::RepositoryClient;
-use swarm_volume::job::{Job, Repository, Retention, Snapshot};
-use swarm_volume::worker::{PROGRAM, Worker};
+use swarm_spec::backup::InvalidUrl;
+use swarm_volume::job::{Job, JobError, Repository, Retention, Snapshot};
+use swarm_volume::worker::Worker;
 
-use crate::args::Args;
+use crate::RepositoryClient;
+
+/// Failure of an operation on a repository.
+#[derive(Debug, thiserror::Error)]
+pub enum RepositoryError {
+    #[error(transparent)]
+    InvalidUrl(#[from] InvalidUrl),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Job(#[from] JobError),
+    #[error("no backup was created")]
+    NoBackup,
+}
 
 /// Client that runs each operation in a new process.
 pub struct ProcessClient {
@@ -19,10 +32,9 @@ pub struct ProcessClient {
 }
 
 impl ProcessClient {
-    /// Creates a client. Fails if the program is not installed.
-    pub fn new(args: &Args) -> Result<Self> {
-        let program = args.helper_path(args.volume_path.as_ref(), PROGRAM, "--volume-path")?;
-        Ok(Self { program, hostname: args.node_name() })
+    /// Creates a client that runs `program` and records `hostname` in its backups.
+    pub fn new(program: PathBuf, hostname: String) -> Self {
+        Self { program, hostname }
     }
 
     /// Restores a backup, by default the latest, into the empty directory `dir`.
@@ -31,27 +43,31 @@ impl ProcessClient {
         repository: &BackupRepository,
         snapshot: Option<String>,
         dir: &Path,
-    ) -> Result<()> {
+    ) -> Result<(), RepositoryError> {
         let destination = std::path::absolute(dir)?;
         let job =
             |repository| Job::Restore { repository, snapshot, destination, min_free_bytes: 0 };
         self.run(repository, job).await.map(drop)
     }
 
-    async fn create(&self, repository: &BackupRepository, dir: &Path) -> Result<Backup> {
+    async fn create(
+        &self,
+        repository: &BackupRepository,
+        dir: &Path,
+    ) -> Result<Backup, RepositoryError> {
         self.run(repository, |repository| Job::Prepare { repository }).await?;
         let (source, hostname) = (std::path::absolute(dir)?, self.hostname.clone());
         let consistency = BackupConsistency::Dump.name().to_owned();
         let job = |repository| Job::Backup { repository, source, hostname, consistency };
         let snapshot = self.run(repository, job).await?.pop();
-        snapshot.map(to_backup).context("no backup was created")
+        snapshot.map(to_backup).ok_or(RepositoryError::NoBackup)
     }
 
     async fn run(
         &self,
         repository: &BackupRepository,
         job: impl FnOnce(Repository) -> Job,
-    ) -> Result<Vec<Snapshot>> {
+    ) -> Result<Vec<Snapshot>, RepositoryError> {
         let job = job(to_job_repository(repository)?);
         Ok(Worker::start(&self.program, &job).await?.wait(|_, _| {}).await?)
     }
@@ -64,7 +80,7 @@ impl RepositoryClient for ProcessClient {
         dir: &'a Path,
     ) -> BoxFuture<'a, Result<Backup, String>> {
         Box::pin(
-            async move { self.create(repository, dir).await.map_err(|error| format!("{error:#}")) },
+            async move { self.create(repository, dir).await.map_err(|error| error.to_string()) },
         )
     }
 
@@ -77,7 +93,7 @@ impl RepositoryClient for ProcessClient {
             let retention = Retention { last: keep, ..Retention::default() };
             let result =
                 self.run(repository, |repository| Job::Forget { repository, retention }).await;
-            result.map(drop).map_err(|error| format!("{error:#}"))
+            result.map(drop).map_err(|error| error.to_string())
         })
     }
 }
