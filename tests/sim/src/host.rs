@@ -1,5 +1,7 @@
 //! Simulated host: a disk that persists across restarts, and the currently running manager.
 
+use swarm_controller::Statuses;
+use swarm_manager::feature::Features;
 use swarm_manager::simulation::LeaderState;
 use swarm_raft_store::Replica;
 use swarm_raft_store::simulation::{EntrySummary, ReplicaStatus, SimulatedCpu, SimulatedDisk};
@@ -16,6 +18,9 @@ pub struct Instance {
     pub terminated: CancellationToken,
     /// This manager's view of the leader. Always unknown in scenarios that run only replicas.
     pub leader_state: watch::Receiver<LeaderState>,
+    /// `None` in scenarios that run only replicas.
+    pub features: Option<Features>,
+    pub controller_statuses: Statuses,
 }
 
 /// Last observed state of an instance.

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swarm_ca::Root;
+use swarm_controller::Statuses;
 use swarm_manager::ClusterSeed;
 use swarm_manager::simulation::{LeaderState, TermRunner};
 use swarm_raft_store::{Replica, ReplicaConfig};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::features;
 use crate::host::{Instance, addr, node_id};
 use crate::network::SimTransport;
 use crate::world::World;
@@ -59,15 +61,18 @@ impl World {
         match Replica::open(config, Arc::new(link)).await {
             Ok(replica) => {
                 let (leader_state_tx, leader_state) = watch::channel(LeaderState::Unknown);
+                let terminated = CancellationToken::new();
+                let register = || features::register(self, host, &replica, &terminated);
+                let features = self.settings.full_managers.then(register);
                 let instance = Instance {
                     generation,
                     replica,
-                    terminated: CancellationToken::new(),
+                    terminated,
+                    features,
+                    controller_statuses: Statuses::default(),
                     leader_state,
                 };
-                if self.settings.full_managers {
-                    self.spawn_term_runner(host, &instance, leader_state_tx);
-                }
+                self.spawn_term_runner(host, &instance, leader_state_tx);
                 self.watch_fatal_errors(host, &instance);
                 self.hosts.lock()[host].instance = Some(instance);
                 self.observe(host);
@@ -79,13 +84,14 @@ impl World {
         }
     }
 
-    /// Runs the leader services whenever this manager is the leader.
+    /// Runs the leader services whenever this manager is the leader, unless it is only a replica.
     fn spawn_term_runner(
         self: &Arc<Self>,
         host: usize,
         instance: &Instance,
         leader_state: watch::Sender<LeaderState>,
     ) {
+        let Some(features) = instance.features.clone() else { return };
         let term_runner = TermRunner {
             replica: instance.replica.clone(),
             store: instance.replica.store(),
@@ -93,8 +99,10 @@ impl World {
             local_node_id: node_id(host),
             seed: (host == 0 && instance.generation == 1).then(cluster_seed).flatten(),
             leader_state,
-            controllers: Arc::new(|_, _| {}),
-            statuses: Default::default(),
+            controllers: Arc::new(move |term, controllers| {
+                features.add_leader_controllers(term, controllers);
+            }),
+            statuses: instance.controller_statuses.clone(),
             cancel: instance.terminated.clone(),
         };
         let (world, terminated) = (Arc::clone(self), instance.terminated.clone());
@@ -185,8 +193,7 @@ impl World {
     }
 }
 
-/// Returns the initial cluster state. The root CA is the only value not derived from the simulation seed; its bytes do
-/// not affect the run.
+/// Returns the initial cluster state. Keys and signatures are not derived from the simulation seed.
 fn cluster_seed() -> Option<ClusterSeed> {
     Some(ClusterSeed {
         root: Root::generate(CLUSTER_ID, SystemTime::UNIX_EPOCH + Duration::from_secs(1)).ok()?,

@@ -235,7 +235,7 @@ fn add_constraints(spec: &mut ServiceSpec, number: usize) {
     }
 }
 
-fn service_spec(name: &str, replicas: u64, image_tag: u64) -> ServiceSpec {
+pub fn service_spec(name: &str, replicas: u64, image_tag: u64) -> ServiceSpec {
     let image = format!("app:{image_tag}");
     let container = Some(ContainerSpec { image, ..ContainerSpec::default() });
     ServiceSpec {

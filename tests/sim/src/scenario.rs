@@ -10,11 +10,13 @@ use futures::future::BoxFuture;
 use crate::cli::Options;
 use crate::operator::Workload;
 use crate::rng;
+use crate::runtime::SimRuntime;
 use crate::world::{Settings, World};
 
 mod busy_disks;
 mod chaos;
 mod equal_timeouts;
+mod features;
 mod fleet;
 mod leader_exit;
 mod managers;
@@ -80,6 +82,12 @@ const SCENARIOS: &[Scenario] = &[
         run: |world, options| Box::pin(managers::run(world, options, Workload::Stateful)),
     },
     Scenario {
+        name: "features",
+        description: "the controllers of the features finish their work despite leader changes",
+        settings: managers::settings,
+        run: |world, options| Box::pin(features::run(world, options)),
+    },
+    Scenario {
         name: "fleet",
         description: "one manager and hundreds of agents with crashes and late or duplicate \
                       reports",
@@ -104,7 +112,7 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(900);
 /// Stack size in bytes, large enough for unoptimized futures.
 const STACK_SIZE: usize = 16 << 20;
 
-/// Set by the panic hook, because a panic in a spawned task would otherwise be missed.
+/// Set by the panic hook, because a panic in a spawned task or a controller would otherwise be missed.
 static PANICKED: AtomicBool = AtomicBool::new(false);
 
 /// Runs one seed in this process and returns whether all invariants held. Prints a summary line, or the events that
@@ -128,8 +136,7 @@ fn simulate(options: &Options) -> bool {
     let Some(scenario) = SCENARIOS.iter().find(|s| s.name == options.scenario) else {
         return false;
     };
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = match builder.enable_time().start_paused(true).build() {
+    let runtime = match SimRuntime::new(options.seed) {
         Ok(runtime) => runtime,
         Err(error) => {
             println!("failed to create runtime: {error}");

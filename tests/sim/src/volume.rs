@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::{
-    Volume, VolumeBinding, VolumeCondition, VolumeOperation, VolumePhase, VolumeProgress,
-    VolumeStage,
+    Backup, Volume, VolumeBinding, VolumeCondition, VolumeOperation, VolumeOperationKind,
+    VolumePhase, VolumeProgress, VolumeStage,
 };
 use swarm_rpc::{CopyReport, OperationReport, ReportVolumesRequest};
 
@@ -84,7 +84,7 @@ impl VolumeDisks {
         Ok(())
     }
 
-    /// Advances the moves to the worker, and returns its report. `should_fail` injects failures.
+    /// Advances the worker's moves and backups, and returns its report. `should_fail` injects failures.
     pub fn advance(
         &mut self,
         node_id: &str,
@@ -101,10 +101,19 @@ impl VolumeDisks {
             else {
                 continue;
             };
-            let stage =
-                if should_fail() { VolumeStage::Failed } else { self.copy(volume, operation) };
-            let progress =
-                Some(VolumeProgress { stage: stage.into(), ..VolumeProgress::default() });
+
+            let mut progress = VolumeProgress::default();
+            if should_fail() {
+                progress.set_stage(VolumeStage::Failed);
+            } else if operation.kind() == VolumeOperationKind::Backup {
+                let writes = self.writes.get(&volume.id).copied().unwrap_or(0);
+                progress.backup = Some(Backup { id: format!("{writes:x}"), ..Backup::default() });
+                progress.set_stage(VolumeStage::Finished);
+            } else {
+                progress.set_stage(self.copy(volume, operation));
+            }
+
+            let progress = Some(progress);
             let operation_id = operation.id.clone();
             report.operations.push(OperationReport { volume_id, operation_id, progress });
         }

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::conditions::NetworkConditions;
 use crate::disk_latency::DiskLatency;
+use crate::external::ExternalSystems;
 use crate::host::{Host, Instance, ObservedState, addr, node_id};
 use crate::invariant::{Invariants, Observation};
 use crate::trace::Trace;
@@ -74,6 +75,7 @@ pub struct World {
     pub hosts: Mutex<Vec<Host>>,
     pub invariants: Mutex<Invariants>,
     pub volumes: Mutex<VolumeDisks>,
+    pub external: Mutex<ExternalSystems>,
     violation: Mutex<Option<String>>,
     /// Whether agent and task faults are injected.
     faults_enabled: AtomicBool,
@@ -109,6 +111,7 @@ impl World {
             hosts: Mutex::new(hosts),
             invariants: Mutex::default(),
             volumes: Mutex::default(),
+            external: Mutex::default(),
             violation: Mutex::default(),
             faults_enabled: AtomicBool::new(false),
             failed_hosts: (sender, tokio::sync::Mutex::new(failed_hosts)),
@@ -222,6 +225,7 @@ impl World {
             *observed =
                 ObservedState { generation: instance.generation, ..ObservedState::default() };
         }
+        self.external.lock().observe(&view);
         let first_new = refresh_log(observed, &instance.replica);
         let store_digest =
             (restarted || observed.version != view.version()).then(|| state_digest(&view));

@@ -34,6 +34,11 @@ fn volumes_keep_one_current_copy() {
 }
 
 #[test]
+fn features_finish_their_work_across_leader_changes() {
+    run_passing(&["--scenario", "features", "--seeds", "3", "--storm", "35"]);
+}
+
+#[test]
 fn fleet_of_faulty_agents_converges() {
     run_passing(&["--scenario", "fleet", "--seeds", "4", "--storm", "4"]);
 }
@@ -71,7 +76,7 @@ fn detects_disks_that_ignore_sync() {
 
 #[test]
 fn same_seed_is_deterministic() {
-    for (scenario, seed) in [("chaos", "3"), ("chaos", "4"), ("managers", "3")] {
+    for (scenario, seed) in [("chaos", "3"), ("chaos", "4"), ("managers", "3"), ("features", "4")] {
         let args = ["--scenario", scenario, "--seed", seed, "--storm", "5"];
         // The output includes the event count and the trace hash.
         assert_eq!(run_passing(&args), run_passing(&args));

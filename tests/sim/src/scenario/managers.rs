@@ -10,6 +10,7 @@ use swarm_api::{
     Annotations, Node, NodeDescription, NodeRole, NodeSpec, NodeStatus, Service, Task, TaskState,
     Volume,
 };
+use swarm_controller::Statuses;
 use swarm_raft_store::{StoreError, View};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,7 @@ use crate::operator::Workload;
 use crate::world::{Settings, World};
 use crate::{fault, membership, operator};
 
-const WORKER_IDS: [&str; 3] = ["w1", "w2", "w3"];
+pub const WORKER_IDS: [&str; 3] = ["w1", "w2", "w3"];
 /// Maximum time for all services to converge. Allows for disconnected nodes to return, and for the five-second restart
 /// delay and update monitor period.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(150);
@@ -140,23 +141,47 @@ pub async fn supervise(world: Arc<World>) {
 
 /// Waits until every service matches its spec. Returns the elapsed time and the number of running tasks.
 pub async fn wait_converged(world: &Arc<World>) -> Result<(Duration, usize), String> {
+    wait_on_leader(world, check_services).await
+}
+
+/// Waits until the leader's store passes `check` and none of its controllers is failing. Returns the
+/// elapsed time and the result of the check.
+pub async fn wait_on_leader<T>(
+    world: &World,
+    check: impl Fn(&View) -> Result<T, String>,
+) -> Result<(Duration, T), String> {
     let start = Instant::now();
     loop {
         let outcome = match world.leader() {
             Some((_, instance)) => match instance.replica.read_barrier().await {
-                Ok(()) => check_services(&instance.replica.store().view()),
+                Ok(()) => check_controllers(&instance.controller_statuses)
+                    .and_then(|()| check(&instance.replica.store().view())),
                 Err(error) => Err(error.to_string()),
             },
             None => Err("no leader".to_owned()),
         };
         match outcome {
-            Ok(tasks) => return Ok((start.elapsed(), tasks)),
+            Ok(value) => return Ok((start.elapsed(), value)),
             Err(reason) if start.elapsed() > CONVERGE_TIMEOUT => {
                 return Err(format!("progress: {CONVERGE_TIMEOUT:?} after healing: {reason}"));
             }
             Err(_) => sleep(Duration::from_millis(500)).await,
         }
     }
+}
+
+fn check_controllers(statuses: &Statuses) -> Result<(), String> {
+    let statuses = statuses.list();
+    if statuses.is_empty() {
+        return Err("the leader runs no controllers".to_owned());
+    }
+
+    for status in statuses {
+        if let Some(failure) = status.failing.first() {
+            return Err(format!("controller {} is failing: {}", status.name, failure.cause));
+        }
+    }
+    Ok(())
 }
 
 fn replicas(service: &Service) -> u64 {
