@@ -1,6 +1,7 @@
 //! Creates images and layers from containers (`docker commit`).
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use swarm_image::{Image, ImageConfig, Layer, LayerLease, NewImage};
 
@@ -9,6 +10,9 @@ use crate::diff::layer;
 use crate::spec::ContainerSpec;
 use crate::state::Record;
 use crate::{EngineError, Phase};
+
+/// Time allowed between the removal of a container's cgroup and the report of its exit.
+const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Engine {
     /// Creates an image from a container's image and filesystem changes, excluding volumes. Configuration that
@@ -25,11 +29,9 @@ impl Engine {
         let engine = self.clone();
         // Spawn a task so that the container is unpaused even if the caller is canceled.
         let task = tokio::spawn(async move {
-            if pause {
-                engine.pause(&container.id).await?;
-            }
+            let is_paused = pause && engine.pause_unless_exited(&container.id).await?;
             let result = engine.create_image(&container.record, new_image).await;
-            if pause && let Err(error) = engine.unpause(&container.id).await {
+            if is_paused && let Err(error) = engine.unpause(&container.id).await {
                 // The container has exited or was unpaused concurrently.
                 tracing::info!(container = container.name, %error,
                     "failed to unpause container after commit");
@@ -37,6 +39,19 @@ impl Engine {
             result
         });
         task.await.map_err(|error| EngineError::io("create image")(error.into()))?
+    }
+
+    /// Pauses a container, or returns `false` if it has just exited, which also ends its writes.
+    async fn pause_unless_exited(&self, id: &str) -> Result<bool, EngineError> {
+        let mut phase = self.find_entry(id)?.phase.subscribe();
+        let Err(error) = self.pause(id).await else { return Ok(true) };
+
+        // The error does not prove an exit: a host without a freezer reports the same.
+        let exit = phase.wait_for(|phase| *phase != Phase::Running);
+        match tokio::time::timeout(EXIT_REPORT_TIMEOUT, exit).await {
+            Ok(Ok(_)) => Ok(false),
+            _ => Err(error),
+        }
     }
 
     /// Returns the configuration that an image committed from the container inherits.

@@ -66,6 +66,22 @@ async fn commit_preserves_files_with_and_without_userns() {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn commit_succeeds_while_the_container_exits() {
+    let node = node().await;
+    node.import_rootfs("base").await;
+
+    for _ in 0..10 {
+        let container = node.engine.create(image_spec("base", "true")).await.unwrap();
+        node.engine.start(&container.id).await.unwrap();
+        node.engine.commit(&container.id, NewImage::named("exiting"), true).await.unwrap();
+        node.wait_for_exit(&container).await;
+    }
+
+    node.remove_all_containers().await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn commit_skips_empty_layer_and_keeps_symlinks() {
     let node = node().await;
     node.import_rootfs("base").await;
