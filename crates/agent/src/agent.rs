@@ -1,4 +1,6 @@
-//! Agent startup and shutdown.
+//! Agent startup and shutdown. [`Agent::start`] restores the node's networks and tasks from disk,
+//! connects the components with channels and spawns them. Stopping the agent leaves the containers
+//! running.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,7 +10,7 @@ use std::time::Duration;
 use swarm_api::DiskPressure;
 use swarm_ca::Credentials;
 use swarm_engine::spec::{Owner, RemoveVolumes};
-use swarm_engine::{ContainerState, Engine, EngineError};
+use swarm_engine::{Engine, EngineError};
 use swarm_overlay_net::NodeNet;
 use swarm_sandbox::Sandboxes;
 use tokio::sync::watch;
@@ -105,29 +107,76 @@ pub struct Agent {
 impl Agent {
     /// Starts the agent from the node's on-disk and kernel state. The session is established when a manager is reachable.
     pub async fn start(config: AgentConfig) -> Result<Self, AgentError> {
-        let (cancel, tracker) = (CancellationToken::new(), TaskTracker::new());
+        let cancel = CancellationToken::new();
+        let tracker = TaskTracker::new();
+        let fatal_error = watch::Sender::new(None);
+
+        // The session writes to these channels, and the other components observe them.
         let (assignments_sender, assignments) = watch::channel(None::<Arc<Assignments>>);
         let (session_sender, session) = watch::channel(SessionState::default());
-        let (lease_expiry, fatal_error) = (watch::Sender::new(None), watch::Sender::new(None));
+        let lease_expiry = watch::Sender::new(None);
         let lease = Lease::new(lease_expiry.subscribe());
+
         let task_dir = config.state_dir.join("tasks");
         let (store, task_ids) = open_task_store(&task_dir)?;
-        let fetcher = new_fetcher(&config, &assignments, &session);
-        let volumes = new_volumes(&config, &assignments, &session);
+
+        let fetcher = Fetcher::new(
+            config.engine.images().clone(),
+            config.credentials.clone(),
+            assignments.clone(),
+            session.clone(),
+        );
+        let volumes_config = VolumesConfig {
+            engine: config.engine.clone(),
+            credentials: config.credentials.clone(),
+            program: config.volume_program.clone(),
+            assignments: assignments.clone(),
+        };
+        let volumes = Volumes::new(volumes_config, session.clone());
         let path_monitor = PathMonitor::new(config.net.clone(), assignments.clone());
+
         // Restore networks first, because tasks need DNS and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await;
+
         let queue = StatusQueue::new(store.clone());
-        let doctor = new_doctor(&config, &networks, &path_monitor, &assignments, &session, &queue)?;
-        let executor =
-            new_executor(&config, &networks, &fetcher, &volumes, &assignments, &session, &lease);
+        let doctor = Doctor {
+            http_proxy: HttpProxy::new(config.http_proxy.clone()).map_err(AgentError::HttpProxy)?,
+            credentials: config.credentials.clone(),
+            networks: networks.clone(),
+            path_monitor: path_monitor.clone(),
+            node_info: Arc::new(config.node_info.clone()),
+            assignments: assignments.clone(),
+            session: session.clone(),
+            disk_pressure: config.disk_pressure.clone(),
+            status_queue: queue.clone(),
+            checks: doctor::checks(),
+            host_checks: config.host_checks.clone(),
+        };
+
+        let executor = Arc::new(NodeExecutor::new(NodeContext {
+            engine: config.engine.clone(),
+            networks: networks.clone(),
+            fetcher: fetcher.clone(),
+            node_info: config.node_info.clone(),
+            node_id: config.credentials.identity().node_id.clone(),
+            assignments: assignments.clone(),
+            drain: DrainWaiter::new(session.clone()),
+            lease: lease.clone(),
+            docker_sockets: config.docker_sockets.clone(),
+            volumes: volumes.clone(),
+            create_limit: ConcurrencyLimit::default(),
+            remove_limit: ConcurrencyLimit::default(),
+        }));
         let host_shutdown = HostShutdown::new(session.clone(), queue.clone());
-        let (gate, stop) = (host_shutdown.gate.clone(), cancel.child_token());
-        let worker = Worker::restore(executor.clone(), &store, queue.clone(), gate, stop)
-            .map_err(state_error(&task_dir))?;
-        let actors = ActorSupervisor { tracker: &tracker, fatal_error: &fatal_error };
+        let gate = host_shutdown.gate.clone();
+        let worker =
+            Worker::restore(executor.clone(), &store, queue.clone(), gate, cancel.child_token())
+                .map_err(state_error(&task_dir))?;
+
         // Find orphans before any task starts, so that new containers are not mistaken for orphans.
         let orphans = Orphans::find(&config.engine, &networks, &task_ids).await;
+
+        let actors = ActorSupervisor { tracker: &tracker, fatal_error: &fatal_error };
         actors.spawn("orphan-cleanup", orphans.remove(config.engine.clone(), networks.clone()));
         config.attachments.set_agent(AgentHandle::new(&session, &assignments, &networks));
         actors.spawn("attachments", config.attachments.clone().run(cancel.child_token()));
@@ -138,6 +187,7 @@ impl Agent {
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
         actors.spawn_http_proxy(&doctor, &cancel);
         let usage = actors.spawn_monitors(&config, &session, &cancel);
+
         let session_config = SessionConfig {
             credentials: config.credentials,
             managers: config.managers,
@@ -156,6 +206,7 @@ impl Agent {
         };
         actors.spawn("session", session::run(session_config, cancel.child_token()));
         tracker.close();
+
         Ok(Self {
             cancel,
             tracker,
@@ -238,81 +289,6 @@ impl Agent {
     }
 }
 
-fn new_executor(
-    config: &AgentConfig,
-    networks: &Networks,
-    fetcher: &Fetcher,
-    volumes: &Volumes,
-    assignments: &watch::Receiver<Option<Arc<Assignments>>>,
-    session: &watch::Receiver<SessionState>,
-    lease: &Lease,
-) -> Arc<NodeExecutor> {
-    Arc::new(NodeExecutor::new(NodeContext {
-        engine: config.engine.clone(),
-        networks: networks.clone(),
-        fetcher: fetcher.clone(),
-        node_info: config.node_info.clone(),
-        node_id: config.credentials.identity().node_id.clone(),
-        assignments: assignments.clone(),
-        drain: DrainWaiter::new(session.clone()),
-        lease: lease.clone(),
-        docker_sockets: config.docker_sockets.clone(),
-        volumes: volumes.clone(),
-        create_limit: ConcurrencyLimit::default(),
-        remove_limit: ConcurrencyLimit::default(),
-    }))
-}
-
-fn new_fetcher(
-    config: &AgentConfig,
-    assignments: &watch::Receiver<Option<Arc<Assignments>>>,
-    session: &watch::Receiver<SessionState>,
-) -> Fetcher {
-    Fetcher::new(
-        config.engine.images().clone(),
-        config.credentials.clone(),
-        assignments.clone(),
-        session.clone(),
-    )
-}
-
-fn new_volumes(
-    config: &AgentConfig,
-    assignments: &watch::Receiver<Option<Arc<Assignments>>>,
-    session: &watch::Receiver<SessionState>,
-) -> Volumes {
-    let config = VolumesConfig {
-        engine: config.engine.clone(),
-        credentials: config.credentials.clone(),
-        program: config.volume_program.clone(),
-        assignments: assignments.clone(),
-    };
-    Volumes::new(config, session.clone())
-}
-
-fn new_doctor(
-    config: &AgentConfig,
-    networks: &Networks,
-    path_monitor: &PathMonitor,
-    assignments: &watch::Receiver<Option<Arc<Assignments>>>,
-    session: &watch::Receiver<SessionState>,
-    status_queue: &StatusQueue,
-) -> Result<Doctor, AgentError> {
-    Ok(Doctor {
-        http_proxy: HttpProxy::new(config.http_proxy.clone()).map_err(AgentError::HttpProxy)?,
-        credentials: config.credentials.clone(),
-        networks: networks.clone(),
-        path_monitor: path_monitor.clone(),
-        node_info: Arc::new(config.node_info.clone()),
-        assignments: assignments.clone(),
-        session: session.clone(),
-        disk_pressure: config.disk_pressure.clone(),
-        status_queue: status_queue.clone(),
-        checks: doctor::checks(),
-        host_checks: config.host_checks.clone(),
-    })
-}
-
 /// Restores the networks from the cached assignments. Also returns the cache.
 async fn restore_networks(
     config: &AgentConfig,
@@ -326,6 +302,7 @@ async fn restore_networks(
         sandboxes: config.sandboxes.clone(),
         cancel,
     });
+
     let cache = AssignmentCache::new(&config.state_dir.join("networks"));
     if let Some(assignments) = cache.read() {
         networks.restore(&assignments).await;
@@ -355,6 +332,7 @@ pub async fn end_volume_operations(engine: &Engine) -> Result<(), EngineError> {
             engine.volumes().lift_fence(&name, &operation_id).await?;
         }
     }
+
     for (id, is_sealed) in copies.staged {
         if !is_sealed {
             engine.volumes().delete_copy(&id).await?;
@@ -377,31 +355,36 @@ impl ActorSupervisor<'_> {
         session: &watch::Receiver<SessionState>,
         cancel: &CancellationToken,
     ) -> UsageFeed {
-        let (meter, usage) = UsageSampler::new(config.engine.clone(), config.state_dir.clone());
-        self.spawn("usage-sampler", meter.run(cancel.child_token()));
+        let (sampler, usage) = UsageSampler::new(config.engine.clone(), config.state_dir.clone());
+        self.spawn("usage-sampler", sampler.run(cancel.child_token()));
+
         let node_logs = logs::NodeLogs {
             engine: config.engine.clone(),
             node_id: config.credentials.identity().node_id.clone(),
             access_log_dir: config.http_proxy.log_dir.clone(),
         };
         self.spawn("log publisher", logs::run(node_logs, session.clone(), cancel.child_token()));
+
         usage
     }
 
     /// Spawns the actors of the HTTP proxy, which observe the same state as the doctor.
-    fn spawn_http_proxy(&self, node: &Doctor, cancel: &CancellationToken) {
+    fn spawn_http_proxy(&self, doctor: &Doctor, cancel: &CancellationToken) {
+        let proxy = doctor.http_proxy.clone();
         let inputs = http_proxy::Inputs {
-            assignments: node.assignments.clone(),
-            disk_pressure: node.disk_pressure.clone(),
-            networks: node.networks.clone(),
+            assignments: doctor.assignments.clone(),
+            disk_pressure: doctor.disk_pressure.clone(),
+            networks: doctor.networks.clone(),
         };
-        let (proxy, session) = (node.http_proxy.clone(), node.session.clone());
         self.spawn("HTTP proxy", proxy.clone().run(inputs, cancel.child_token()));
+
+        let session = doctor.session.clone();
         self.spawn("wake requests", proxy.forward_wake_requests(session, cancel.child_token()));
     }
 
     fn spawn(&self, name: &'static str, actor: impl Future<Output = ()> + Send + 'static) {
-        let (actor, fatal) = (tokio::spawn(actor), self.fatal_error.clone());
+        let actor = tokio::spawn(actor);
+        let fatal = self.fatal_error.clone();
         self.tracker.spawn(async move {
             if let Err(error) = actor.await {
                 fatal.send_replace(Some(format!("agent component {name} failed: {error}")));
@@ -419,13 +402,17 @@ struct Orphans {
 
 impl Orphans {
     async fn find(engine: &Engine, networks: &Networks, task_ids: &BTreeSet<String>) -> Self {
-        let is_orphan = |c: &ContainerState| {
-            let task = c.task_labels().and_then(|labels| labels.get(TASK_LABEL));
-            task.is_some_and(|task| !task_ids.contains(task))
-        };
-        let containers = engine.list().into_iter().filter(is_orphan).map(|c| c.id).collect();
+        let mut containers = Vec::new();
+        for container in engine.list() {
+            let task_id = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
+            if task_id.is_some_and(|id| !task_ids.contains(id)) {
+                containers.push(container.id);
+            }
+        }
+
         let mut sandboxes = networks.sandbox_ids().await;
         sandboxes.retain(|id| !task_ids.contains(id));
+
         Self { containers, sandboxes }
     }
 
@@ -438,6 +425,7 @@ impl Orphans {
                 );
             }
         }
+
         for id in &self.sandboxes {
             if let Err(error) = networks.remove_sandbox(id).await {
                 tracing::warn!(

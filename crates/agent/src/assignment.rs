@@ -73,6 +73,7 @@ impl Assignments {
             }
             Type::Incremental => {}
         }
+
         for change in message.changes {
             let action = change.action();
             let Some(item) = change.assignment.and_then(|a| a.item) else { continue };
@@ -81,37 +82,56 @@ impl Assignments {
                 Action::Remove => self.remove(&item),
             }
         }
+
         self.version = message.results_in;
         Ok(())
     }
 
     fn insert(&mut self, item: Item) {
         match item {
-            Item::Task(t) => drop(self.tasks.insert(t.id.clone(), t.into())),
-            Item::Secret(s) => {
-                self.set_template(&s.id, s.is_template);
-                self.secrets.insert(s.id, zeroizing_payload(s.data));
+            Item::Task(task) => {
+                self.tasks.insert(task.id.clone(), task.into());
             }
-            Item::Config(c) => {
-                self.set_template(&c.id, c.is_template);
-                self.configs.insert(c.id, zeroizing_payload(c.data));
+            Item::Secret(secret) => {
+                self.set_template(&secret.id, secret.is_template);
+                self.secrets.insert(secret.id, zeroizing_payload(secret.data));
             }
-            Item::Network(n) => drop(self.networks.insert(n.id.clone(), n.into())),
-            Item::Endpoint(e) => drop(self.endpoints.insert(e.id.clone(), e.into())),
-            Item::Peer(p) => drop(self.peers.insert(p.id.clone(), p.into())),
-            Item::RegistryAuth(a) => {
-                let auth = a.auth.unwrap_or_default();
-                self.registry_auths.insert(a.service_id, auth.into());
+            Item::Config(config) => {
+                self.set_template(&config.id, config.is_template);
+                self.configs.insert(config.id, zeroizing_payload(config.data));
             }
-            Item::Volume(v) => drop(self.volumes.insert(v.volume_id().to_owned(), v.into())),
+            Item::Network(network) => {
+                self.networks.insert(network.id.clone(), network.into());
+            }
+            Item::Endpoint(endpoint) => {
+                self.endpoints.insert(endpoint.id.clone(), endpoint.into());
+            }
+            Item::Peer(peer) => {
+                self.peers.insert(peer.id.clone(), peer.into());
+            }
+            Item::RegistryAuth(entry) => {
+                let auth = entry.auth.unwrap_or_default();
+                self.registry_auths.insert(entry.service_id, auth.into());
+            }
+            Item::Volume(volume) => {
+                self.volumes.insert(volume.volume_id().to_owned(), volume.into());
+            }
             Item::HttpSettings(settings) => self.http.settings = Some(settings.into()),
-            Item::HttpService(s) => drop(self.http.services.insert(s.service_id.clone(), s.into())),
-            Item::Certificate(c) => drop(self.http.certificates.insert(c.id.clone(), c.into())),
-            Item::Challenge(c) => drop(self.http.challenges.insert(c.id.clone(), c.into())),
-            Item::Tunnel(t) => {
-                let secrets = t.secrets.into_iter();
-                self.tunnel_secrets =
-                    secrets.map(|s| (s.epoch, zeroizing_payload(s.secret))).collect();
+            Item::HttpService(service) => {
+                self.http.services.insert(service.service_id.clone(), service.into());
+            }
+            Item::Certificate(certificate) => {
+                self.http.certificates.insert(certificate.id.clone(), certificate.into());
+            }
+            Item::Challenge(challenge) => {
+                self.http.challenges.insert(challenge.id.clone(), challenge.into());
+            }
+            Item::Tunnel(tunnel) => {
+                self.tunnel_secrets = tunnel
+                    .secrets
+                    .into_iter()
+                    .map(|entry| (entry.epoch, zeroizing_payload(entry.secret)))
+                    .collect();
             }
         }
     }
@@ -130,19 +150,20 @@ impl Assignments {
         {
             self.set_template(id, false);
         }
+
         match item {
             Item::Task(task) => drop(self.tasks.remove(&task.id)),
-            Item::Secret(s) => drop(self.secrets.remove(&s.id)),
-            Item::Config(c) => drop(self.configs.remove(&c.id)),
-            Item::Network(n) => drop(self.networks.remove(&n.id)),
-            Item::Endpoint(e) => drop(self.endpoints.remove(&e.id)),
-            Item::Peer(p) => drop(self.peers.remove(&p.id)),
-            Item::RegistryAuth(a) => drop(self.registry_auths.remove(&a.service_id)),
-            Item::Volume(v) => drop(self.volumes.remove(v.volume_id())),
+            Item::Secret(secret) => drop(self.secrets.remove(&secret.id)),
+            Item::Config(config) => drop(self.configs.remove(&config.id)),
+            Item::Network(network) => drop(self.networks.remove(&network.id)),
+            Item::Endpoint(endpoint) => drop(self.endpoints.remove(&endpoint.id)),
+            Item::Peer(peer) => drop(self.peers.remove(&peer.id)),
+            Item::RegistryAuth(entry) => drop(self.registry_auths.remove(&entry.service_id)),
+            Item::Volume(volume) => drop(self.volumes.remove(volume.volume_id())),
             Item::HttpSettings(_) => self.http.settings = None,
-            Item::HttpService(s) => drop(self.http.services.remove(&s.service_id)),
-            Item::Certificate(c) => drop(self.http.certificates.remove(&c.id)),
-            Item::Challenge(c) => drop(self.http.challenges.remove(&c.id)),
+            Item::HttpService(service) => drop(self.http.services.remove(&service.service_id)),
+            Item::Certificate(certificate) => drop(self.http.certificates.remove(&certificate.id)),
+            Item::Challenge(challenge) => drop(self.http.challenges.remove(&challenge.id)),
             Item::Tunnel(_) => self.tunnel_secrets.clear(),
         }
     }
@@ -155,8 +176,9 @@ impl Assignments {
 
     /// Returns the HTTP port and the HTTPS port if this node runs the HTTP proxy.
     pub fn proxy_ports(&self) -> Option<[u16; 2]> {
+        let settings = self.http.settings.as_ref()?;
         // The managers have validated the range.
-        Some(self.http.settings.as_ref()?.ports().map(|port| port.try_into().unwrap_or(u16::MAX)))
+        Some(settings.ports().map(|port| port.try_into().unwrap_or(u16::MAX)))
     }
 
     /// Returns the service endpoints on a network.
@@ -164,13 +186,15 @@ impl Assignments {
         &'a self,
         network_id: &'a str,
     ) -> impl Iterator<Item = &'a EndpointAssignment> {
-        let all = self.endpoints.values().map(|endpoint| &**endpoint);
-        all.filter(move |e| e.network_id == network_id)
+        self.endpoints
+            .values()
+            .map(Arc::as_ref)
+            .filter(move |endpoint| endpoint.network_id == network_id)
     }
 
     /// Returns the IDs of the networks to which `tasks` are attached.
     pub fn network_ids<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeSet<&'a str> {
-        tasks.flat_map(|t| t.networks.iter().map(|n| n.network_id.as_str())).collect()
+        tasks.flat_map(|task| &task.networks).map(|network| network.network_id.as_str()).collect()
     }
 }
 

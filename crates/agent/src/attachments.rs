@@ -50,11 +50,16 @@ pub enum AttachmentError {
     /// No manager responded. A retry may succeed.
     #[error("no manager responded within {} s", ATTACH_TIMEOUT.as_secs())]
     Timeout,
+    /// A manager denied the request, or the network did not come up on this node.
     #[error("{reason}")]
     Rejected { code: Code, reason: String },
 }
 
 impl AttachmentError {
+    fn internal(reason: String) -> Self {
+        Self::Rejected { code: Code::Internal, reason }
+    }
+
     /// Returns whether a retry may succeed.
     fn is_transient(&self) -> bool {
         match self {
@@ -98,8 +103,11 @@ impl AgentHandle {
         assignments: &watch::Receiver<Option<Arc<Assignments>>>,
         networks: &Networks,
     ) -> Self {
-        let (session, assignments) = (session.clone(), assignments.clone());
-        Self { session, assignments, networks: networks.clone() }
+        Self {
+            session: session.clone(),
+            assignments: assignments.clone(),
+            networks: networks.clone(),
+        }
     }
 }
 
@@ -117,14 +125,20 @@ impl Attachments {
         attachment: ContainerAttachment,
     ) -> Result<Allocation, AttachmentError> {
         let agent = self.shared.agent.borrow().clone().ok_or(AttachmentError::NoCluster)?;
+
+        // If the attempts time out, the last transient error explains more than the timeout.
         let last_error = Mutex::new(AttachmentError::Timeout);
-        let result = timeout(ATTACH_TIMEOUT, self.allocate(&agent, &attachment, &last_error)).await;
-        let allocated = result.unwrap_or_else(|_| Err(last_error.lock().clone()));
+        let allocation = self.allocate(&agent, &attachment, &last_error);
+        let allocated = match timeout(ATTACH_TIMEOUT, allocation).await {
+            Ok(result) => result,
+            Err(_elapsed) => Err(last_error.lock().clone()),
+        };
         if allocated.is_err() {
             // A manager may have allocated an address even though the call failed or timed out. Sync again to release it.
             self.shared.sync_needed.notify_one();
         }
         let attachment = allocated?;
+
         let outcome = self.wait_for_network(&agent, &attachment).await;
         if outcome.is_err() {
             self.detach(&attachment.container_id, Some(&attachment.network_id));
@@ -144,6 +158,7 @@ impl Attachments {
             list.retain(|attachment| !matches(attachment));
             list.len() < before
         });
+
         if removed {
             self.shared.sync_needed.notify_one();
         }
@@ -152,13 +167,15 @@ impl Attachments {
     /// Changes the DNS name of an attached container.
     pub fn rename(&self, container_id: &str, name: &str) {
         let renamed = self.shared.attachment_set.entries.send_if_modified(|list| {
-            let mut matching = list
-                .iter_mut()
-                .flatten()
-                .filter(|attachment| attachment.container_id == container_id);
-            matching
-                .any(|attachment| std::mem::replace(&mut attachment.name, name.to_owned()) != name)
+            for attachment in list.iter_mut().flatten() {
+                if attachment.container_id == container_id && attachment.name != name {
+                    attachment.name = name.to_owned();
+                    return true;
+                }
+            }
+            false
         });
+
         if renamed {
             self.shared.sync_needed.notify_one();
         }
@@ -175,11 +192,13 @@ impl Attachments {
     /// Detaches all containers before the node leaves the cluster.
     pub async fn detach_all(&self) {
         self.revoke_all("the node has left the cluster");
+
         let mut list = self.shared.attachment_set.entries.subscribe();
         let drained = list.wait_for(|list| list.as_ref().is_none_or(Vec::is_empty));
         if timeout(DETACH_TIMEOUT, drained).await.is_err() {
             tracing::warn!("leaving the cluster with containers still attached to its networks");
         }
+
         let agent = self.shared.agent.borrow().clone();
         let connection = agent.and_then(|agent| agent.session.borrow().connection.clone());
         if let Some(connection) = connection {
@@ -214,6 +233,7 @@ impl Attachments {
         let mut list = self.shared.attachment_set.entries.subscribe();
         // Wait for the restored list, because the managers release every address that the request omits.
         let _ = list.wait_for(Option::is_some).await;
+
         let mut session = agent.session.clone();
         let mut connection = session.borrow().connection.clone();
         loop {
@@ -225,11 +245,13 @@ impl Attachments {
                 Err(error) if error.is_transient() => *last_error.lock() = error,
                 response => return response,
             }
+
             sleep(ATTACH_RETRY_DELAY).await;
             connection = session.borrow().connection.clone();
         }
     }
 
+    /// Sends the current list with `attachment` appended. On success, adds it to the local list.
     async fn try_allocate(
         &self,
         connection: &Connection,
@@ -240,25 +262,28 @@ impl Attachments {
             self.shared.attachment_set.entries.borrow().clone().unwrap_or_default();
         attachments.push(attachment.clone());
         let response = sync_attachments(connection, &mut sync_state, attachments).await;
+
         let mut response = response.map_err(|status| match status.code() {
             code if is_transient(code) => AttachmentError::Timeout,
             code => AttachmentError::Rejected { code, reason: status.message().to_owned() },
         })?;
-        let is_match = |rejected: &swarm_rpc::RejectedAttachment| {
-            (&rejected.container_id, &rejected.network_id)
-                == (&attachment.container_id, &attachment.network_id)
-        };
-        if let Some(rejected) = response.rejected.iter().find(|rejected| is_match(rejected)) {
-            let (code, reason) = (Code::from_i32(rejected.code), rejected.reason.clone());
-            return Err(AttachmentError::Rejected { code, reason });
+
+        let rejection = response.rejected.iter().find(|rejected| refers_to(rejected, attachment));
+        if let Some(rejected) = rejection {
+            return Err(AttachmentError::Rejected {
+                code: Code::from_i32(rejected.code),
+                reason: rejected.reason.clone(),
+            });
         }
+
         // The new attachment was the last entry of the request.
         let allocated =
             response.attachments.pop().filter(|last| last.container_id == attachment.container_id);
-        let allocated = allocated.ok_or_else(|| AttachmentError::Rejected {
-            code: Code::Internal,
-            reason: "the manager response does not include this container".to_owned(),
-        })?;
+        let Some(allocated) = allocated else {
+            let reason = "the manager response does not include this container";
+            return Err(AttachmentError::internal(reason.to_owned()));
+        };
+
         self.shared.attachment_set.entries.send_modify(|list| {
             list.get_or_insert_default().push(allocated.clone());
         });
@@ -271,21 +296,21 @@ impl Attachments {
         agent: &AgentHandle,
         attachment: &ContainerAttachment,
     ) -> Result<Allocation, AttachmentError> {
-        let (id, address) = (attachment.network_id.clone(), attachment.address.clone());
-        let rejected = |reason: String| AttachmentError::Rejected { code: Code::Internal, reason };
-        let parsed = address.parse().map_err(|_| rejected(format!("invalid address {address}")))?;
-        agent
-            .networks
-            .wait_ready(&id, parsed)
-            .await
-            .map_err(|error| rejected(error.to_string()))?;
-        let network = agent
-            .assignments
-            .borrow()
-            .as_ref()
-            .and_then(|assignments| assignments.networks.get(&id).cloned());
-        let network = network.ok_or_else(|| rejected(format!("network {id} no longer exists")))?;
-        Ok(Allocation { network, address })
+        let id = &attachment.network_id;
+        let address = attachment.address.clone();
+        let Ok(ip) = address.parse() else {
+            return Err(AttachmentError::internal(format!("invalid address {address}")));
+        };
+
+        if let Err(error) = agent.networks.wait_ready(id, ip).await {
+            return Err(AttachmentError::internal(error.to_string()));
+        }
+
+        let assignments = agent.assignments.borrow();
+        match assignments.as_ref().and_then(|assignments| assignments.networks.get(id)) {
+            Some(network) => Ok(Allocation { network: network.clone(), address }),
+            None => Err(AttachmentError::internal(format!("network {id} no longer exists"))),
+        }
     }
 
     /// Sets the agent to use after the node has joined a cluster.
@@ -307,24 +332,19 @@ impl Attachments {
         let mut list = self.shared.attachment_set.entries.subscribe();
         // Syncing before the list is restored would release every attachment.
         let _ = list.wait_for(Option::is_some).await;
+
         let mut session = agent.session.clone();
         let mut connection = session.borrow().connection.clone();
         loop {
-            let is_synced = match &connection {
-                Some(active_connection) => self.sync_all(active_connection).await,
-                None => true,
+            let must_retry = match &connection {
+                Some(active_connection) => !self.sync_all(active_connection).await,
+                None => false,
             };
-            let retry = async {
-                if is_synced {
-                    std::future::pending().await
-                } else {
-                    sleep(SYNC_RETRY_DELAY).await;
-                }
-            };
+
             tokio::select! {
                 next = next_connection(&mut session, connection.as_ref()) => connection = next,
                 () = self.shared.sync_needed.notified() => {}
-                () = retry => {}
+                () = sleep(SYNC_RETRY_DELAY), if must_retry => {}
             }
         }
     }
@@ -333,9 +353,8 @@ impl Attachments {
     async fn sync_all(&self, connection: &Connection) -> bool {
         let mut sync_state = self.shared.sync_state.lock().await;
         let attachments = self.shared.attachment_set.entries.borrow().clone().unwrap_or_default();
-        let response = match sync_attachments(connection, &mut sync_state, attachments.clone())
-            .await
-        {
+        let result = sync_attachments(connection, &mut sync_state, attachments.clone()).await;
+        let response = match result {
             Ok(response) => response,
             Err(status) => {
                 let reason = status.message();
@@ -343,17 +362,17 @@ impl Attachments {
                 return false;
             }
         };
-        let revoked = response.rejected.into_iter().filter_map(|rejected| {
-            let is_match = |attachment: &&ContainerAttachment| {
-                (&attachment.container_id, &attachment.network_id)
-                    == (&rejected.container_id, &rejected.network_id)
-            };
-            Some((attachments.iter().find(is_match)?.clone(), rejected.reason.clone()))
-        });
-        let revoked: Vec<_> = revoked.collect();
+
+        let mut revoked = Vec::new();
+        for rejected in response.rejected {
+            if let Some(attachment) = attachments.iter().find(|sent| refers_to(&rejected, sent)) {
+                revoked.push((attachment.clone(), rejected.reason));
+            }
+        }
         if !revoked.is_empty() {
             self.shared.revoked.send_modify(|pending| pending.extend(revoked));
         }
+
         true
     }
 
@@ -364,6 +383,10 @@ impl Attachments {
             self.revoke_all("the node was removed from the cluster");
         }
     }
+}
+
+fn refers_to(rejected: &swarm_rpc::RejectedAttachment, attachment: &ContainerAttachment) -> bool {
+    rejected.container_id == attachment.container_id && rejected.network_id == attachment.network_id
 }
 
 /// Returns whether the status code indicates a transient error.

@@ -47,6 +47,7 @@ pub struct NodeInfo {
 }
 
 impl NodeInfo {
+    /// Creates the description without client endpoints, certificate names and plugins.
     pub fn new(
         hostname: Option<String>,
         data_path_addr: String,
@@ -54,15 +55,14 @@ impl NodeInfo {
         engine_labels: watch::Receiver<BTreeMap<String, String>>,
         generic_resources: Vec<GenericResource>,
     ) -> Self {
-        let (client_addrs, client_ports) = (Vec::new(), Vec::new());
         Self {
             hostname,
             data_path_addr,
             listen_addr,
             engine_labels,
             generic_resources,
-            client_addrs,
-            client_ports,
+            client_addrs: Vec::new(),
+            client_ports: Vec::new(),
             certificate_names: Vec::new(),
             plugins: Registry::default(),
             reported_memory_bytes: Arc::default(),
@@ -93,10 +93,9 @@ impl NodeInfo {
     fn memory_bytes(&self) -> i64 {
         let previous = self.reported_memory_bytes.load(Ordering::Relaxed);
         let meminfo = std::fs::read_to_string("/proc/meminfo").ok();
-        let current = apply_hysteresis(
-            previous,
-            meminfo.as_deref().and_then(parse_total_memory).unwrap_or(previous),
-        );
+        let measured = meminfo.as_deref().and_then(parse_total_memory).unwrap_or(previous);
+
+        let current = apply_hysteresis(previous, measured);
         self.reported_memory_bytes.store(current, Ordering::Relaxed);
         current
     }
@@ -162,12 +161,24 @@ impl NodeInfo {
 
 /// Returns the available drivers under their Docker names.
 fn plugins(volume_drivers: &[String]) -> Vec<Plugin> {
-    let networks = Driver::ALL.map(Driver::name).into_iter().chain(["host", "none"]);
-    let all = networks.map(|name| ("Network", name));
-    let all = all.chain([("Volume", "local")]);
-    let all = all.chain(swarm_spec::log_driver::Driver::LISTED.map(|log| ("Log", log.name())));
-    let all = all.chain(volume_drivers.iter().map(|name| ("Volume", name.as_str())));
-    all.map(|(kind, name)| Plugin { kind: kind.into(), name: name.into() }).collect()
+    let mut plugins = Vec::new();
+
+    for name in Driver::ALL.map(Driver::name).into_iter().chain(["host", "none"]) {
+        plugins.push(plugin("Network", name));
+    }
+    plugins.push(plugin("Volume", "local"));
+    for driver in swarm_spec::log_driver::Driver::LISTED {
+        plugins.push(plugin("Log", driver.name()));
+    }
+    for name in volume_drivers {
+        plugins.push(plugin("Volume", name));
+    }
+
+    plugins
+}
+
+fn plugin(kind: &str, name: &str) -> Plugin {
+    Plugin { kind: kind.into(), name: name.into() }
 }
 
 fn platform() -> Platform {

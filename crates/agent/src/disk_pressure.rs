@@ -23,13 +23,15 @@ pub fn monitor(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver
         let mut reported: Option<DiskSpace> = None;
         loop {
             let dirs = dirs.clone();
-            let fullest =
-                tokio::task::spawn_blocking(move || check_disks(&dirs)).await.ok().flatten();
-            if let Some(space) = fullest.filter(|space| should_report(reported.as_ref(), space)) {
+            let fullest = tokio::task::spawn_blocking(move || check_disks(&dirs)).await;
+            if let Ok(Some(space)) = fullest
+                && should_report(reported.as_ref(), &space)
+            {
                 log_change(reported.as_ref(), &space);
                 sender.send_replace(to_proto(&space));
                 reported = Some(space);
             }
+
             if cancel.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
                 return;
             }
@@ -40,7 +42,7 @@ pub fn monitor(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver
 
 /// Returns the free space of the fullest filesystem, and refills reserves where possible.
 fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
-    let mut disks = BTreeMap::new();
+    let mut disks = BTreeMap::new(); // One directory per device.
     for dir in dirs {
         // Skip a directory that does not exist yet. It will be created on the filesystem of another entry, or mounted
         // before use.
@@ -48,6 +50,7 @@ fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
             disks.entry(metadata.dev()).or_insert(dir);
         }
     }
+
     for dir in disks.values() {
         if let Err(error) = refill(dir) {
             tracing::debug!(
@@ -56,6 +59,7 @@ fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
             );
         }
     }
+
     let spaces = disks.into_values().filter_map(|dir| DiskSpace::measure(dir).ok());
     spaces.min_by_key(|space| (Reverse(space.level()), space.free_bytes))
 }

@@ -33,8 +33,13 @@ pub struct HostShutdown {
 
 impl HostShutdown {
     pub(crate) fn new(session: watch::Receiver<SessionState>, status_queue: StatusQueue) -> Self {
-        let (announced, unreachable) = (CancellationToken::new(), CancellationToken::new());
-        Self { announced, gate: ShutdownGate::default(), unreachable, session, status_queue }
+        Self {
+            announced: CancellationToken::new(),
+            gate: ShutdownGate::default(),
+            unreachable: CancellationToken::new(),
+            session,
+            status_queue,
+        }
     }
 
     /// Reports the shutdown, and waits until the managers no longer assign tasks to this node.
@@ -73,6 +78,7 @@ impl HostShutdown {
             session.wait_for(|state| state.connection.is_some() && is_recorded(state)).await.is_ok()
         };
         let result = self.unreachable.run_until_cancelled(timeout(MANAGER_TIMEOUT, recorded)).await;
+
         let is_reachable = matches!(result, Some(Ok(true)));
         if !is_reachable && !self.unreachable.is_cancelled() {
             self.unreachable.cancel();

@@ -77,10 +77,13 @@ impl HttpProxy {
     pub(crate) fn new(config: HttpProxyConfig) -> io::Result<Self> {
         let (wake_requests, wake_sender) = UnixDatagram::pair()?;
         let exited = Arc::new(Notify::new());
-        let (mut process, notify) = (config.process, exited.clone());
+        let notify = exited.clone();
+
+        let mut process = config.process;
         process.command.push(config.log_dir.into());
         let supervisor =
             ProxySupervisor::new(process, wake_sender.into_std()?, move || notify.notify_one());
+
         let shared = Shared {
             supervisor: Mutex::new(supervisor),
             exited,
@@ -106,22 +109,34 @@ impl HttpProxy {
     /// Returns the proxy's counters, or `None` if it is not running or does not respond.
     pub async fn metrics(&self) -> Option<ProcessMetrics> {
         let shared = self.shared.clone();
-        let read = move || shared.supervisor.try_lock_for(METRICS_TIMEOUT)?.metrics();
-        spawn_blocking(read).await.ok().flatten()
+        let metrics = spawn_blocking(move || {
+            let mut supervisor = shared.supervisor.try_lock_for(METRICS_TIMEOUT)?;
+            supervisor.metrics()
+        });
+        metrics.await.ok().flatten()
     }
 
     /// Describes the processes, and the hosts and backends that they serve.
     pub(crate) fn describe(&self, assignments: &Assignments) -> String {
-        let (state, config) = (self.shared.state.borrow().clone(), &assignments.http);
+        let state = self.shared.state.borrow().clone();
+        let config = &assignments.http;
         let mut lines = vec![format!("{state:#?}"), format!("{:#?}", config.settings)];
+
         for service in config.services.values() {
-            let routes = service.routes.iter().map(|r| format!("{}{}:{}", r.host, r.path, r.port));
-            let routes: Vec<String> = routes.collect();
-            let (name, backends, split) =
-                (&service.service_name, &service.backends, &service.split);
-            lines.push(format!("service {name}: {routes:?}, {backends:?}, split {split:?}"));
+            let routes: Vec<String> = service
+                .routes
+                .iter()
+                .map(|route| format!("{}{}:{}", route.host, route.path, route.port))
+                .collect();
+            lines.push(format!(
+                "service {}: {routes:?}, {:?}, split {:?}",
+                service.service_name, service.backends, service.split
+            ));
         }
-        lines.extend(config.certificates.values().map(|c| format!("certificate {:?}", c.hosts)));
+        for certificate in config.certificates.values() {
+            lines.push(format!("certificate {:?}", certificate.hosts));
+        }
+
         lines.join("\n") + "\n"
     }
 
@@ -130,6 +145,9 @@ impl HttpProxy {
         if self.shared.state.borrow().report.process_count == 0 {
             return Vec::new();
         }
+
+        // The result passes through the buffer, so that it is not lost if it arrives after the
+        // timeout.
         let shared = self.shared.clone();
         let collect = spawn_blocking(move || {
             if let Some(mut supervisor) = shared.supervisor.try_lock_for(TRAFFIC_TIMEOUT) {
@@ -138,6 +156,7 @@ impl HttpProxy {
             }
         });
         let _ = timeout(TRAFFIC_TIMEOUT, collect).await;
+
         self.shared.traffic.lock().take()
     }
 
@@ -149,7 +168,8 @@ impl HttpProxy {
     /// Waits for a limited time until the proxy has exited after [`Self::begin_host_shutdown`].
     pub async fn wait_exited(&self) {
         let mut state = self.state();
-        let _ = timeout(SHUTDOWN_TIMEOUT, state.wait_for(|s| s.report.process_count == 0)).await;
+        let exited = state.wait_for(|state| state.report.process_count == 0);
+        let _ = timeout(SHUTDOWN_TIMEOUT, exited).await;
     }
 
     /// Forwards the proxy's wake requests to the managers until canceled.
@@ -165,13 +185,19 @@ impl HttpProxy {
     pub(crate) async fn run(self, mut inputs: Inputs, cancel: CancellationToken) {
         let mut networks_applied = inputs.networks.applied();
         let mut polling = Polling::default();
+
         loop {
             let is_shutting_down = self.shared.host_shutdown.is_cancelled();
             let report = self.reconcile(&mut inputs, is_shutting_down).await;
-            let is_assigned =
-                inputs.assignments.borrow().as_ref().is_some_and(|a| a.http.settings.is_some());
+
+            let is_assigned = inputs
+                .assignments
+                .borrow()
+                .as_ref()
+                .is_some_and(|latest| latest.http.settings.is_some());
             let is_unused = !is_assigned && report.process_count == 0 && report.errors.is_empty();
             let interval = polling.next_interval(report);
+
             tokio::select! {
                 () = cancel.cancelled() => return,
                 Ok(()) = inputs.assignments.changed() => {}
@@ -184,40 +210,48 @@ impl HttpProxy {
         }
     }
 
+    /// Applies the latest assignments once, and publishes and returns the supervisor's report.
     async fn reconcile(&self, inputs: &mut Inputs, is_shutting_down: bool) -> Report {
         let latest = inputs.assignments.borrow_and_update().clone();
         let applied = latest.as_deref().map(AppliedVersion::of).unwrap_or_default();
         let is_disk_full =
             matches!(inputs.disk_pressure.borrow().level(), Level::Critical | Level::Full);
-        let (shared, networks) = (self.shared.clone(), inputs.networks.clone());
-        let reconcile = move || {
+
+        let shared = self.shared.clone();
+        let networks = inputs.networks.clone();
+        let reconciled = spawn_blocking(move || {
             let mut supervisor = shared.supervisor.lock();
-            match latest {
+            if is_shutting_down {
                 // The node's tasks stop next, and must wait for the requests in progress.
-                latest if is_shutting_down => {
-                    let config = latest.as_ref().map(|latest| &latest.http);
-                    supervisor.retire(config.filter(|config| config.settings.is_some()))
-                }
+                let config = latest.as_ref().map(|latest| &latest.http);
+                return supervisor.retire(config.filter(|config| config.settings.is_some()));
+            }
+
+            match latest {
                 Some(latest) => apply(&mut supervisor, &latest, &networks, is_disk_full),
                 None => supervisor.observe(),
             }
-        };
-        let report = match spawn_blocking(reconcile).await {
+        });
+        let report = match reconciled.await {
             Ok(report) => report,
             Err(error) => Report { errors: vec![error.to_string()], ..Report::default() },
         };
+
         let state = self.shared.state.borrow().next(applied, report);
         self.publish(state.clone());
         state.report
     }
 
+    /// Logs the problems that are new, and notifies the subscribers of changes.
     fn publish(&self, state: ProxyState) {
         let known: BTreeSet<String> = problems(&self.shared.state.borrow()).cloned().collect();
         for problem in problems(&state).filter(|problem| !known.contains(*problem)) {
             tracing::warn!("HTTP proxy: {problem}");
         }
+
         let mut error = state.report.errors.join("; ");
         swarm_api::sanitize::truncate_middle(&mut error, MAX_ERROR_BYTES);
+
         set_if_different(&self.shared.error, error);
         set_if_different(&self.shared.state, state);
     }
@@ -228,7 +262,11 @@ fn problems(state: &ProxyState) -> impl Iterator<Item = &String> {
 }
 
 fn set_if_different<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
+    sender.send_if_modified(|current| {
+        let is_different = *current != value;
+        *current = value;
+        is_different
+    });
 }
 
 /// Starts, configures or retires the proxy according to `assignments`. Blocking.
@@ -239,17 +277,23 @@ fn apply(
     is_disk_full: bool,
 ) -> Report {
     let Some([http, https]) = assignments.proxy_ports() else { return supervisor.retire(None) };
+
     let mut config = assignments.http.clone();
-    if let Some(settings) = config.settings.as_mut().filter(|_| is_disk_full) {
+    if is_disk_full && let Some(settings) = &mut config.settings {
         Arc::make_mut(settings).access_log = false;
     }
-    // Read before the namespace, which is normally missing until the networks of the session have been applied.
+
+    // The namespace is normally missing until the networks of the session have been applied. If
+    // `has_networks` were read second, networks applied between the two reads would cause a false
+    // error.
     let has_networks = networks.applied().borrow().session_id == assignments.session_id;
     let namespace = networks.ingress_namespace(assignments);
     let namespace = namespace.and_then(|namespace| namespace.as_fd().try_clone_to_owned().ok());
     let is_missing = has_networks && namespace.is_none();
+
     let ports = [(Scheme::Http, http), (Scheme::Https, https)];
     let mut report = supervisor.reconcile(Desired { config, ports, namespace });
+
     if is_missing && report.process_count == 0 {
         report.errors.push("the ingress network is not available on this node".to_owned());
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swarm_api::{Network, Task};
+use swarm_api::{Network, NetworkAssignment, Task};
 use tokio::sync::{broadcast, watch};
 
 use crate::assignment::Assignments;
@@ -28,22 +28,22 @@ impl LocalState {
 
     /// Returns the tasks' networks. Empty until the daemon has received assignments from a manager.
     pub fn networks(&self) -> Vec<Network> {
-        let assignments = self.assignments.borrow().clone();
-        let assigned = assignments.iter().flat_map(|assigned| assigned.networks.values());
-        let network = |assigned: &Arc<_>| {
-            let assigned = swarm_api::NetworkAssignment::clone(assigned);
-            Network {
-                id: assigned.id,
-                spec: assigned.spec,
-                vni: assigned.vni,
-                subnet: assigned.subnet,
-                gateway: assigned.gateway,
-                extra_subnets: assigned.extra_subnets,
-                subnet6: assigned.subnet6,
-                gateway6: assigned.gateway6,
-                ..Network::default()
-            }
-        };
-        assigned.map(network).collect()
+        let Some(assignments) = self.assignments.borrow().clone() else { return Vec::new() };
+        assignments.networks.values().map(|network| to_network(network)).collect()
+    }
+}
+
+fn to_network(assigned: &NetworkAssignment) -> Network {
+    let assigned = assigned.clone();
+    Network {
+        id: assigned.id,
+        spec: assigned.spec,
+        vni: assigned.vni,
+        subnet: assigned.subnet,
+        gateway: assigned.gateway,
+        extra_subnets: assigned.extra_subnets,
+        subnet6: assigned.subnet6,
+        gateway6: assigned.gateway6,
+        ..Network::default()
     }
 }

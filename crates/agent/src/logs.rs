@@ -74,6 +74,7 @@ pub async fn run(
             }
             result = listening => result,
         };
+
         if let Err(status) = result {
             tracing::debug!(reason = %status.message(), "log subscription stream closed");
         }
@@ -88,11 +89,13 @@ async fn listen(logs: &NodeLogs, channel: Channel) -> Result<(), Status> {
     let mut client = LogBrokerClient::new(channel);
     let request = ListenSubscriptionsRequest {};
     let mut stream = client.listen_subscriptions(request).await?.into_inner();
+
     let mut active_subscriptions: HashMap<String, CancellationToken> = HashMap::new();
     let tracker = TaskTracker::new();
     // The guard cancels all publishers when this function returns.
     let parent_token = CancellationToken::new();
     let _guard = parent_token.clone().drop_guard();
+
     while let Some(message) = stream.message().await? {
         if let Some(token) = active_subscriptions.remove(&message.id) {
             token.cancel();
@@ -100,25 +103,30 @@ async fn listen(logs: &NodeLogs, channel: Channel) -> Result<(), Status> {
         if message.close {
             continue;
         }
+
         let token = parent_token.child_token();
         active_subscriptions.insert(message.id.clone(), token.clone());
         active_subscriptions.retain(|_, token| !token.is_cancelled());
-        let (logs, client) = (logs.clone(), client.clone());
+
+        let logs = logs.clone();
+        let client = client.clone();
         tracker.spawn(async move {
             let publishing = publish(logs, client, message);
             let result = token.run_until_cancelled(publishing).await;
             if let Some(Err(status)) = result {
                 tracing::debug!(reason = %status.message(), "failed to publish logs");
             }
+            // Marks the entry in `active_subscriptions` for removal.
             token.cancel();
         });
     }
+
     Ok(())
 }
 
 /// Serves a subscription by sending the log lines of all its tasks, followed by `done`.
 async fn publish(
-    NodeLogs { engine, node_id, access_log_dir }: NodeLogs,
+    logs: NodeLogs,
     mut client: LogBrokerClient<Channel>,
     subscription: SubscriptionMessage,
 ) -> Result<(), Status> {
@@ -126,36 +134,23 @@ async fn publish(
     let reading = async move {
         let options = subscription.options.clone().unwrap_or_default();
         if options.access_log {
-            access_log::send(access_log_dir, &node_id, &subscription, &sender).await;
+            access_log::send(logs.access_log_dir, &logs.node_id, &subscription, &sender).await;
+        } else {
+            let publisher = TaskLogPublisher {
+                engine: &logs.engine,
+                node_id: &logs.node_id,
+                subscription_id: &subscription.id,
+                options: &options,
+                sender: &sender,
+            };
+            let containers = logs.engine.list();
+            let readers = subscription
+                .task_ids
+                .iter()
+                .map(|task_id| publisher.send_logs(task_id, find_container(task_id, &containers)));
+            futures::future::join_all(readers).await;
         }
-        let task_ids = if options.access_log { &[][..] } else { &subscription.task_ids[..] };
-        let containers = engine.list();
-        let readers = task_ids.iter().map(|task_id| {
-            let existing = find_container(task_id, &containers);
-            let (engine, node_id, options, sender) = (&engine, &node_id, &options, &sender);
-            let subscription_id = &subscription.id;
-            async move {
-                let container = match existing {
-                    None if options.follow => {
-                        let wait =
-                            timeout(CONTAINER_TIMEOUT, wait_for_container(engine, task_id, sender));
-                        wait.await.ok().flatten()
-                    }
-                    existing => existing,
-                };
-                send_task_logs(
-                    engine,
-                    node_id,
-                    subscription_id,
-                    task_id,
-                    container,
-                    options,
-                    sender,
-                )
-                .await;
-            }
-        });
-        futures::future::join_all(readers).await;
+
         let done = PublishLogsMessage {
             subscription_id: subscription.id.clone(),
             done: true,
@@ -164,97 +159,118 @@ async fn publish(
         // The channel is closed if the manager has terminated the call.
         let _ = sender.send(done).await;
     };
+
     let call = client.publish_logs(ReceiverStream::new(receiver));
     let (response, ()) = tokio::join!(call, reading);
     response.map(drop)
 }
 
 fn find_container(task_id: &str, containers: &[ContainerState]) -> Option<ContainerState> {
-    let has_label = |container: &&ContainerState| {
-        let labels = container.task_labels();
-        labels.and_then(|labels| labels.get(TASK_LABEL)).is_some_and(|id| id == task_id)
-    };
-    containers.iter().find(has_label).cloned()
-}
-
-/// Waits for a starting task's container. Returns `None` if the subscriber disconnects.
-async fn wait_for_container(
-    engine: &Engine,
-    task_id: &str,
-    sender: &mpsc::Sender<PublishLogsMessage>,
-) -> Option<ContainerState> {
-    loop {
-        if let Some(container) = find_container(task_id, &engine.list()) {
-            return Some(container);
-        }
-        tokio::select! {
-            () = sender.closed() => return None,
-            () = sleep(POLL_INTERVAL) => {}
+    for container in containers {
+        let label = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
+        if label.is_some_and(|id| id == task_id) {
+            return Some(container.clone());
         }
     }
+    None
 }
 
-/// Sends the log lines of one task, or a read error if its logs are unavailable.
-async fn send_task_logs(
-    engine: &Engine,
-    node_id: &str,
-    subscription_id: &str,
-    task_id: &str,
-    container: Option<ContainerState>,
-    options: &LogOptions,
-    sender: &mpsc::Sender<PublishLogsMessage>,
-) {
-    let message = |messages, read_errors| PublishLogsMessage {
-        subscription_id: subscription_id.to_owned(),
-        messages,
-        read_errors,
-        done: false,
-    };
-    let Some(container) = container else {
-        // A task whose container was removed has no logs, which is not an error in Docker.
-        if !options.follow {
-            return;
+/// Sends the container logs of one subscription.
+struct TaskLogPublisher<'a> {
+    engine: &'a Engine,
+    node_id: &'a str,
+    subscription_id: &'a str,
+    options: &'a LogOptions,
+    sender: &'a mpsc::Sender<PublishLogsMessage>,
+}
+
+impl TaskLogPublisher<'_> {
+    /// Sends the log lines of one task, or a read error if its logs are unavailable. `container` is
+    /// the task's container, if it existed when the subscription began.
+    async fn send_logs(&self, task_id: &str, mut container: Option<ContainerState>) {
+        let node_id = self.node_id;
+
+        if container.is_none() && self.options.follow {
+            let created = timeout(CONTAINER_TIMEOUT, self.wait_for_container(task_id)).await;
+            container = created.ok().flatten();
         }
-        let read_error = format!("task {task_id} has no container on node {node_id}");
-        let _ = sender.send(message(Vec::new(), vec![read_error])).await;
-        return;
-    };
-    let context = LogContext {
-        service_id: container.labels().get(SERVICE_LABEL).cloned().unwrap_or_default(),
-        task_id: task_id.to_owned(),
-        node_id: node_id.to_owned(),
-    };
-    let lines = match engine.logs(&container.id, read_options(options)) {
-        Ok(lines) => lines,
-        Err(error) => {
-            let read_error = format!("task {task_id} on node {node_id}: {error}");
-            let _ = sender.send(message(Vec::new(), vec![read_error])).await;
+        let Some(container) = container else {
+            // A task whose container was removed has no logs, which is not an error in Docker.
+            if self.options.follow {
+                let read_error = format!("task {task_id} has no container on node {node_id}");
+                self.send(Vec::new(), vec![read_error]).await;
+            }
             return;
-        }
-    };
-    let attributes = options.details.then(|| container.spec().log_config.attributes.clone());
-    let mut batches = pin!(lines.ready_chunks(MAX_BATCH_LINES));
-    while let Some(batch) = batches.next().await {
-        let mut messages = Vec::with_capacity(batch.len());
-        let mut read_errors = Vec::new();
-        for line in batch {
-            match line {
-                Ok(line) => messages.push(LogMessage {
-                    context: Some(context.clone()),
-                    timestamp: Some(from_nanos(i64::try_from(line.time).unwrap_or(i64::MAX))),
-                    stream: to_log_stream(line.stream).into(),
-                    data: line.data.to_vec(),
-                    partial: line.is_fragment(),
-                    attributes: attributes.clone().unwrap_or_default(),
-                }),
-                Err(error) => {
-                    read_errors.push(format!("task {task_id} on node {node_id}: {error}"))
+        };
+
+        let lines = match self.engine.logs(&container.id, read_options(self.options)) {
+            Ok(lines) => lines,
+            Err(error) => {
+                let read_error = format!("task {task_id} on node {node_id}: {error}");
+                self.send(Vec::new(), vec![read_error]).await;
+                return;
+            }
+        };
+
+        let context = LogContext {
+            service_id: container.labels().get(SERVICE_LABEL).cloned().unwrap_or_default(),
+            task_id: task_id.to_owned(),
+            node_id: node_id.to_owned(),
+        };
+        let attributes = if self.options.details {
+            container.spec().log_config.attributes.clone()
+        } else {
+            Default::default()
+        };
+
+        let mut batches = pin!(lines.ready_chunks(MAX_BATCH_LINES));
+        while let Some(batch) = batches.next().await {
+            let mut messages = Vec::with_capacity(batch.len());
+            let mut read_errors = Vec::new();
+            for line in batch {
+                match line {
+                    Ok(line) => messages.push(LogMessage {
+                        context: Some(context.clone()),
+                        timestamp: Some(from_nanos(i64::try_from(line.time).unwrap_or(i64::MAX))),
+                        stream: to_log_stream(line.stream).into(),
+                        data: line.data.to_vec(),
+                        partial: line.is_fragment(),
+                        attributes: attributes.clone(),
+                    }),
+                    Err(error) => {
+                        read_errors.push(format!("task {task_id} on node {node_id}: {error}"))
+                    }
                 }
             }
+
+            if !self.send(messages, read_errors).await {
+                return;
+            }
         }
-        if sender.send(message(messages, read_errors)).await.is_err() {
-            return;
+    }
+
+    /// Waits for a starting task's container. Returns `None` if the subscriber disconnects.
+    async fn wait_for_container(&self, task_id: &str) -> Option<ContainerState> {
+        loop {
+            if let Some(container) = find_container(task_id, &self.engine.list()) {
+                return Some(container);
+            }
+            tokio::select! {
+                () = self.sender.closed() => return None,
+                () = sleep(POLL_INTERVAL) => {}
+            }
         }
+    }
+
+    /// Queues a message. Returns `false` if the manager has terminated the call.
+    async fn send(&self, messages: Vec<LogMessage>, read_errors: Vec<String>) -> bool {
+        let message = PublishLogsMessage {
+            subscription_id: self.subscription_id.to_owned(),
+            messages,
+            read_errors,
+            done: false,
+        };
+        self.sender.send(message).await.is_ok()
     }
 }
 
@@ -271,7 +287,7 @@ fn read_options(options: &LogOptions) -> ReadOptions {
     ReadOptions {
         follow: options.follow,
         tail: u64::try_from(options.tail).ok(),
-        since: options.since.as_ref().map(to_nanos).and_then(|n| u64::try_from(n).ok()),
+        since: options.since.as_ref().and_then(|since| u64::try_from(to_nanos(since)).ok()),
         stdout: includes(LogStream::Stdout),
         stderr: includes(LogStream::Stderr),
     }

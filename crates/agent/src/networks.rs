@@ -41,7 +41,8 @@ use crate::networks::assignment_cache::AssignmentCache;
 use crate::networks::attachments::OnDemandNetwork;
 use crate::networks::drain::AppliedVersion;
 use crate::networks::in_flight::InFlight;
-use crate::networks::refcount::NetworkRefs;
+use crate::networks::plan::PlanError;
+use crate::networks::refcount::{NETWORK_TIMEOUT, NetworkRefs};
 
 /// Interval at which failed updates are retried, unused networks are removed and the tunnel process is checked.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
@@ -134,12 +135,31 @@ pub(crate) struct NetworksConfig {
 /// Error returned when a sandbox cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworksError {
-    #[error("network {network}: {reason}")]
-    NotReady { network: String, reason: String },
+    /// The last attempt to set up the network on this node failed.
+    #[error("network {network}: {error}")]
+    Apply { network: String, error: Arc<ApplyError> },
+    #[error(
+        "network {network}: address {address} is not in any of the network's subnets on this node"
+    )]
+    AddressOutsideSubnets { network: String, address: Ipv4Addr },
+    #[error("network {network}: not assigned to this node within {NETWORK_TIMEOUT:?}")]
+    NotAssigned { network: String },
+    /// No address could be allocated in a network that each node configures for itself.
+    #[error("network {network}: {error}")]
+    Instance { network: String, error: Box<SandboxError> },
     #[error(transparent)]
     Net(#[from] NetError),
     #[error(transparent)]
     Sandbox(#[from] SandboxError),
+}
+
+/// Error returned when an assigned network cannot be set up on this node.
+#[derive(Debug, thiserror::Error)]
+pub enum ApplyError {
+    #[error(transparent)]
+    Plan(#[from] PlanError),
+    #[error(transparent)]
+    Net(#[from] NetError),
 }
 
 impl Networks {
@@ -193,7 +213,10 @@ impl Networks {
     /// Opens the namespace of the ingress network, if that network is set up.
     pub(crate) fn ingress_namespace(&self, assignments: &Assignments) -> Option<NetNs> {
         let id = &assignments.ingress()?.id;
-        self.shared.ref_counts.outcomes().get(id)?.as_ref().ok()?;
+        let is_up = matches!(self.shared.ref_counts.outcomes().get(id), Some(Ok(_)));
+        if !is_up {
+            return None;
+        }
         self.shared.net.network_namespace(id)
     }
 
@@ -220,6 +243,7 @@ impl Networks {
             shutdown.cancel();
         };
         let track = in_flight::track(&self.shared.net, &self.shared.in_flight);
+
         tokio::join!(
             apply,
             self.watch_host(watched, &shutdown),
@@ -232,51 +256,70 @@ impl Networks {
         mut assignments: watch::Receiver<Option<Arc<Assignments>>>,
         cache: AssignmentCache,
     ) {
-        let (mut last_applied, cache) = (LastApplied::default(), Arc::new(Mutex::new(cache)));
+        let mut last_applied = LastApplied::default();
+        let cache = Arc::new(Mutex::new(cache));
+
         loop {
             let latest = assignments.borrow_and_update().clone();
-            if let Some(latest) = latest.as_ref().filter(|latest| last_applied.is_current(latest)) {
-                self.remove_stale(latest, &mut last_applied).await;
-                self.apply_tunnel_keys(latest).await;
-            } else if let Some(latest) = latest {
-                write_cache(&cache, &latest).await;
-                self.remove_stale(&latest, &mut last_applied).await;
-                self.apply(&latest, &mut last_applied).await;
-                self.shared
-                    .in_flight
-                    .send_modify(|state| state.record_applied(&latest.endpoints, Instant::now()));
-                // Report the version even after a failure. The update is retried soon, and stopping tasks would
-                // otherwise be delayed.
-                let applied = AppliedVersion::of(&latest);
-                self.shared.applied.send_if_modified(|current| {
-                    std::mem::replace(current, applied.clone()) != applied
-                });
+            match latest {
+                Some(latest) if last_applied.is_current(&latest) => {
+                    self.remove_stale(&latest, &mut last_applied).await;
+                    self.apply_tunnel_keys(&latest).await;
+                }
+                Some(latest) => {
+                    write_cache(&cache, &latest).await;
+                    self.remove_stale(&latest, &mut last_applied).await;
+                    self.apply(&latest, &mut last_applied).await;
+                    self.report_applied(&latest);
+                }
+                None => {}
             }
+
             tokio::select! {
                 () = self.shared.cancel.cancelled() => break,
                 changed = assignments.changed() => if changed.is_err() { break },
                 () = self.shared.reapply.notified() => {}
                 () = sleep(REPAIR_INTERVAL) => continue,
             }
+            // Only the repair timer may skip the next apply.
             last_applied.completed = None;
         }
+    }
+
+    /// Publishes the version of `assignments`, even if a part of them failed to apply. The update
+    /// is retried soon, and stopping tasks would otherwise be delayed.
+    fn report_applied(&self, assignments: &Assignments) {
+        self.shared
+            .in_flight
+            .send_modify(|state| state.record_applied(&assignments.endpoints, Instant::now()));
+
+        let applied = AppliedVersion::of(assignments);
+        self.shared.applied.send_if_modified(|current| {
+            let is_different = *current != applied;
+            *current = applied;
+            is_different
+        });
     }
 
     /// Applies the differences from the previously applied state.
     async fn apply(&self, assignments: &Assignments, last_applied: &mut LastApplied) {
         self.apply_tunnel_keys(assignments).await;
+
         *self.shared.internal_network_ids.lock() = assignments
             .networks
             .values()
-            .filter(|n| n.spec.as_ref().is_some_and(|s| s.internal))
-            .map(|n| n.id.clone())
+            .filter(|network| network.spec.as_ref().is_some_and(|spec| spec.internal))
+            .map(|network| network.id.clone())
             .collect();
-        *self.shared.ingress_network_id.lock() = assignments.ingress().map(|n| n.id.clone());
+        *self.shared.ingress_network_id.lock() =
+            assignments.ingress().map(|network| network.id.clone());
         *self.shared.proxy_ports.lock() = assignments.proxy_ports().into_iter().flatten().collect();
+
         let mut is_complete = true;
         for network in assignments.networks.values() {
             let outcome = self.apply_network(assignments, network, last_applied).await;
             is_complete &= outcome.is_ok();
+
             // Update DNS records after the routes to their addresses. The next repair retries on failure.
             if let Err(error) = self.apply_dns_records(assignments, network, last_applied).await {
                 is_complete = false;
@@ -285,12 +328,15 @@ impl Networks {
                     "failed to update DNS records of network"
                 );
             }
-            self.shared.ref_counts.set_result(&network.id, outcome);
+
+            self.shared.ref_counts.set_result(&network.id, outcome.map_err(Arc::new));
         }
+
         if let Err(error) = self.shared.net.set_ingress(plan::ingress_ports(assignments)).await {
             is_complete = false;
             tracing::warn!(%error, "failed to apply published ports");
         }
+
         last_applied.completed =
             is_complete.then(|| (AppliedVersion::of(assignments), Instant::now()));
     }
@@ -300,15 +346,18 @@ impl Networks {
         if let Err(error) = self.sandboxes().remove_unused_instances().await {
             tracing::warn!(%error, "failed to remove unused network instances");
         }
+
         let mut existing = self.shared.net.network_ids().await;
         existing.extend(self.sandboxes().dns().networks().await);
         existing.retain(|id| !id.starts_with(NODE_LOCAL_PREFIX));
+
         for id in existing {
             let is_needed =
                 assignments.networks.contains_key(&id) || self.shared.attachments.uses_network(&id);
             if is_needed || !self.shared.ref_counts.try_mark_removed(&id) {
                 continue;
             }
+
             last_applied.dns_records.remove(&id);
             last_applied.tables.remove(&id);
             let was_on_demand = self.shared.on_demand.lock().remove(&id).is_some();
@@ -330,43 +379,36 @@ impl Networks {
         assignments: &Assignments,
         network: &NetworkAssignment,
         last_applied: &mut LastApplied,
-    ) -> Result<Vec<Ipv4Net>, String> {
+    ) -> Result<Vec<Ipv4Net>, ApplyError> {
         if let Some(on_demand) = OnDemandNetwork::parse(network)? {
             let subnets = on_demand.subnets();
             self.shared.on_demand.lock().insert(network.id.clone(), on_demand);
             return Ok(subnets);
         }
-        match plan::network_table(assignments, network, &self.shared.node_id) {
-            Ok(table) if last_applied.tables.get(&network.id) == Some(&table) => {
-                Ok(table.subnets().collect())
-            }
-            Ok(table) => self.apply_table(table, last_applied).await,
-            Err(error) => Err(error.to_string()),
-        }
-    }
 
-    async fn apply_table(
-        &self,
-        table: NetworkTable,
-        last_applied: &mut LastApplied,
-    ) -> Result<Vec<Ipv4Net>, String> {
-        let (id, name) = (table.id.clone(), table.name.clone());
-        last_applied.tables.remove(&id);
-        match self.shared.net.apply(table.clone()).await {
-            Ok(_) => {
-                let subnets = table.subnets().collect();
-                last_applied.tables.insert(id, table);
-                Ok(subnets)
-            }
-            // Not logged, because the tunnel secret arrives with the first assignments. Tasks waiting for the network
-            // report this error.
-            Err(error @ NetError::SecretUnavailable(_)) => Err(error.to_string()),
-            Err(error) => {
-                tracing::warn!(network = %id, name = %name, %error,
-                    "failed to apply network configuration");
-                Err(error.to_string())
-            }
+        let table = plan::network_table(assignments, network, &self.shared.node_id)?;
+        if last_applied.tables.get(&network.id) == Some(&table) {
+            return Ok(table.subnets().collect());
         }
+
+        // After a failure, the kernel may match neither table, so the next call must not be
+        // skipped.
+        last_applied.tables.remove(&table.id);
+        if let Err(error) = self.shared.net.apply(table.clone()).await {
+            // A missing tunnel secret is not logged, because it arrives with the first assignments.
+            // Tasks waiting for the network report this error.
+            if !matches!(error, NetError::SecretUnavailable(_)) {
+                tracing::warn!(
+                    network = %table.id, name = %table.name, %error,
+                    "failed to apply network configuration"
+                );
+            }
+            return Err(error.into());
+        }
+
+        let subnets = table.subnets().collect();
+        last_applied.tables.insert(table.id.clone(), table);
+        Ok(subnets)
     }
 
     /// Creates a task's network namespace, restores it after a restart, or updates its attachments.
@@ -380,12 +422,14 @@ impl Networks {
         self.shared.ref_counts.acquire(task_id, &ids);
         if !spec.resumed {
             // A network in which this node allocates the address has no subnets to wait for.
-            let target = |(id, address): &(String, Option<Ipv4Addr>)| {
-                (id.clone(), address.unwrap_or(Ipv4Addr::UNSPECIFIED))
-            };
-            let targets: Vec<_> = spec.attachments.iter().map(target).collect();
+            let targets: Vec<_> = spec
+                .attachments
+                .iter()
+                .map(|(id, address)| (id.clone(), address.unwrap_or(Ipv4Addr::UNSPECIFIED)))
+                .collect();
             self.shared.ref_counts.wait_ready(&targets).await?;
         }
+
         let mut attachments = self.resolve_attachments(task_id, &spec).await?;
         if let Some(request) = spec.bridge_address {
             let bridge = self.sandboxes().default_network().await?;
@@ -394,12 +438,16 @@ impl Networks {
         }
         // Routed networks come first, because host ports require the default route to use one.
         attachments.sort_by_key(|attachment| attachment.lan.is_some());
+
         let ports = spec.host_ports.iter().copied().map(PortRange::from).collect();
         let config = SandboxConfig { attachments, ports, userns: spec.userns.clone() };
         let sandbox = self.sandboxes().ensure(task_id, config).await?;
+
+        // A network that the task has left may now be unused, which the apply loop checks.
         if self.shared.ref_counts.replace(task_id, ids) {
             self.shared.reapply.notify_one();
         }
+
         self.sandboxes().serve_dns(task_id, self.resolver_config(&spec)).await?;
         self.start_proxy_relays(task_id, &spec.attachments, &spec.proxy_protocol_ports).await?;
         Ok(sandbox)
@@ -437,8 +485,9 @@ impl Networks {
 }
 
 async fn write_cache(cache: &Arc<Mutex<AssignmentCache>>, assignments: &Arc<Assignments>) {
-    let (cache, assignments) = (cache.clone(), assignments.clone());
-    let write = move || cache.lock().write(&assignments);
+    let cache = cache.clone();
+    let assignments = assignments.clone();
+
     // `write` does not panic and logs its own I/O errors.
-    let _ = tokio::task::spawn_blocking(write).await;
+    let _ = tokio::task::spawn_blocking(move || cache.lock().write(&assignments)).await;
 }

@@ -40,15 +40,14 @@ pub struct PeerService {
 impl PeerService {
     /// Creates the service. `local_node_id` is also authorized as a caller, so that the local manager can call the service.
     pub fn new(engine: &Engine, agent: &Agent, local_node_id: String) -> Self {
-        let (doctor, path_monitor) = (agent.doctor(), agent.path_monitor());
         let images = ImageSource { images: engine.images().clone(), session: agent.session() };
         Self {
             engine: engine.clone(),
             images,
             local_node_id,
-            doctor,
+            doctor: agent.doctor(),
             assignments: agent.assignments(),
-            path_monitor,
+            path_monitor: agent.path_monitor(),
         }
     }
 
@@ -57,11 +56,16 @@ impl PeerService {
         let Some(Caller::Node { node_id, .. }) = request.extensions().get::<Caller>() else {
             return Err(Status::unauthenticated("only cluster members may call this method"));
         };
-        let is_peer =
-            self.assignments.borrow().as_ref().is_some_and(|s| s.peers.contains_key(node_id));
+
+        let is_peer = self
+            .assignments
+            .borrow()
+            .as_ref()
+            .is_some_and(|latest| latest.peers.contains_key(node_id));
         if is_peer || *node_id == self.local_node_id {
             return Ok(node_id.clone());
         }
+
         let message = format!("node {node_id} is not a known peer of this node");
         Err(Status::permission_denied(message))
     }
@@ -74,8 +78,10 @@ impl Peer for PeerService {
     ) -> Result<Response<FindImageResponse>, Status> {
         let caller = self.authorize(&request)?;
         let digest = self.images.find_image(&caller, request.into_inner()).await?;
-        let (found, manifest_digest) = (digest.is_some(), digest.unwrap_or_default());
-        Ok(Response::new(FindImageResponse { found, manifest_digest }))
+        Ok(Response::new(FindImageResponse {
+            found: digest.is_some(),
+            manifest_digest: digest.unwrap_or_default(),
+        }))
     }
 
     async fn diagnose_node(

@@ -94,6 +94,7 @@ impl SessionConfig {
         if !self.shutting_down.is_cancelled() {
             return self.shutting_down.cancelled().await;
         }
+
         sleep(ANNOUNCE_PERIOD).await;
         if host_shutdown::is_recorded(&self.state.borrow()) {
             std::future::pending::<()>().await;
@@ -109,6 +110,7 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
     let mut backoff = BACKOFF.delays();
     let mut picker = ManagerPicker::new(rand::random::<u32>() as usize);
     let mut manager_addrs = config.managers.clone();
+
     loop {
         let managers = manager_addrs.borrow_and_update().clone();
         if let Some(addr) = picker.next(&managers).cloned() {
@@ -126,6 +128,7 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
                 }
             }
         }
+
         let delay = async {
             if managers.is_empty() {
                 std::future::pending().await
@@ -158,28 +161,34 @@ async fn run_session(
     addr: &str,
     backoff: &mut Delays,
 ) -> Result<Infallible, Status> {
-    let channel =
-        config.credentials.manager_channel(addr).map_err(|e| Status::unavailable(e.to_string()))?;
+    let channel = config
+        .credentials
+        .manager_channel(addr)
+        .map_err(|error| Status::unavailable(error.to_string()))?;
     let mut client =
         DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE);
+
     let mut description = config.describe().await;
     description.tls = Some(config.credentials.identity().tls_info());
     let request = SessionRequest { description: Some(description) };
-    let registered = timeout(CALL_TIMEOUT, client.session(request)).await;
-    let mut messages = registered.map_err(|_| timeout_error(CALL_TIMEOUT))??.into_inner();
-    let first = timeout(CALL_TIMEOUT, next_message(&mut messages)).await;
-    let first = first.map_err(|_| timeout_error(CALL_TIMEOUT))??;
+    let mut messages = with_timeout(CALL_TIMEOUT, client.session(request)).await?.into_inner();
+    let first = with_timeout(CALL_TIMEOUT, next_message(&mut messages)).await?;
+
     let session_id = first.session_id.clone();
     let heartbeat_period = to_std_or(first.heartbeat_period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
     tracing::info!(manager = %addr, session = %session_id, "session opened");
     backoff.reset();
+
     let connection = Connection { channel, session_id: session_id.clone() };
     config.state.send_replace(SessionState {
         connection: Some(connection.clone()),
         message: Some(first),
         removal_reason: None,
     });
-    let (networks, proxy) = (config.networks.applied(), config.http_proxy.state());
+
+    // The session ends when any of its activities fails.
+    let networks = config.networks.applied();
+    let proxy = config.http_proxy.state();
     let in_flight = config.networks.in_flight();
     let problems = Mutex::new(None);
     let heartbeats =
@@ -242,6 +251,7 @@ async fn send_heartbeats(
     problems: &Mutex<Option<ProblemReport>>,
 ) -> Result<Infallible, Status> {
     let mut period = first_period;
+
     let mut identities = config.credentials.subscribe_changes();
     let mut keys = config.networks.tunnel_keys();
     let mut disk = config.disk_pressure.clone();
@@ -250,12 +260,16 @@ async fn send_heartbeats(
     labels.mark_unchanged();
     let mut usage = config.usage.latest.clone();
     let mut proxy_error = config.http_proxy.error();
+
     // The managers would mistake the traffic since the previous session for that of one period.
     config.http_proxy.take_traffic().await;
+
     let mut described_at = Instant::now();
     let mut is_repeat_due = false;
     let mut tls = TlsReport::new(config.credentials.identity());
+
     loop {
+        // Wait for the period, or for a change. Some changes must be sent in the description.
         let mut host_changed = false;
         tokio::select! {
             () = sleep(period) => {}
@@ -267,6 +281,7 @@ async fn send_heartbeats(
             Ok(()) = proxy_error.changed() => host_changed = true,
             () = config.announcement_due() => host_changed = true,
         }
+
         let mut description = None;
         // The leader stores at most one change per second and discards the others, so each change is sent twice.
         let is_repeat = std::mem::replace(&mut is_repeat_due, host_changed);
@@ -275,6 +290,7 @@ async fn send_heartbeats(
             described_at = Instant::now();
             host.mark_unchanged();
         }
+
         let sample = match usage.has_changed() {
             Ok(true) => usage.borrow_and_update().clone(),
             _ => None,
@@ -292,12 +308,13 @@ async fn send_heartbeats(
             http_traffic,
             problems: problems.lock().take(),
         };
+
         // Measure the lease from the send time. The managers measure from the receive time, so the lease always expires
         // here first.
         let sent_at = Instant::now();
         let call_timeout = CALL_TIMEOUT.min(period * MAX_MISSED_HEARTBEATS);
-        let response = timeout(call_timeout, client.heartbeat(request)).await;
-        let response = response.map_err(|_| timeout_error(call_timeout))??.into_inner();
+        let response = with_timeout(call_timeout, client.heartbeat(request)).await?.into_inner();
+
         if let Some(lease) = &response.lease {
             config.lease_expiry.send_replace(Some(sent_at + swarm_api::time::to_std(lease)));
         }
@@ -317,10 +334,12 @@ async fn receive_assignments(
         let mut stream = client.assignments(request).await?.into_inner();
         let mut assignments =
             Assignments { session_id: session_id.to_owned(), ..Assignments::default() };
+
         loop {
             let message = next_message(&mut stream).await?.merge_shared_changes();
-            let message = message
-                .map_err(|e| Status::internal(format!("invalid assignments message: {e}")))?;
+            let message = message.map_err(|error| {
+                Status::internal(format!("invalid assignments message: {error}"))
+            })?;
             if let Err(error) = assignments.apply(message) {
                 tracing::warn!(
                     %error,
@@ -337,6 +356,13 @@ async fn next_message<T>(stream: &mut Streaming<T>) -> Result<T, Status> {
     stream.message().await?.ok_or_else(|| Status::unavailable("the manager closed the stream"))
 }
 
-fn timeout_error(limit: Duration) -> Status {
-    Status::deadline_exceeded(format!("no response within {limit:?}"))
+/// Awaits `call`, or fails with `DeadlineExceeded` after `limit`.
+async fn with_timeout<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    match timeout(limit, call).await {
+        Ok(result) => result,
+        Err(_elapsed) => Err(Status::deadline_exceeded(format!("no response within {limit:?}"))),
+    }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_api::TASK_LABEL;
-use swarm_engine::{ContainerState, Engine, Phase, Sample};
+use swarm_engine::{Engine, Phase, Sample};
 use swarm_rpc::{TaskUsage, UsageSample};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -62,6 +62,7 @@ impl UsageSampler {
                 self.latest.send_replace(Some(Arc::new(current.usage_since(previous))));
             }
             previous = Some(current);
+
             let period = *self.period.borrow_and_update();
             if cancel.run_until_cancelled(sleep(period)).await.is_none() {
                 return;
@@ -76,11 +77,15 @@ impl UsageSampler {
             tracing::debug!(%error, "failed to sample task resource usage");
             Vec::new()
         });
-        let task_id_of =
-            |container: &ContainerState| container.task_labels()?.get(TASK_LABEL).cloned();
-        let tasks = running.iter().zip(samples);
-        let tasks = tasks.filter_map(|(container, sample)| Some((task_id_of(container)?, sample)));
-        let tasks = tasks.collect();
+
+        let mut tasks = BTreeMap::new();
+        for (container, sample) in running.iter().zip(samples) {
+            if let Some(task_id) = container.task_labels().and_then(|labels| labels.get(TASK_LABEL))
+            {
+                tasks.insert(task_id.clone(), sample);
+            }
+        }
+
         let dir = self.dir.clone();
         let host = tokio::task::spawn_blocking(move || HostUsage::read(&dir)).await;
         Reading { taken_at: Instant::now(), host: host.unwrap_or_default(), tasks }
@@ -99,17 +104,21 @@ impl Reading {
     /// no average yet.
     fn usage_since(&self, previous: &Self) -> UsageReport {
         let elapsed = self.taken_at.duration_since(previous.taken_at);
-        let task = |(id, current): (&String, &Sample)| {
-            let prev = previous.tasks.get(id)?;
-            Some(TaskUsage {
+
+        let mut tasks = Vec::new();
+        for (id, current) in &self.tasks {
+            let Some(prev) = previous.tasks.get(id) else { continue };
+            tasks.push(TaskUsage {
                 task_id: id.clone(),
                 nano_cpus: rate_per_second(nanos(current.cpu), nanos(prev.cpu), elapsed),
                 memory_bytes: current.memory,
                 rx_rate: rate_per_second(current.received_bytes, prev.received_bytes, elapsed),
                 tx_rate: rate_per_second(current.sent_bytes, prev.sent_bytes, elapsed),
-            })
-        };
-        let (current, prev) = (&self.host, &previous.host);
+            });
+        }
+
+        let current = &self.host;
+        let prev = &previous.host;
         UsageReport {
             node: UsageSample {
                 timestamp: None,
@@ -120,7 +129,7 @@ impl Reading {
                 disk_bytes: current.disk_used,
                 disk_total: current.disk_total,
             },
-            tasks: self.tasks.iter().filter_map(task).collect(),
+            tasks,
         }
     }
 }

@@ -35,14 +35,16 @@ pub(super) async fn sync_attachments(
             base_version: sync_state.version,
             attachments: attachments.clone(),
         };
-        let response = timeout(CALL_TIMEOUT, client.sync_attachments(request)).await;
-        let timed_out =
-            |_| Status::deadline_exceeded(format!("no response within {CALL_TIMEOUT:?}"));
-        let response = response.map_err(timed_out)??.into_inner();
+        let Ok(result) = timeout(CALL_TIMEOUT, client.sync_attachments(request)).await else {
+            return Err(Status::deadline_exceeded(format!("no response within {CALL_TIMEOUT:?}")));
+        };
+        let response = result?.into_inner();
+
         sync_state.version = response.version;
         if !response.outdated {
             return Ok(response);
         }
     }
+
     Err(Status::aborted("too many concurrent updates to the attachment list"))
 }

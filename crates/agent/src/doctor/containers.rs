@@ -62,22 +62,34 @@ struct Failures {
     addresses: BTreeSet<Ipv4Addr>,
 }
 
+impl Failures {
+    fn is_unreachable(&self, address: &str) -> bool {
+        address.parse().is_ok_and(|address: Ipv4Addr| self.addresses.contains(&address))
+    }
+}
+
+/// Runs the checks in the network namespace of every local task.
 pub(super) async fn check(
     networks: &Networks,
     monitor: &PathMonitor,
     assignments: &Assignments,
 ) -> Report {
     let local_tasks: BTreeSet<String> = networks.sandbox_ids().await.into_iter().collect();
-    let mut checked_networks = BTreeSet::new();
-    let tasks = assignments.tasks.values().filter(|task| local_tasks.contains(&task.id));
-    let task_checks: Vec<(Arc<Task>, PlannedChecks)> = tasks
-        .map(|task| (task.clone(), plan_checks(assignments, monitor, task, &mut checked_networks)))
-        .collect();
+
     let mut report = Report::default();
-    for (_, checks) in &task_checks {
-        checks.names.iter().for_each(|_| report.count("names"));
-        checks.addresses.iter().for_each(|_| report.count("addresses"));
+    let mut checked_networks = BTreeSet::new();
+    let mut task_checks: Vec<(Arc<Task>, PlannedChecks)> = Vec::new();
+    for task in assignments.tasks.values().filter(|task| local_tasks.contains(&task.id)) {
+        let checks = plan_checks(assignments, monitor, task, &mut checked_networks);
+        for _ in &checks.names {
+            report.count("names");
+        }
+        for _ in &checks.addresses {
+            report.count("addresses");
+        }
+        task_checks.push((task.clone(), checks));
     }
+
     let probes = task_checks.into_iter().map(|(task, checks)| {
         let networks = networks.clone();
         async move {
@@ -95,6 +107,7 @@ pub(super) async fn check(
             }
         }
     }
+
     report
 }
 
@@ -107,42 +120,75 @@ fn plan_checks(
     checked_networks: &mut BTreeSet<String>,
 ) -> PlannedChecks {
     let mut checks = PlannedChecks::default();
-    let networks = task.networks.iter().filter_map(|n| assignments.networks.get(&n.network_id));
-    for network in networks.filter(|n| n.spec.as_ref().is_none_or(|spec| !spec.ingress)) {
+
+    for attachment in &task.networks {
+        let Some(network) = assignments.networks.get(&attachment.network_id) else { continue };
+        if network.spec.as_ref().is_some_and(|spec| spec.ingress) {
+            continue;
+        }
+
         let is_first_in_network = checked_networks.insert(network.id.clone());
-        let is_relevant =
-            |e: &&EndpointAssignment| is_first_in_network || e.service_id == task.service_id;
-        for endpoint in assignments.endpoints_on(&network.id).filter(is_relevant) {
+        if !is_first_in_network {
+            for endpoint in assignments.endpoints_on(&network.id) {
+                if endpoint.service_id == task.service_id {
+                    checks.names.extend(expected_record(network, endpoint));
+                }
+            }
+            continue;
+        }
+
+        for endpoint in assignments.endpoints_on(&network.id) {
             checks.names.extend(expected_record(network, endpoint));
-            if is_first_in_network && ready_backends(endpoint).next().is_some() {
+            if ready_backends(endpoint).next().is_some() {
                 checks.addresses.extend(endpoint.virtual_ip.parse::<Ipv4Addr>().ok());
             }
         }
-        if is_first_in_network {
-            let unreachable = monitor.unreachable_nodes(&network.id);
-            let backends = assignments.endpoints_on(&network.id).flat_map(ready_backends);
-            let backends = backends.filter(|backend| !unreachable.contains(&backend.node_id));
-            checks.addresses.extend(select_addresses(backends, &task.node_id));
-        }
+
+        // A broken path is already reported, so the tasks behind it are skipped.
+        let unreachable = monitor.unreachable_nodes(&network.id);
+        let backends = assignments
+            .endpoints_on(&network.id)
+            .flat_map(ready_backends)
+            .filter(|backend| !unreachable.contains(&backend.node_id));
+        checks.addresses.extend(select_addresses(backends, &task.node_id));
     }
+
     checks
 }
 
-/// Returns the service's DNS name in the network and its expected addresses.
+/// Returns the service's DNS name in the network and its expected addresses, or `None` if the
+/// answer cannot be predicted.
 fn expected_record(
     network: &NetworkAssignment,
     endpoint: &EndpointAssignment,
 ) -> Option<(String, BTreeSet<Ipv4Addr>)> {
-    let tasks =
-        || ready_backends(endpoint).filter_map(|backend| backend.address.parse().ok()).collect();
-    let expected: BTreeSet<Ipv4Addr> =
-        endpoint.virtual_ip.parse().map_or_else(|_| tasks(), |address| [address].into());
-    let name = format!("{}.{}", endpoint.service_name, network.name);
-    // Skip names that are visible only within their stack, because the probing container may be in another stack.
-    let exported = |name: &String| name.eq_ignore_ascii_case(&endpoint.service_name);
-    let is_visible = !endpoint.dns_scoped || endpoint.exported_names.iter().any(exported);
     // The name of a removed service may already belong to another service.
-    (!expected.is_empty() && !endpoint.pending_delete && is_visible).then_some((name, expected))
+    if endpoint.pending_delete {
+        return None;
+    }
+
+    // Skip names that are visible only within their stack, because the probing container may be in
+    // another stack.
+    let is_exported = endpoint
+        .exported_names
+        .iter()
+        .any(|name| name.eq_ignore_ascii_case(&endpoint.service_name));
+    if endpoint.dns_scoped && !is_exported {
+        return None;
+    }
+
+    // A service without a virtual IP resolves to its ready tasks.
+    let expected: BTreeSet<Ipv4Addr> = match endpoint.virtual_ip.parse() {
+        Ok(virtual_ip) => [virtual_ip].into(),
+        Err(_) => {
+            ready_backends(endpoint).filter_map(|backend| backend.address.parse().ok()).collect()
+        }
+    };
+    if expected.is_empty() {
+        return None;
+    }
+
+    Some((format!("{}.{}", endpoint.service_name, network.name), expected))
 }
 
 /// Returns the addresses of all tasks on node `local_id`, and of at least one task on each other node. Each node selects
@@ -153,14 +199,14 @@ fn select_addresses<'a>(
 ) -> Vec<Ipv4Addr> {
     let mut by_node: BTreeMap<&str, Vec<Ipv4Addr>> = BTreeMap::new();
     for backend in backends {
-        by_node
-            .entry(&backend.node_id)
-            .or_default()
-            .extend(backend.address.parse::<Ipv4Addr>().ok());
+        let address = backend.address.parse::<Ipv4Addr>().ok();
+        by_node.entry(&backend.node_id).or_default().extend(address);
     }
+
     let mut selected = by_node.remove(local_id).unwrap_or_default();
     let is_sampled = by_node.values().map(Vec::len).sum::<usize>() > MAX_REMOTE_TASKS;
     let per_node = if is_sampled { MAX_REMOTE_TASKS.div_ceil(by_node.len()) } else { usize::MAX };
+
     for mut addresses in by_node.into_values() {
         addresses.sort_by_cached_key(|address| {
             let mut hasher = DefaultHasher::new();
@@ -169,6 +215,7 @@ fn select_addresses<'a>(
         });
         selected.extend(addresses.into_iter().take(per_node));
     }
+
     selected
 }
 
@@ -194,6 +241,7 @@ impl PlannedChecks {
                 Err(error) => failures.names.push((name, format!("no response: {error}"))),
             }
         }
+
         failures.addresses = find_unreachable(&self.addresses)
             .unwrap_or_else(|_| self.addresses.iter().copied().collect());
         failures
@@ -209,25 +257,24 @@ fn format_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
 
 fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, report: &mut Report) {
     let from = format!("from task {}", task.full_name());
-    for (name, reason) in failures.names {
+    for (name, reason) in &failures.names {
         let remedy =
             "if the problem persists, restart swarmd on this node; containers keep running";
         let object = Object::named("DNS name", name);
         report.add(&DNS_LOOKUP_FAILED, object, format!("{from}, {reason}"), remedy);
     }
+
     // Group by network and node, because packet loss between two nodes affects every task on the remote node.
     let mut unreachable: BTreeMap<&str, TasksByNode<'_>> = BTreeMap::new();
     for endpoint in assignments.endpoints.values() {
         let Some(network) = assignments.networks.get(&endpoint.network_id) else { continue };
-        let has_failed = |address: &str| {
-            address.parse().is_ok_and(|address: Ipv4Addr| failures.addresses.contains(&address))
-        };
-        if !task.networks.iter().any(|n| n.network_id == network.id) {
+        if !task.networks.iter().any(|attachment| attachment.network_id == network.id) {
             continue;
         }
-        if has_failed(&endpoint.virtual_ip) {
-            let (service, address) = (&endpoint.service_name, &endpoint.virtual_ip);
-            let object = Object::named("virtual IP", format!("{address} of service {service}"));
+
+        if failures.is_unreachable(&endpoint.virtual_ip) {
+            let name = format!("{} of service {}", endpoint.virtual_ip, endpoint.service_name);
+            let object = Object::named("virtual IP", name);
             let remedy = "check that the service's tasks are running: swarmctl service ps";
             report.add(
                 &VIRTUAL_IP_UNREACHABLE,
@@ -236,13 +283,18 @@ fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, repo
                 remedy,
             );
         }
-        for backend in ready_backends(endpoint).filter(|backend| has_failed(&backend.address)) {
+
+        for backend in ready_backends(endpoint) {
+            if !failures.is_unreachable(&backend.address) {
+                continue;
+            }
             let peer = assignments.peers.get(&backend.node_id);
             let hostname = peer.map_or("this node", |peer| &peer.hostname);
             let nodes = unreachable.entry(&network.name).or_default();
             nodes.entry(hostname).or_default().push(&backend.task_name);
         }
     }
+
     for (network, nodes) in unreachable {
         add_unreachable_tasks(network, nodes, &from, report);
     }
@@ -261,9 +313,11 @@ fn add_unreachable_tasks(network: &str, nodes: TasksByNode<'_>, from: &str, repo
         );
         return;
     }
+
     // The source is omitted, so that all nodes that observe the fault report the same problem.
     for (hostname, tasks) in nodes {
-        let (count, first) = (tasks.len(), tasks[0]);
+        let count = tasks.len();
+        let first = tasks[0];
         let name = format!("{network}: {count} task(s) on {hostname}, such as {first}");
         let remedy =
             "check the firewall rules and routes in the tasks, and run 'swarmctl network verify'";

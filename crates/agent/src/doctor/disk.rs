@@ -33,6 +33,7 @@ fn check_pressure(disk: &DiskPressure, report: &mut Report) {
         Level::Critical => (DISK_FULL, "; new images and container logs are no longer stored"),
         Level::Full => (DISK_FULL, "; no new data is stored"),
     };
+
     let remedy =
         "free disk space on that node: run 'swarmctl image rm' or delete other files on this disk";
     report.add(&kind, Object::only("disk"), format!("{}{impact}", disk.available), remedy);

@@ -32,7 +32,9 @@ impl Probe<Doctor> for Connectivity {
         Box::pin(async move {
             let assignments = node.current_assignments();
             let mut report = Report::default();
-            assignments.networks.keys().for_each(|_| report.count("networks"));
+            for _ in 0..assignments.networks.len() {
+                report.count("networks");
+            }
 
             for (subject, cause) in node.networks.repair_and_list_problems(&assignments).await {
                 let remedy = "check the swarmd log on this node";

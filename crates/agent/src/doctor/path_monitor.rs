@@ -40,6 +40,7 @@ pub struct PathMonitor {
 }
 
 impl PathMonitor {
+    /// Creates a monitor without results. Call [`Self::run`] to probe periodically.
     pub fn new(net: NodeNet, assignments: watch::Receiver<Option<Arc<Assignments>>>) -> Self {
         Self { net, assignments, results: Arc::default() }
     }
@@ -50,10 +51,12 @@ impl PathMonitor {
     }
 
     async fn monitor(&self) {
-        let (mut delay, mut logged) = (INITIAL_DELAY, NodesByNetwork::new());
+        let mut delay = INITIAL_DELAY;
+        let mut logged = NodesByNetwork::new();
         loop {
             sleep(with_jitter(delay)).await;
             logged = self.check_networks(&logged).await;
+
             let peers = u32::try_from(self.current_assignments().peers.len()).unwrap_or(u32::MAX);
             delay = (INTERVAL_PER_PEER * peers).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
@@ -65,11 +68,15 @@ impl PathMonitor {
         let overlays = assignments.networks.values().filter(|network| network.vni != 0);
         let ids: BTreeSet<String> = overlays.map(|network| network.id.clone()).collect();
         self.results.lock().retain(|id, _| ids.contains(id));
+
         let mut unreachable = NodesByNetwork::new();
         for id in ids {
             let nodes = self.find_unreachable(&id).await;
             unreachable.insert(id, nodes);
         }
+
+        // A peer may miss a probe because of a lost packet or handshake. Probe again, and keep only
+        // the peers that miss every probe.
         for _ in 1..FAILURE_THRESHOLD {
             let suspects = new_failures(logged, &unreachable);
             if suspects.is_empty() {
@@ -81,6 +88,7 @@ impl PathMonitor {
                 unreachable.entry(id).or_default().retain(|node| current.contains(node));
             }
         }
+
         for (id, nodes) in new_failures(logged, &unreachable) {
             self.log_unreachable(&id, &nodes);
         }
@@ -103,6 +111,7 @@ impl PathMonitor {
         let peers = node_ids.iter().filter_map(|id| assignments.peers.get(id));
         let nodes = abbreviate(peers.map(|peer| peer.hostname.as_str()).collect());
         let port = self.data_path_port(is_encrypted(&assignments, network_id));
+
         tracing::warn!(
             network = %network.name,
             "no reply from UDP port {port} of {nodes}; run 'swarmctl doctor' for details"
@@ -125,11 +134,10 @@ impl PathMonitor {
     /// Returns the IDs of the ready peers that did not reply to the latest probe of a network.
     pub(super) fn unreachable_nodes(&self, network_id: &str) -> BTreeSet<String> {
         let assignments = self.current_assignments();
-        let results = self.results.lock();
-        results
-            .get(network_id)
-            .map(|result| unreachable_nodes(result, &assignments))
-            .unwrap_or_default()
+        match self.results.lock().get(network_id) {
+            Some(result) => unreachable_nodes(result, &assignments),
+            None => BTreeSet::new(),
+        }
     }
 
     /// Returns the UDP port on which this node receives container traffic from other nodes.
@@ -143,16 +151,18 @@ impl PathMonitor {
         let assignments = self.current_assignments();
         let network = assignments.networks.get(network_id);
         let encrypted = is_encrypted(&assignments, network_id);
+
         let has_plaintext = encrypted && report.plaintext_packets > 0;
         if has_plaintext || report.paths.iter().any(|path| path.accepts_spoofed) {
-            let name = network.map_or(network_id, |n| &n.name);
+            let name = network.map_or(network_id, |network| &network.name);
             tracing::error!(
                 network = name,
                 ?report,
                 "network accepts packets from outside the cluster"
             );
         }
-        let tunnels = status.filter(|_| encrypted);
+
+        let tunnels = if encrypted { status } else { None };
         let result = to_probe_result(report, tunnels.as_ref(), SystemTime::now());
         self.results.lock().insert(network_id.to_owned(), result.clone());
         Ok(result)
@@ -175,18 +185,29 @@ fn is_encrypted(assignments: &Assignments, network_id: &str) -> bool {
 
 /// Returns the IDs of the ready peers that did not reply.
 fn unreachable_nodes(result: &NetworkProbeResult, assignments: &Assignments) -> BTreeSet<String> {
-    let is_ready = |id: &String| assignments.peers.get(id).is_some_and(|peer| peer.ready);
-    let paths = result.paths.iter().filter(|path| path.rtt.is_none() && is_ready(&path.node_id));
-    paths.map(|path| path.node_id.clone()).collect()
+    let mut nodes = BTreeSet::new();
+    for path in &result.paths {
+        let is_ready = assignments.peers.get(&path.node_id).is_some_and(|peer| peer.ready);
+        if is_ready && path.rtt.is_none() {
+            nodes.insert(path.node_id.clone());
+        }
+    }
+    nodes
 }
 
 /// Returns the entries of `current` that are not in `logged`.
 fn new_failures(logged: &NodesByNetwork, current: &NodesByNetwork) -> NodesByNetwork {
-    let difference = |(id, nodes): (&String, &BTreeSet<String>)| {
-        let new = logged.get(id).map_or_else(|| nodes.clone(), |logged| nodes - logged);
-        (!new.is_empty()).then(|| (id.clone(), new))
-    };
-    current.iter().filter_map(difference).collect()
+    let mut failures = NodesByNetwork::new();
+    for (network_id, nodes) in current {
+        let new_nodes = match logged.get(network_id) {
+            Some(logged_nodes) => nodes - logged_nodes,
+            None => nodes.clone(),
+        };
+        if !new_nodes.is_empty() {
+            failures.insert(network_id.clone(), new_nodes);
+        }
+    }
+    failures
 }
 
 /// Converts a probe report to its protobuf representation.
@@ -195,27 +216,29 @@ fn to_probe_result(
     tunnels: Option<&TunnelStatus>,
     now: SystemTime,
 ) -> NetworkProbeResult {
-    let to_path = |path: PathReport| {
-        let node_id = path.node_id;
-        let tunnel = tunnels.and_then(|t| t.peers.get(&node_id)).map(|peer| TunnelState {
-            endpoint: peer.endpoint.clone(),
-            since_handshake: peer.handshake_age.map(|age| to_proto(Duration::from_secs(age))),
-            sent_bytes: peer.sent.bytes,
-            received_bytes: peer.received.bytes,
-        });
-        PeerPath {
-            node_id,
-            rtt: path.round_trip.map(to_proto),
-            path_mtu: path.mtu,
-            accepts_spoofed: path.accepts_spoofed,
-            tunnel,
-        }
-    };
     NetworkProbeResult {
         probed_at: Some(timestamp(now)),
         mtu: report.mtu,
         plaintext_packets: report.plaintext_packets,
-        paths: report.paths.into_iter().map(to_path).collect(),
+        paths: report.paths.into_iter().map(|path| to_peer_path(path, tunnels)).collect(),
+    }
+}
+
+fn to_peer_path(path: PathReport, tunnels: Option<&TunnelStatus>) -> PeerPath {
+    let peer = tunnels.and_then(|tunnels| tunnels.peers.get(&path.node_id));
+    let tunnel = peer.map(|peer| TunnelState {
+        endpoint: peer.endpoint.clone(),
+        since_handshake: peer.handshake_age.map(|age| to_proto(Duration::from_secs(age))),
+        sent_bytes: peer.sent.bytes,
+        received_bytes: peer.received.bytes,
+    });
+
+    PeerPath {
+        node_id: path.node_id,
+        rtt: path.round_trip.map(to_proto),
+        path_mtu: path.mtu,
+        accepts_spoofed: path.accepts_spoofed,
+        tunnel,
     }
 }
 

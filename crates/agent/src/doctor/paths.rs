@@ -42,8 +42,8 @@ struct PathProblem {
 /// Names of the affected networks, by problem.
 type Problems = BTreeMap<PathProblem, Vec<String>>;
 
+/// Probes every overlay network of the node.
 pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> Report {
-    let mut report = Report::default();
     let overlays: Vec<Arc<NetworkAssignment>> =
         assignments.networks.values().filter(|network| network.vni != 0).cloned().collect();
     let probes = overlays.into_iter().map(|network| {
@@ -54,11 +54,15 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> R
         }
     });
     let mut probes = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
+
+    let mut report = Report::default();
     let mut problems = Problems::new();
     while let Some((network, outcome)) = probes.next().await {
         match outcome {
             Ok(probe) => {
-                probe.paths.iter().for_each(|_| report.count("paths between nodes"));
+                for _ in &probe.paths {
+                    report.count("paths between nodes");
+                }
                 add_problems(assignments, &network, &probe, monitor, &mut problems);
             }
             // The network is not up, which is reported separately.
@@ -74,6 +78,7 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> R
             }
         }
     }
+
     summarize(problems, &mut report);
     report
 }
@@ -85,6 +90,7 @@ fn summarize(problems: Problems, report: &mut Report) {
         networks.sort_unstable();
         groups.entry((networks.join(", "), path.problem.clone())).or_default().push(path);
     }
+
     for ((networks, problem), paths) in groups {
         if paths.len() > MAX_LISTED {
             let hostnames = abbreviate(paths.iter().map(|path| path.hostname.as_str()).collect());
@@ -98,6 +104,7 @@ fn summarize(problems: Problems, report: &mut Report) {
             report.add(&PATH_BROKEN, object, problem, remedy);
             continue;
         }
+
         for PathProblem { hostname, problem, remedy } in paths {
             let object = Object::named("path", format!("to {hostname} (network {networks})"));
             report.add(&PATH_BROKEN, object, problem, remedy);
@@ -114,6 +121,7 @@ fn add_problems(
 ) {
     let encrypted = network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted);
     let port = monitor.data_path_port(encrypted);
+
     for path in &probe.paths {
         // Nodes that are down are reported separately.
         let Some(peer) = assignments.peers.get(&path.node_id).filter(|peer| peer.ready) else {
@@ -135,49 +143,55 @@ struct PathRequirements<'a> {
     encrypted: bool,
 }
 
+/// Returns the most severe problem of a path, if it has any.
 fn diagnose_path(path: &PeerPath, link: &PathRequirements<'_>) -> Option<PathProblem> {
     let PathRequirements { peer, port, mtu, encrypted } = *link;
-    let (address, path_mtu) = (&peer.data_path_addr, path.path_mtu);
-    let problem = |problem: String, remedy: String| {
-        Some(PathProblem { hostname: peer.hostname.clone(), problem, remedy })
-    };
-    if path.accepts_spoofed && encrypted {
-        return problem(
+    let path_mtu = path.path_mtu;
+
+    let (problem, remedy) = if path.accepts_spoofed && encrypted {
+        (
             "the node accepts unencrypted packets".to_owned(),
             "stop swarmd-wireguard on that node; it restarts automatically".to_owned(),
-        );
-    }
-    if path.accepts_spoofed {
-        return problem(
+        )
+    } else if path.accepts_spoofed {
+        (
             "the node accepts packets from outside the cluster".to_owned(),
             "check that no other process modifies the nftables table 'ip swarmd' on that node"
                 .to_owned(),
-        );
-    }
-    if path.rtt.is_none() {
-        let handshake = path.tunnel.as_ref().and_then(|tunnel| tunnel.since_handshake.as_ref());
-        let tunnel = match handshake.map(to_std) {
-            _ if !encrypted => "",
-            Some(age) if age < MAX_HANDSHAKE_AGE => ", although the tunnel is up",
-            _ => ", and the tunnel is down",
-        };
+        )
+    } else if path.rtt.is_none() {
+        let address = &peer.data_path_addr;
+        let mut problem = "no reply to probe packets".to_owned();
         let mut remedy =
             format!("check that UDP port {port} of {address} is reachable from this node");
         if !encrypted {
             remedy += ", through the interface that receives the replies";
+        } else if is_tunnel_up(path) {
+            problem += ", although the tunnel is up";
+        } else {
+            problem += ", and the tunnel is down";
         }
-        return problem(format!("no reply to probe packets{tunnel}"), remedy);
-    }
-    if path_mtu >= mtu {
+        (problem, remedy)
+    } else if path_mtu < mtu {
+        (
+            format!(
+                "packets larger than {path_mtu} bytes are dropped, but the network MTU is {mtu}"
+            ),
+            format!(
+                "set the MTU of the nodes' interfaces to the path MTU, or create the network with \
+                 --opt mtu={path_mtu}"
+            ),
+        )
+    } else {
         return None;
-    }
-    problem(
-        format!("packets larger than {path_mtu} bytes are dropped, but the network MTU is {mtu}"),
-        format!(
-            "set the MTU of the nodes' interfaces to the path MTU, or create the network with \
-             --opt mtu={path_mtu}"
-        ),
-    )
+    };
+
+    Some(PathProblem { hostname: peer.hostname.clone(), problem, remedy })
+}
+
+fn is_tunnel_up(path: &PeerPath) -> bool {
+    let handshake_age = path.tunnel.as_ref().and_then(|tunnel| tunnel.since_handshake.as_ref());
+    handshake_age.is_some_and(|age| to_std(age) < MAX_HANDSHAKE_AGE)
 }
 
 #[cfg(test)]

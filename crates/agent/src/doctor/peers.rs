@@ -50,7 +50,20 @@ const ENDPOINTS_DIFFER: Kind = Kind::new(
 pub const PEER_KINDS: [Kind; 3] = [NODE_UNREACHABLE, CLOCK_SKEW, ENDPOINTS_DIFFER];
 
 /// A peer's diagnosis with its clock skew, or the reason why there is none.
-type PeerResult = Result<(NodeDiagnosis, Duration), String>;
+type PeerResult = Result<(NodeDiagnosis, Duration), PeerError>;
+
+/// The reason why a peer provided no diagnosis.
+#[derive(Debug, thiserror::Error)]
+enum PeerError {
+    #[error("the managers report the node as down")]
+    Down,
+    #[error(transparent)]
+    Channel(swarm_ca::CaError),
+    #[error("no response within {PEER_TIMEOUT:?}")]
+    Timeout,
+    #[error("{}", .0.message())]
+    Rpc(tonic::Status),
+}
 
 impl Doctor {
     /// Runs diagnostics on this node and requests diagnostics from all peers.
@@ -58,11 +71,15 @@ impl Doctor {
         let assignments = self.current_assignments();
         let peers = assignments.peers.values().cloned().collect();
         let (mut local, mut results) = tokio::join!(self.diagnose(), self.diagnose_peers(peers));
-        let has_problems = |(peer, result): &&(Arc<PeerAssignment>, PeerResult)| {
-            !compare_peer(&assignments, &local, peer, result).is_empty()
-        };
-        let suspects: Vec<String> =
-            results.values().filter(has_problems).map(|(peer, _)| peer.id.clone()).collect();
+
+        // A peer may differ only because a change has not reached both nodes yet. Ask such peers a
+        // second time before reporting them.
+        let mut suspects: Vec<String> = Vec::new();
+        for (peer, result) in results.values() {
+            if !compare_peer(&assignments, &local, peer, result).is_empty() {
+                suspects.push(peer.id.clone());
+            }
+        }
         if !suspects.is_empty() {
             sleep(RECHECK_DELAY).await;
             let current = self.current_assignments();
@@ -72,6 +89,7 @@ impl Doctor {
             local.network_digests = network_digests(&self.current_assignments());
             results.extend(rechecked);
         }
+
         let mut response = DiagnoseResponse::default();
         for (id, (peer, result)) in results {
             if suspects.contains(&id) {
@@ -88,11 +106,13 @@ impl Doctor {
             problem.started_at = Some(timestamp(SystemTime::now()));
         }
         response.nodes.insert(0, local);
+
         if self.session.borrow().connection.is_none() {
             let reason =
                 "whether the state cached on the nodes is current: no manager is reachable";
             response.skipped_checks.push(reason.into());
         }
+
         response
     }
 
@@ -110,23 +130,25 @@ impl Doctor {
                 (peer.id.clone(), (peer, result))
             });
         }
+
         futures::stream::iter(requests).buffer_unordered(concurrency).collect().await
     }
 
     /// Requests a peer's diagnosis and returns it with the clock skew between the two nodes.
     async fn diagnose_peer(&self, peer: &PeerAssignment) -> PeerResult {
         if !peer.ready {
-            return Err("the managers report the node as down".into());
+            return Err(PeerError::Down);
         }
+
         let channel = self.credentials.peer_channel(&peer.listen_addr, &peer.id);
-        let channel = channel.map_err(|error| error.to_string())?;
+        let channel = channel.map_err(PeerError::Channel)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
 
         let sent = SystemTime::now();
         let response = timeout(PEER_TIMEOUT, client.diagnose_node(DiagnoseNodeRequest {})).await;
         let received = SystemTime::now();
-        let response = response.map_err(|_| format!("no response within {PEER_TIMEOUT:?}"))?;
-        let diagnosis = response.map_err(|status| status.message().to_owned())?.into_inner();
+        let response = response.map_err(|_| PeerError::Timeout)?;
+        let diagnosis = response.map_err(PeerError::Rpc)?.into_inner();
 
         // Use the identity verified by TLS, because the response could claim to be from any node.
         let diagnosis = NodeDiagnosis {
@@ -144,7 +166,8 @@ impl Doctor {
 /// counted as skew.
 fn clock_skew(clock: SystemTime, sent_at: SystemTime, received_at: SystemTime) -> Duration {
     let ahead = clock.duration_since(received_at).unwrap_or_default();
-    ahead.max(sent_at.duration_since(clock).unwrap_or_default())
+    let behind = sent_at.duration_since(clock).unwrap_or_default();
+    ahead.max(behind)
 }
 
 /// Returns the problems that involve both this node and `peer`.
@@ -160,14 +183,14 @@ fn compare_peer(
             check_clock_skew(peer, *skew, &mut report);
             compare_endpoints(assignments, local, diagnosis, &mut report);
         }
-        Err(cause) => {
+        Err(error) => {
             let kind = if peer.ready { NODE_UNREACHABLE } else { NODE_DOWN };
             let object = Object { id: peer.id.clone(), ..Object::named("node", &peer.hostname) };
             let remedy = format!(
                 "check that swarmd is running on that node and that TCP {} is reachable",
                 peer.listen_addr
             );
-            let entry = report.add(&kind, object, cause, remedy);
+            let entry = report.add(&kind, object, error.to_string(), remedy);
             if peer.ready {
                 entry.caused_by(&NODE_DOWN, &peer.id);
             }
@@ -195,6 +218,7 @@ fn compare_endpoints(
         if other.network_digests.get(id).is_none_or(|other| other == digest) {
             continue;
         }
+
         let name = assignments.networks.get(id).map_or(id, |network| &network.name);
         let cause = format!(
             "{} and {} have different endpoints for this network",
@@ -207,6 +231,7 @@ fn compare_endpoints(
     }
 }
 
+/// Returns a digest of each network's endpoints, by network ID.
 pub(super) fn network_digests<M: FromIterator<(String, u64)>>(assignments: &Assignments) -> M {
     assignments.networks.keys().map(|id| (id.clone(), endpoints_digest(assignments, id))).collect()
 }

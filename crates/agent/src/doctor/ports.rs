@@ -53,7 +53,10 @@ impl Probe<Doctor> for PublishedPorts {
 async fn check(assignments: &Assignments, local_id: &str, local_address: &str) -> Report {
     let mut report = Report::default();
     let ports = expected_open_ports(assignments, local_id, local_address);
-    ports.iter().for_each(|_| report.count("published ports"));
+    for _ in &ports {
+        report.count("published ports");
+    }
+
     let attempts = ports.into_iter().map(|port| async move {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(port.addr)).await;
         let reason = match connected {
@@ -65,10 +68,9 @@ async fn check(assignments: &Assignments, local_id: &str, local_address: &str) -
     });
     let mut attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
     while let Some(outcome) = attempts.next().await {
-        let Some((PublishedPort { addr, node_name, service, target_port }, reason)) = outcome
-        else {
-            continue;
-        };
+        let Some((port, reason)) = outcome else { continue };
+        let PublishedPort { addr, node_name, service, target_port } = port;
+
         let name = format!("{addr} of {node_name} (service {service})");
         let remedy = format!(
             "check that the tasks listen on port {target_port} on all addresses and that no \
@@ -81,6 +83,7 @@ async fn check(assignments: &Assignments, local_id: &str, local_address: &str) -
             remedy,
         );
     }
+
     report
 }
 
@@ -94,23 +97,27 @@ fn expected_open_ports(
         assignments.peers.iter().map(|(id, peer)| (id.as_str(), peer)).collect();
     let peers_in_ring_order = peers.range(local_id..).chain(peers.range(..local_id));
     let next = peers_in_ring_order.map(|(_, peer)| peer).find(|peer| peer.ready);
+
     let mut open = Vec::new();
     for endpoint in assignments.endpoints.values() {
         let ports = endpoint.ports.iter().filter(|port| port.protocol() == Protocol::Tcp);
         for port in ports {
             if let Some(address) = local_address_for(port, local_address)
-                .filter(|_| is_expected_open(endpoint, port, local_id))
+                && is_expected_open(endpoint, port, local_id)
             {
                 open.extend(published_port(endpoint, port, address, "this node"));
             }
-            let next = next.filter(|peer| {
-                port.host_ip.is_empty() && is_expected_open(endpoint, port, &peer.id)
-            });
-            if let Some(peer) = next {
+
+            // A port that is bound to one address is checked only by the node that has it.
+            if let Some(peer) = next
+                && port.host_ip.is_empty()
+                && is_expected_open(endpoint, port, &peer.id)
+            {
                 open.extend(published_port(endpoint, port, &peer.data_path_addr, &peer.hostname));
             }
         }
     }
+
     open
 }
 
@@ -126,7 +133,10 @@ fn local_address_for<'a>(port: &'a PortConfig, local_address: &'a str) -> Option
 
 /// Returns whether a ready task can serve the port on node `node_id`.
 fn is_expected_open(endpoint: &EndpointAssignment, port: &PortConfig, node_id: &str) -> bool {
-    endpoint.backends.iter().any(|b| b.ready && (!port.local || b.node_id == node_id))
+    endpoint
+        .backends
+        .iter()
+        .any(|backend| backend.ready && (!port.local || backend.node_id == node_id))
 }
 
 fn published_port(
@@ -136,8 +146,12 @@ fn published_port(
     node: &str,
 ) -> Option<PublishedPort> {
     let addr = SocketAddr::new(address.parse().ok()?, u16::try_from(port.published).ok()?);
-    let (node_name, service) = (node.to_owned(), endpoint.service_name.clone());
-    Some(PublishedPort { addr, node_name, service, target_port: port.target })
+    Some(PublishedPort {
+        addr,
+        node_name: node.to_owned(),
+        service: endpoint.service_name.clone(),
+        target_port: port.target,
+    })
 }
 
 #[cfg(test)]

@@ -41,14 +41,17 @@ impl Probe<Doctor> for RoutePorts {
 async fn check(networks: &Networks, assignments: &Assignments) -> Report {
     let mut report = Report::default();
     let Some(namespace) = networks.ingress_namespace(assignments) else { return report };
+
     let mut attempts = Vec::new();
     for service in assignments.http.services.values() {
         let is_local = |backend: &HttpBackend| assignments.tasks.contains_key(&backend.task_id);
         for address in targets(service, is_local).into_iter().take(MAX_TARGETS - attempts.len()) {
-            let (name, namespace) = (service.service_name.clone(), namespace.clone());
+            let name = service.service_name.clone();
+            let namespace = namespace.clone();
             attempts.push(async move { (name, address, connect(&namespace, address).await) });
         }
     }
+
     let mut attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
     while let Some((service, address, outcome)) = attempts.next().await {
         report.count("route ports");
@@ -71,18 +74,29 @@ fn targets(
     service: &HttpServiceAssignment,
     is_local: impl Fn(&HttpBackend) -> bool,
 ) -> BTreeSet<SocketAddrV4> {
+    let mut targets = BTreeSet::new();
     let backend = service.backends.iter().min_by_key(|backend| !is_local(backend));
-    let address = backend.and_then(|backend| backend.address.parse().ok());
-    let routes = service.routes.iter().filter(|route| {
-        !route.is_in_maintenance() && !route.always_redirects() && route.disabled_reason().is_none()
-    });
-    routes.filter_map(|r| Some(SocketAddrV4::new(address?, r.port.try_into().ok()?))).collect()
+    let Some(address) = backend.and_then(|backend| backend.address.parse().ok()) else {
+        return targets;
+    };
+
+    for route in &service.routes {
+        let is_forwarded = !route.is_in_maintenance()
+            && !route.always_redirects()
+            && route.disabled_reason().is_none();
+        if is_forwarded && let Ok(port) = route.port.try_into() {
+            targets.insert(SocketAddrV4::new(address, port));
+        }
+    }
+    targets
 }
 
 async fn connect(namespace: &NetNs, address: SocketAddrV4) -> io::Result<()> {
     let socket = namespace.run(TcpSocket::new_v4).await.map_err(io::Error::other)??;
-    let connected = timeout(CONNECT_TIMEOUT, socket.connect(SocketAddr::V4(address))).await;
-    connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(drop)
+    match timeout(CONNECT_TIMEOUT, socket.connect(SocketAddr::V4(address))).await {
+        Ok(connected) => connected.map(drop),
+        Err(_elapsed) => Err(io::ErrorKind::TimedOut.into()),
+    }
 }
 
 #[cfg(test)]

@@ -16,17 +16,26 @@ pub(super) struct TrafficBuffer(BTreeMap<(String, u64), HttpTraffic>);
 impl TrafficBuffer {
     /// Adds the result of one collection from all processes.
     pub(super) fn add(&mut self, collected: Vec<HttpTraffic>) {
-        self.0.values_mut().for_each(|total| total.active = 0);
-        for mut traffic in collected.into_iter().filter(|t| t.service_id.len() <= MAX_ID_BYTES) {
+        // Active requests are a gauge, which each collection replaces. The other fields accumulate.
+        for total in self.0.values_mut() {
+            total.active = 0;
+        }
+
+        for mut traffic in collected {
+            if traffic.service_id.len() > MAX_ID_BYTES {
+                continue;
+            }
             let key = (traffic.service_id.clone(), traffic.spec_version);
             if self.0.len() >= MAX_ENTRIES && !self.0.contains_key(&key) {
                 continue;
             }
             traffic.latency_buckets.truncate(BUCKET_COUNT);
+
             let total = self.0.entry(key).or_insert_with(|| without_counts(&traffic, 0));
             total.requests = total.requests.saturating_add(traffic.requests);
             total.errors = total.errors.saturating_add(traffic.errors);
             total.active = total.active.saturating_add(traffic.active);
+
             let bucket_count = total.latency_buckets.len().max(traffic.latency_buckets.len());
             total.latency_buckets.resize(bucket_count, 0);
             for (sum, count) in total.latency_buckets.iter_mut().zip(traffic.latency_buckets) {
@@ -43,15 +52,21 @@ impl TrafficBuffer {
             if total.active > 0 {
                 self.0.insert(key, without_counts(&total, total.active));
             }
-            report.extend((total.active > 0 || total.requests > 0).then_some(total));
+            if total.active > 0 || total.requests > 0 {
+                report.push(total);
+            }
         }
         report
     }
 }
 
 fn without_counts(traffic: &HttpTraffic, active: u64) -> HttpTraffic {
-    let (service_id, spec_version) = (traffic.service_id.clone(), traffic.spec_version);
-    HttpTraffic { service_id, spec_version, active, ..HttpTraffic::default() }
+    HttpTraffic {
+        service_id: traffic.service_id.clone(),
+        spec_version: traffic.spec_version,
+        active,
+        ..HttpTraffic::default()
+    }
 }
 
 #[cfg(test)]

@@ -25,8 +25,10 @@ type Call = (String, String);
 
 /// Forwards the service IDs that arrive on `requests`. Never returns.
 pub(super) async fn forward(requests: &UnixDatagram, session: watch::Receiver<SessionState>) {
-    let (mut pending, mut calls) = (BTreeSet::<Call>::new(), FuturesUnordered::new());
+    let mut pending = BTreeSet::<Call>::new();
+    let mut calls = FuturesUnordered::new();
     let mut buffer = [0; MAX_WAKE_BYTES];
+
     loop {
         tokio::select! {
             received = requests.recv(&mut buffer), if pending.len() < MAX_PENDING => {
@@ -35,6 +37,7 @@ pub(super) async fn forward(requests: &UnixDatagram, session: watch::Receiver<Se
                     continue;
                 };
                 let Some(connection) = session.borrow().connection.clone() else { continue };
+
                 let service_id = String::from_utf8_lossy(&buffer[..len]).into_owned();
                 if pending.insert((connection.session_id.clone(), service_id.clone())) {
                     calls.push(wake(connection, service_id));

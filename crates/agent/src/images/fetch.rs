@@ -109,6 +109,7 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
+    /// Creates a fetcher that finds its peers in `assignments`, and the managers in `session`.
     pub fn new(
         images: ImageStore,
         credentials: Credentials,
@@ -139,6 +140,7 @@ impl Fetcher {
         let stack = stack::namespace(task.service_annotations.as_ref());
         let restriction = restriction::from_access(access, stack);
         let request = ImageRequest { reference, task_id: &task.id, restriction };
+
         let policy = task.container().map(ContainerSpec::pull_policy).unwrap_or_default();
         let image = match policy {
             PullPolicy::Always if !reference.contains('@') => {
@@ -149,6 +151,7 @@ impl Fetcher {
             }
             PullPolicy::Never => self.get_from_cluster(&request, progress).await?,
         };
+
         if request.restriction.is_none() || reference.contains('@') {
             return Ok(reference.to_owned());
         }
@@ -166,6 +169,7 @@ impl Fetcher {
     ) -> Result<Image, FetchError> {
         let lock = self.lock_for(request.reference);
         let _fetching = lock.lock().await;
+
         match self.fetch(request, auth, progress).await {
             Ok(image) => Ok(image),
             Err(error) => {
@@ -183,15 +187,18 @@ impl Fetcher {
     ) -> Result<Image, FetchError> {
         let lock = self.lock_for(request.reference);
         let _fetching = lock.lock().await;
+
         if let Some(image) = self.find_local(request).await? {
             return Ok(image);
         }
+
         self.images.check_disk_space()?;
         let progress = Progress::new(progress);
         let fetched = self.fetch_from_peers(request, MinThroughput::SLOW, &progress).await;
         fetched.ok_or_else(|| FetchError::PullDisabled(request.reference.to_owned()))
     }
 
+    /// Returns the local image, or fetches it.
     async fn get_or_fetch(
         &self,
         request: &ImageRequest<'_>,
@@ -201,11 +208,14 @@ impl Fetcher {
         if let Some(image) = self.find_local(request).await? {
             return Ok(image);
         }
+
+        // Another task may fetch the image while this one waits for the lock, so look again.
         let lock = self.lock_for(request.reference);
         let _fetching = lock.lock().await;
         if let Some(image) = self.find_local(request).await? {
             return Ok(image);
         }
+
         self.fetch(request, auth, progress).await
     }
 
@@ -219,12 +229,14 @@ impl Fetcher {
         self.images.check_disk_space()?;
         let progress = Progress::new(progress);
         let has_digest = request.reference.contains('@');
+
         if has_digest
             && let Some(image) =
                 self.fetch_from_peers(request, MinThroughput::FAST, &progress).await
         {
             return Ok(image);
         }
+
         let auth = credentials::for_image(request.reference, auth);
         let restriction = request.restriction.clone();
         let options = PullOptions { auth, restriction, ..PullOptions::default() };
@@ -235,6 +247,7 @@ impl Fetcher {
             Err(error @ ImageError::InsufficientSpace(_)) => return Err(error.into()),
             Err(error) => error,
         };
+
         let fetched = self.fetch_from_peers(request, MinThroughput::SLOW, &progress).await;
         fetched.ok_or_else(|| FetchError::new(registry_error, request))
     }
@@ -245,6 +258,7 @@ impl Fetcher {
             let Ok(channel) = self.credentials.peer_channel(&peer.listen_addr, &peer.id) else {
                 continue;
             };
+
             let request = FindImageRequest { reference: reference.into(), ..Default::default() };
             let mut client = PeerClient::new(channel);
             if let Ok(Ok(response)) = timeout(WORKER_TIMEOUT, client.find_image(request)).await
@@ -260,11 +274,16 @@ impl Fetcher {
     fn candidate_peers(&self, reference: &str) -> Vec<(Arc<PeerAssignment>, Duration)> {
         let Some(assignments) = self.assignments.borrow().clone() else { return Vec::new() };
         let session = self.session.borrow();
-        let source = |peer: &Arc<PeerAssignment>| match session.is_manager(&peer.id) {
-            true => Some((peer.clone(), MANAGER_TIMEOUT)),
-            false => reference.contains('@').then(|| (peer.clone(), WORKER_TIMEOUT)),
-        };
-        assignments.peers.values().filter(|peer| peer.ready).filter_map(source).collect()
+
+        let mut candidates = Vec::new();
+        for peer in assignments.peers.values().filter(|peer| peer.ready) {
+            if session.is_manager(&peer.id) {
+                candidates.push((peer.clone(), MANAGER_TIMEOUT));
+            } else if reference.contains('@') {
+                candidates.push((peer.clone(), WORKER_TIMEOUT));
+            }
+        }
+        candidates
     }
 
     async fn find_local(&self, request: &ImageRequest<'_>) -> Result<Option<Image>, ImageError> {
@@ -283,11 +302,13 @@ impl Fetcher {
         if let Some(lock) = locks.get(reference).and_then(Weak::upgrade) {
             return lock;
         }
+
         let lock = Arc::default();
         locks.insert(reference.to_owned(), Arc::downgrade(&lock));
         lock
     }
 
+    /// Copies the image from the first peer that supplies it. Failures are only logged.
     async fn fetch_from_peers(
         &self,
         request: &ImageRequest<'_>,
@@ -296,7 +317,7 @@ impl Fetcher {
     ) -> Option<Image> {
         let reference = request.reference;
         for (peer, timeout) in self.candidate_peers(reference) {
-            match self.fetch_from_peer((&peer, timeout), request, throughput, progress).await {
+            match self.fetch_from_peer(&peer, timeout, request, throughput, progress).await {
                 Ok(Some(image)) => {
                     tracing::info!(
                         image = %reference, from = %peer.hostname,
@@ -318,14 +339,15 @@ impl Fetcher {
 
     async fn fetch_from_peer(
         &self,
-        (peer, timeout): (&PeerAssignment, Duration),
+        peer: &PeerAssignment,
+        timeout: Duration,
         request: &ImageRequest<'_>,
         throughput: MinThroughput,
         progress: &Progress<'_>,
     ) -> Result<Option<Image>, TransferError> {
         let client = PeerClient::new(self.credentials.peer_channel(&peer.listen_addr, &peer.id)?);
-        Transfer { images: &self.images, client, request, timeout, throughput, progress }
-            .run()
-            .await
+        let transfer =
+            Transfer { images: &self.images, client, request, timeout, throughput, progress };
+        transfer.run().await
     }
 }

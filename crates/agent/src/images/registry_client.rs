@@ -39,7 +39,8 @@ impl<'a> RegistryClient<'a> {
 
     /// Returns the platforms of the image.
     pub async fn platforms(self) -> Result<Vec<Platform>, ImageError> {
-        let (name, restriction) = (self.reference.familiar(), self.restriction.as_ref());
+        let name = self.reference.familiar();
+        let restriction = self.restriction.as_ref();
         let distribution = self.images.registry_distribution(&name, self.auth, restriction).await?;
         Ok(distribution.platforms.into_iter().map(to_api_platform).collect())
     }

@@ -58,12 +58,14 @@ impl Images for ImageService {
         let auth = credentials::for_image(&reference, auth.as_ref());
         let parsed = parse_reference(&reference)?;
         let restriction = self.restriction_for_caller(client, &reference).await?;
-        let (images, restriction) = (self.engine.images(), restriction.as_ref());
-        let distribution = match local_only {
-            true => {
-                Ok(images.local_distribution(&reference, restriction).await.map_err(to_status)?)
-            }
-            false => images.resolve_distribution(&reference, auth, restriction).await,
+        let restriction = restriction.as_ref();
+
+        let images = self.engine.images();
+        let distribution = if local_only {
+            // A failure is final, because other nodes must not be asked.
+            Ok(images.local_distribution(&reference, restriction).await.map_err(to_status)?)
+        } else {
+            images.resolve_distribution(&reference, auth, restriction).await
         };
         let distribution = match distribution {
             Ok(distribution) => distribution,
@@ -73,6 +75,7 @@ impl Images for ImageService {
                 return Ok(Response::new(ResolveImageResponse { pinned, ..Default::default() }));
             }
         };
+
         Ok(Response::new(ResolveImageResponse {
             pinned: parsed.pinned(&distribution.digest).familiar(),
             platforms: distribution.platforms.into_iter().map(to_api_platform).collect(),
@@ -89,6 +92,7 @@ impl Images for ImageService {
         let request = request.into_inner();
         parse_reference(&request.reference)?;
         let restriction = self.restriction_for_caller(client, &request.reference).await?;
+
         let response = scan::run(&self.engine, (self.fetcher)(), request, restriction).await?;
         Ok(Response::new(response))
     }
@@ -98,8 +102,10 @@ impl Images for ImageService {
         request: Request<CheckRegistryAuthRequest>,
     ) -> Result<Response<CheckRegistryAuthResponse>, Status> {
         let auth = request.into_inner().auth.unwrap_or_default();
-        let missing = || Status::invalid_argument("username and password are required");
-        let credentials = credentials::to_engine_auth(&auth).ok_or_else(missing)?;
+        let Some(credentials) = credentials::to_engine_auth(&auth) else {
+            return Err(Status::invalid_argument("username and password are required"));
+        };
+
         self.engine.images().log_in(&auth.registry, &credentials).await.map_err(to_status)?;
         Ok(Response::new(CheckRegistryAuthResponse {}))
     }
@@ -125,16 +131,20 @@ impl Images for ImageService {
         let request = request.into_inner();
         let source = parse_reference(&request.source)?;
         let destination = parse_reference(&request.destination)?;
+
         let copy = async {
             let images = self.engine.images();
             let auth = credentials::for_image(&request.source, request.source_auth.as_ref());
             let source = images.repository(&source, auth, None, RepositoryAccess::Pull).await?;
+
             let auth = request.destination_auth.as_ref();
             let auth = credentials::for_image(&request.destination, auth);
             let target =
                 images.repository(&destination, auth, None, RepositoryAccess::Push).await?;
+
             source.copy_to(&target, Some(request.tag.as_str()).filter(|tag| !tag.is_empty())).await
         };
+
         let CopyResult { digest, artifacts } = copy.await.map_err(to_status)?;
         Ok(Response::new(CopyImageResponse { digest, artifacts }))
     }
@@ -147,6 +157,7 @@ impl Images for ImageService {
         let GetManifestRequest { reference, auth } = request.into_inner();
         let auth = credentials::for_image(&reference, auth.as_ref());
         let restriction = self.restriction_for_caller(client, &reference).await?;
+
         let images = self.engine.images();
         let document = images.manifest_document(&reference, auth, restriction.as_ref()).await;
         Ok(Response::new(GetManifestResponse { document: document.map_err(to_status)? }))
@@ -169,10 +180,14 @@ impl ImageService {
     /// its in-process requests carry its rights.
     pub fn calling_client(&self, extensions: &Extensions) -> Result<Option<ApiClient>, Status> {
         let Some(Caller::Client { client_id }) = extensions.get() else { return Ok(None) };
-        let session = self.session.borrow();
-        let listed = || session.find_api_client(|client| client.id == *client_id);
-        let client = extensions.get::<ApiClient>().or_else(listed).cloned();
-        client.map(Some).ok_or_else(|| Status::permission_denied("unknown client"))
+        if let Some(client) = extensions.get::<ApiClient>() {
+            return Ok(Some(client.clone()));
+        }
+
+        match self.session.borrow().find_api_client(|client| client.id == *client_id) {
+            Some(client) => Ok(Some(client.clone())),
+            None => Err(Status::permission_denied("unknown client")),
+        }
     }
 
     /// Returns the restriction that tasks with this image would have if the caller selected it.
@@ -182,6 +197,7 @@ impl ImageService {
         reference: &str,
     ) -> Result<Option<Restriction>, Status> {
         let Some(client) = &client else { return Ok(None) };
+
         let message = self.session.borrow().message.clone().unwrap_or_default();
         let stacks = message.api_clients.iter().flat_map(|client| &client.stacks);
         let rule = ImagePolicy {
@@ -189,6 +205,7 @@ impl ImageService {
             stacks: stacks.map(String::as_str).collect(),
         };
         let access = rule.access(client, &parse_reference(reference)?);
+
         // The request does not name a stack, so prefer one of the client's stacks that already has the image.
         for stack in &client.stacks {
             let restriction = restriction::from_access(access, stack);
@@ -196,6 +213,7 @@ impl ImageService {
                 return Ok(restriction);
             }
         }
+
         Ok(restriction::from_access(access, client.stacks.first().map_or("", String::as_str)))
     }
 
@@ -208,26 +226,24 @@ impl ImageService {
     ) -> Result<String, Status> {
         let has_forbidden_local_copy =
             restriction.is_some() && self.engine.images().get(reference).await.is_ok();
-        let peer_digest = match (self.fetcher)().filter(|_| !has_forbidden_local_copy) {
-            Some(fetcher) => fetcher.find_digest(reference).await,
-            None => None,
-        };
-        match peer_digest {
-            Some(digest)
-                if restriction.is_none_or(|restriction| restriction.repository_allowed) =>
-            {
-                Ok(digest)
-            }
-            None if !has_forbidden_local_copy => Err(to_status(error)),
-            _ => {
-                let mut message = format!(
-                    "operators are not allowed to use the cluster's copy of image {reference} \
-                     unless an admin allows its repository with 'client create --image'; {error}"
-                );
-                sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
-                Err(ErrorReason::ImageDenied.status(Code::PermissionDenied, message, ""))
+        if !has_forbidden_local_copy {
+            let peer_digest = match (self.fetcher)() {
+                Some(fetcher) => fetcher.find_digest(reference).await,
+                None => None,
+            };
+            let Some(digest) = peer_digest else { return Err(to_status(error)) };
+            if restriction.is_none_or(|restriction| restriction.repository_allowed) {
+                return Ok(digest);
             }
         }
+
+        // This node or another one has the image, but the caller may not use it.
+        let mut message = format!(
+            "operators are not allowed to use the cluster's copy of image {reference} \
+             unless an admin allows its repository with 'client create --image'; {error}"
+        );
+        sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
+        Err(ErrorReason::ImageDenied.status(Code::PermissionDenied, message, ""))
     }
 }
 
@@ -236,6 +252,7 @@ pub fn to_status(error: ImageError) -> Status {
     let mut message = error.to_string();
     // The message is sent in a header, which has a limited length.
     sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
+
     match error {
         ImageError::NotFound(_) | ImageError::NotInRegistry { .. } => Status::not_found(message),
         ImageError::InvalidReference { .. }

@@ -44,6 +44,8 @@ impl ImageSource {
         request: FindImageRequest,
     ) -> Result<Option<String>, Status> {
         let FindImageRequest { reference, task_id, restriction } = request;
+
+        // Without a task, this is a lookup for a manager.
         if task_id.is_empty() {
             if !self.session.borrow().is_manager(caller) {
                 return Err(denied(caller));
@@ -51,24 +53,32 @@ impl ImageSource {
             let restriction = restriction.map(restriction::from_message);
             return self.local_digest(&reference, restriction.as_ref()).await;
         }
+
         // A fetch may query every node, so avoid contacting the leader if the image is unavailable.
         let is_cached = self.local_digest(&reference, None).await?.is_some();
         if !is_cached && !self.images.can_relay(&reference, None) {
             return Ok(None);
         }
+
         // Respond as if the image were missing, to avoid revealing this node's cached images.
         let Some(grant) = self.authorize(caller, task_id, &reference).await? else {
             return Ok(None);
         };
         let restriction = restriction::from_access(grant.access(), &grant.stack);
+
         let cached_digest = self.local_digest(&reference, restriction.as_ref()).await?;
         let is_cached_by_digest = cached_digest.is_some() && reference.contains('@');
         if is_cached_by_digest || !self.images.can_relay(&reference, restriction.as_ref()) {
             return Ok(cached_digest);
         }
+
+        // A cached tag may be outdated, so it is used only if the cluster registry fails.
         match self.images.relay_digest(&reference).await {
             Ok(digest) => Ok(Some(digest)),
-            Err(error) => cached_digest.map(Some).ok_or_else(|| to_status(error)),
+            Err(error) => match cached_digest {
+                Some(digest) => Ok(Some(digest)),
+                None => Err(to_status(error)),
+            },
         }
     }
 
@@ -88,13 +98,14 @@ impl ImageSource {
             let grant = grant.ok_or_else(|| denied(caller))?;
             restriction::from_access(grant.access(), &grant.stack)
         };
+
         let is_local = self.images.image_has_blob(&reference, restriction.as_ref(), &digest).await;
         if is_local.map_err(to_status)? {
             let (file, _) = self.images.open_blob(&digest).await.map_err(to_status)?;
-            return Ok(
-                ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK_SIZE).boxed()
-            );
+            let file = tokio::fs::File::from_std(file);
+            return Ok(ReaderStream::with_capacity(file, CHUNK_SIZE).boxed());
         }
+
         if !self.images.can_relay(&reference, restriction.as_ref()) {
             return Err(denied(caller));
         }
@@ -123,13 +134,20 @@ impl ImageSource {
         task_id: String,
         reference: &str,
     ) -> Result<Option<AuthorizeImageResponse>, Status> {
-        let (node_id, reference) = (caller.to_owned(), reference.to_owned());
-        let request = AuthorizeImageRequest { node_id, task_id, reference };
-        let response = timeout(AUTHORIZE_TIMEOUT, self.call_leader(request)).await;
-        let unavailable = |_| Status::unavailable("no manager authorized the request in time");
-        Ok(Some(response.map_err(unavailable)??).filter(|response| response.allowed))
+        let request = AuthorizeImageRequest {
+            node_id: caller.to_owned(),
+            task_id,
+            reference: reference.to_owned(),
+        };
+        let Ok(response) = timeout(AUTHORIZE_TIMEOUT, self.call_leader(request)).await else {
+            return Err(Status::unavailable("no manager authorized the request in time"));
+        };
+
+        let response = response?;
+        Ok(response.allowed.then_some(response))
     }
 
+    /// Repeats the call until a leader responds.
     async fn call_leader(
         &self,
         request: AuthorizeImageRequest,

@@ -46,7 +46,9 @@ async fn send_records(
         follow: options.follow,
     };
     let mut reader = spawn_blocking(move || LogReader::open(dir, selection)).await??;
+
     while !sender.is_closed() {
+        // The reader blocks, so it moves to a blocking thread and back for each read.
         let lines;
         (lines, reader) = spawn_blocking(move || (reader.read(), reader)).await?;
         match lines? {
@@ -63,14 +65,19 @@ async fn send_records(
             None => break,
         }
     }
+
     Ok(())
 }
 
 /// The node's ID takes the place of the task ID.
 fn to_message(line: Line, node_id: &str) -> LogMessage {
-    let (task_id, node_id) = (node_id.to_owned(), node_id.to_owned());
+    let context = LogContext {
+        task_id: node_id.to_owned(),
+        node_id: node_id.to_owned(),
+        ..LogContext::default()
+    };
     LogMessage {
-        context: Some(LogContext { task_id, node_id, ..LogContext::default() }),
+        context: Some(context),
         timestamp: Some(from_nanos(line.time)),
         stream: LogStream::Stdout.into(),
         data: line.data,

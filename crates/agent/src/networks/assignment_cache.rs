@@ -41,6 +41,7 @@ struct CacheFile {
 }
 
 impl AssignmentCache {
+    /// Creates a cache at `path`. The first write replaces an existing file.
     pub fn new(path: &Path) -> Self {
         Self { path: path.to_owned(), file: None }
     }
@@ -56,9 +57,12 @@ impl AssignmentCache {
                 return None;
             }
         };
-        let (mut assignments, mut remaining) = (Assignments::default(), bytes.as_slice());
-        let mut next = || assignments.apply(take_message(&mut remaining)?).ok();
-        if next().is_none() {
+
+        let mut assignments = Assignments::default();
+        let mut remaining = bytes.as_slice();
+        let has_base =
+            take_message(&mut remaining).is_some_and(|base| assignments.apply(base).is_ok());
+        if !has_base {
             let path = self.path.display();
             tracing::warn!(
                 %path,
@@ -66,8 +70,13 @@ impl AssignmentCache {
             );
             return None;
         }
+
         // Stop at a partially written change, which was never applied to the kernel.
-        while next().is_some() {}
+        while let Some(change) = take_message(&mut remaining) {
+            if assignments.apply(change).is_err() {
+                break;
+            }
+        }
         Some(assignments)
     }
 
@@ -79,6 +88,7 @@ impl AssignmentCache {
             }
             _ => self.rewrite(assignments),
         };
+
         match result {
             Ok(file) => self.file = Some(file),
             // The next call rewrites the file.
@@ -129,41 +139,55 @@ fn encode(kind: Type, changes: Vec<AssignmentChange>) -> Vec<u8> {
 fn take_message(input: &mut &[u8]) -> Option<AssignmentsMessage> {
     let mut body = *input;
     let length = prost::decode_length_delimiter(&mut body).ok()?;
-    let end = length.checked_add(input.len() - body.len())?;
+    let prefix_len = input.len() - body.len();
+    let end = length.checked_add(prefix_len)?;
+
     let (frame, after) = input.split_at_checked(end)?;
     let (checksum, after) = after.split_first_chunk()?;
     if crc32fast::hash(frame) != u32::from_le_bytes(*checksum) {
         return None;
     }
+
     *input = after;
     AssignmentsMessage::decode_length_delimited(frame).ok()
 }
 
 /// Returns the changes from `old` to `new`.
 fn diff_assignments(old: &Assignments, new: &Assignments) -> Vec<AssignmentChange> {
-    let networks = diff(&old.networks, &new.networks, Item::Network);
-    let endpoints = diff(&old.endpoints, &new.endpoints, Item::Endpoint);
-    let peers = diff(&old.peers, &new.peers, Item::Peer);
-    networks.chain(endpoints).chain(peers).collect()
+    let mut changes = diff(&old.networks, &new.networks, Item::Network);
+    changes.extend(diff(&old.endpoints, &new.endpoints, Item::Endpoint));
+    changes.extend(diff(&old.peers, &new.peers, Item::Peer));
+    changes
 }
 
-fn diff<'a, T: Clone + PartialEq>(
-    old: &'a ById<T>,
-    new: &'a ById<T>,
-    item: fn(T) -> Item,
-) -> impl Iterator<Item = AssignmentChange> + 'a {
-    // Unchanged entries usually share the same `Arc`. After a new session they do not, so fall back to comparing values.
-    let same = |a: &Arc<T>, b: &Arc<T>| Arc::ptr_eq(a, b) || a == b;
-    let removed = old.iter().filter(|(id, _)| !new.contains_key(*id));
-    let updated = new
-        .iter()
-        .filter(move |(id, value)| !old.get(*id).is_some_and(|existing| same(existing, value)));
-    let change = move |action: Action, value: &Arc<T>| AssignmentChange {
-        action: action.into(),
-        assignment: Some(Assignment { item: Some(item(T::clone(value))) }),
-    };
-    let removed = removed.map(move |(_, value)| change(Action::Remove, value));
-    removed.chain(updated.map(move |(_, value)| change(Action::Update, value)))
+fn diff<T: Clone + PartialEq>(
+    old: &ById<T>,
+    new: &ById<T>,
+    to_item: fn(T) -> Item,
+) -> Vec<AssignmentChange> {
+    let mut changes = Vec::new();
+
+    for (id, value) in old {
+        if !new.contains_key(id) {
+            changes.push(change(Action::Remove, to_item(T::clone(value))));
+        }
+    }
+
+    for (id, value) in new {
+        // Unchanged entries usually share the same `Arc`. After a new session they do not, so fall
+        // back to comparing values.
+        let is_unchanged =
+            old.get(id).is_some_and(|existing| Arc::ptr_eq(existing, value) || existing == value);
+        if !is_unchanged {
+            changes.push(change(Action::Update, to_item(T::clone(value))));
+        }
+    }
+
+    changes
+}
+
+fn change(action: Action, item: Item) -> AssignmentChange {
+    AssignmentChange { action: action.into(), assignment: Some(Assignment { item: Some(item) }) }
 }
 
 #[cfg(test)]

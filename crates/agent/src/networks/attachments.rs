@@ -9,7 +9,7 @@ use swarm_overlay_net::{Attachment, LanNetwork, LanOptions, NetError};
 use swarm_sandbox::{AddressRequest, InstanceSpec, SandboxError};
 
 use super::interface::configure;
-use super::{Networks, NetworksError, SandboxSpec, plan};
+use super::{ApplyError, Networks, NetworksError, SandboxSpec, plan};
 
 /// A network that has no kernel state until a task is attached.
 #[derive(Debug, Clone)]
@@ -22,7 +22,7 @@ pub(super) enum OnDemandNetwork {
 
 impl OnDemandNetwork {
     /// Returns `None` for a network that has a table.
-    pub(super) fn parse(network: &NetworkAssignment) -> Result<Option<Self>, String> {
+    pub(super) fn parse(network: &NetworkAssignment) -> Result<Option<Self>, ApplyError> {
         let Some(spec) = &network.spec else { return Ok(None) };
         if spec.is_configured_per_node() {
             return Ok(Some(Self::Instance(InstanceSpec {
@@ -32,10 +32,11 @@ impl OnDemandNetwork {
                 is_internal: spec.internal,
             })));
         }
-        let options = LanOptions::parse(&spec.driver, &spec.driver_opts);
-        let Some(options) = options.map_err(|error| error.to_string())? else { return Ok(None) };
-        let (lan, subnets) =
-            plan::lan_network(network, options).map_err(|error| error.to_string())?;
+
+        let Some(options) = LanOptions::parse(&spec.driver, &spec.driver_opts)? else {
+            return Ok(None);
+        };
+        let (lan, subnets) = plan::lan_network(network, options)?;
         Ok(Some(Self::Lan(lan, subnets)))
     }
 
@@ -51,15 +52,19 @@ impl OnDemandNetwork {
 impl Networks {
     /// Returns the address that this node has allocated for a task in a network that is configured per node.
     pub fn instance_address(&self, network_id: &str, task_id: &str) -> Option<Ipv4Addr> {
-        self.sandboxes().address(&self.sandboxes().instance(network_id)?.id, task_id)
+        let instance = self.sandboxes().instance(network_id)?;
+        self.sandboxes().address(&instance.id, task_id)
     }
 
     /// Returns all addresses that this node has allocated for a task, each with its network ID.
     pub fn instance_addresses(&self, task: &Task) -> Vec<(String, Ipv4Addr)> {
-        let allocated = |NetworkAttachment { network_id, .. }: &NetworkAttachment| {
-            Some((network_id.clone(), self.instance_address(network_id, &task.id)?))
-        };
-        task.networks.iter().filter_map(allocated).collect()
+        let mut addresses = Vec::new();
+        for NetworkAttachment { network_id, .. } in &task.networks {
+            if let Some(address) = self.instance_address(network_id, &task.id) {
+                addresses.push((network_id.clone(), address));
+            }
+        }
+        addresses
     }
 
     /// Returns the attachments of a task to its swarm-scoped networks.
@@ -70,38 +75,46 @@ impl Networks {
     ) -> Result<Vec<Attachment>, NetworksError> {
         let routed = self.shared.net.network_ids().await;
         let existing = self.shared.net.lan_attachments(task_id).await;
+
         let mut attachments = Vec::new();
         for (id, address) in &spec.attachments {
             let network = self.shared.on_demand.lock().get(id).cloned();
             let is_instance = matches!(network, Some(OnDemandNetwork::Instance(_)))
                 || self.sandboxes().instance(id).is_some();
-            let Some(address) = address.filter(|_| !is_instance) else {
-                let attachment = self.attach_instance((id, network), task_id, *address).await?;
-                attachments.push(configure(attachment, spec.interfaces.get(id)));
-                continue;
+            let address = match *address {
+                Some(address) if !is_instance => address,
+                requested => {
+                    let attachment = self.attach_instance(id, network, task_id, requested).await?;
+                    attachments.push(configure(attachment, spec.interfaces.get(id)));
+                    continue;
+                }
             };
-            let current = existing.iter().find(|a| a.network_id == *id);
+
             let mut attachment = configure(Attachment::new(id, address), spec.interfaces.get(id));
             attachment.extra.extend(spec.static_ipv6.get(id).copied().map(IpAddr::V6));
-            match (current, network) {
-                _ if routed.contains(id) => attachments.push(attachment),
-                (Some(current), _) => attachments.push(current.clone()),
-                (None, Some(OnDemandNetwork::Lan(mut lan, subnets))) => {
-                    let subnet = subnets.into_iter().find(|subnet| subnet.contains(&address));
-                    lan.subnet = subnet.unwrap_or(lan.subnet);
-                    attachments.push(Attachment { lan: Some(lan), ..attachment });
-                }
-                // The managers may not have sent the network yet.
-                _ if spec.resumed => {}
-                _ => return Err(NetError::UnknownNetwork(id.clone()).into()),
+
+            if routed.contains(id) {
+                attachments.push(attachment);
+            } else if let Some(current) = existing.iter().find(|lan| lan.network_id == *id) {
+                attachments.push(current.clone());
+            } else if let Some(OnDemandNetwork::Lan(mut lan, subnets)) = network {
+                let subnet = subnets.into_iter().find(|subnet| subnet.contains(&address));
+                lan.subnet = subnet.unwrap_or(lan.subnet);
+                attachments.push(Attachment { lan: Some(lan), ..attachment });
+            } else if !spec.resumed {
+                // For a resumed task, the managers may just not have sent the network yet.
+                return Err(NetError::UnknownNetwork(id.clone()).into());
             }
         }
+
         Ok(attachments)
     }
 
+    /// Allocates an address in a network that this node configures, and returns the attachment.
     async fn attach_instance(
         &self,
-        (id, network): (&String, Option<OnDemandNetwork>),
+        id: &str,
+        network: Option<OnDemandNetwork>,
         task_id: &str,
         address: Option<Ipv4Addr>,
     ) -> Result<Attachment, NetworksError> {
@@ -110,12 +123,12 @@ impl Networks {
             _ => None,
         };
         let request = address.map_or(AddressRequest::Dynamic, AddressRequest::Static);
-        let allocated =
-            self.sandboxes().allocate_in_instance((id.as_str(), spec), task_id, request).await;
-        let (instance, address) = allocated.map_err(|error| NetworksError::NotReady {
-            network: spec.map_or(id, |spec| &spec.name).clone(),
-            reason: error.to_string(),
+        let allocated = self.sandboxes().allocate_in_instance((id, spec), task_id, request).await;
+        let (instance, address) = allocated.map_err(|error| NetworksError::Instance {
+            network: spec.map_or(id, |spec| &spec.name).to_owned(),
+            error: Box::new(error),
         })?;
+
         let attachment = Attachment::new(instance.data_plane_id(), address);
         Ok(Attachment { lan: instance.lan_network(address), ..attachment })
     }
@@ -132,6 +145,7 @@ impl Networks {
                 LanOptions::parse(&options.driver, &options.request.options)?
             }
         };
+
         match options {
             Some(options) => Ok(self.shared.net.check_lan(&options).await?),
             None => Ok(()),

@@ -77,6 +77,7 @@ impl<'a> ConnectionMonitor<'a> {
         if expected.is_empty() {
             return;
         }
+
         let timeout = expected.timeout();
         // Do not wait if the sockets cannot be listed.
         let is_met = move || listening_ports().is_none_or(|listening| expected.is_met(&listening));
@@ -112,12 +113,12 @@ impl<'a> ConnectionMonitor<'a> {
                 if start.elapsed() > timeout {
                     return false;
                 }
-                std::thread::sleep(
-                    (start.elapsed() / POLL_DIVISOR).clamp(min_interval, POLL_INTERVAL),
-                );
+                let interval = (start.elapsed() / POLL_DIVISOR).clamp(min_interval, POLL_INTERVAL);
+                std::thread::sleep(interval);
             }
             true
         };
+
         // An error means that the namespace does not exist, so no wait is needed.
         if let Ok(false) = self.networks.run_in_sandbox(self.task_id, wait).await {
             tracing::debug!(
@@ -146,14 +147,9 @@ impl TcpCounters {
     /// Parses `/proc/net/snmp`, which has a line of names and a line of values for each protocol. A
     /// missing counter is zero.
     fn parse(snmp: &str) -> Self {
-        let counter = |name: &str| -> Option<u64> {
-            let mut lines = snmp.lines().filter_map(|line| line.strip_prefix("Tcp: "));
-            let position = lines.next()?.split(' ').position(|other| other == name)?;
-            lines.next()?.split(' ').nth(position)?.parse().ok()
-        };
         Self {
-            accepted: counter("PassiveOpens").unwrap_or_default(),
-            established: counter("CurrEstab").unwrap_or_default(),
+            accepted: tcp_counter(snmp, "PassiveOpens").unwrap_or_default(),
+            established: tcp_counter(snmp, "CurrEstab").unwrap_or_default(),
         }
     }
 
@@ -161,6 +157,15 @@ impl TcpCounters {
     fn min_quiet_time(&self) -> Duration {
         if self.established == 0 { Duration::ZERO } else { IDLE_THRESHOLD }
     }
+}
+
+fn tcp_counter(snmp: &str, name: &str) -> Option<u64> {
+    let mut lines = snmp.lines().filter_map(|line| line.strip_prefix("Tcp: "));
+    let names = lines.next()?;
+    let values = lines.next()?;
+
+    let position = names.split(' ').position(|other| other == name)?;
+    values.split(' ').nth(position)?.parse().ok()
 }
 
 /// Detects when connections have stopped opening and closing.
@@ -193,13 +198,8 @@ impl QuietPeriod {
 /// Returns the non-loopback listening ports in the calling thread's namespace, or `None` if the sockets cannot be listed.
 fn listening_ports() -> Option<BTreeSet<u16>> {
     let sockets = sock_diag::listening_tcp().ok()?;
-    Some(
-        sockets
-            .iter()
-            .filter(|socket| is_non_loopback(socket))
-            .map(|socket| socket.local.port())
-            .collect(),
-    )
+    let reachable = sockets.iter().filter(|socket| is_non_loopback(socket));
+    Some(reachable.map(|socket| socket.local.port()).collect())
 }
 
 fn is_non_loopback(socket: &TcpSocket) -> bool {

@@ -31,7 +31,8 @@ impl Networks {
         network: &Arc<NetworkAssignment>,
         last_applied: &mut LastApplied,
     ) -> io::Result<()> {
-        let (id, node_id) = (&network.id, &self.shared.node_id);
+        let id = &network.id;
+        let node_id = &self.shared.node_id;
         let update = match last_applied.dns_records.get_mut(id) {
             Some(records) => records.update(assignments, network, node_id),
             None => {
@@ -40,6 +41,7 @@ impl Networks {
                 ZoneUpdate::Full(zone)
             }
         };
+
         match update {
             ZoneUpdate::Full(zone) => self.sandboxes().dns().set_zone(id, zone).await,
             ZoneUpdate::Change(change) if change == ZoneChange::default() => Ok(()),
@@ -62,6 +64,7 @@ impl Networks {
         else {
             return Ok(());
         };
+
         for (target, published) in published {
             let target = SocketAddrV4::new(*address, *target);
             let relay = WorkerSpec::Relay(Relay { target, published: *published });
@@ -75,13 +78,19 @@ impl Networks {
         let networks: Vec<String> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
         let internal_networks = self.shared.internal_network_ids.lock();
         let ingress = self.shared.ingress_network_id.lock();
-        let mut non_ingress = networks.iter().filter(|id| Some(*id) != ingress.as_ref()).peekable();
+
         // A container without networks still has a resolver, which must not forward its queries upstream.
+        let non_ingress: Vec<&String> =
+            networks.iter().filter(|id| Some(*id) != ingress.as_ref()).collect();
         let only_internal = networks.is_empty()
-            || (non_ingress.peek().is_some()
-                && non_ingress.all(|id| internal_networks.contains(id)));
-        let internal = spec.bridge_address.is_none() && only_internal;
-        let (stack, overrides) = (spec.stack.clone(), dns_overrides(&spec.dns));
-        ResolverConfig { networks, stack, overrides, internal }
+            || (!non_ingress.is_empty()
+                && non_ingress.iter().all(|id| internal_networks.contains(*id)));
+
+        ResolverConfig {
+            networks,
+            stack: spec.stack.clone(),
+            overrides: dns_overrides(&spec.dns),
+            internal: spec.bridge_address.is_none() && only_internal,
+        }
     }
 }

@@ -48,12 +48,16 @@ pub struct ProxyState {
 }
 
 impl ProxyState {
-    /// Returns the state after an attempt to apply a version. An error does not withhold the version, because that delays
-    /// stopping tasks. A proxy that did not respond does, because it may still have requests to any of its backends.
+    /// Returns the state after an attempt to apply a version.
+    ///
+    /// The version is reported even after an error, because withholding it delays stopping tasks.
+    /// If the proxy did not respond, however, it may still have requests to any of its backends,
+    /// so the previous version and draining tasks are kept.
     pub(crate) fn next(&self, applied: AppliedVersion, mut report: Report) -> Self {
         if !report.is_drain_unknown {
             return Self { applied, report };
         }
+
         report.draining_tasks.extend(self.report.draining_tasks.iter().cloned());
         Self { applied: self.applied.clone(), report }
     }
@@ -66,12 +70,14 @@ pub struct DrainWaiter {
 }
 
 impl DrainWaiter {
+    /// Creates a waiter that asks the managers of the current session.
     pub fn new(session: watch::Receiver<SessionState>) -> Self {
         Self { session }
     }
 
-    /// Waits until no node routes new connections to the task, for at most [`DRAIN_TIMEOUT`]. Then waits for the requests
-    /// that are in flight or that HTTP proxies have in progress, for at most `grace_period`.
+    /// Waits until no node routes new connections to the task, for at most `DRAIN_TIMEOUT`. Then
+    /// waits for the requests that are in flight or that HTTP proxies have in progress, for at most
+    /// `grace_period`.
     pub async fn wait(&self, task: &Task, grace_period: Duration) {
         let Ok(has_requests) = timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await else {
             tracing::warn!(
@@ -80,6 +86,7 @@ impl DrainWaiter {
             );
             return;
         };
+
         if has_requests && timeout(grace_period, self.wait_for_requests(task)).await.is_err() {
             tracing::info!(
                 task = %task.id, ?grace_period,
@@ -120,7 +127,7 @@ async fn await_drained(connection: &Connection, task: &Task) -> Result<bool, Sta
     let request = AwaitDrainedRequest {
         session_id: connection.session_id.clone(),
         service_id: task.service_id.clone(),
-        network_ids: task.networks.iter().map(|n| n.network_id.clone()).collect(),
+        network_ids: task.networks.iter().map(|network| network.network_id.clone()).collect(),
         task_id: task.id.clone(),
     };
     let response = DispatcherClient::new(connection.channel.clone()).await_drained(request).await?;
@@ -141,12 +148,16 @@ pub async fn report_applied_version(
         let applied = networks.borrow_and_update().clone();
         let request =
             applied_request(&applied, &in_flight.borrow_and_update(), &proxy.borrow_and_update());
+
         // Versions are only valid within their session.
-        if let Some(request) = request.filter(|r| r.session_id == connection.session_id)
+        if let Some(request) = request
+            && request.session_id == connection.session_id
             && reported.as_ref() != Some(&request)
         {
-            client.networks_applied(reported.insert(request).clone()).await?;
+            reported = Some(request.clone());
+            client.networks_applied(request).await?;
         }
+
         tokio::select! {
             Ok(()) = networks.changed() => {}
             Ok(()) = in_flight.changed() => {}
@@ -157,14 +168,19 @@ pub async fn report_applied_version(
     }
 }
 
+/// Returns `None` while the networks and the proxy have applied versions of different sessions.
 fn applied_request(
     networks: &AppliedVersion,
     in_flight: &InFlight,
     proxy: &ProxyState,
 ) -> Option<NetworksAppliedRequest> {
+    if networks.session_id != proxy.applied.session_id {
+        return None;
+    }
+
     let draining: BTreeSet<&String> =
         proxy.report.draining_tasks.iter().chain(in_flight.task_ids()).collect();
-    (networks.session_id == proxy.applied.session_id).then(|| NetworksAppliedRequest {
+    Some(NetworksAppliedRequest {
         session_id: networks.session_id.clone(),
         version: networks.version.min(proxy.applied.version),
         draining_task_ids: draining.into_iter().cloned().collect(),

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ipnet::Ipv4Net;
 use swarm_api::port::protocol_name;
 use swarm_api::subnet::{is_catch_all, subnets_overlap};
-use swarm_api::{FirewallBlock, NetworkAssignment, NetworkSpec, PortConfig, Protocol};
+use swarm_api::{FirewallBlock, NetworkSpec, PortConfig, Protocol};
 use swarm_overlay_net::netlink::sock_diag;
 use swarm_overlay_net::{HostPort, TunnelStatus};
 use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
@@ -156,6 +156,7 @@ impl Networks {
     async fn read_host_network(&self) -> (HostNetwork, Vec<SocketAddr>) {
         let mut listen_addrs = Vec::new();
         let mut state = self.shared.host_network.borrow().clone();
+
         match self.shared.net.host_routes().await {
             Ok(routes) => state.routes = routes,
             Err(error) => tracing::warn!(%error, "failed to list host routes"),
@@ -164,6 +165,7 @@ impl Networks {
             Ok(mtu) => state.mtu = mtu,
             Err(error) => tracing::warn!(%error, "failed to get data path MTU"),
         }
+
         match tokio::task::spawn_blocking(sock_diag::listening_tcp).await {
             Ok(Ok(listening)) => {
                 listen_addrs.extend(listening.iter().map(|socket| socket.local));
@@ -174,14 +176,17 @@ impl Networks {
         if let Some(ports) = self.host_udp_ports().await {
             state.udp_ports = ports;
         }
+
         let proxy_ports = self.shared.proxy_ports.lock().clone();
         match self.shared.net.firewall_blocks(self.shared.listen_addr, &proxy_ports).await {
             Ok(blocks) => {
-                let blocks = blocks.into_iter().flat_map(|b| to_api_blocks(b, &proxy_ports));
+                let blocks =
+                    blocks.into_iter().flat_map(|block| to_api_blocks(block, &proxy_ports));
                 state.firewall_blocks = blocks.collect();
             }
             Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
         }
+
         self.shared.host_network.send_if_modified(|current| {
             let differs = *current != state;
             current.clone_from(&state);
@@ -193,8 +198,8 @@ impl Networks {
     /// Returns the UDP ports of host processes. Sockets that only reserve a port for a container are excluded, because a
     /// single service could otherwise exhaust the limit on reported ports.
     async fn host_udp_ports(&self) -> Option<Vec<u32>> {
-        let reserved = || self.shared.net.reserved_addresses(swarm_overlay_net::Protocol::Udp);
-        let reserved_before = reserved().await;
+        let udp = swarm_overlay_net::Protocol::Udp;
+        let reserved_before = self.shared.net.reserved_addresses(udp).await;
         let mut bound = match tokio::task::spawn_blocking(sock_diag::bound_udp).await {
             Ok(Ok(bound)) => bound,
             failed => {
@@ -202,9 +207,12 @@ impl Networks {
                 return None;
             }
         };
+
         // Reservations may change while the sockets are listed, so exclude those seen before and after.
-        let reserved = &reserved_before | &reserved().await;
-        bound.retain(|address| !reserved.contains(address));
+        let reserved_after = self.shared.net.reserved_addresses(udp).await;
+        bound.retain(|address| {
+            !reserved_before.contains(address) && !reserved_after.contains(address)
+        });
         Some(non_ephemeral_ports(bound))
     }
 
@@ -213,23 +221,27 @@ impl Networks {
         let (HostNetwork { routes, firewall_blocks, .. }, listen_addrs) =
             self.read_host_network().await;
         let mut conflicts = route_conflicts(assignments, &routes);
+
         match self.shared.net.lost_data_path_address().await {
             Ok(lost) => conflicts.extend(lost.map(|address| Conflict::MissingAddress { address })),
             Err(error) => tracing::debug!(%error, "failed to check data path address"),
         }
-        conflicts.extend(
-            firewall_blocks
-                .iter()
-                .map(|b| Conflict::Firewall { problem: b.problem(), remedy: b.remedy() }),
-        );
+        for block in &firewall_blocks {
+            conflicts
+                .insert(Conflict::Firewall { problem: block.problem(), remedy: block.remedy() });
+        }
         conflicts.extend(self.nat_conflicts(assignments).await);
-        conflicts
-            .extend(container_conflicts(assignments, &self.shared.net.standalone_ports().await));
+
+        let standalone_ports = self.shared.net.standalone_ports().await;
+        conflicts.extend(container_conflicts(assignments, &standalone_ports));
+
+        // The default bridge matters only while it has containers.
         if let Ok(bridge) = self.sandboxes().network(DEFAULT_NETWORK_NAME)
             && !self.sandboxes().addresses(&bridge.id).is_empty()
         {
             conflicts.extend(overlapping_routes(&bridge.name, bridge.subnet, &routes));
         }
+
         conflicts.extend(process_conflicts(assignments, &listen_addrs));
         conflicts
     }
@@ -262,6 +274,7 @@ impl Networks {
             for conflict in conflicts.difference(&logged) {
                 tracing::warn!("{}: {conflict}", conflict.subject());
             }
+
             logged = conflicts;
             let interval = (start.elapsed() * INTERVAL_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
             shutdown.run_until_cancelled(sleep(interval)).await;
@@ -276,19 +289,25 @@ fn to_api_blocks(
 ) -> Vec<FirewallBlock> {
     let (proxy, cluster): (Vec<u16>, Vec<u16>) =
         block.tcp_ports.into_iter().partition(|port| proxy_ports.contains(port));
-    let widen = |ports: Vec<u16>| -> Vec<u32> { ports.into_iter().map(u32::from).collect() };
-    let (program, chain) = (block.program.to_owned(), block.chain);
-    let base = FirewallBlock { program, chain, ..FirewallBlock::default() };
-    let mut blocks = vec![
-        FirewallBlock {
+    let base = FirewallBlock {
+        program: block.program.to_owned(),
+        chain: block.chain,
+        ..FirewallBlock::default()
+    };
+
+    let mut blocks = Vec::new();
+    if block.forwarding || !cluster.is_empty() || !block.udp_ports.is_empty() {
+        blocks.push(FirewallBlock {
             forwarding: block.forwarding,
-            tcp_ports: widen(cluster),
-            udp_ports: widen(block.udp_ports),
+            tcp_ports: cluster.into_iter().map(u32::from).collect(),
+            udp_ports: block.udp_ports.into_iter().map(u32::from).collect(),
             ..base.clone()
-        },
-        FirewallBlock { http_proxy: true, tcp_ports: widen(proxy), ..base },
-    ];
-    blocks.retain(|b| b.forwarding || !b.tcp_ports.is_empty() || !b.udp_ports.is_empty());
+        });
+    }
+    if !proxy.is_empty() {
+        let tcp_ports = proxy.into_iter().map(u32::from).collect();
+        blocks.push(FirewallBlock { http_proxy: true, tcp_ports, ..base });
+    }
     blocks
 }
 
@@ -300,92 +319,111 @@ fn non_ephemeral_ports(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<u
 
 /// Returns the names of the unencrypted overlay networks.
 fn unencrypted_networks(assignments: &Assignments) -> Vec<&str> {
-    let is_unencrypted = |network: &&Arc<NetworkAssignment>| {
-        network.vni != 0 && !network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted)
-    };
-    assignments
-        .networks
-        .values()
-        .filter(is_unencrypted)
-        .map(|network| network.name.as_str())
-        .collect()
+    let mut names = Vec::new();
+    for network in assignments.networks.values() {
+        let is_encrypted = network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted);
+        if network.vni != 0 && !is_encrypted {
+            names.push(network.name.as_str());
+        }
+    }
+    names
 }
 
 fn nat_conflicts(assignments: &Assignments, status: &TunnelStatus) -> BTreeSet<Conflict> {
     let mut networks = unencrypted_networks(assignments);
     networks.sort_unstable();
-    let peers = assignments.peers.values().filter(|peer| peer.ready);
-    let conflicts = peers.filter_map(|peer| {
-        let source_addr = status.peers.get(&peer.id)?.endpoint.parse::<SocketAddr>().ok()?.ip();
-        (source_addr != peer.data_path_addr.parse::<IpAddr>().ok()?).then(|| Conflict::NatPeer {
-            hostname: peer.hostname.clone(),
-            address: peer.data_path_addr.clone(),
-            source_addr,
-            networks: networks.join(", "),
-        })
-    });
-    conflicts.collect()
+
+    let mut conflicts = BTreeSet::new();
+    for peer in assignments.peers.values().filter(|peer| peer.ready) {
+        let Some(tunnel) = status.peers.get(&peer.id) else { continue };
+        let Ok(source) = tunnel.endpoint.parse::<SocketAddr>() else { continue };
+        let Ok(advertised) = peer.data_path_addr.parse::<IpAddr>() else { continue };
+
+        if source.ip() != advertised {
+            conflicts.insert(Conflict::NatPeer {
+                hostname: peer.hostname.clone(),
+                address: peer.data_path_addr.clone(),
+                source_addr: source.ip(),
+                networks: networks.join(", "),
+            });
+        }
+    }
+    conflicts
 }
 
 fn route_conflicts(assignments: &Assignments, routes: &[Ipv4Net]) -> BTreeSet<Conflict> {
-    let subnets = |network: &NetworkAssignment| -> Vec<Ipv4Net> {
-        let all = std::iter::once(&network.subnet).chain(&network.extra_subnets);
-        all.filter_map(|text| text.parse().ok()).collect()
-    };
-    // A LAN network intentionally shares the hosts' subnet.
-    let routed = assignments.networks.values().filter(|network| !plan::driver(network).is_lan());
-    let pairs = routed.flat_map(|n| subnets(n).into_iter().map(|subnet| (n.name.as_str(), subnet)));
-    pairs.flat_map(|(name, subnet)| overlapping_routes(name, subnet, routes)).collect()
+    let mut conflicts = BTreeSet::new();
+    for network in assignments.networks.values() {
+        // A LAN network intentionally shares the hosts' subnet.
+        if plan::driver(network).is_lan() {
+            continue;
+        }
+
+        let subnets = std::iter::once(&network.subnet).chain(&network.extra_subnets);
+        for subnet in subnets.filter_map(|text| text.parse().ok()) {
+            conflicts.extend(overlapping_routes(&network.name, subnet, routes));
+        }
+    }
+    conflicts
 }
 
 fn overlapping_routes(network: &str, subnet: Ipv4Net, routes: &[Ipv4Net]) -> Vec<Conflict> {
-    let overlaps =
-        routes.iter().filter(|route| !is_catch_all(route) && subnets_overlap(route, &subnet));
-    overlaps
+    routes
+        .iter()
+        .filter(|route| !is_catch_all(route) && subnets_overlap(route, &subnet))
         .map(|route| Conflict::Route { network: network.to_owned(), subnet, route: *route })
         .collect()
 }
 
 fn process_conflicts(assignments: &Assignments, listen_addrs: &[SocketAddr]) -> BTreeSet<Conflict> {
-    let collides = |port: &PortConfig, addr: &SocketAddr| {
-        let (host_ip, address) = (port.host_ip.parse::<IpAddr>().ok(), addr.ip().to_canonical());
-        let ip_matches =
-            host_ip.is_none_or(|host_ip| address.is_unspecified() || address == host_ip);
-        port.protocol() == Protocol::Tcp && port.published == u32::from(addr.port()) && ip_matches
-    };
     let mut conflicts = BTreeSet::new();
     for endpoint in assignments.endpoints.values() {
         for port in &endpoint.ports {
-            let listener = listen_addrs.iter().find(|addr| collides(port, addr));
-            conflicts.extend(listener.map(|addr| Conflict::Process {
-                service: endpoint.service_name.clone(),
-                port: port.published,
-                listen_addr: *addr,
-            }));
+            if let Some(&listen_addr) = listen_addrs.iter().find(|addr| collides(port, addr)) {
+                conflicts.insert(Conflict::Process {
+                    service: endpoint.service_name.clone(),
+                    port: port.published,
+                    listen_addr,
+                });
+            }
         }
     }
     conflicts
+}
+
+/// Returns whether the published `port` takes connections from a TCP socket on `listen_addr`.
+fn collides(port: &PortConfig, listen_addr: &SocketAddr) -> bool {
+    if port.protocol() != Protocol::Tcp || port.published != u32::from(listen_addr.port()) {
+        return false;
+    }
+
+    let listen_ip = listen_addr.ip().to_canonical();
+    match port.host_ip.parse::<IpAddr>() {
+        Ok(host_ip) => listen_ip.is_unspecified() || listen_ip == host_ip,
+        Err(_) => true,
+    }
 }
 
 fn container_conflicts(
     assignments: &Assignments,
     standalone_ports: &[(String, HostPort)],
 ) -> BTreeSet<Conflict> {
-    let owners = standalone_ports.iter().rev();
-    let owners: HashMap<_, _> =
-        owners.map(|(id, port)| ((port.protocol.name(), u32::from(port.published)), id)).collect();
+    let mut owners = HashMap::new();
+    for (id, port) in standalone_ports {
+        owners.entry((port.protocol.name(), u32::from(port.published))).or_insert(id);
+    }
+
     let mut conflicts = BTreeSet::new();
     for endpoint in assignments.endpoints.values() {
         for port in &endpoint.ports {
             let protocol = protocol_name(port.protocol());
-            conflicts.extend(owners.get(&(protocol, port.published)).map(|id| {
-                Conflict::Container {
-                    service: endpoint.service_name.clone(),
-                    port: port.published,
-                    protocol: port.protocol(),
-                    container: id.get(..SHORT_ID_LEN).unwrap_or(id).to_owned(),
-                }
-            }));
+            let Some(id) = owners.get(&(protocol, port.published)) else { continue };
+            conflicts.insert(Conflict::Container {
+                service: endpoint.service_name.clone(),
+                port: port.published,
+                protocol: port.protocol(),
+                container: id.get(..SHORT_ID_LEN).unwrap_or(id).to_owned(),
+            });
         }
     }
     conflicts

@@ -59,9 +59,11 @@ impl InFlight {
             }
 
             let old_backends = old.into_iter().flat_map(|old| &old.backends);
-            let selectable: BTreeSet<&String> =
-                old_backends.filter(|b| is_selectable(b)).map(|b| &b.task_id).collect();
-            for backend in endpoint.backends.iter().filter(|b| !is_selectable(b)) {
+            let selectable: BTreeSet<&String> = old_backends
+                .filter(|backend| is_selectable(backend))
+                .map(|backend| &backend.task_id)
+                .collect();
+            for backend in endpoint.backends.iter().filter(|backend| !is_selectable(backend)) {
                 // The rules of the previous daemon may have selected any backend.
                 let was_selectable = previous.is_none() || selectable.contains(&backend.task_id);
                 if was_selectable && let Ok(address) = backend.address.parse() {

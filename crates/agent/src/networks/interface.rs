@@ -8,8 +8,8 @@ use swarm_overlay_net::{Attachment, InterfaceName};
 
 /// Returns the interface settings of a task by network ID.
 pub fn interfaces(spec: &TaskSpec) -> BTreeMap<String, InterfaceConfig> {
-    let networks = spec.networks.iter();
-    networks
+    spec.networks
+        .iter()
         .filter_map(|network| Some((network.target.clone(), network.interface.clone()?)))
         .collect()
 }

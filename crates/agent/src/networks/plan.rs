@@ -53,10 +53,12 @@ pub fn network_table(
         }
         _ => &network.node_address,
     };
+
     let spec = network.spec.as_ref();
-    let is_ingress = spec.is_some_and(|s| s.ingress);
+    let is_ingress = spec.is_some_and(|spec| spec.ingress);
     let peers = peers(assignments, network);
     let endpoints = reachable_endpoints(assignments, network, local_id);
+
     Ok(NetworkTable {
         id: network.id.clone(),
         name: network.name.clone(),
@@ -67,14 +69,18 @@ pub fn network_table(
         gateway: parse_field(network, "gateway", &network.gateway)?,
         node_address: parse_field(network, "node address", node_address)?,
         mtu: configured_mtu(network)?,
-        internal: spec.is_some_and(|s| s.internal),
+        internal: spec.is_some_and(|spec| spec.internal),
         host_reachable: false,
         isolated_range: None,
         uplink: Default::default(),
         ingress: is_ingress,
         encrypted: spec.is_none_or(NetworkSpec::is_encrypted),
         endpoints: remote_endpoints(assignments, &endpoints, local_id, &peers),
-        static_ipv6: endpoints.iter().flat_map(|e| &e.backends).filter_map(static_ipv6).collect(),
+        static_ipv6: endpoints
+            .iter()
+            .flat_map(|endpoint| &endpoint.backends)
+            .filter_map(static_ipv6)
+            .collect(),
         peers,
         vips: endpoints.iter().filter_map(|endpoint| vip_config(endpoint, is_ingress)).collect(),
     })
@@ -96,12 +102,14 @@ pub fn reachable_endpoints<'a>(
     if driver(network) != Driver::Bridge {
         return all.map(Cow::Borrowed).collect();
     }
-    let local_only = |endpoint: &EndpointAssignment| {
-        let mut endpoint = endpoint.clone();
-        endpoint.backends.retain(|backend| backend.node_id == local_id);
-        Cow::Owned(endpoint)
-    };
-    all.map(local_only).collect()
+
+    let mut endpoints = Vec::new();
+    for endpoint in all {
+        let mut local_only = endpoint.clone();
+        local_only.backends.retain(|backend| backend.node_id == local_id);
+        endpoints.push(Cow::Owned(local_only));
+    }
+    endpoints
 }
 
 /// Returns the data plane configuration of a macvlan or ipvlan network, and all of its IPv4 subnets.
@@ -110,34 +118,39 @@ pub fn lan_network(
     options: LanOptions,
 ) -> Result<(LanNetwork, Vec<Ipv4Net>), PlanError> {
     let subnet = parse_field(network, "subnet", &network.subnet)?;
-    let (gateway, ipv6) =
-        (parse_field(network, "gateway", &network.gateway)?, ipv6_subnet(network)?);
+    let gateway = parse_field(network, "gateway", &network.gateway)?;
+    let ipv6 = ipv6_subnet(network)?;
     let internal = network.spec.as_ref().is_some_and(|spec| spec.internal);
     let subnets = [vec![subnet], extra_subnets(network)?].concat();
+
     Ok((LanNetwork { options, subnet, gateway, ipv6, internal }, subnets))
 }
 
 /// Builds the WireGuard mesh for encrypted networks from the peers and the shared secrets.
 pub fn wireguard_mesh(assignments: &Assignments) -> Mesh {
-    let secrets = assignments.tunnel_secrets.iter().filter_map(|(epoch, secret)| {
-        let secret = secret.as_slice().try_into().ok()?;
-        Some(TunnelSecret { epoch: *epoch, secret: Zeroizing::new(secret) })
-    });
+    let mut secrets = Vec::with_capacity(assignments.tunnel_secrets.len());
+    for (&epoch, secret) in &assignments.tunnel_secrets {
+        if let Ok(secret) = secret.as_slice().try_into() {
+            secrets.push(TunnelSecret { epoch, secret: Zeroizing::new(secret) });
+        }
+    }
+
     // Keep peers that report the same address. A node that left and rejoined is listed twice, and only its newer keys
     // complete a handshake.
-    let peers = assignments.peers.values().filter_map(|peer| mesh_peer(peer));
-    Mesh { secrets: secrets.collect(), peers: peers.collect() }
+    let peers = assignments.peers.values().filter_map(|peer| mesh_peer(peer)).collect();
+    Mesh { secrets, peers }
 }
 
 fn mesh_peer(peer: &PeerAssignment) -> Option<MeshPeer> {
-    let key = |key: &swarm_api::TunnelKey| {
-        Some(TunnelKey { public: PublicKey::from_slice(&key.public_key)?, epoch: key.epoch })
-    };
-    Some(MeshPeer {
-        id: peer.id.clone(),
-        underlay: peer.data_path_addr.parse().ok()?,
-        keys: peer.tunnel_keys.iter().filter_map(key).collect(),
-    })
+    let underlay = peer.data_path_addr.parse().ok()?;
+
+    let mut keys = Vec::new();
+    for key in &peer.tunnel_keys {
+        if let Some(public) = PublicKey::from_slice(&key.public_key) {
+            keys.push(TunnelKey { public, epoch: key.epoch });
+        }
+    }
+    Some(MeshPeer { id: peer.id.clone(), underlay, keys })
 }
 
 fn extra_subnets(network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, PlanError> {
@@ -148,6 +161,7 @@ pub(crate) fn ipv6_subnet(network: &NetworkAssignment) -> Result<Option<Ipv6Subn
     if network.subnet6.is_empty() {
         return Ok(None);
     }
+
     let subnet = parse_field(network, "subnet", &network.subnet6)?;
     let gateway = parse_field(network, "gateway", &network.gateway6)?;
     Ok(Some(Ipv6Subnet { subnet, gateway }))
@@ -161,13 +175,12 @@ pub(crate) fn static_ipv6(backend: &Backend) -> Option<(Ipv4Addr, Ipv6Addr)> {
 
 /// Returns the ports published on every node.
 pub fn ingress_ports(assignments: &Assignments) -> Vec<IngressPort> {
-    assignments
-        .endpoints
-        .values()
-        .filter(|endpoint| !endpoint.ports.is_empty())
-        .filter_map(|endpoint| Some((endpoint, endpoint.virtual_ip.parse().ok()?)))
-        .flat_map(|(endpoint, vip)| endpoint.ports.iter().filter_map(move |p| ingress_port(p, vip)))
-        .collect()
+    let mut ports = Vec::new();
+    for endpoint in assignments.endpoints.values().filter(|endpoint| !endpoint.ports.is_empty()) {
+        let Ok(vip) = endpoint.virtual_ip.parse() else { continue };
+        ports.extend(endpoint.ports.iter().filter_map(|port| ingress_port(port, vip)));
+    }
+    ports
 }
 
 fn ingress_port(port: &PortConfig, vip: Ipv4Addr) -> Option<IngressPort> {
@@ -186,8 +199,8 @@ fn ingress_port(port: &PortConfig, vip: Ipv4Addr) -> Option<IngressPort> {
 }
 
 /// Converts a protocol to its data plane type.
-pub fn to_net_protocol(to_net_protocol: Protocol) -> NetProtocol {
-    match to_net_protocol {
+pub fn to_net_protocol(protocol: Protocol) -> NetProtocol {
+    match protocol {
         Protocol::Tcp => NetProtocol::Tcp,
         Protocol::Udp => NetProtocol::Udp,
         Protocol::Sctp => NetProtocol::Sctp,
@@ -203,10 +216,15 @@ pub(crate) fn is_eligible(backend: &Backend, has_ready: bool) -> bool {
 /// Builds the service's virtual IP configuration. Ingress traffic is only sent to ready tasks.
 fn vip_config(endpoint: &EndpointAssignment, is_ingress: bool) -> Option<Vip> {
     let needs_ready = is_ingress || endpoint.backends.iter().any(|backend| backend.ready);
-    let eligible = endpoint.backends.iter().filter(|backend| is_eligible(backend, needs_ready));
-    let mut backends: Vec<Ipv4Addr> = eligible.filter_map(|b| b.address.parse().ok()).collect();
+    let mut backends: Vec<Ipv4Addr> = endpoint
+        .backends
+        .iter()
+        .filter(|backend| is_eligible(backend, needs_ready))
+        .filter_map(|backend| backend.address.parse().ok())
+        .collect();
     // Sort so that every node maps a client to the same backend.
     backends.sort_unstable();
+
     Some(Vip {
         address: endpoint.virtual_ip.parse().ok()?,
         backends,
@@ -220,10 +238,12 @@ fn load_balancing_config(endpoint: &EndpointAssignment) -> Balance {
         LbPolicy::Random => BalancePolicy::Random,
         LbPolicy::SourceHash => BalancePolicy::SourceHash,
     };
+
     // API validation only accepts whole seconds from 1 to the maximum.
-    let seconds = |d: &prost_types::Duration| u32::try_from(d.seconds).unwrap_or(MAX_IDLE_SECS);
-    let idle_secs = endpoint.idle_timeout.as_ref().map(|d| seconds(d).clamp(1, MAX_IDLE_SECS));
-    Balance { policy, idle_timeout_secs: idle_secs }
+    let idle_timeout_secs = endpoint.idle_timeout.as_ref().map(|timeout| {
+        u32::try_from(timeout.seconds).unwrap_or(MAX_IDLE_SECS).clamp(1, MAX_IDLE_SECS)
+    });
+    Balance { policy, idle_timeout_secs }
 }
 
 /// Returns the addresses of tasks on other nodes, each with the node through which it is routed.
@@ -233,17 +253,25 @@ fn remote_endpoints(
     local_id: &str,
     nodes: &[Peer],
 ) -> Vec<RemoteEndpoint> {
-    // Omit endpoints on nodes that are down, so that clients reconnect to other backends.
-    let is_up = |id: &str| assignments.peers.get(id).is_some_and(|peer| peer.ready);
-    // There is no route to a task until its node has joined the network.
-    let routes = nodes.iter().filter(|node| node.id != local_id && is_up(&node.id));
-    let routes: HashMap<&str, Ipv4Addr> =
-        routes.map(|node| (&*node.id, node.node_address)).collect();
-    let remote = services.iter().flat_map(|e| &e.backends).filter_map(|backend| {
-        let node_address = *routes.get(&*backend.node_id)?;
-        Some(RemoteEndpoint { address: backend.address.parse().ok()?, node_address })
-    });
-    let mut endpoints: Vec<_> = remote.collect();
+    // There is no route to a task until its node has joined the network, and thus is in `nodes`.
+    let mut routes: HashMap<&str, Ipv4Addr> = HashMap::new();
+    for node in nodes {
+        // Omit endpoints on nodes that are down, so that clients reconnect to other backends.
+        let is_up = assignments.peers.get(&node.id).is_some_and(|peer| peer.ready);
+        if is_up && node.id != local_id {
+            routes.insert(&node.id, node.node_address);
+        }
+    }
+
+    let mut endpoints = Vec::new();
+    for backend in services.iter().flat_map(|service| &service.backends) {
+        if let Some(&node_address) = routes.get(backend.node_id.as_str())
+            && let Ok(address) = backend.address.parse()
+        {
+            endpoints.push(RemoteEndpoint { address, node_address });
+        }
+    }
+
     // Remove duplicates, because a task may be listed in more than one endpoint.
     endpoints.sort_unstable_by_key(|endpoint| (endpoint.address, endpoint.node_address));
     endpoints.dedup_by_key(|endpoint| endpoint.address);
@@ -251,19 +279,19 @@ fn remote_endpoints(
 }
 
 fn peers(assignments: &Assignments, network: &NetworkAssignment) -> Vec<Peer> {
-    assignments
-        .peers
-        .values()
-        .filter_map(|peer| {
-            let attachment = peer.attachments.iter().find(|a| a.network_id == network.id)?;
-            Some(Peer {
-                id: peer.id.clone(),
-                underlay: peer.data_path_addr.parse().ok()?,
-                node_address: attachment.address.parse().ok()?,
-                mtu: peer_mtu(network, peer.data_path_mtu),
-            })
-        })
-        .collect()
+    assignments.peers.values().filter_map(|peer| network_peer(peer, network)).collect()
+}
+
+/// Returns `None` if the node has not joined the network, or has an invalid address.
+fn network_peer(peer: &PeerAssignment, network: &NetworkAssignment) -> Option<Peer> {
+    let attachment =
+        peer.attachments.iter().find(|attachment| attachment.network_id == network.id)?;
+    Some(Peer {
+        id: peer.id.clone(),
+        underlay: peer.data_path_addr.parse().ok()?,
+        node_address: attachment.address.parse().ok()?,
+        mtu: peer_mtu(network, peer.data_path_mtu),
+    })
 }
 
 /// Returns the peer's reported link MTU, limited so that it can safely lower the network's MTU on this node.
@@ -275,14 +303,22 @@ fn peer_mtu(network: &NetworkAssignment, reported: u32) -> Option<u32> {
     if reported == 0 || !matches!(configured_mtu(network), Ok(None)) {
         return None;
     }
-    let carries_ipv6 = network.spec.as_ref().filter(|_| !network.subnet6.is_empty());
-    Some(reported.max(MIN_LINK_MTU + carries_ipv6.map_or(0, |spec| spec.encapsulation().1)))
+
+    // IPv6 packets of the minimum size must still fit after they are encapsulated.
+    let mut min_mtu = MIN_LINK_MTU;
+    if !network.subnet6.is_empty()
+        && let Some(spec) = &network.spec
+    {
+        let (_, overhead) = spec.encapsulation();
+        min_mtu += overhead;
+    }
+    Some(reported.max(min_mtu))
 }
 
 fn configured_mtu(network: &NetworkAssignment) -> Result<Option<u32>, PlanError> {
-    let options = network.spec.as_ref().map(|s| &s.driver_opts);
-    let value =
-        options.and_then(|o| o.get("mtu").or_else(|| o.get("com.docker.network.driver.mtu")));
+    let Some(spec) = &network.spec else { return Ok(None) };
+    let options = &spec.driver_opts;
+    let value = options.get("mtu").or_else(|| options.get("com.docker.network.driver.mtu"));
     value.map(|value| parse_field(network, "mtu", value)).transpose()
 }
 

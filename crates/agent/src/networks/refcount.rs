@@ -3,19 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::NetworksError;
+use super::{ApplyError, NetworksError};
 
 /// Timeout for a task's networks to come up, after which the task is rejected.
-const NETWORK_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const NETWORK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Result of the last attempt to apply a network: its subnets (none if it is configured per node) or an error message.
-pub type ApplyResult = Result<Vec<Ipv4Net>, String>;
+/// Result of the last attempt to apply a network: its subnets (none if it is configured per node)
+/// or the error, which every task that waits for the network reports.
+pub type ApplyResult = Result<Vec<Ipv4Net>, Arc<ApplyError>>;
 
 /// Status of each network and the tasks that reference it. Networks are identified by ID.
 #[derive(Debug, Default)]
@@ -28,8 +30,12 @@ pub struct NetworkRefs {
 impl NetworkRefs {
     /// Records the result of the latest attempt to apply a network.
     pub fn set_result(&self, id: &str, outcome: ApplyResult) {
+        // Waiting tasks are woken only if the subnets change. They read the error when they time
+        // out.
+        let subnets = outcome.as_ref().ok().cloned();
         self.outcomes.send_if_modified(|outcomes| {
-            outcomes.insert(id.to_owned(), outcome.clone()).as_ref() != Some(&outcome)
+            let previous = outcomes.insert(id.to_owned(), outcome);
+            previous.and_then(Result::ok) != subnets
         });
     }
 
@@ -69,23 +75,20 @@ impl NetworkRefs {
         attachments: &[(String, Ipv4Addr)],
     ) -> Result<(), NetworksError> {
         let mut outcomes = self.outcomes.subscribe();
-        let all_up = |o: &BTreeMap<String, ApplyResult>| {
-            attachments.iter().all(|attachment| is_up(o, attachment))
-        };
-        if tokio::time::timeout(NETWORK_TIMEOUT, outcomes.wait_for(all_up)).await.is_ok() {
+        let all_up = outcomes
+            .wait_for(|outcomes| attachments.iter().all(|attachment| is_up(outcomes, attachment)));
+        if tokio::time::timeout(NETWORK_TIMEOUT, all_up).await.is_ok() {
             return Ok(());
         }
+
         let outcomes = self.outcomes.borrow();
         let down = attachments.iter().find(|attachment| !is_up(&outcomes, attachment));
         let (network, address) = down.cloned().unwrap_or((String::new(), Ipv4Addr::UNSPECIFIED));
-        let reason = match outcomes.get(&network) {
-            Some(Err(reason)) => reason.clone(),
-            Some(Ok(_)) => {
-                format!("address {address} is not in any of the network's subnets on this node")
-            }
-            _ => format!("not assigned to this node within {NETWORK_TIMEOUT:?}"),
-        };
-        Err(NetworksError::NotReady { network, reason })
+        Err(match outcomes.get(&network) {
+            Some(Err(error)) => NetworksError::Apply { network, error: error.clone() },
+            Some(Ok(_)) => NetworksError::AddressOutsideSubnets { network, address },
+            None => NetworksError::NotAssigned { network },
+        })
     }
 }
 
@@ -115,7 +118,7 @@ mod tests {
         refs.set_result("n1", up());
         refs.acquire("t1", &ids);
         assert!(!refs.try_mark_removed("n1"));
-        assert_eq!(refs.outcomes().get("n1"), Some(&up()));
+        assert_eq!(refs.outcomes().remove("n1").unwrap().unwrap(), up().unwrap());
         refs.release("t1");
         assert!(refs.try_mark_removed("n1"));
     }

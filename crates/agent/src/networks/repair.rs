@@ -9,24 +9,26 @@ impl Networks {
         &self,
         assignments: &Assignments,
     ) -> Vec<(String, String)> {
-        let failed = self
-            .sandboxes()
-            .repair()
-            .await
-            .into_iter()
-            .filter_map(|r| Some((r.resource, r.outcome.err()?.to_string())));
-        let outcomes = self.shared.ref_counts.outcomes();
-        let name = |id: &String| {
-            assignments.networks.get(id).map_or_else(|| id.clone(), |n| n.name.clone())
-        };
-        let down = outcomes
-            .into_iter()
-            .filter_map(|(id, outcome)| Some((format!("network {}", name(&id)), outcome.err()?)));
-        let mut problems: Vec<_> = down.chain(failed).collect();
+        let repairs = self.sandboxes().repair().await;
+
+        let mut problems = Vec::new();
+        for (id, outcome) in self.shared.ref_counts.outcomes() {
+            if let Err(error) = outcome {
+                problems.push((describe_network(assignments, &id), error.to_string()));
+            }
+        }
+        for repair in repairs {
+            if let Err(error) = repair.outcome {
+                problems.push((repair.resource, error.to_string()));
+            }
+        }
+
+        // Networks without a table have no kernel state to repair, but their parent may be
+        // unusable.
         let on_demand = self.shared.on_demand.lock().clone();
         for (id, network) in on_demand {
             if let Err(error) = self.check_on_demand(&network).await {
-                problems.push((format!("network {}", name(&id)), error.to_string()));
+                problems.push((describe_network(assignments, &id), error.to_string()));
             }
         }
         for network in self.sandboxes().networks() {
@@ -36,6 +38,7 @@ impl Networks {
                 problems.push((format!("network {}", network.name), error.to_string()));
             }
         }
+
         problems
     }
 
@@ -47,4 +50,9 @@ impl Networks {
     ) -> Result<T, NetworksError> {
         Ok(self.shared.net.run_in_sandbox(task_id, work).await?)
     }
+}
+
+fn describe_network(assignments: &Assignments, id: &str) -> String {
+    let name = assignments.networks.get(id).map_or(id, |network| &network.name);
+    format!("network {name}")
 }

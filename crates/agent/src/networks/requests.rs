@@ -27,7 +27,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const REUSED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until the task has served the connections that are open now, for at most `grace_period` or
-/// [`RESPONSE_TIMEOUT`], whichever is shorter.
+/// `RESPONSE_TIMEOUT`, whichever is shorter.
 pub async fn wait_until_served(
     networks: &Networks,
     engine: &Engine,
@@ -103,6 +103,7 @@ fn has_request(socket: &TcpSocket, is_runnable: bool) -> bool {
         // The task may have been preempted between two parts of a response.
         return activity.since_sent.min(activity.since_received) < RESPONSE_TIMEOUT;
     }
+    // The client sent data last, and recently.
     activity.since_received < activity.since_sent.min(REUSED_RESPONSE_TIMEOUT)
 }
 

@@ -11,14 +11,15 @@ impl Networks {
         let keys = match self.shared.net.set_mesh(&plan::wireguard_mesh(assignments)).await {
             Ok(keys) => keys,
             Err(error) => {
-                return tracing::warn!(%error, "failed to apply keys of encrypted networks");
+                tracing::warn!(%error, "failed to apply keys of encrypted networks");
+                return;
             }
         };
-        let key = |key: &swarm_overlay_net::TunnelKey| TunnelKey {
-            public_key: key.public.bytes().to_vec(),
-            epoch: key.epoch,
-        };
-        let keys: Vec<TunnelKey> = keys.iter().map(key).collect();
+
+        let keys: Vec<TunnelKey> = keys
+            .iter()
+            .map(|key| TunnelKey { public_key: key.public.bytes().to_vec(), epoch: key.epoch })
+            .collect();
         self.shared.tunnel_keys.send_if_modified(|current| {
             let differs = *current != keys;
             *current = keys;

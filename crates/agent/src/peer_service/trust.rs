@@ -6,7 +6,7 @@ use futures::{StreamExt, stream};
 use swarm_api::TrustMode;
 use swarm_engine::spec::Owner;
 use swarm_engine::{ContainerState, Engine, Phase};
-use swarm_image::{AdmissionOptions, PolicyViolation};
+use swarm_image::AdmissionOptions;
 use swarm_rpc::workload_violation::Kind;
 use swarm_rpc::{ListTrustViolationsResponse, WorkloadViolation};
 use tokio::sync::watch;
@@ -44,9 +44,13 @@ pub(super) async fn await_policy(
 pub(super) async fn list_violations(engine: &Engine) -> ListTrustViolationsResponse {
     let deadline = Instant::now() + CHECK_TIMEOUT;
     let mut containers = engine.list();
-    containers.retain(|c| c.owner() == Owner::User && c.phase == Phase::Running);
-    let checks: Vec<_> = containers.into_iter().map(|c| check(engine, c, deadline)).collect();
+    containers
+        .retain(|container| container.owner() == Owner::User && container.phase == Phase::Running);
+
+    let checks: Vec<_> =
+        containers.into_iter().map(|container| check(engine, container, deadline)).collect();
     let mut results = stream::iter(checks).buffer_unordered(MAX_CONCURRENT_CHECKS);
+
     let mut response = ListTrustViolationsResponse::default();
     while let Some(result) = results.next().await {
         match result {
@@ -67,15 +71,21 @@ async fn check(
 ) -> Option<Vec<WorkloadViolation>> {
     let options = AdmissionOptions::default();
     let found = timeout_at(deadline, engine.find_violations(&container, &options)).await;
-    let describe = |(image, violation): (String, PolicyViolation)| WorkloadViolation {
-        kind: Kind::Container.into(),
-        name: container.name.clone(),
-        node: String::new(),
-        image,
-        rule: violation.rule,
-        mode: if violation.is_enforced { TrustMode::Enforce } else { TrustMode::Warn }.into(),
-        problem: violation.problem,
-        message: violation.message,
-    };
-    Some(found.ok()?.ok()?.into_iter().map(describe).collect())
+    let Ok(Ok(found)) = found else { return None };
+
+    let mut violations = Vec::new();
+    for (image, violation) in found {
+        let mode = if violation.is_enforced { TrustMode::Enforce } else { TrustMode::Warn };
+        violations.push(WorkloadViolation {
+            kind: Kind::Container.into(),
+            name: container.name.clone(),
+            node: String::new(),
+            image,
+            rule: violation.rule,
+            mode: mode.into(),
+            problem: violation.problem,
+            message: violation.message,
+        });
+    }
+    Some(violations)
 }

@@ -32,7 +32,11 @@ impl ManagerPicker {
     /// addresses are stale if the managers have moved.
     pub fn next<'m>(&mut self, managers: &'m [String]) -> Option<&'m String> {
         self.last_attempt_at.retain(|manager, _| managers.contains(manager));
-        let (before, after) = managers.split_at(self.offset.checked_rem(managers.len())?);
+
+        // There is no offset in an empty list. `None`, for a manager that was never tried, sorts
+        // first.
+        let offset = self.offset.checked_rem(managers.len())?;
+        let (before, after) = managers.split_at(offset);
         after.iter().chain(before).min_by_key(|manager| self.last_attempt_at.get(*manager))
     }
 
@@ -47,9 +51,12 @@ impl ManagerPicker {
     /// Returns whether to try the next manager immediately after `status`: the connection failed, so the attempt cost
     /// the managers nothing, and another manager is not known to be unreachable.
     pub fn should_skip_backoff(&self, managers: &[String], status: &Status, now: Instant) -> bool {
-        let is_candidate =
-            |manager: &String| self.last_attempt_at.get(manager).is_none_or(|at| *at <= now);
-        status.source().is_some_and(request_id::was_never_sent) && managers.iter().any(is_candidate)
+        if !status.source().is_some_and(request_id::was_never_sent) {
+            return false;
+        }
+
+        // The penalty puts the attempt time of an unreachable manager in the future.
+        managers.iter().any(|manager| self.last_attempt_at.get(manager).is_none_or(|at| *at <= now))
     }
 }
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use swarm_api::{RejectedStatus, TaskState, TaskStatus, TaskStatusUpdate};
 use swarm_rpc::UpdateTaskStatusRequest;
 use swarm_rpc::dispatcher_client::DispatcherClient;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::{CALL_TIMEOUT, timeout_error};
+use super::{CALL_TIMEOUT, with_timeout};
 use crate::tasks::status_queue::StatusQueue;
 
 /// Delay before resending statuses that the managers could not store.
@@ -31,6 +31,7 @@ pub async fn report_statuses(
             }
             result => result,
         };
+
         match result {
             Ok(rejected) => {
                 batch.complete(rejected);
@@ -72,6 +73,7 @@ async fn send_individually(
             }
             result => result,
         };
+
         match result {
             Ok(rejections) => rejected.extend(rejections),
             Err(rejection) if is_permanent(&rejection) => rejected.push(RejectedStatus {
@@ -88,6 +90,7 @@ async fn send_individually(
 fn without_details(update: &TaskStatusUpdate, rejection: &str) -> TaskStatusUpdate {
     let status = update.status.clone().unwrap_or_default();
     let err = format!("the managers rejected the task status reported by the node: {rejection}");
+
     let mut minimal =
         TaskStatus { state: status.state, message: err.clone(), ..TaskStatus::default() };
     if status.state() > TaskState::Running {
@@ -104,8 +107,8 @@ async fn send(
 ) -> Result<Vec<RejectedStatus>, Status> {
     let request =
         UpdateTaskStatusRequest { session_id: session_id.to_owned(), updates: updates.to_vec() };
-    let response = timeout(CALL_TIMEOUT, client.update_task_status(request)).await;
-    Ok(response.map_err(|_| timeout_error(CALL_TIMEOUT))??.into_inner().rejected)
+    let response = with_timeout(CALL_TIMEOUT, client.update_task_status(request)).await?;
+    Ok(response.into_inner().rejected)
 }
 
 #[cfg(test)]

@@ -93,8 +93,10 @@ impl Executor for NodeExecutor {
             } else {
                 cached
             };
+
             let tunnel_keys = self.0.networks.tunnel_keys().borrow().clone();
             self.0.node_info.plugins.refresh().await;
+
             NodeDescription {
                 data_path_mtu: host.mtu,
                 tunnel_keys,
@@ -109,17 +111,18 @@ impl Executor for NodeExecutor {
     }
 
     fn controller(&self, task: &Task) -> Arc<dyn Controller> {
+        let host_ports = task.status.as_ref().map(|status| status.host_ports.clone());
+        let has_post_start = task.container().is_some_and(|spec| !spec.post_start.is_empty());
+
         Arc::new(ContainerController {
             node: self.0.clone(),
             task: task.clone(),
             create_lock: Arc::default(),
             networks: Mutex::new(desired_networks(task)),
-            host_ports: Mutex::new(
-                task.status.as_ref().map(|s| s.host_ports.clone()).unwrap_or_default(),
-            ),
+            host_ports: Mutex::new(host_ports.unwrap_or_default()),
             progress: watch::Sender::default(),
             awaiting_volumes: AtomicBool::default(),
-            post_start_pending: task.container().is_some_and(|c| !c.post_start.is_empty()).into(),
+            post_start_pending: has_post_start.into(),
             created_volumes: Mutex::default(),
         })
     }
@@ -144,12 +147,18 @@ struct ContainerController {
 impl Controller for ContainerController {
     fn prepare(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
-            let ports = self.task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
-            let spec = self.task.spec.as_ref();
-            spec.map_or(Ok(()), |spec| swarm_spec::runnable::check(spec, ports)).map_err(fatal)?;
+            if let Some(spec) = &self.task.spec {
+                swarm_spec::runnable::check(spec, self.endpoint_ports()).map_err(fatal)?;
+            }
+
             let images = self.fetch_images().await?;
             self.wait_for_volumes().await;
-            if self.waits_for_address() { Ok(()) } else { self.create_container(&images).await }
+
+            // The previous task still has the static address, so `start` creates the container.
+            if self.waits_for_address() {
+                return Ok(());
+            }
+            self.create_container(&images).await
         })
     }
 
@@ -168,7 +177,8 @@ impl Controller for ContainerController {
     ) -> BoxFuture<'a, Result<(), StepError>> {
         Box::pin(async move {
             *self.networks.lock() = networks.to_vec();
-            Ok(self.ensure_sandbox(false, None).await.map(drop)?)
+            self.ensure_sandbox(false, None).await?;
+            Ok(())
         })
     }
 
@@ -184,16 +194,15 @@ impl Controller for ContainerController {
             if self.is_creation_deferred() {
                 self.create_deferred().await?;
             }
-            let engine = &self.node.engine;
-            let container = self
-                .find_container()
-                .ok_or_else(|| fatal("the task's container no longer exists"))?;
+
+            let container = self.require_container()?;
             if container.phase == Phase::Created {
                 self.wait_for_volume_handover().await;
                 self.acquire_lease(&container).await?;
                 self.publish_ports().await?;
-                engine.start(&container.id).await?;
+                self.node.engine.start(&container.id).await?;
             }
+
             self.run_post_start(&container).await?;
             self.wait_until_ready(&container).await
         })
@@ -202,22 +211,23 @@ impl Controller for ContainerController {
     fn wait(&self) -> BoxFuture<'_, Result<Exit, StepError>> {
         Box::pin(async move {
             let engine = &self.node.engine;
-            let container = self
-                .find_container()
-                .ok_or_else(|| fatal("the task's container no longer exists"))?;
+            let container = self.require_container()?;
+
             let mut health = engine.subscribe_health(&container.id)?;
             let unhealthy = async {
                 // The sender was dropped, so the container can no longer become unhealthy.
-                if health.wait_for(|h| *h == HealthState::Unhealthy).await.is_err() {
+                if health.wait_for(|state| *state == HealthState::Unhealthy).await.is_err() {
                     std::future::pending::<()>().await;
                 }
             };
+
             // Capture the reason first, because health checks fail once the container is stopping.
             let reason = tokio::select! {
                 exit = engine.wait(&container.id) => return Ok(to_exit(&exit?)),
                 () = unhealthy => self.unhealthy_message(),
                 reason = self.joined_container_exit(&container) => reason,
             };
+
             self.stop(&container).await?;
             let mut exit = engine.wait(&container.id).await?;
             exit.error = Some(reason);
@@ -227,7 +237,7 @@ impl Controller for ContainerController {
 
     fn shutdown(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
-            drop(self.create_lock.lock().await);
+            self.wait_for_creation().await;
             let Some(container) = self.find_container() else { return Ok(()) };
             match container.phase {
                 Phase::Exited(_) => return Ok(()),
@@ -235,21 +245,9 @@ impl Controller for ContainerController {
                 Phase::Created => return self.stop(&container).await,
                 Phase::Running => {}
             }
-            let networks = self.networks();
-            if !networks.is_empty() {
-                let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
-                self.node.drain.wait(&Task { networks, ..self.task.clone() }, grace).await;
-                self.connections().wait_until_quiet().await;
-                let node = &self.node;
-                wait_until_served(
-                    &node.networks,
-                    &node.engine,
-                    &self.task.id,
-                    &container.id,
-                    grace,
-                )
-                .await;
-            }
+
+            self.drain(&container).await;
+
             self.stop(&container).await?;
             self.connections().wait_until_acked().await;
             Ok(())
@@ -258,7 +256,8 @@ impl Controller for ContainerController {
 
     fn remove(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
-            drop(self.create_lock.lock().await);
+            self.wait_for_creation().await;
+
             if let Some(container) = self.find_container() {
                 let remove = || self.node.engine.remove(&container.id, RemoveVolumes::Anonymous);
                 match self.node.remove_limit.run(remove).await {
@@ -273,20 +272,19 @@ impl Controller for ContainerController {
     fn status(&self) -> BoxFuture<'_, Option<ContainerStatus>> {
         Box::pin(async move {
             let container = self.find_container()?;
+            let spec = container.spec();
+            let userns = if spec.users.is_some() { Userns::Private } else { Userns::Host };
+            let exit_code = match &container.phase {
+                Phase::Exited(exit) => exit.code,
+                _ => 0,
+            };
+
             Some(ContainerStatus {
                 pid: container.pid.unwrap_or_default().into(),
-                exit_code: match &container.phase {
-                    Phase::Exited(exit) => exit.code,
-                    _ => 0,
-                },
-                hostname: container.spec().effective_hostname(&container.id).to_owned(),
-                userns: container
-                    .spec()
-                    .users
-                    .as_ref()
-                    .map_or(Userns::Host, |_| Userns::Private)
-                    .into(),
-                userns_fallback: container.spec().userns_fallback.clone(),
+                exit_code,
+                hostname: spec.effective_hostname(&container.id).to_owned(),
+                userns: userns.into(),
+                userns_fallback: spec.userns_fallback.clone(),
                 container_id: container.id,
             })
         })
@@ -306,7 +304,8 @@ impl Controller for ContainerController {
 
     fn pre_stop_error(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async move {
-            let error = self.node.engine.pre_stop_error(&self.find_container()?.id).await?;
+            let container = self.find_container()?;
+            let error = self.node.engine.pre_stop_error(&container.id).await?;
             Some(sanitize::escape_single_line(&error.to_string()).into_owned())
         })
     }
@@ -326,8 +325,7 @@ impl Controller for ContainerController {
 
 impl ContainerController {
     fn container_spec(&self) -> Result<&swarm_api::ContainerSpec, StepError> {
-        let spec = self.task.spec.as_ref().and_then(|s| s.container.as_ref());
-        spec.ok_or_else(|| fatal("the task has no container"))
+        self.task.container().ok_or_else(|| fatal("the task has no container"))
     }
 
     fn find_container(&self) -> Option<ContainerState> {
@@ -336,9 +334,39 @@ impl ContainerController {
         (container.owner() == Owner::Task).then_some(container)
     }
 
+    fn require_container(&self) -> Result<ContainerState, StepError> {
+        self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))
+    }
+
+    /// Waits for a creation that continues in the background after its step was canceled. Its
+    /// container would otherwise appear after the task has been stopped or removed.
+    async fn wait_for_creation(&self) {
+        drop(self.create_lock.lock().await);
+    }
+
+    /// Waits until no new connections arrive, and the requests that did arrive are served.
+    async fn drain(&self, container: &ContainerState) {
+        let networks = self.networks();
+        if networks.is_empty() {
+            return;
+        }
+
+        let node = &self.node;
+        let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
+        node.drain.wait(&Task { networks, ..self.task.clone() }, grace).await;
+        self.connections().wait_until_quiet().await;
+        wait_until_served(&node.networks, &node.engine, &self.task.id, &container.id, grace).await;
+    }
+
+    /// Returns the ports that the task's service publishes.
+    fn endpoint_ports(&self) -> &[PortConfig] {
+        self.task.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+    }
+
     /// Returns the task error for an unhealthy container, with Docker's phrase and the last health check failure.
     fn unhealthy_message(&self) -> String {
-        let failure = self.find_container().map(|c| c.health_failure).unwrap_or_default();
+        let failure =
+            self.find_container().map(|container| container.health_failure).unwrap_or_default();
         let separator = if failure.is_empty() { "" } else { ": " };
         format!("dockerexec: unhealthy container{separator}{failure}")
     }
@@ -350,7 +378,8 @@ impl ContainerController {
     /// Stops the container with its configured hooks, signal and grace period.
     async fn stop(&self, container: &ContainerState) -> Result<(), StepError> {
         // Boxed, because this large future would be part of `wait` for the lifetime of every task.
-        Ok(Box::pin(self.node.engine.stop(&container.id, None, None)).await.map(drop)?)
+        Box::pin(self.node.engine.stop(&container.id, None, None)).await?;
+        Ok(())
     }
 
     /// Builds an insufficient disk space error. Includes the hostname, because the error is displayed on other nodes.
@@ -368,8 +397,7 @@ impl ContainerController {
 
     /// Returns the networks named in the task spec, including `host`, `none` and `bridge`.
     fn network_targets(&self) -> impl Iterator<Item = &str> {
-        let targets = self.task.spec.as_ref().map(|s| s.networks.as_slice()).unwrap_or_default();
-        targets.iter().map(|t| t.target.as_str())
+        self.task.spec.iter().flat_map(|spec| &spec.networks).map(|network| network.target.as_str())
     }
 
     /// Creates or updates the task's sandbox. `resumed` means that a previous daemon created it.
@@ -391,6 +419,7 @@ impl ContainerController {
             dns: self.container_spec()?.dns.clone().unwrap_or_default(),
             resumed,
         };
+
         let sandbox = self.node.networks.ensure_sandbox(&self.task.id, spec).await;
         let sandbox = sandbox.map_err(|error| match error {
             NetworksError::Sandbox(SandboxError::Net(NetError::UserNamespace(_))) => {
@@ -398,6 +427,7 @@ impl ContainerController {
             }
             other => fatal(other).into(),
         })?;
+
         self.record_ports(&sandbox.host_ports);
         Ok(sandbox)
     }
@@ -408,6 +438,7 @@ impl ContainerController {
         if ports.is_empty() || !self.has_sandbox() {
             return Ok(());
         }
+
         let sandbox = self.node.networks.publish_ports(&self.task.id, &ports).await;
         self.record_ports(&sandbox.map_err(fatal)?.host_ports);
         Ok(())
@@ -426,15 +457,18 @@ impl ContainerController {
         self.networks.lock().clone()
     }
 
+    /// Returns the task's network IDs, each with its address unless this node allocates it.
     fn attachments(&self) -> Result<Vec<(String, Option<Ipv4Addr>)>, StepError> {
-        self.networks()
-            .iter()
-            .map(|n| match n.address.parse() {
-                Ok(address) => Ok((n.network_id.clone(), Some(address))),
-                Err(_) if n.address.is_empty() => Ok((n.network_id.clone(), None)),
-                Err(_) => Err(fatal(format!("invalid address \"{}\"", n.address))),
-            })
-            .collect()
+        let mut attachments = Vec::new();
+        for NetworkAttachment { network_id, address, .. } in self.networks() {
+            let parsed = match address.parse() {
+                Ok(parsed) => Some(parsed),
+                Err(_) if address.is_empty() => None,
+                Err(_) => return Err(fatal(format!("invalid address \"{address}\""))),
+            };
+            attachments.push((network_id, parsed));
+        }
+        Ok(attachments)
     }
 
     /// Returns the kind of address that the task needs on the `bridge` network. A task without networks uses the bridge
@@ -443,8 +477,13 @@ impl ContainerController {
         if self.network_targets().any(|target| target == DEFAULT_NETWORK_NAME) {
             return Some(AddressRequest::Dynamic);
         }
-        (self.first_network_target() != "none" && self.networks().iter().all(|n| n.dynamic))
-            .then_some(AddressRequest::Isolated)
+        if self.first_network_target() == "none" {
+            return None;
+        }
+
+        // Networks that were connected to the running task do not take the place of the bridge.
+        let has_spec_network = self.networks().iter().any(|network| !network.dynamic);
+        if has_spec_network { None } else { Some(AddressRequest::Isolated) }
     }
 
     /// Returns the target port and published address of each PROXY protocol port. The node that accepted the connection
@@ -452,26 +491,27 @@ impl ContainerController {
     fn proxy_protocol_ports(&self) -> Vec<(u16, SocketAddrV4)> {
         let node_address =
             self.node.node_info.data_path_addr.parse().unwrap_or(Ipv4Addr::UNSPECIFIED);
-        let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
-        let proxied = ports.iter().filter(|port| port.proxy).filter_map(|port| {
+
+        let mut ports = Vec::new();
+        for port in self.endpoint_ports().iter().filter(|port| port.proxy) {
+            let Ok(published) = u16::try_from(port.published) else { continue };
+            let Ok(target) = u16::try_from(port.target) else { continue };
             let address = port.host_ip.parse().unwrap_or(node_address);
-            let published = SocketAddrV4::new(address, u16::try_from(port.published).ok()?);
-            Some((u16::try_from(port.target).ok()?, published))
-        });
-        proxied.collect()
+            ports.push((target, SocketAddrV4::new(address, published)));
+        }
+        ports
     }
 
     fn requested_host_ports(&self) -> Vec<HostPort> {
-        let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
-        ports
+        self.endpoint_ports()
             .iter()
-            .filter(|p| p.mode() == PublishMode::Host && p.target != 0)
-            .filter_map(|p| {
+            .filter(|port| port.mode() == PublishMode::Host && port.target != 0)
+            .filter_map(|port| {
                 Some(HostPort {
-                    host_ip: p.host_ip.parse::<IpAddr>().ok(),
-                    published: u16::try_from(p.published).ok()?,
-                    target: u16::try_from(p.target).ok()?,
-                    protocol: plan::to_net_protocol(p.protocol()),
+                    host_ip: port.host_ip.parse::<IpAddr>().ok(),
+                    published: u16::try_from(port.published).ok()?,
+                    target: u16::try_from(port.target).ok()?,
+                    protocol: plan::to_net_protocol(port.protocol()),
                 })
             })
             .collect()
@@ -480,14 +520,15 @@ impl ContainerController {
 
 fn bound_port(port: &HostPort) -> PortConfig {
     use swarm_overlay_net::Protocol as Net;
+    let protocol = match port.protocol {
+        Net::Tcp => swarm_api::Protocol::Tcp,
+        Net::Udp => swarm_api::Protocol::Udp,
+        Net::Sctp => swarm_api::Protocol::Sctp,
+    };
+
     PortConfig {
         name: String::new(),
-        protocol: match port.protocol {
-            Net::Tcp => swarm_api::Protocol::Tcp,
-            Net::Udp => swarm_api::Protocol::Udp,
-            Net::Sctp => swarm_api::Protocol::Sctp,
-        }
-        .into(),
+        protocol: protocol.into(),
         target: port.target.into(),
         published: port.published.into(),
         mode: PublishMode::Host.into(),
@@ -498,8 +539,11 @@ fn bound_port(port: &HostPort) -> PortConfig {
 }
 
 fn to_exit(status: &swarm_engine::ExitStatus) -> Exit {
-    let out_of_memory = || status.oom_killed.then(|| "out of memory".to_owned());
-    let detail = status.error.clone().or_else(out_of_memory);
+    let detail = match &status.error {
+        Some(error) => Some(error.clone()),
+        None if status.oom_killed => Some("out of memory".to_owned()),
+        None => None,
+    };
     Exit { code: status.code, detail, node_restarted: status.node_restarted }
 }
 

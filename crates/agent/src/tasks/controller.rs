@@ -23,8 +23,11 @@ impl std::fmt::Display for Exit {
     /// Formats the exit as a task error, matching Docker's format.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "task: non-zero exit ({})", self.code)?;
-        let restarted = self.node_restarted.then_some("the node was restarted");
-        self.detail.as_deref().or(restarted).map_or(Ok(()), |detail| write!(f, ": {detail}"))
+        match &self.detail {
+            Some(detail) => write!(f, ": {detail}"),
+            None if self.node_restarted => f.write_str(": the node was restarted"),
+            None => Ok(()),
+        }
     }
 }
 
@@ -97,6 +100,7 @@ pub trait Controller: Send + Sync + 'static {
 
 /// Creates controllers and describes the node.
 pub trait Executor: Send + Sync + 'static {
+    /// Returns the node's description for the managers, without its TLS information.
     fn describe(&self) -> BoxFuture<'_, NodeDescription>;
     /// Returns a controller for `task`. The container may or may not exist yet.
     fn controller(&self, task: &Task) -> Arc<dyn Controller>;

@@ -24,7 +24,8 @@ impl Lease {
 
     /// Returns the remaining time, or `None` if the lease has expired.
     pub fn remaining(&self) -> Option<Duration> {
-        let remaining = (*self.0.borrow())?.saturating_duration_since(Instant::now());
+        let expiry = (*self.0.borrow())?;
+        let remaining = expiry.saturating_duration_since(Instant::now());
         (!remaining.is_zero()).then_some(remaining)
     }
 
@@ -36,6 +37,7 @@ impl Lease {
                 changed = self.0.changed() => if changed.is_err() { return },
             }
             self.0.borrow_and_update();
+
             for container in engine.list().into_iter().filter(is_running_singleton) {
                 // Renew concurrently, so that a hung shim does not cause other leases to expire.
                 tokio::spawn(self.clone().renew(engine.clone(), container));

@@ -32,6 +32,7 @@ impl ConcurrencyLimit {
         if let Ok(output) = timeout(MAX_HOLD, &mut running).await {
             return output;
         }
+
         drop(permit);
         running.await
     }

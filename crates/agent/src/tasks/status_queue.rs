@@ -47,6 +47,7 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// Returns the statuses to send, at most one per task.
     pub fn updates(&self) -> &[TaskStatusUpdate] {
         &self.updates
     }
@@ -54,11 +55,13 @@ impl Batch {
     /// Marks the batch as delivered. The statuses in `rejected` are recorded and not retried.
     pub fn complete(mut self, rejected: Vec<RejectedStatus>) {
         self.status_queue.mark_delivered(&self.updates);
+
         let mut problems = self.status_queue.shared.problems.lock();
         problems.failing = None;
         for update in self.updates.drain(..) {
             problems.rejected.remove(&update.task_id);
         }
+
         for RejectedStatus { task_id, reason } in rejected {
             tracing::warn!(task = %task_id, %reason, "managers rejected task status");
             problems.rejected.insert(task_id, reason);
@@ -100,12 +103,17 @@ pub struct DeliveryProblems {
 }
 
 impl StatusQueue {
+    /// Creates an empty queue that writes each status to `store`.
     pub fn new(store: TaskStore) -> Self {
-        let (tasks, pending, problems) = (Mutex::default(), Mutex::default(), Mutex::default());
-        let changes = broadcast::Sender::new(CHANGE_BUFFER_SIZE);
-        let (undelivered, status_available) = (watch::Sender::default(), Notify::new());
-        let shared =
-            Shared { tasks, pending, undelivered, changes, status_available, store, problems };
+        let shared = Shared {
+            tasks: Mutex::default(),
+            pending: Mutex::default(),
+            undelivered: watch::Sender::default(),
+            changes: broadcast::Sender::new(CHANGE_BUFFER_SIZE),
+            status_available: Notify::new(),
+            store,
+            problems: Mutex::default(),
+        };
         Self { shared: Arc::new(shared) }
     }
 
@@ -113,7 +121,9 @@ impl StatusQueue {
     pub fn record(&self, task: &Task, status: TaskStatus) {
         let current = Arc::new(Task { status: Some(status), ..task.clone() });
         let previous = self.shared.tasks.lock().insert(task.id.clone(), current.clone());
-        if let Some(previous) = previous.filter(|previous| previous.state() != current.state()) {
+        if let Some(previous) = previous
+            && previous.state() != current.state()
+        {
             // There are usually no subscribers.
             let _ = self.shared.changes.send(StatusChange { previous, current });
         }
@@ -124,6 +134,7 @@ impl StatusQueue {
         status.truncate_messages();
         self.shared.store.save(task, &status);
         self.record(task, status.clone());
+
         let mut pending = self.shared.pending.lock();
         pending.insert(task.id.clone(), status);
         self.shared.undelivered.send_modify(|ids| {
@@ -136,6 +147,7 @@ impl StatusQueue {
     pub fn remove(&self, task_id: &str) {
         self.shared.store.remove(task_id);
         self.shared.tasks.lock().remove(task_id);
+        // Wake `wait_terminated` and `wait_for_burst`.
         self.shared.undelivered.send_modify(|_| {});
     }
 
@@ -148,18 +160,23 @@ impl StatusQueue {
     /// Waits until a task has terminated or does not exist on this node.
     pub async fn wait_terminated(&self, task_id: &str) {
         let mut changes = self.shared.undelivered.subscribe();
-        let is_live = || self.shared.tasks.lock().get(task_id).is_some_and(|t| !t.is_terminal());
-        while is_live() && changes.changed().await.is_ok() {}
+        while self.is_live(task_id) && changes.changed().await.is_ok() {}
     }
 
-    /// Waits for [`BURST_INTERVAL`] or until no task is being prepared. The tasks of a burst then share a few
-    /// commits, and the last one is reported without delay.
+    fn is_live(&self, task_id: &str) -> bool {
+        self.shared.tasks.lock().get(task_id).is_some_and(|task| !task.is_terminal())
+    }
+
+    /// Waits for `BURST_INTERVAL` or until no task is being prepared. The tasks of a burst then
+    /// share a few commits, and the last one is reported without delay.
     pub async fn wait_for_burst(&self) {
         let mut changes = self.shared.undelivered.subscribe();
-        let is_preparing = |task: &Arc<Task>| task.state() == TaskState::Preparing;
-        let is_busy = || self.shared.tasks.lock().values().any(is_preparing);
-        let settled = async { while is_busy() && changes.changed().await.is_ok() {} };
+        let settled = async { while self.is_preparing_any() && changes.changed().await.is_ok() {} };
         let _ = timeout(BURST_INTERVAL, settled).await;
+    }
+
+    fn is_preparing_any(&self) -> bool {
+        self.shared.tasks.lock().values().any(|task| task.state() == TaskState::Preparing)
     }
 
     /// Returns this node's tasks with their latest status.
@@ -191,7 +208,10 @@ impl StatusQueue {
     /// Records a failed call.
     pub fn record_failure(&self, reason: &str) {
         let mut problems = self.shared.problems.lock();
-        let since = problems.failing.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+        let since = match problems.failing {
+            Some((since, _)) => since,
+            None => Instant::now(),
+        };
         problems.failing = Some((since, reason.to_owned()));
     }
 
@@ -218,7 +238,9 @@ impl StatusQueue {
 
     fn pop_updates(&self) -> Vec<TaskStatusUpdate> {
         let mut pending = self.shared.pending.lock();
-        let (mut updates, mut bytes) = (Vec::new(), 0);
+        let mut updates = Vec::new();
+        let mut bytes = 0;
+
         while let Some(next) = pending.first_entry() {
             bytes += next.get().encoded_len();
             if !updates.is_empty() && (updates.len() == MAX_BATCH_LEN || bytes > MAX_BATCH_BYTES) {
@@ -227,6 +249,7 @@ impl StatusQueue {
             let (task_id, status) = next.remove_entry();
             updates.push(TaskStatusUpdate { task_id, status: Some(status) });
         }
+
         updates
     }
 }

@@ -60,6 +60,7 @@ impl TaskStore {
             queue: Mutex::default(),
             changed: Condvar::new(),
         });
+
         let worker = shared.clone();
         let thread =
             thread::Builder::new().name("task-store".into()).spawn(move || worker.run_writer())?;
@@ -81,14 +82,18 @@ impl TaskStore {
     /// treat its task as lost. Performs blocking I/O.
     pub fn load_tasks(&self) -> io::Result<Vec<Task>> {
         self.flush();
+
         let mut tasks = Vec::new();
         for entry in fs::read_dir(&self.writer.shared.dir)? {
             let entry = entry?;
             let path = entry.path();
             // Skip special files, which could block on read.
-            if path.extension().is_none_or(|e| e != "task") || !entry.file_type()?.is_file() {
+            if path.extension().is_none_or(|extension| extension != "task")
+                || !entry.file_type()?.is_file()
+            {
                 continue;
             }
+
             match read_record(&path) {
                 Ok(task) => tasks.push(task),
                 Err(error) => {
@@ -131,6 +136,7 @@ impl Shared {
                 queue.writing = true;
                 let remaining = MutexGuard::unlocked(&mut queue, || self.write_changes(changes));
                 queue.writing = false;
+
                 if !remaining.is_empty() && !queue.closed {
                     self.wait_for_space(&mut queue, remaining);
                 }
@@ -150,9 +156,11 @@ impl Shared {
             // Do not overwrite a newer change to the same record.
             queue.changes.entry(task_id).or_insert(change);
         }
+
         let should_wait = |queue: &mut Queue| {
-            let is_write = |change: &RecordChange| matches!(change, RecordChange::Write(_));
-            !queue.closed && queue.changes.values().all(is_write)
+            let has_deletion =
+                queue.changes.values().any(|change| matches!(change, RecordChange::Delete));
+            !queue.closed && !has_deletion
         };
         self.changed.wait_while_for(queue, should_wait, DISK_FULL_RETRY_DELAY);
     }
@@ -173,10 +181,10 @@ impl Shared {
                 }
                 Ok(()) => true,
             });
+
         if let Some(error) = disk_full {
-            let (dir, tasks) = (self.dir.display(), remaining.len());
             tracing::warn!(
-                %dir, tasks, %error,
+                dir = %self.dir.display(), tasks = remaining.len(), %error,
                 "failed to write task records; waiting for disk space"
             );
         }
@@ -200,8 +208,14 @@ impl Shared {
 fn write_each(changes: Changes, mut write: impl FnMut(&str, &RecordChange) -> bool) -> Changes {
     let (deletions, writes): (Changes, Changes) =
         changes.into_iter().partition(|(_, change)| matches!(change, RecordChange::Delete));
-    let all = deletions.into_iter().chain(writes);
-    all.filter(|(task_id, change)| !write(task_id, change)).collect()
+
+    let mut remaining = Changes::new();
+    for (task_id, change) in deletions.into_iter().chain(writes) {
+        if !write(&task_id, &change) {
+            remaining.insert(task_id, change);
+        }
+    }
+    remaining
 }
 
 /// Reads a task record. The file name must match the task ID.

@@ -75,9 +75,10 @@ impl TaskActor {
         let status = task.status.clone().unwrap_or_default();
         let networks = desired_networks(&task);
         // A previous daemon may have been interrupted while attaching additional networks.
-        let is_attached =
-            status.connected_networks.is_empty() && task.networks.iter().all(|n| !n.dynamic);
+        let is_attached = status.connected_networks.is_empty()
+            && task.networks.iter().all(|network| !network.dynamic);
         let progress = controller.progress();
+
         Self {
             task,
             status,
@@ -102,11 +103,13 @@ impl TaskActor {
     /// container keeps running.
     pub async fn run(mut self) -> bool {
         self.resume().await;
+
         loop {
             if self.apply_latest_command() {
                 self.remove().await;
                 return true;
             }
+
             match next_step(self.status.state(), self.task.desired_state()) {
                 // A new task is left unchanged. If it ended, managers that missed the shutdown would replace it in a loop.
                 Step::Accept if self.gate.has_begun() => self.idle().await,
@@ -118,6 +121,7 @@ impl TaskActor {
                 Step::Shutdown => self.shutdown().await,
                 Step::Idle => self.idle().await,
             }
+
             if self.cancel.is_cancelled() || self.commands.has_changed().is_err() {
                 if self.report_at.is_some() {
                     self.report();
@@ -151,6 +155,7 @@ impl TaskActor {
         let was_running = self.status.state() == TaskState::Running;
         self.status.stopping = true;
         self.report();
+
         let stop = async {
             // The drain covers only the changes that the managers have already stored.
             let delivered = self.status_queue.wait_delivered(&self.task.id);
@@ -172,6 +177,7 @@ impl TaskActor {
         if std::mem::take(&mut self.status.stopping) {
             self.report();
         }
+
         let result = match self.status.state() {
             TaskState::Ready | TaskState::Starting | TaskState::Running => {
                 self.controller.resume().await
@@ -179,6 +185,7 @@ impl TaskActor {
             state if state > TaskState::Running => self.controller.release_networks().await,
             _ => return,
         };
+
         if let Err(error) = result {
             tracing::warn!(
                 task = %self.task.id, %error,
@@ -213,8 +220,9 @@ impl TaskActor {
 
     async fn prepare(&mut self) {
         self.transition(TaskState::Preparing, "preparing").await;
+
         let controller = self.controller.clone();
-        match self.run_with_retries(move || prepare_once(controller.clone())).await {
+        match self.run_with_retries(|| controller.prepare()).await {
             Some(Ok(())) => self.transition(TaskState::Ready, "prepared").await,
             Some(Err(error)) => {
                 // A previous daemon may have started the container without storing the transient states.
@@ -227,8 +235,9 @@ impl TaskActor {
 
     async fn start(&mut self) {
         self.transition(TaskState::Starting, "starting").await;
+
         let controller = self.controller.clone();
-        match self.run_with_retries(move || start_once(controller.clone())).await {
+        match self.run_with_retries(|| controller.start()).await {
             Some(Ok(())) => self.transition(TaskState::Running, STARTED_MESSAGE).await,
             Some(Err(error)) => {
                 self.stop_container().await;
@@ -242,6 +251,7 @@ impl TaskActor {
     async fn wait(&mut self) {
         let controller = self.controller.clone();
         let mut wait = std::pin::pin!(controller.wait());
+
         let result = loop {
             let networks = self.networks_to_attach();
             let next = async {
@@ -258,6 +268,7 @@ impl TaskActor {
                 None => {}
             }
         };
+
         match result {
             Ok(exit) => self.handle_exit(exit).await,
             Err(error) => self.fail(error.to_string()).await,
@@ -268,6 +279,7 @@ impl TaskActor {
         if self.is_successful_exit(&exit) {
             return self.transition(TaskState::Complete, "finished").await;
         }
+
         if exit.node_restarted {
             self.status.set_termination_reason(TerminationReason::NodeRestarted);
         }
@@ -286,18 +298,24 @@ impl TaskActor {
     /// Returns the desired networks, or `None` if the container is already attached to them.
     fn networks_to_attach(&mut self) -> Option<Vec<NetworkAttachment>> {
         if self.networks_changed() {
-            (self.networks, self.is_attached) = (desired_networks(&self.task), false);
+            self.networks = desired_networks(&self.task);
+            self.is_attached = false;
         }
-        (!self.is_attached).then(|| self.networks.clone())
+        if self.is_attached { None } else { Some(self.networks.clone()) }
     }
 
     async fn handle_attach_result(&mut self, result: Result<(), StepError>) {
         if let Err(error) = result {
             return self.set_message(&error.to_string()).await;
         }
+
         self.is_attached = true;
-        let connected = self.networks.iter().filter(|n| n.dynamic);
-        self.status.connected_networks = connected.map(|n| n.network_id.clone()).collect();
+        self.status.connected_networks = self
+            .networks
+            .iter()
+            .filter(|network| network.dynamic)
+            .map(|network| network.network_id.clone())
+            .collect();
         STARTED_MESSAGE.clone_into(&mut self.status.message);
         self.report();
     }
@@ -308,9 +326,8 @@ impl TaskActor {
     }
 
     async fn shutdown(&mut self) {
-        let (controller, cancel) = (self.controller.clone(), self.cancel.clone());
         // A stopping daemon does not wait for the grace period. The next daemon completes the shutdown.
-        match cancel.run_until_cancelled(controller.shutdown()).await {
+        match self.cancel.run_until_cancelled(self.controller.shutdown()).await {
             Some(Ok(())) => self.transition(TaskState::Shutdown, "shutdown").await,
             Some(Err(error)) => self.fail(error.to_string()).await,
             None => {}
@@ -349,13 +366,19 @@ impl TaskActor {
                 other => return Some(other),
             }
         }
+
+        // The status message holds the last transient error.
         Some(Err(StepError::Fatal(self.status.message.clone())))
     }
 
     /// Awaits `future`. Returns `None` if a command supersedes it or the daemon stops.
     async fn unless_interrupted<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
-        let (cancel, gate, id) = (self.cancel.clone(), self.gate.clone(), self.task.id.clone());
+        // Cloned, because the other branches borrow `self` mutably.
+        let cancel = self.cancel.clone();
+        let gate = self.gate.clone();
+        let id = self.task.id.clone();
         tokio::pin!(future);
+
         loop {
             let report_at = self.report_at;
             let report_due = async move {
@@ -364,24 +387,13 @@ impl TaskActor {
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 result = &mut future => return Some(result),
                 () = report_due => self.report(),
                 () = cancel.cancelled() => return None,
                 () = gate.wait_released(&id) => return None,
-                Ok(()) = self.progress.changed() => {
-                    let message = self.progress.borrow_and_update().clone();
-                    if matches!(self.status.state(), TaskState::Preparing | TaskState::Starting) {
-                        // The flags change only together with the message.
-                        self.status.post_start_pending &= self.controller.is_post_start_pending();
-                        self.status.awaiting_volumes = self.controller.is_awaiting_volumes();
-                        // A task with a static address may create its container while starting.
-                        if self.status.state() == TaskState::Starting {
-                            self.status.container = self.controller.status().await;
-                        }
-                        self.set_message(&message).await;
-                    }
-                }
+                Ok(()) = self.progress.changed() => self.report_progress().await,
                 changed = self.commands.changed() => {
                     let removed = changed.is_err() || self.apply_latest_command();
                     let is_stopping = removed || self.task.desired_state() >= TaskState::Shutdown;
@@ -393,6 +405,24 @@ impl TaskActor {
                 }
             }
         }
+    }
+
+    /// Copies the controller's latest progress to the status of a task that is not running yet.
+    async fn report_progress(&mut self) {
+        let message = self.progress.borrow_and_update().clone();
+        if !matches!(self.status.state(), TaskState::Preparing | TaskState::Starting) {
+            return;
+        }
+
+        // The flags change only together with the message, so `set_message` reports them too.
+        self.status.post_start_pending &= self.controller.is_post_start_pending();
+        self.status.awaiting_volumes = self.controller.is_awaiting_volumes();
+
+        // A task with a static address may create its container while starting.
+        if self.status.state() == TaskState::Starting {
+            self.status.container = self.controller.status().await;
+        }
+        self.set_message(&message).await;
     }
 
     /// Updates the status message without changing the state.
@@ -408,6 +438,7 @@ impl TaskActor {
         if self.gate.has_begun() {
             return self.transition(TaskState::Shutdown, HOST_SHUTDOWN_MESSAGE).await;
         }
+
         let state = failure_state(self.status.state());
         self.status.err = error.clone();
         self.transition(state, &error).await;
@@ -418,10 +449,12 @@ impl TaskActor {
         if state <= self.status.state() {
             return;
         }
+
         self.status.set_state(state);
         message.clone_into(&mut self.status.message);
         self.status.post_start_pending =
             state == TaskState::Starting && self.controller.is_post_start_pending();
+
         // A failed pre-stop hook does not prevent the stop, so it does not affect the state.
         if state > TaskState::Running
             && let Some(error) = self.controller.pre_stop_error().await
@@ -429,17 +462,17 @@ impl TaskActor {
             let separator = if self.status.err.is_empty() { "" } else { "; " };
             self.status.err = format!("{}{separator}{error}", self.status.err);
         }
+
         self.status.timestamp = Some(timestamp(SystemTime::now()));
-        (self.status.awaiting_volumes, self.status.stopping) = (false, false);
+        self.status.awaiting_volumes = false;
+        self.status.stopping = false;
         if self.status.created_volumes.is_empty() {
             self.status.created_volumes = self.controller.created_volumes();
         }
         if state >= TaskState::Ready {
-            self.status.container = self.controller.status().await.or(self.status.container.take());
-            self.status.host_ports = self.controller.host_ports().await;
-            let allocated = self.controller.allocated_addresses().into_iter();
-            self.status.allocated_addresses.extend(allocated.map(|(id, ip)| (id, ip.to_string())));
+            self.refresh_container_status().await;
         }
+
         if state > TaskState::Running
             && let Err(error) = self.controller.release_networks().await
         {
@@ -448,6 +481,7 @@ impl TaskActor {
                 "failed to release networks of terminated task"
             );
         }
+
         if is_transient(&self.task, state) {
             self.status_queue.record(&self.task, self.status.clone());
             self.report_at.get_or_insert_with(|| Instant::now() + TRANSIENT_REPORT_DELAY);
@@ -456,19 +490,23 @@ impl TaskActor {
         }
     }
 
+    /// Copies the container's status, ports and addresses. The last known container status is kept
+    /// if the container no longer exists.
+    async fn refresh_container_status(&mut self) {
+        if let Some(container) = self.controller.status().await {
+            self.status.container = Some(container);
+        }
+        self.status.host_ports = self.controller.host_ports().await;
+        for (network_id, address) in self.controller.allocated_addresses() {
+            self.status.allocated_addresses.insert(network_id, address.to_string());
+        }
+    }
+
     /// Stores the status and queues it for the managers.
     fn report(&mut self) {
         self.report_at = None;
         self.status_queue.push(&self.task, self.status.clone());
     }
-}
-
-async fn prepare_once(controller: Arc<dyn Controller>) -> Result<(), StepError> {
-    controller.prepare().await
-}
-
-async fn start_once(controller: Arc<dyn Controller>) -> Result<(), StepError> {
-    controller.start().await
 }
 
 /// Attaches the container to `networks`. Sleeps before returning an error, so that the caller can retry immediately.

@@ -52,6 +52,7 @@ impl Worker {
             gate,
             cancel,
         };
+
         for task in tasks {
             // The managers may not have received the last status.
             worker.status_queue.push(&task, task.status.clone().unwrap_or_default());
@@ -73,6 +74,7 @@ impl Worker {
                 Some(result) = self.actors.join_next() => self.handle_actor_exit(result),
             }
         }
+
         while self.actors.join_next().await.is_some() {}
     }
 
@@ -86,10 +88,13 @@ impl Worker {
                 None => self.spawn(Task::clone(task)),
             }
         }
+
         for (id, commands) in &self.commands {
             if !assignments.tasks.contains_key(id) {
                 commands.send_if_modified(|command| {
-                    !matches!(std::mem::replace(command, TaskCommand::Remove), TaskCommand::Remove)
+                    let is_new = !matches!(command, TaskCommand::Remove);
+                    *command = TaskCommand::Remove;
+                    is_new
                 });
             }
         }
@@ -99,6 +104,7 @@ impl Worker {
         let id = task.id.clone();
         let (commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task.clone())));
         self.commands.insert(id.clone(), commands);
+
         let actor = TaskActor::new(
             task.clone(),
             self.executor.controller(&task),
@@ -126,17 +132,11 @@ impl Worker {
 
 /// Updates the command if the task's desired state or networks have changed. Returns whether it was updated.
 fn update_command(command: &mut TaskCommand, task: &Task) -> bool {
-    match command {
-        TaskCommand::Run(current)
-            if (current.desired_state, &current.networks)
-                == (task.desired_state, &task.networks) =>
-        {
-            false
-        }
-        TaskCommand::Run(current) => {
-            **current = task.clone();
-            true
-        }
-        TaskCommand::Remove => false,
+    let TaskCommand::Run(current) = command else { return false };
+    if current.desired_state == task.desired_state && current.networks == task.networks {
+        return false;
     }
+
+    **current = task.clone();
+    true
 }

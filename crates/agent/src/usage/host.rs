@@ -37,19 +37,24 @@ pub struct HostUsage {
 impl HostUsage {
     /// Reads the usage of the host and of the filesystem that contains `dir`. Performs blocking I/O.
     pub fn read(dir: &Path) -> Self {
-        let read_file = |path| std::fs::read_to_string(path).unwrap_or_default();
-        let meminfo = read_file("/proc/meminfo");
+        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let memory_total = meminfo_bytes(&meminfo, "MemTotal:");
+
         let space = DiskSpace::measure(dir).ok();
         let disk_total = space.as_ref().map_or(0, |space| space.total_bytes);
+
         // The main thread is always in the host network namespace.
         let interfaces = read_traffic(std::process::id().cast_signed());
-        let external = interfaces.iter().filter(|(name, _)| is_external(name));
-        let (rx_bytes, tx_bytes) = external.fold((0, 0), |(received, sent), (_, traffic)| {
-            (received + traffic.received.bytes, sent + traffic.sent.bytes)
-        });
+        let mut rx_bytes = 0;
+        let mut tx_bytes = 0;
+        for (_, traffic) in interfaces.iter().filter(|(name, _)| is_external(name)) {
+            rx_bytes += traffic.received.bytes;
+            tx_bytes += traffic.sent.bytes;
+        }
+
+        let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
         Self {
-            cpu_time: parse_busy_time(&read_file("/proc/stat")),
+            cpu_time: parse_busy_time(&stat),
             memory_used: memory_total.saturating_sub(meminfo_bytes(&meminfo, "MemAvailable:")),
             memory_total,
             rx_bytes,

@@ -8,11 +8,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use swarm_api::{BackupConsistency, BackupRetention, VolumeStage};
 use swarm_engine::volume::ScratchDir;
-use swarm_engine::{ContainerState, ExecResult, ExecSpec, MountKind};
+use swarm_engine::{ContainerState, EngineError, ExecResult, ExecSpec, MountKind};
 use swarm_volume::job::{Job, JobError, Repository, Retention};
 use swarm_volume::worker::Worker;
 use tokio::time::timeout;
 
+use super::context::RepositoryAccess;
 use super::operation::{Operation, failure};
 use super::plan::current_copy;
 use super::repository::to_backup;
@@ -26,12 +27,33 @@ const OUTPUT_TAIL_LEN: usize = 400;
 /// Maximum time for which containers are paused.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Failure of the `before` command. `output` is the end of its output, as a single line.
+#[derive(Debug, thiserror::Error)]
+enum DumpError {
+    #[error("{}", .0.short_message())]
+    Exec(Box<EngineError>),
+    #[error("timed out after {DUMP_TIMEOUT:?}{}", as_suffix(output))]
+    TimedOut { output: String },
+    #[error("exit code {code}{}", as_suffix(output))]
+    Failed { code: i32, output: String },
+}
+
+fn as_suffix(output: &str) -> String {
+    if output.is_empty() { String::new() } else { format!(": {output}") }
+}
+
+/// Failure to apply the retention policy. It does not fail the backup.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to delete old backups: {0}")]
+struct PruneError(#[from] JobError);
+
 /// Backs up the current copy and applies the retention policy. If the tasks were stopped, returns the pruning instead, so
 /// that it does not delay their restart.
 pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>, JobError> {
     let source = operation.current_data_dir().await?;
     let (repository, mut access) = operation.open_repository().await?;
     operation.run_step(&Job::Prepare { repository: repository.clone() }).await?;
+
     let (consistency, clone) = make_consistent(operation, &source).await?;
     let job = Job::Backup {
         repository: repository.clone(),
@@ -41,27 +63,36 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
     };
     operation.report_backup(to_backup(operation.run_job(&job).await?));
     drop(clone);
-    let (previous_error, mut follow_up) = (access.prune_error.take(), None);
+
+    let previous_error = access.prune_error.take();
+    let mut follow_up = None;
     if let Some(retention) = &operation.spec.retention {
         let prune = prune(operation, repository, retention);
         if operation.is_finalizing() {
             // The operation ends before the pruning does, so the next backup reports the error.
             operation.report_warning(&previous_error.unwrap_or_default());
             let volume = operation.name().to_owned();
-            let record = move |result: Result<(), String>| {
-                if let Err(error) = &result {
-                    tracing::warn!(volume, error, "failed to prune backups");
-                }
-                let mut access = access;
-                *access.prune_error = result.err();
-            };
-            follow_up = Some(prune.map(record).boxed());
+            follow_up = Some(prune_after_operation(prune, volume, access).boxed());
         } else if let Err(error) = prune.await {
-            operation.report_warning(&error);
+            operation.report_warning(&error.to_string());
         }
     }
+
     operation.report_stage(VolumeStage::Finished);
     Ok(follow_up)
+}
+
+/// Holds the repository until `prune` ends, and leaves its error for the next backup to report.
+async fn prune_after_operation(
+    prune: impl Future<Output = Result<(), PruneError>>,
+    volume: String,
+    mut access: RepositoryAccess,
+) {
+    let error = prune.await.err().map(|error| error.to_string());
+    if let Some(error) = &error {
+        tracing::warn!(volume, error, "failed to prune backups");
+    }
+    *access.prune_error = error;
 }
 
 /// Returns the method that was applied, and the clone to back up in place of the volume if there is one.
@@ -85,6 +116,7 @@ async fn make_consistent(
             return Ok((BackupConsistency::Dump, None));
         }
     }
+
     operation.check_no_standalone_users()?;
     operation.report_stage(VolumeStage::AwaitingStop);
     operation.fence_when_stopped().await?;
@@ -94,42 +126,61 @@ async fn make_consistent(
 /// Returns the running task container for the `before` command. If several use the volume, prefers one whose mount declares
 /// the command, and then one that can write.
 fn dump_container(operation: &Operation) -> Option<ContainerState> {
-    let (name, copy) = (operation.name(), current_copy(&operation.volume));
-    let rank = |container: &ContainerState| {
-        let mounts = container.spec().mounts.iter().filter_map(|mount| match &mount.kind {
-            MountKind::Volume { name: source, labels, read_only, .. } if source == name => {
-                Some((labels.values().any(|value| *value == operation.spec.before), !read_only))
-            }
-            _ => None,
-        });
-        mounts.max()
-    };
+    let name = operation.name();
+    let copy = current_copy(&operation.volume);
+
     let mut users = operation.context.engine.running_containers_using(name);
     users.retain(|user| !user.is_paused && user.spec().volume_copies.get(name) == Some(&copy));
-    users.into_iter().max_by_key(rank)
+    users.into_iter().max_by_key(|user| dump_rank(operation, user))
+}
+
+/// Ranks a container by its best mount of the volume: whether that declares the `before` command,
+/// and whether it is writable.
+fn dump_rank(operation: &Operation, container: &ContainerState) -> Option<(bool, bool)> {
+    let mut best = None;
+    for mount in &container.spec().mounts {
+        if let MountKind::Volume { name, labels, read_only, .. } = &mount.kind
+            && name == operation.name()
+        {
+            let declares_command = labels.values().any(|value| *value == operation.spec.before);
+            best = best.max(Some((declares_command, !read_only)));
+        }
+    }
+    best
 }
 
 async fn dump(operation: &Operation, container: &ContainerState) -> Result<(), JobError> {
     let cmd = vec!["/bin/sh".to_owned(), "-c".to_owned(), operation.spec.before.clone()];
-    let (timeout, max_output) = (Some(DUMP_TIMEOUT), MAX_OUTPUT_LEN);
-    let spec = ExecSpec { cmd, timeout, max_output, ..ExecSpec::default() };
-    let result = operation.context.engine.exec(&container.id, spec).await;
-    let result = result.map_err(|error| error.short_message()).and_then(|r| dump_outcome(&r));
+    let spec = ExecSpec {
+        cmd,
+        timeout: Some(DUMP_TIMEOUT),
+        max_output: MAX_OUTPUT_LEN,
+        ..ExecSpec::default()
+    };
+    let result = match operation.context.engine.exec(&container.id, spec).await {
+        Ok(result) => dump_outcome(&result),
+        Err(error) => Err(DumpError::Exec(Box::new(error))),
+    };
+
     let task = &container.name;
     result.map_err(|reason| failure(format!("pre-backup command failed in task {task}: {reason}")))
 }
 
 /// Returns an error with the exit status and the end of the output if the command failed.
-fn dump_outcome(result: &ExecResult) -> Result<(), String> {
-    let status = match result {
-        ExecResult { timed_out: true, .. } => format!("timed out after {DUMP_TIMEOUT:?}"),
-        ExecResult { code: 0, .. } => return Ok(()),
-        ExecResult { code, .. } => format!("exit code {code}"),
-    };
+fn dump_outcome(result: &ExecResult) -> Result<(), DumpError> {
+    if result.code == 0 && !result.timed_out {
+        return Ok(());
+    }
+
     let output = result.output.trim_ascii();
     let tail = String::from_utf8_lossy(&output[output.len().saturating_sub(OUTPUT_TAIL_LEN)..]);
-    let tail = swarm_api::sanitize::escape_single_line(&tail);
-    Err(if tail.is_empty() { status } else { format!("{status}: {tail}") })
+    let output = swarm_api::sanitize::escape_single_line(&tail).into_owned();
+
+    if result.timed_out {
+        Err(DumpError::TimedOut { output })
+    } else {
+        Err(DumpError::Failed { code: result.code, output })
+    }
 }
 
 /// Clones the volume while its containers are paused. Returns `None` if the filesystem has no reflinks.
@@ -141,11 +192,14 @@ async fn clone_paused(
     if !engine.volumes().supports_reflinks().await {
         return Ok(None);
     }
+
     let clone = engine.volumes().scratch_dir().await.map_err(failure)?;
     let job = Job::Reflink { source: source.to_owned(), destination: clone.path() };
+
     let pause = engine.pause_volume_users(operation.name()).await.map_err(failure)?;
     let cloned = timeout(PAUSE_TIMEOUT, operation.run_step(&job)).await;
     cloned.map_err(|_| failure(format!("timed out after {PAUSE_TIMEOUT:?}")))??;
+
     if !pause.is_intact() {
         return Err(failure("a container was started or unpaused during the clone"));
     }
@@ -157,13 +211,15 @@ fn prune(
     operation: &Operation,
     repository: Repository,
     retention: &BackupRetention,
-) -> impl Future<Output = Result<(), String>> + Send + use<> {
+) -> impl Future<Output = Result<(), PruneError>> + Send + use<> {
     let BackupRetention { last, hourly, daily, weekly, monthly, yearly } = *retention;
     let retention = Retention { last, hourly, daily, weekly, monthly, yearly };
-    let (program, job) = (operation.context.program.clone(), Job::Forget { repository, retention });
+    let job = Job::Forget { repository, retention };
+    let program = operation.context.program.clone();
+
     async move {
-        let forget = async { Worker::start(&program, &job).await?.wait(|_, _| {}).await };
-        forget.await.map(drop).map_err(|error| format!("failed to delete old backups: {error}"))
+        Worker::start(&program, &job).await?.wait(|_, _| {}).await?;
+        Ok(())
     }
 }
 
@@ -175,6 +231,7 @@ mod tests {
     fn dump_error_includes_end_of_output() {
         let output = format!("{}\nrole does not exist\n", "x".repeat(5000)).into_bytes();
         let error = dump_outcome(&ExecResult { code: 2, output, timed_out: false }).unwrap_err();
+        let error = error.to_string();
         assert!(error.starts_with("exit code 2: ") && error.ends_with("role does not exist"));
         assert!(error.len() < 2 * OUTPUT_TAIL_LEN && !error.contains('\n'), "{error}");
     }

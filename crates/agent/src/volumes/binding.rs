@@ -19,7 +19,19 @@ enum Wait {
     Commit(String),
     /// The reconciler is about to provide the copy. Not reported, because each status is a Raft write.
     Activation,
+    /// Any other reason, such as a missing copy or a failure of the reconciler.
     Blocked(String),
+}
+
+impl Wait {
+    /// Returns the rank of the reason. If there are several, the lowest one is reported.
+    fn rank(&self) -> u8 {
+        match self {
+            Self::Blocked(_) => 0,
+            Self::Commit(_) => 1,
+            Self::Activation => 2,
+        }
+    }
 }
 
 /// Returns the copies that a container requires, by volume name.
@@ -40,22 +52,20 @@ pub async fn wait(
     let mut assignments = context.assignments.clone();
     let mut changes = context.engine.volumes().subscribe_changes();
     let mut errors = context.errors.subscribe();
+
     loop {
         let mut waits = Vec::new();
         for binding in bindings {
             waits.extend(check(context, binding).await);
         }
-        let rank = |wait: &Wait| match wait {
-            Wait::Blocked(_) => 0,
-            Wait::Commit(_) => 1,
-            Wait::Activation => 2,
-        };
-        match waits.into_iter().min_by_key(rank) {
+
+        match waits.into_iter().min_by_key(Wait::rank) {
             None => return,
             Some(Wait::Blocked(message)) => on_wait(message, false),
             Some(Wait::Commit(message)) => on_wait(message, true),
             Some(Wait::Activation) => {}
         }
+
         tokio::select! {
             Ok(()) = assignments.changed() => {}
             Ok(()) = changes.changed() => {}
@@ -65,41 +75,50 @@ pub async fn wait(
     }
 }
 
+/// Returns the reason to wait for a copy, or `None` if it is usable.
 async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
-    let (store, name) = (context.engine.volumes(), &binding.name);
-    let access = store.check_access(name, Some(bound_copy(binding))).await;
+    let name = &binding.name;
+    let access = context.engine.volumes().check_access(name, Some(bound_copy(binding))).await;
+
     // Without assignments, the disk is authoritative, so that tasks can resume while no manager is reachable.
     let live = context.live_assignments().unwrap_or_default();
-    let volume = live.volumes.get(&binding.volume_id).and_then(|a| a.volume.as_ref());
+    let volume = live.volumes.get(&binding.volume_id).and_then(|assigned| assigned.volume.as_ref());
     if let Some(wait) = volume.and_then(|volume| check_assignment(volume, binding)) {
         return Some(wait);
     }
-    let error = access.err()?;
+
+    let Err(error) = access else { return None };
     context.rescan.notify_one();
-    let reconcile_error = context.errors.borrow().get(name).cloned();
+    if let Some(reconcile_error) = context.errors.borrow().get(name) {
+        return Some(Wait::Blocked(format!("waiting for volume {name}: {reconcile_error}")));
+    }
+
     let is_expected = volume.is_some_and(|volume| {
         volume.node_id == context.node_id && volume.condition() != VolumeCondition::Missing
     });
-    Some(match (reconcile_error, error) {
-        (Some(error), _) => Wait::Blocked(format!("waiting for volume {name}: {error}")),
-        (None, EngineError::WrongCopy(_) | EngineError::VolumeFenced(_)) if is_expected => {
-            Wait::Activation
-        }
-        (None, EngineError::WrongCopy(_)) if volume.is_some() => Wait::Blocked(format!(
+    Some(match error {
+        EngineError::WrongCopy(_) | EngineError::VolumeFenced(_) if is_expected => Wait::Activation,
+        EngineError::WrongCopy(_) if volume.is_some() => Wait::Blocked(format!(
             "volume {name} is missing on this node: run 'swarmctl volume restore {name}' or \
              'swarmctl volume abandon {name}'"
         )),
-        (None, error) => Wait::Blocked(format!("waiting for volume {name}: {error}")),
+        error => Wait::Blocked(format!("waiting for volume {name}: {error}")),
     })
 }
 
 /// Returns the reason to wait that follows from the volume's state in the cluster, whatever is on the disk.
 fn check_assignment(volume: &Volume, binding: &VolumeBinding) -> Option<Wait> {
-    let (name, operation) = (&binding.name, volume.operation.as_ref());
+    let name = &binding.name;
+    let operation = volume.operation.as_ref();
+
+    // The current copy is usable until an operation stops its tasks.
     if binding.generation == volume.generation {
-        let noun = operation.filter(|op| op.phase() == VolumePhase::Finalizing)?.kind().noun();
+        let finalizing =
+            operation.filter(|operation| operation.phase() == VolumePhase::Finalizing)?;
+        let noun = finalizing.kind().noun();
         return Some(Wait::Blocked(format!("waiting for the {noun} of volume {name}")));
     }
+
     let creator = operation.filter(|operation| operation.generation == binding.generation);
     Some(match creator.map(|operation| operation.kind()) {
         Some(VolumeOperationKind::Move) => {

@@ -36,6 +36,7 @@ pub struct RepositoryAccess {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
+/// The node's resources that the reconciler, the operations and the waiting tasks share.
 pub struct Context {
     pub engine: Engine,
     pub credentials: Credentials,
@@ -83,12 +84,14 @@ impl Context {
     pub async fn access_repository(&self, repository: &BackupRepository) -> RepositoryAccess {
         let lock = {
             let mut locks = self.repositories.lock();
+            // Keep the locks that are in use, and those with an error that is yet to be reported.
             locks.retain(|_, lock| {
                 Arc::strong_count(lock) > 1 || lock.try_lock().is_ok_and(|error| error.is_some())
             });
             let url = swarm_spec::backup::repository_url(&repository.url, &repository.path);
             locks.entry(url).or_default().clone()
         };
+
         let prune_error = lock.lock_owned().await;
         // The semaphore is never closed.
         let _permit = self.backup_permits.clone().acquire_owned().await.ok();

@@ -35,6 +35,7 @@ pub async fn run(operation: &Operation) -> Result<(), JobError> {
         operation.check_replaceable().await?;
         operation.seal().await?;
     }
+
     operation.report_warning("");
     operation.report_stage(VolumeStage::Finished);
     Ok(())
@@ -43,12 +44,14 @@ pub async fn run(operation: &Operation) -> Result<(), JobError> {
 async fn receive_with_retries(operation: &Operation, dir: &Path) -> Result<(), JobError> {
     let min_free_bytes = min_free_bytes(dir).await?;
     let job = Job::Receive { destination: dir.to_owned(), min_free_bytes };
+
     // The permit is released on convergence, because volumes that move together wait for each other. Stopped tasks never
     // wait for a permit.
     let mut permit = tokio::select! {
         permit = operation.context.transfer_permits.acquire() => permit.ok(),
         () = operation.wait_for_phase(Some(swarm_api::VolumePhase::Finalizing)) => None,
     };
+
     let mut backoff = BACKOFF.delays().take(MAX_RETRIES);
     loop {
         let start = Instant::now();
@@ -56,6 +59,7 @@ async fn receive_with_retries(operation: &Operation, dir: &Path) -> Result<(), J
             Err(error) if error.kind == ErrorKind::Interrupted => error,
             result => return result,
         };
+
         if start.elapsed() >= STABLE_DURATION {
             backoff = BACKOFF.delays().take(MAX_RETRIES);
         }
@@ -74,6 +78,7 @@ async fn receive(
     let (mut worker, socket) = Worker::start_transfer(&operation.context.program, job).await?;
     // The socket stays open until the process is killed, so that it cannot report an interruption in place of the cause.
     let (reader, mut writer) = socket.into_split();
+
     let events = async {
         loop {
             match worker.next_event().await {
@@ -90,6 +95,7 @@ async fn receive(
             }
         }
     };
+
     let result = tokio::select! {
         result = events => result,
         status = connect(operation, reader, &mut writer) => Err(source_error(operation, &status)),
@@ -104,15 +110,22 @@ async fn connect(
     reader: OwnedReadHalf,
     writer: &mut OwnedWriteHalf,
 ) -> Status {
-    let (context, source_id) = (&operation.context, &operation.volume.node_id);
+    let context = &operation.context;
+    let source_id = &operation.volume.node_id;
     let peer = context.live_assignments().and_then(|live| live.peers.get(source_id).cloned());
     let Some(peer) = peer else { return Status::unavailable("the node's address is unknown") };
+
     let channel = match context.credentials.peer_channel(&peer.listen_addr, &peer.id) {
         Ok(channel) => channel,
         Err(error) => return Status::unavailable(error.to_string()),
     };
-    let (volume_id, operation_id) = (operation.volume.id.clone(), operation.spec.id.clone());
-    let first = VolumeChunk { volume_id, operation_id, ..VolumeChunk::default() };
+
+    // The first message identifies the move.
+    let first = VolumeChunk {
+        volume_id: operation.volume.id.clone(),
+        operation_id: operation.spec.id.clone(),
+        ..VolumeChunk::default()
+    };
     let request = stream::iter([first]).chain(relay::read_chunks(reader));
     let mut client = VolumeDataClient::new(channel);
     match timeout(OPEN_TIMEOUT, client.transfer(request)).await {

@@ -49,6 +49,7 @@ impl Entry {
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "failed to measure volume"),
         }
+
         self.interval = Backoff::new(MIN_INTERVAL, MAX_INTERVAL).after(self.interval);
         let others = total.saturating_sub(self.duration);
         self.duration = start.elapsed();
@@ -78,12 +79,14 @@ pub async fn run(context: &Context) {
     let mut changes = store.subscribe_changes();
     let mut operation_ended = context.operation_ended.subscribe();
     let mut entries = BTreeMap::new();
+
     loop {
         changes.mark_unchanged();
         match refresh(store, &mut entries).await {
             Ok(()) => publish(context, &entries),
             Err(error) => tracing::warn!(%error, "failed to list volumes"),
         }
+
         let mut local: Vec<&mut Entry> =
             entries.values_mut().filter(|entry| !entry.volume.is_external()).collect();
         let due_at = local.iter().map(|entry| entry.due_at).min();
@@ -96,6 +99,7 @@ pub async fn run(context: &Context) {
             }
             () = sleep_until(due_at.unwrap_or_else(|| Instant::now() + MAX_INTERVAL)) => {}
         }
+
         let start = Instant::now();
         let total: Duration = local.iter().map(|entry| entry.duration).sum();
         // Include the volumes that are almost due, so that one report covers them.
@@ -114,8 +118,10 @@ async fn refresh(
 ) -> Result<(), EngineError> {
     let mut volumes = store.list().await?;
     volumes.retain(|volume| !volume.anonymous);
+    // Managed volumes come first, so that the limit does not drop them.
     volumes.sort_by_key(|volume| volume.copy.is_none());
     volumes.truncate(MAX_LOCAL_VOLUMES);
+
     let mut previous = std::mem::take(entries);
     for volume in volumes {
         let entry = previous.remove(&volume.name).filter(|entry| entry.volume == volume);

@@ -69,7 +69,8 @@ impl Operation {
     /// Returns the phase in `assignments`, or `None` if the operation has ended.
     fn phase_in(&self, assignments: &Option<Arc<Assignments>>) -> Option<VolumePhase> {
         let volume = assignments.as_ref()?.volumes.get(&self.volume.id)?.volume.as_ref()?;
-        volume.operation.as_ref().filter(|op| op.id == self.spec.id).map(VolumeOperation::phase)
+        let operation = volume.operation.as_ref()?;
+        (operation.id == self.spec.id).then(|| operation.phase())
     }
 
     pub fn is_finalizing(&self) -> bool {
@@ -94,7 +95,10 @@ impl Operation {
     }
 
     pub fn report_bytes(&self, done: u64, total: u64) {
-        self.report(|progress| (progress.done_bytes, progress.total_bytes) = (done, total));
+        self.report(|progress| {
+            progress.done_bytes = done;
+            progress.total_bytes = total;
+        });
     }
 
     /// Reports an error that does not fail the operation. An empty message clears it.
@@ -133,8 +137,11 @@ impl Operation {
 
     /// Returns the data directory of the current copy, which must be on this node.
     pub async fn current_data_dir(&self) -> Result<PathBuf, JobError> {
-        let (store, id) = (self.context.engine.volumes(), current_copy(&self.volume));
-        let (mut changes, deadline) = (store.subscribe_changes(), Instant::now() + COPY_TIMEOUT);
+        let store = self.context.engine.volumes();
+        let id = current_copy(&self.volume);
+        let mut changes = store.subscribe_changes();
+        let deadline = Instant::now() + COPY_TIMEOUT;
+
         loop {
             match store.get_copy(self.name(), &id).await {
                 Ok(volume) if volume.is_external() => {
@@ -142,10 +149,12 @@ impl Operation {
                     return Err(failure(format!("volume {name} has no local data to copy")));
                 }
                 Ok(volume) => return Ok(volume.mountpoint),
-                Err(error) if timeout_at(deadline, changes.changed()).await.is_err() => {
-                    return Err(failure(error));
+                Err(error) => {
+                    // The reconciler may be about to create or promote the copy.
+                    if timeout_at(deadline, changes.changed()).await.is_err() {
+                        return Err(failure(error));
+                    }
                 }
-                Err(_) => {}
             }
         }
     }
@@ -166,12 +175,9 @@ impl Operation {
 
     /// Marks the staged copy as complete.
     pub async fn seal(&self) -> Result<(), JobError> {
-        let (store, labels) = (self.context.engine.volumes(), self.volume.labels().cloned());
-        let id = self.new_copy();
-        store
-            .seal(&id, &self.spec.id, self.name(), labels.unwrap_or_default())
-            .await
-            .map_err(failure)
+        let store = self.context.engine.volumes();
+        let labels = self.volume.labels().cloned().unwrap_or_default();
+        store.seal(&self.new_copy(), &self.spec.id, self.name(), labels).await.map_err(failure)
     }
 
     /// Fails if a standalone container uses the local volume of this name. The managers do not stop such containers.
@@ -183,22 +189,28 @@ impl Operation {
     pub async fn check_replaceable(&self) -> Result<(), JobError> {
         let local = self.context.engine.volumes().get(self.name()).await.ok();
         if let Some(volume) = local.as_ref().filter(|volume| volume.is_plugin()) {
-            let (name, driver) = (&volume.name, &volume.driver);
-            return Err(failure(format!("plugin {driver} already has a volume named {name}")));
+            return Err(failure(format!(
+                "plugin {} already has a volume named {}",
+                volume.driver, volume.name
+            )));
         }
-        match local.and_then(|volume| volume.copy) {
-            Some(copy) if copy.volume_id == self.volume.id => self.check_no_standalone_users(),
-            _ => {
-                self.wait_for_stopping_tasks().await;
-                self.check_users(|_| false)
-            }
+
+        // If the local volume is a copy of this one, the managers stop its tasks for the operation.
+        let local_copy = local.and_then(|volume| volume.copy);
+        if local_copy.is_some_and(|copy| copy.volume_id == self.volume.id) {
+            return self.check_no_standalone_users();
         }
+
+        self.wait_for_stopping_tasks().await;
+        self.check_users(|_| false)
     }
 
     /// Waits, for a limited time, until the tasks that use the local volume and are assigned to stop have exited.
     async fn wait_for_stopping_tasks(&self) {
         let users = stopping_containers(&self.context, self.name());
-        let (start, limit) = (Instant::now(), stop_timeout(&users));
+        let start = Instant::now();
+        let limit = stop_timeout(&users);
+
         for user in users {
             // The wait fails only if the container was removed.
             if let Ok(exit) = self.context.engine.wait_for(&user.id, WaitCondition::NotRunning)
@@ -212,31 +224,41 @@ impl Operation {
     fn check_users(&self, is_allowed: fn(&ContainerState) -> bool) -> Result<(), JobError> {
         let users = self.context.engine.running_containers_using(self.name());
         let Some(user) = users.iter().find(|user| !is_allowed(user)) else { return Ok(()) };
-        let (volume, container) = (self.name(), &user.name);
+
+        let volume = self.name();
+        let container = &user.name;
         Err(failure(format!("volume {volume} is in use by container {container}: stop it first")))
     }
 
     /// Waits until the managers have stopped the volume's tasks, and fences the current copy.
     pub async fn fence_when_stopped(&self) -> Result<(), JobError> {
         self.wait_for_phase(Some(VolumePhase::Finalizing)).await;
-        let (engine, id) = (&self.context.engine, current_copy(&self.volume));
+
+        let engine = &self.context.engine;
+        let id = current_copy(&self.volume);
         let limit = stop_timeout(&engine.running_containers_using(self.name()));
         let start = Instant::now();
+
         loop {
             self.check_no_standalone_users()?;
-            let running = engine.running_containers_using(self.name()).pop();
-            let exit = running.and_then(|c| engine.wait_for(&c.id, WaitCondition::NotRunning).ok());
-            if let Some(exit) = exit
+
+            // Wait for the running containers, one at a time.
+            if let Some(container) = engine.running_containers_using(self.name()).pop()
+                && let Ok(exit) = engine.wait_for(&container.id, WaitCondition::NotRunning)
                 && timeout(limit.saturating_sub(start.elapsed()), exit).await.is_ok()
             {
                 continue;
             }
+
+            // None is left, or the time is up, in which case the fence returns the error.
             match engine.fence_volume(self.name(), &id, &self.spec.id).await {
                 Err(EngineError::VolumeInUse { .. } | EngineError::VolumeFenced(_))
-                    if start.elapsed() < limit => {}
+                    if start.elapsed() < limit =>
+                {
+                    sleep(FENCE_RETRY_DELAY).await
+                }
                 result => return result.map_err(failure),
             }
-            sleep(FENCE_RETRY_DELAY).await;
         }
     }
 }
@@ -254,7 +276,13 @@ pub async fn min_free_bytes(dir: &Path) -> Result<u64, JobError> {
     let space = tokio::task::spawn_blocking(move || DiskSpace::measure(&dir)).await;
     let space = space.map_err(failure)?;
     let space = space.map_err(|error| failure(format!("failed to measure disk space: {error}")))?;
-    let level = |free_bytes| DiskSpace { free_bytes, total_inodes: 0, ..space.clone() }.level();
-    let mut candidates = (0..space.total_bytes).step_by(FREE_SPACE_STEP);
-    Ok(candidates.find(|free_bytes| level(*free_bytes) < Level::Critical).unwrap_or_default())
+
+    // Search for the threshold, considering only bytes and not inodes.
+    for free_bytes in (0..space.total_bytes).step_by(FREE_SPACE_STEP) {
+        let candidate = DiskSpace { free_bytes, total_inodes: 0, ..space.clone() };
+        if candidate.level() < Level::Critical {
+            return Ok(free_bytes);
+        }
+    }
+    Ok(0)
 }

@@ -80,11 +80,15 @@ fn local_name(volume: &Volume) -> &str {
 /// Plans the changes on node `node_id`. `volumes` must be all of its assigned volumes, by ID.
 pub fn plan(node_id: &str, volumes: &BTreeMap<&str, &Volume>, copies: &Copies) -> Plan {
     let mut planner = Planner { node_id, volumes, copies, plan: Plan::default() };
+
     planner.plan_active_copies();
-    for volume in volumes.values().filter(|v| v.node_id == node_id && !v.pending_delete) {
+    for volume in
+        volumes.values().filter(|volume| volume.node_id == node_id && !volume.pending_delete)
+    {
         planner.plan_current_copy(volume);
     }
     planner.plan_deletions();
+
     planner.plan
 }
 
@@ -104,6 +108,7 @@ impl Planner<'_> {
                 self.plan.actions.push(Action::Retire { name: name.clone(), id: copy.id.clone() });
                 continue;
             }
+
             let Some(fence) = &copy.fence else { continue };
             // A copy that the managers do not know is an ordinary volume.
             let can_lift = volume.is_none_or(|volume| {
@@ -111,29 +116,41 @@ impl Planner<'_> {
                     && volume.operation.as_ref().is_none_or(|operation| operation.id != *fence)
             });
             if can_lift {
-                let (name, operation_id) = (name.clone(), fence.clone());
-                self.plan.actions.push(Action::LiftFence { name, operation_id });
+                self.plan
+                    .actions
+                    .push(Action::LiftFence { name: name.clone(), operation_id: fence.clone() });
             }
         }
     }
 
+    /// Activates or creates the volume's current copy, or records that it is present or missing.
     fn plan_current_copy(&mut self, volume: &Volume) {
-        let (name, id) = (local_name(volume).to_owned(), current_copy(volume));
+        let name = local_name(volume).to_owned();
+        let id = current_copy(volume);
         let stamp = self.copies.active.get(&name).map(|copy| &copy.id);
         if stamp == Some(&id) {
             self.plan.states.insert(id, CopyState::Present);
             return;
         }
-        // A known copy that is not retired, such as a newer generation, is never replaced.
-        let known = stamp.and_then(|stamp| Some((self.volume_of(&name, stamp)?, stamp)));
-        let is_free = known.is_none_or(|(volume, stamp)| self.is_outdated(volume, stamp));
-        if is_free && self.copies.staged.get(&id) == Some(&true) {
+
+        // Another copy may occupy the name. It is replaced only if this pass retires it or the
+        // managers do not know it. Any other one, such as a newer generation, is never replaced.
+        let mut is_free = true;
+        let mut unknown_stamp = None;
+        if let Some(stamp) = stamp {
+            match self.volume_of(&name, stamp) {
+                Some(owner) => is_free = self.is_outdated(owner, stamp),
+                None => unknown_stamp = Some(stamp.clone()),
+            }
+        }
+
+        let is_sealed = self.copies.staged.get(&id) == Some(&true);
+        if is_free && is_sealed {
             self.plan.actions.push(Action::Promote { name, id });
         } else if is_free && volume.condition() == VolumeCondition::New {
-            let previous = stamp.filter(|_| known.is_none()).cloned();
             let labels = volume.labels().cloned().unwrap_or_default();
             self.plan.actions.push(if id.generation == FIRST_GENERATION {
-                Action::Adopt { name, id, previous, labels }
+                Action::Adopt { name, id, previous: unknown_stamp, labels }
             } else {
                 Action::Create { name, id, labels }
             });
@@ -146,26 +163,35 @@ impl Planner<'_> {
     fn plan_deletions(&mut self) {
         let copies = self.copies;
         for id in copies.staged.keys() {
-            if !self.volumes.get(id.volume_id.as_str()).is_some_and(|v| self.is_referenced(v, id)) {
+            let volume = self.volumes.get(id.volume_id.as_str());
+            if !volume.is_some_and(|volume| self.is_referenced(volume, id)) {
                 self.plan.actions.push(Action::Delete(id.clone()));
             }
         }
+
         for volume in self.volumes.values() {
-            for copy in volume.retained.iter().filter(|c| c.node_id == self.node_id && c.expired) {
+            for copy in
+                volume.retained.iter().filter(|copy| copy.node_id == self.node_id && copy.expired)
+            {
                 let id = CopyId { volume_id: volume.id.clone(), generation: copy.generation };
                 if self.is_current(volume, &id) {
                     continue;
                 }
+
+                // An expired copy that is still active is retired first, and deleted in a later
+                // pass.
+                let is_active =
+                    copies.active.get(local_name(volume)).is_some_and(|active| active.id == id);
                 if copies.retired.contains(&id) || copies.staged.contains_key(&id) {
                     self.plan.actions.push(Action::Delete(id));
-                } else if copies.active.get(local_name(volume)).is_none_or(|active| active.id != id)
-                {
+                } else if !is_active {
                     self.plan.states.insert(id, CopyState::Deleted);
                 }
             }
         }
     }
 
+    /// Returns the assigned volume to which the active copy `id` under `name` belongs.
     fn volume_of(&self, name: &str, id: &CopyId) -> Option<&Volume> {
         self.volumes.get(id.volume_id.as_str()).copied().filter(|volume| local_name(volume) == name)
     }
@@ -175,7 +201,10 @@ impl Planner<'_> {
     }
 
     fn is_retained(&self, volume: &Volume, id: &CopyId) -> bool {
-        volume.retained.iter().any(|c| c.node_id == self.node_id && c.generation == id.generation)
+        volume
+            .retained
+            .iter()
+            .any(|copy| copy.node_id == self.node_id && copy.generation == id.generation)
     }
 
     fn is_outdated(&self, volume: &Volume, id: &CopyId) -> bool {
@@ -187,7 +216,10 @@ impl Planner<'_> {
     fn is_referenced(&self, volume: &Volume, id: &CopyId) -> bool {
         self.is_current(volume, id)
             || self.is_retained(volume, id)
-            || volume.operation.as_ref().is_some_and(|op| op.generation == id.generation)
+            || volume
+                .operation
+                .as_ref()
+                .is_some_and(|operation| operation.generation == id.generation)
     }
 }
 

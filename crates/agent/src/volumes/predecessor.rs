@@ -13,8 +13,10 @@ pub async fn wait(context: &Context, task: &Task, mut on_wait: impl FnMut(String
         for container in stopping_users(context, task, &binding.name) {
             // The wait fails only if the container was removed.
             if let Ok(exit) = context.engine.wait_for(&container.id, WaitCondition::NotRunning) {
-                let (volume, user) = (&binding.name, &container.name);
-                on_wait(format!("waiting for volume {volume}: task {user} is stopping"));
+                on_wait(format!(
+                    "waiting for volume {}: task {} is stopping",
+                    binding.name, container.name
+                ));
                 exit.await;
             }
         }
@@ -36,7 +38,7 @@ pub fn stopping_containers(context: &Context, volume: &str) -> Vec<ContainerStat
     let mut users = context.engine.running_containers_using(volume);
     users.retain(|container| {
         let task_id = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
-        task_id.is_some_and(|id| assignments.tasks.get(id).is_none_or(|t| !t.should_run()))
+        task_id.is_some_and(|id| assignments.tasks.get(id).is_none_or(|task| !task.should_run()))
     });
     users
 }

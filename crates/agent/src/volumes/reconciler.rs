@@ -31,6 +31,7 @@ const ABANDON_OPERATION_ID: &str = "abandon";
 /// Work that continues after its operation has ended.
 type FollowUp = BoxFuture<'static, ()>;
 
+/// Reconciles the node's copies with its assignments, and owns the jobs of its operations.
 pub struct Reconciler {
     context: Arc<Context>,
     /// Operations in the assignments, including those whose job has already reported its result.
@@ -47,25 +48,34 @@ impl Reconciler {
     pub async fn run(&mut self) {
         let mut assignments = self.context.assignments.clone();
         let mut changes = self.context.engine.volumes().subscribe_changes();
+
+        // The assignments of the last pass. Setting this to `None` forces another pass.
         let mut applied: Option<ById<VolumeAssignment>> = None;
         let mut retry = None;
         let mut rescans = interval_at(Instant::now() + RESCAN_INTERVAL, RESCAN_INTERVAL);
+
         loop {
             if let Some(live) = self.context.live_assignments()
                 && applied.as_ref() != Some(&live.volumes)
             {
                 changes.mark_unchanged();
+                // Subscribe first, so that a container that exits during the pass triggers the
+                // retry.
                 let events = self.context.engine.subscribe_events();
                 let is_complete = self.reconcile(&live.volumes).await;
                 retry = (!is_complete).then(|| (events, Instant::now() + RETRY_DELAY));
                 applied = Some(live.volumes.clone());
             }
+
             tokio::select! {
                 changed = assignments.changed() => if changed.is_err() { return },
                 Ok(()) = changes.changed() => applied = None,
                 () = self.context.rescan.notified() => applied = None,
                 _ = rescans.tick() => applied = None,
-                () = retry_due(&mut retry) => (applied, retry) = (None, None),
+                () = retry_due(&mut retry) => {
+                    applied = None;
+                    retry = None;
+                }
                 Some(result) = self.jobs.join_next() => match result {
                     Ok(Some(follow_up)) => drop(self.jobs.spawn(follow_up.map(|()| None))),
                     // Propagate the panic to stop the daemon, because the operation is in an unknown state.
@@ -84,49 +94,73 @@ impl Reconciler {
     /// Runs one pass. Returns `false` if it must be retried.
     async fn reconcile(&mut self, assigned: &ById<VolumeAssignment>) -> bool {
         self.sync_operations(assigned);
-        let mut errors = BTreeMap::new();
-        match self.context.engine.volumes().copies().await {
-            Ok(copies) => {
-                let volumes = assigned.values().filter_map(|assigned| assigned.volume.as_ref());
-                let volumes = volumes.map(|volume| (volume.id.as_str(), volume)).collect();
-                let plan = plan(&self.context.node_id, &volumes, &copies);
-                self.context.reports.set_copies(plan.states);
-                for action in plan.actions {
-                    // An action depends on the earlier ones for the same name.
-                    let name = action.name().to_owned();
-                    if (name.is_empty() || !errors.contains_key(&name))
-                        && let Err(error) = apply(&self.context, action).await
-                    {
-                        errors.insert(name, error.to_string());
-                    }
-                }
-            }
-            Err(error) => drop(errors.insert(String::new(), error.to_string())),
-        }
+
+        let errors = self.apply_plan(assigned).await;
         let is_complete = errors.is_empty();
         self.publish_errors(errors);
         is_complete
     }
 
+    /// Plans and applies the changes. Returns the error messages by volume name. The empty name
+    /// stands for errors that concern no active copy.
+    async fn apply_plan(&self, assigned: &ById<VolumeAssignment>) -> BTreeMap<String, String> {
+        let copies = match self.context.engine.volumes().copies().await {
+            Ok(copies) => copies,
+            Err(error) => return BTreeMap::from([(String::new(), error.to_string())]),
+        };
+
+        let volumes = assigned
+            .values()
+            .filter_map(|assigned| assigned.volume.as_ref())
+            .map(|volume| (volume.id.as_str(), volume))
+            .collect();
+        let plan = plan(&self.context.node_id, &volumes, &copies);
+        self.context.reports.set_copies(plan.states);
+
+        let mut errors = BTreeMap::new();
+        for action in plan.actions {
+            // An action depends on the earlier ones for the same name.
+            let name = action.name().to_owned();
+            if !name.is_empty() && errors.contains_key(&name) {
+                continue;
+            }
+            if let Err(error) = apply(&self.context, action).await {
+                errors.insert(name, error.to_string());
+            }
+        }
+        errors
+    }
+
+    /// Logs the errors that are new, and passes all of them to the waiting tasks.
     fn publish_errors(&self, errors: BTreeMap<String, String>) {
         self.context.errors.send_if_modified(|previous| {
-            for (volume, error) in errors.iter().filter(|(k, v)| previous.get(*k) != Some(*v)) {
-                tracing::warn!(volume, error, "failed to reconcile volume");
+            for (volume, error) in &errors {
+                if previous.get(volume) != Some(error) {
+                    tracing::warn!(volume, error, "failed to reconcile volume");
+                }
             }
-            std::mem::replace(previous, errors) != *previous
+
+            let is_different = *previous != errors;
+            *previous = errors;
+            is_different
         });
     }
 
     /// Starts the jobs of new operations and aborts those of ended ones.
     fn sync_operations(&mut self, assigned: &ById<VolumeAssignment>) {
         let context = &self.context;
-        let operations = assigned.values().filter_map(|a| Operation::new(context, a));
-        let local = operations.filter(|operation| operation.spec.node_id == context.node_id);
-        let local: BTreeMap<_, _> = local.map(|operation| (operation.key(), operation)).collect();
+        let local: BTreeMap<_, _> = assigned
+            .values()
+            .filter_map(|assignment| Operation::new(context, assignment))
+            .filter(|operation| operation.spec.node_id == context.node_id)
+            .map(|operation| (operation.key(), operation))
+            .collect();
+
         for (_, job) in self.operations.extract_if(.., |key, _| !local.contains_key(key)) {
             job.abort();
             context.operation_ended.send_replace(());
         }
+
         context.reports.set_operations(local.keys());
         for (key, operation) in local {
             self.operations.entry(key).or_insert_with(|| self.jobs.spawn(execute(operation)));
@@ -142,6 +176,7 @@ async fn execute(operation: Operation) -> Option<FollowUp> {
         VolumeOperationKind::Restore => restore::restore(&operation).await.map(|()| None),
         VolumeOperationKind::Verify => restore::verify(&operation).await.map(|()| None),
     };
+
     result.unwrap_or_else(|error| {
         operation.report_failure(&error);
         None
@@ -149,24 +184,41 @@ async fn execute(operation: Operation) -> Option<FollowUp> {
 }
 
 async fn apply(context: &Context, action: Action) -> Result<(), EngineError> {
-    let (engine, store) = (&context.engine, context.engine.volumes());
-    let (result, id, change) = match &action {
-        Action::Retire { name, id } => (engine.retire_copy(name, id).await, id, "retired"),
-        Action::Promote { name, id } => (engine.promote_copy(name, id).await, id, "activated"),
+    let engine = &context.engine;
+    let store = engine.volumes();
+
+    let (id, change) = match &action {
+        Action::Retire { name, id } => {
+            engine.retire_copy(name, id).await?;
+            (id, "retired")
+        }
+        Action::Promote { name, id } => {
+            engine.promote_copy(name, id).await?;
+            (id, "activated")
+        }
         Action::Adopt { name, id, previous, labels } => {
-            (store.adopt(name, id, previous.clone(), labels.clone()).await, id, "registered")
+            store.adopt(name, id, previous.clone(), labels.clone()).await?;
+            (id, "registered")
         }
         Action::Create { name, id, labels } => {
-            (create_empty_copy(context, name, id, labels.clone()).await, id, "created")
+            create_empty_copy(context, name, id, labels.clone()).await?;
+            (id, "created")
         }
-        Action::Delete(id) => (store.delete_copy(id).await, id, "deleted"),
+        Action::Delete(id) => {
+            store.delete_copy(id).await?;
+            (id, "deleted")
+        }
         Action::LiftFence { name, operation_id } => {
             return store.lift_fence(name, operation_id).await;
         }
     };
-    result?;
-    let (volume, generation) = (action.name(), id.generation);
-    tracing::info!(volume, id = id.volume_id, generation, "{change} volume copy");
+
+    tracing::info!(
+        volume = action.name(),
+        id = id.volume_id,
+        generation = id.generation,
+        "{change} volume copy"
+    );
     Ok(())
 }
 
@@ -182,6 +234,7 @@ async fn create_empty_copy(
     if store.get(name).await.is_ok_and(|volume| volume.is_plugin()) {
         return Err(EngineError::WrongCopy(name.to_owned()));
     }
+
     store.stage(id, ABANDON_OPERATION_ID).await?;
     store.seal(id, ABANDON_OPERATION_ID, name, labels).await?;
     context.engine.promote_copy(name, id).await
@@ -191,7 +244,11 @@ async fn create_empty_copy(
 async fn retry_due(retry: &mut Option<(broadcast::Receiver<ContainerEvent>, Instant)>) {
     let Some((events, deadline)) = retry else { return std::future::pending().await };
     let exit = async {
-        while events.recv().await.is_ok_and(|e| !matches!(e.action, ContainerAction::Die(_))) {}
+        while let Ok(event) = events.recv().await {
+            if matches!(event.action, ContainerAction::Die(_)) {
+                break;
+            }
+        }
     };
     tokio::select! {
         () = exit => {}

@@ -27,11 +27,16 @@ pub async fn write_chunks(
 ) -> Status {
     loop {
         match chunks.message().await {
-            Ok(Some(chunk)) if socket.write_all(&chunk.data).await.is_ok() => {}
-            Ok(_) => break,
+            Ok(Some(chunk)) => {
+                if socket.write_all(&chunk.data).await.is_err() {
+                    break;
+                }
+            }
+            Ok(None) => break,
             Err(status) => return status,
         }
     }
+
     // Fails only if the process has exited.
     let _ = socket.shutdown().await;
     std::future::pending().await

@@ -41,38 +41,45 @@ struct State {
 impl State {
     /// Returns the changes since `sent`.
     fn request(&self, sent: &Self) -> ReportVolumesRequest {
-        let copies = self.copies.iter().filter(|(id, state)| {
-            sent.copies.get(*id) != Some(*state) || sent.sizes.get(*id) != self.sizes.get(*id)
-        });
-        let copies = copies.map(|(id, state)| CopyReport {
-            volume_id: id.volume_id.clone(),
-            generation: id.generation,
-            state: (*state).into(),
-            size_bytes: self.sizes.get(id).copied(),
-        });
-        let operations = self.operations.iter().filter(|(key, progress)| {
-            **progress != sent.operations.get(*key).cloned().unwrap_or_default()
-        });
-        let operations = operations.map(|(key, progress)| OperationReport {
-            volume_id: key.volume_id.clone(),
-            operation_id: key.operation_id.clone(),
-            progress: Some(progress.clone()),
-        });
-        let inventory = self.inventory.clone().filter(|_| self.inventory != sent.inventory);
-        ReportVolumesRequest {
-            inventory: inventory.map(|volumes| VolumeInventory { volumes }),
-            copies: copies.collect(),
-            operations: operations.collect(),
+        let mut request = ReportVolumesRequest::default();
+
+        if self.inventory != sent.inventory {
+            request.inventory = self.inventory.clone().map(|volumes| VolumeInventory { volumes });
         }
+
+        for (id, state) in &self.copies {
+            let size = self.sizes.get(id);
+            if sent.copies.get(id) != Some(state) || sent.sizes.get(id) != size {
+                request.copies.push(CopyReport {
+                    volume_id: id.volume_id.clone(),
+                    generation: id.generation,
+                    state: (*state).into(),
+                    size_bytes: size.copied(),
+                });
+            }
+        }
+
+        for (key, progress) in &self.operations {
+            if *progress != sent.operations.get(key).cloned().unwrap_or_default() {
+                request.operations.push(OperationReport {
+                    volume_id: key.volume_id.clone(),
+                    operation_id: key.operation_id.clone(),
+                    progress: Some(progress.clone()),
+                });
+            }
+        }
+
+        request
     }
 
     /// Returns whether a stage or the state of a copy has changed since `sent`. Tasks may be waiting for it.
     fn is_urgent(&self, sent: &Self) -> bool {
-        let sent_stage = |key: &OperationKey| {
-            sent.operations.get(key).map_or(VolumeStage::Working, VolumeProgress::stage)
-        };
-        self.operations.iter().any(|(key, progress)| progress.stage() != sent_stage(key))
+        self.operations.iter().any(|(key, progress)| progress.stage() != sent.stage(key))
             || self.copies.iter().any(|(id, state)| sent.copies.get(id) != Some(state))
+    }
+
+    fn stage(&self, key: &OperationKey) -> VolumeStage {
+        self.operations.get(key).map_or(VolumeStage::Working, VolumeProgress::stage)
     }
 }
 
@@ -82,7 +89,10 @@ pub struct Reports(watch::Sender<State>);
 
 impl Reports {
     pub fn set_inventory(&self, volumes: Vec<LocalVolume>, sizes: BTreeMap<CopyId, u64>) {
-        self.0.send_modify(|state| (state.inventory, state.sizes) = (Some(volumes), sizes));
+        self.0.send_modify(|state| {
+            state.inventory = Some(volumes);
+            state.sizes = sizes;
+        });
     }
 
     pub fn set_copies(&self, copies: BTreeMap<CopyId, CopyState>) {
@@ -93,14 +103,19 @@ impl Reports {
     pub fn set_operations<'a>(&self, keys: impl Iterator<Item = &'a OperationKey>) {
         self.0.send_modify(|state| {
             let mut previous = std::mem::take(&mut state.operations);
-            let entries = keys.map(|key| (key.clone(), previous.remove(key).unwrap_or_default()));
-            state.operations = entries.collect();
+            for key in keys {
+                state.operations.insert(key.clone(), previous.remove(key).unwrap_or_default());
+            }
         });
     }
 
     /// Changes the progress of an operation, unless it has ended.
     pub fn update_operation(&self, key: &OperationKey, change: impl FnOnce(&mut VolumeProgress)) {
-        self.0.send_if_modified(|state| state.operations.get_mut(key).map(change).is_some());
+        self.0.send_if_modified(|state| {
+            let Some(progress) = state.operations.get_mut(key) else { return false };
+            change(progress);
+            true
+        });
     }
 
     /// Sends reports over the current session. Never returns.
@@ -122,12 +137,15 @@ impl Reports {
 
     async fn send_changes(&self, connection: &Connection) -> Infallible {
         let mut client = NodeVolumesClient::new(connection.channel.clone());
-        let (mut states, mut sent) = (self.0.subscribe(), State::default());
+        let mut states = self.0.subscribe();
+        let mut sent = State::default();
         let mut next_at = Instant::now();
         let mut backoff = BACKOFF.delays();
+
         loop {
-            // `self` holds the sender, so the channel does not close.
+            // Wait out the minimum interval, unless an urgent change ends it early.
             drop(timeout_at(next_at, states.wait_for(|state| state.is_urgent(&sent))).await);
+
             let state = states.borrow_and_update().clone();
             let request = state.request(&sent);
             if request == ReportVolumesRequest::default() {
@@ -135,6 +153,7 @@ impl Reports {
                 let _ = states.changed().await;
                 continue;
             }
+
             let response = timeout(CALL_TIMEOUT, client.report_volumes(request)).await;
             match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))) {
                 Ok(_) => {

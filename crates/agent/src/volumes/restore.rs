@@ -18,14 +18,18 @@ pub async fn restore(operation: &Operation) -> Result<(), JobError> {
         restore_into(operation, operation.stage().await?.data_dir).await?;
         operation.seal().await?;
     }
+
     operation.check_replaceable().await?;
     operation.report_stage(VolumeStage::AwaitingStop);
     operation.wait_for_phase(Some(VolumePhase::Finalizing)).await;
+
     // A container that started on the local copy would prevent its replacement after the commit.
-    let (store, current) = (operation.context.engine.volumes(), current_copy(&operation.volume));
+    let store = operation.context.engine.volumes();
+    let current = current_copy(&operation.volume);
     if store.get_copy(operation.name(), &current).await.is_ok() {
         operation.fence_when_stopped().await?;
     }
+
     operation.report_stage(VolumeStage::Finished);
     Ok(())
 }

@@ -53,6 +53,7 @@ impl VolumeDataService {
     ) -> Option<Operation> {
         let first = chunks.message().await.ok()??;
         let mut assignments = self.context.assignments.clone();
+
         loop {
             let assigned = self.context.live_assignments().unwrap_or_default();
             let assigned = assigned.volumes.get(&first.volume_id);
@@ -71,7 +72,8 @@ impl VolumeDataService {
 
     /// Cancels the previous transfer of the volume, and returns the token for the new one.
     fn register_transfer(&self, volume_id: &str) -> CancellationToken {
-        let (mut transfers, token) = (self.transfers.lock(), CancellationToken::new());
+        let token = CancellationToken::new();
+        let mut transfers = self.transfers.lock();
         transfers.retain(|_, token| !token.is_cancelled());
         if let Some(previous) = transfers.insert(volume_id.to_owned(), token.clone()) {
             previous.cancel();
@@ -90,12 +92,16 @@ impl VolumeData for VolumeDataService {
         let caller = calling_node(&request)?;
         let mut incoming = request.into_inner();
         let found = timeout(AUTHORIZE_TIMEOUT, self.find_move(&caller, &mut incoming)).await;
-        let operation = found.ok().flatten().ok_or_else(|| {
-            Status::permission_denied(format!("node {caller} is not the destination of this move"))
-        })?;
+        let Ok(Some(operation)) = found else {
+            let message = format!("node {caller} is not the destination of this move");
+            return Err(Status::permission_denied(message));
+        };
+
         let token = self.register_transfer(&operation.volume.id);
         let registration = token.clone().drop_guard();
         let chunks = source::send(operation, incoming, token).await?;
+
+        // The stream owns the guard, so the token is canceled when the transfer ends in any way.
         let chunks = chunks.map(move |chunk| {
             let _until_dropped = &registration;
             chunk
@@ -111,9 +117,11 @@ impl VolumeData for VolumeDataService {
         if !self.session.borrow().is_manager(&caller) {
             return Err(Status::permission_denied("only managers may list backups"));
         }
+
         let repository = to_job_repository(&request.into_inner().repository.unwrap_or_default());
         let repository = repository.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let job = Job::List { repository };
+
         let list = async {
             let _permit = self.listings.acquire().await;
             Worker::start(&self.context.program, &job).await?.wait(|_, _| {}).await
@@ -121,6 +129,7 @@ impl VolumeData for VolumeDataService {
         let snapshots = timeout(LIST_TIMEOUT, list).await.map_err(|_| {
             Status::deadline_exceeded(format!("failed to list backups within {LIST_TIMEOUT:?}"))
         })?;
+
         let backups = snapshots.map_err(list_status)?.into_iter().map(to_backup).collect();
         Ok(Response::new(ReadBackupsResponse { backups }))
     }

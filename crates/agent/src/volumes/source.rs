@@ -26,9 +26,11 @@ pub async fn send(
     operation.check_no_standalone_users().map_err(to_status)?;
     let source = operation.current_data_dir().await.map_err(to_status)?;
     let job = Job::Send { source, bandwidth_limit: operation.spec.bandwidth_limit };
+
     let started = Worker::start_transfer(&operation.context.program, &job).await;
     let (worker, socket) = started.map_err(to_status)?;
     let (reader, mut writer) = socket.into_split();
+
     let task = AbortOnDropHandle::new(tokio::spawn(async move {
         tokio::select! {
             result = supervise(&operation, worker) => result.map_err(to_status),
@@ -39,12 +41,16 @@ pub async fn send(
             () = superseded.cancelled() => Err(Status::aborted("the destination reconnected")),
         }
     }));
+
     // The end of the task kills the process, which ends the data.
-    let result = stream::once(task).filter_map(|result| {
-        let result = result.unwrap_or_else(|error| Err(Status::internal(error.to_string())));
-        future::ready(result.err().map(Err))
+    let failure = stream::once(task).filter_map(|result| {
+        future::ready(match result {
+            Ok(Ok(())) => None,
+            Ok(Err(status)) => Some(Err(status)),
+            Err(join_error) => Some(Err(Status::internal(join_error.to_string()))),
+        })
     });
-    Ok(relay::read_chunks(reader).map(Ok).chain(result).boxed())
+    Ok(relay::read_chunks(reader).map(Ok).chain(failure).boxed())
 }
 
 /// Waits for the process, and instructs it to finish once no container can write to the volume.
@@ -58,6 +64,7 @@ async fn supervise(operation: &Operation, mut worker: Worker) -> Result<(), JobE
             },
         }
     }
+
     worker.send(Command::Finalize).await;
     worker.wait(|_, _| {}).await.map(drop)
 }

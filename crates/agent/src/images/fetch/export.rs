@@ -53,20 +53,24 @@ impl Fetcher {
             let name = local_name(reference, &image);
             return Ok(ExportedImage { name, archive: self.archive(image, None, guard) });
         }
+
         let name = self.pin(&request, auth).await?;
         let request = ImageRequest { reference: &name, ..request };
         let was_present = self.images.get(&name).await.is_ok();
         let image = self.get_or_fetch(&request, auth, &watch::Sender::default()).await?;
+
         let temporary = (!was_present).then(|| (engine.clone(), name.clone()));
         Ok(ExportedImage { archive: self.archive(image, temporary, guard), name })
     }
 
     /// Returns new connections to the managers. An upload on the session's connection could delay heartbeats.
     pub(in crate::images) fn manager_channels(&self) -> Result<Vec<Channel>, Status> {
-        let session = self.session.borrow();
-        let managers = session.message.iter().flat_map(|message| &message.managers);
-        let channels = managers.map(|manager| self.credentials.manager_channel(&manager.addr));
-        channels.collect::<Result<_, _>>().map_err(|error| Status::internal(error.to_string()))
+        let mut channels = Vec::new();
+        for manager in self.session.borrow().message.iter().flat_map(|message| &message.managers) {
+            let channel = self.credentials.manager_channel(&manager.addr);
+            channels.push(channel.map_err(|error| Status::internal(error.to_string()))?);
+        }
+        Ok(channels)
     }
 
     /// Resolves a tag to a reference with a digest, so that the fetch creates no tag.
@@ -79,15 +83,19 @@ impl Fetcher {
         if reference.digest.is_some() {
             return Ok(reference.familiar());
         }
+
         let auth = credentials::for_image(request.reference, auth);
         let restriction = request.restriction.as_ref();
         let digest = match self.images.remote_digest(&reference, auth, restriction).await {
             Ok(digest) => digest,
-            Err(error) if restriction.is_some_and(|r| !r.repository_allowed) => {
+            Err(error)
+                if restriction.is_some_and(|restriction| !restriction.repository_allowed) =>
+            {
                 return Err(FetchError::new(error, request));
             }
             Err(error) => self.find_digest(request.reference).await.ok_or(error)?,
         };
+
         Ok(reference.pinned(&digest).familiar())
     }
 
@@ -103,14 +111,24 @@ impl Fetcher {
         let save = tokio::spawn(async move {
             let names = [image.digest];
             let result = fetcher.images.save(&names, SyncIoBridge::new(writer)).await.map(drop);
+
+            // The removal is skipped while any export holds the lock, including this one.
             drop(guard);
             if let Some((engine, name)) = temporary {
                 fetcher.remove_unless_used(&engine, &name).await;
             }
             result.map_err(io::Error::other)
         });
-        let error = save.map(|result| result.map_err(io::Error::other).flatten().err());
-        let failure = error.map(|error| stream::iter(error.map(Err)));
+
+        // To the reader, a failed export looks like the end of the archive. Append the error, if
+        // any.
+        let failure = async move {
+            let error = match save.await {
+                Ok(result) => result.err(),
+                Err(join_error) => Some(io::Error::other(join_error)),
+            };
+            stream::iter(error.map(Err))
+        };
         ReaderStream::with_capacity(reader, CHUNK_SIZE).chain(failure.flatten_stream()).boxed()
     }
 
@@ -118,10 +136,13 @@ impl Fetcher {
     async fn remove_unless_used(&self, engine: &Engine, name: &str) {
         let Ok(_no_exports) = self.exports.try_write() else { return };
         let Ok(image) = self.images.get(name).await else { return };
-        let has_container = engine.list().iter().any(|c| c.image_ids().contains(&image.id));
+
+        let has_container =
+            engine.list().iter().any(|container| container.image_ids().contains(&image.id));
         if has_container || !image.repo_tags.is_empty() || self.is_assigned(name) {
             return;
         }
+
         if let Err(error) = self.images.remove(name, false, HashMap::new()).await {
             tracing::warn!(image = name, %error, "failed to remove scanned image");
         }

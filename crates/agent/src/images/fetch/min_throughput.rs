@@ -15,6 +15,14 @@ pub struct MinThroughput {
     period: Duration,
 }
 
+/// A stream with the state of its current period.
+struct Meter<S> {
+    chunks: S,
+    /// Bytes received in this period.
+    received: usize,
+    deadline: Instant,
+}
+
 impl MinThroughput {
     /// Limit for the first attempt, far below the speed of a local network. Slower peers are tried only after the registry.
     pub const FAST: MinThroughput =
@@ -28,19 +36,20 @@ impl MinThroughput {
     where
         S: Stream<Item = io::Result<Bytes>> + Unpin,
     {
-        let start = (chunks, 0, Instant::now() + self.period);
-        let next = move |(mut chunks, mut received, mut deadline): (S, usize, Instant)| async move {
-            let Ok(next) = timeout_at(deadline, chunks.next()).await else {
+        let meter = Meter { chunks, received: 0, deadline: Instant::now() + self.period };
+        Box::pin(stream::try_unfold(meter, move |mut meter| async move {
+            let Ok(next) = timeout_at(meter.deadline, meter.chunks.next()).await else {
                 return Err(self.timeout_error());
             };
             let Some(chunk) = next.transpose()? else { return Ok(None) };
-            received += chunk.len();
-            if received >= self.bytes {
-                (received, deadline) = (0, Instant::now() + self.period);
+
+            meter.received += chunk.len();
+            if meter.received >= self.bytes {
+                meter.received = 0;
+                meter.deadline = Instant::now() + self.period;
             }
-            Ok(Some((chunk, (chunks, received, deadline))))
-        };
-        Box::pin(stream::try_unfold(start, next))
+            Ok(Some((chunk, meter)))
+        }))
     }
 
     fn timeout_error(self) -> io::Error {

@@ -25,25 +25,27 @@ struct State {
 }
 
 impl<'a> Progress<'a> {
-    /// Creates a reporter. The first message is sent after [`INTERVAL`], so most fetches send none.
+    /// Creates a reporter. The first message is sent after `INTERVAL`, so most fetches send none.
     pub fn new(messages: &'a watch::Sender<String>) -> Self {
         let state = State { blobs: BTreeMap::new(), last_report: Instant::now() };
         Self { messages, state: Mutex::new(state) }
     }
 
-    /// Records the progress of a blob and sends a message if [`INTERVAL`] has elapsed.
+    /// Records the progress of a blob and sends a message if `INTERVAL` has elapsed.
     pub fn update(&self, step: &PullProgress) {
         let mut state = self.state.lock();
         let is_unpacking = step.step == PullStep::Unpacking;
         if !is_unpacking {
             state.blobs.insert(step.digest.clone(), (step.current, step.total));
         }
+
         if state.last_report.elapsed() < INTERVAL {
             return;
         }
         state.last_report = Instant::now();
-        let sum = |field: fn(&(u64, u64)) -> u64| state.blobs.values().map(field).sum::<u64>();
-        let (fetched, total) = (sum(|blob| blob.0), sum(|blob| blob.1));
+
+        let fetched: u64 = state.blobs.values().map(|(fetched, _)| fetched).sum();
+        let total: u64 = state.blobs.values().map(|(_, total)| total).sum();
         self.messages.send_replace(if is_unpacking {
             format!("unpacking image ({})", format_decimal(total))
         } else {

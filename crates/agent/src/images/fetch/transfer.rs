@@ -31,7 +31,19 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_ROUNDS: usize = 4;
 
 /// Transfer error. Only logged, because the next source is tried.
-pub(super) type TransferError = Box<dyn std::error::Error + Send + Sync>;
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TransferError {
+    #[error(transparent)]
+    Channel(#[from] swarm_ca::CaError),
+    #[error(transparent)]
+    Timeout(#[from] tokio::time::error::Elapsed),
+    #[error(transparent)]
+    Rpc(#[from] tonic::Status),
+    #[error(transparent)]
+    Store(#[from] swarm_image::ImageError),
+    #[error("image manifest is nested too deeply")]
+    NestedTooDeeply,
+}
 
 /// A transfer of one image from one node.
 pub(super) struct Transfer<'a> {
@@ -58,8 +70,12 @@ impl Transfer<'_> {
         if !response.found {
             return Ok(None);
         }
+
         // The digest in the reference may identify an index that contains the peer's image.
-        let digest = reference.split_once('@').map_or(response.manifest_digest.as_str(), |p| p.1);
+        let digest = match reference.split_once('@') {
+            Some((_, digest)) => digest,
+            None => &response.manifest_digest,
+        };
         self.fetch_all(digest).await?;
         Ok(Some(self.images.commit(reference, digest, restriction.as_ref()).await?))
     }
@@ -70,6 +86,7 @@ impl Transfer<'_> {
             Some(restriction) => self.images.stack_blobs(&restriction.stack).await?,
             None => HashSet::new(),
         };
+
         let mut needed = vec![(root_digest.to_owned(), None)];
         for _ in 0..MAX_ROUNDS {
             for (digest, size) in needed {
@@ -80,6 +97,7 @@ impl Transfer<'_> {
                 }
                 reusable_blobs.insert(digest);
             }
+
             let blobs = self.images.manifest_blobs(root_digest).await?;
             needed = blobs.into_iter().map(|(digest, size)| (digest, Some(size))).collect();
             needed.retain(|(digest, _)| !reusable_blobs.contains(digest));
@@ -87,7 +105,8 @@ impl Transfer<'_> {
                 return Ok(());
             }
         }
-        Err("image manifest is nested too deeply".into())
+
+        Err(TransferError::NestedTooDeeply)
     }
 
     /// Fetches a blob. `size` is its declared size in bytes; `None` for the root manifest or index.
@@ -100,22 +119,27 @@ impl Transfer<'_> {
         };
         let stream =
             timeout(self.timeout, self.client.fetch_blob(blob_request)).await??.into_inner();
+
         let received_bytes = Arc::new(AtomicU64::new(0));
         let counter = received_bytes.clone();
-        let count = move |chunk: &BlobChunk| {
+        let chunks = stream.map_ok(move |chunk: BlobChunk| {
             counter.fetch_add(chunk.data.len() as u64, Ordering::Relaxed);
-        };
-        let chunks = stream.inspect_ok(count).map_ok(|chunk| -> Bytes { chunk.data });
+            chunk.data
+        });
         let chunks = self.throughput.enforce(chunks.map_err(io::Error::other));
+
+        // Report the progress at intervals until the blob is stored.
         let mut store_blob = pin!(self.images.put_blob(digest, limit_size(chunks, size)));
-        let total = size.unwrap_or(0);
         loop {
             if let Ok(stored) = timeout(REPORT_INTERVAL, store_blob.as_mut()).await {
                 return Ok(stored?);
             }
-            let (digest, current) = (digest.to_owned(), received_bytes.load(Ordering::Relaxed));
-            let step = PullStep::Downloading;
-            self.progress.update(&PullProgress { digest, step, current, total });
+            self.progress.update(&PullProgress {
+                digest: digest.to_owned(),
+                step: PullStep::Downloading,
+                current: received_bytes.load(Ordering::Relaxed),
+                total: size.unwrap_or(0),
+            });
         }
     }
 }
@@ -129,7 +153,8 @@ fn limit_size(
     let limit = match size {
         // Some manifests declare no sizes.
         Some(0) => u64::MAX,
-        size => size.unwrap_or(0).max(MAX_JSON_SIZE),
+        Some(size) => size.max(MAX_JSON_SIZE),
+        None => MAX_JSON_SIZE,
     };
     StreamReader::new(chunks).take(limit)
 }

@@ -36,20 +36,29 @@ pub async fn run(
         )
     })?;
     let mut client = connect(&fetcher, output).await?;
+
     let exported = fetcher.export(engine, &reference, auth.as_ref(), restriction).await;
     let exported = exported.map_err(|error| match error {
         FetchError::Store(error) => to_status(error),
         error => Status::not_found(error_message(&error)),
     })?;
+
     // A request stream cannot fail, so an error ends it and is reported instead of the response.
     let export_error = Arc::new(OnceLock::new());
     let chunks = exported.archive.scan(export_error.clone(), |export_error, chunk| {
-        let data = chunk.map_err(|error| export_error.set(error_message(&error))).ok();
-        ready(data.map(|data| ScanArchiveRequest { data, ..Default::default() }))
+        ready(match chunk {
+            Ok(data) => Some(ScanArchiveRequest { data, ..Default::default() }),
+            Err(error) => {
+                let _ = export_error.set(error_message(&error));
+                None
+            }
+        })
     });
+
     let header = ScanArchiveRequest { image: exported.name, output, ..Default::default() };
     // The call is boxed, because the compiler cannot prove that an enclosing future that holds it is `Send`.
     let response = client.scan_archive(stream::iter([header]).chain(chunks).boxed()).boxed().await;
+
     match export_error.get() {
         Some(error) => Err(Status::internal(format!("failed to export {reference}: {error}"))),
         None => Ok(response?.into_inner()),

@@ -90,13 +90,18 @@ impl NetworkRecords {
             endpoints: HashMap::new(),
             entries: HashMap::new(),
         };
+
         let mut zone = Zone::new(&network.name);
         // The zone is not authoritative for the subnets of a LAN, which contain hosts outside the cluster.
         if !plan::driver(network).is_lan() {
-            let subnets = std::iter::once(&network.subnet).chain(&network.extra_subnets);
-            let subnets = subnets.chain([&network.subnet6]);
-            subnets.filter_map(|s| s.parse().ok()).for_each(|subnet| zone.insert_subnet(subnet));
+            let subnets = std::iter::once(&network.subnet)
+                .chain(&network.extra_subnets)
+                .chain([&network.subnet6]);
+            for subnet in subnets.filter_map(|subnet| subnet.parse().ok()) {
+                zone.insert_subnet(subnet);
+            }
         }
+
         zone.apply(records.compute_change(assignments, local_id));
         (records, zone)
     }
@@ -111,26 +116,33 @@ impl NetworkRecords {
         if Arc::ptr_eq(&self.network, network) || self.network == *network {
             return ZoneUpdate::Change(self.compute_change(assignments, local_id));
         }
+
         let (records, zone) = Self::new(assignments, network, local_id);
         *self = records;
         ZoneUpdate::Full(zone)
     }
 
+    /// Updates the records from the endpoints that changed, and returns the names that this
+    /// affects.
     fn compute_change(&mut self, assignments: &Assignments, local_id: &str) -> ZoneChange {
         // The ingress network does not provide service discovery.
         if self.network.spec.as_ref().is_some_and(|spec| spec.ingress) {
             return ZoneChange::default();
         }
-        let (mut modified, mut endpoint_count) = (BTreeSet::new(), 0);
+
+        let mut modified = BTreeSet::new();
+        let mut endpoint_count = 0;
         for (id, endpoint) in &assignments.endpoints {
             if endpoint.network_id != self.network.id {
                 continue;
             }
             endpoint_count += 1;
+
             let existing = self.endpoints.get(id);
             if existing.is_some_and(|existing| Arc::ptr_eq(existing, endpoint)) {
                 continue;
             }
+
             let old = self.endpoints.insert(id.clone(), endpoint.clone());
             let new = self.service_part(endpoint, local_id);
             let (removed, added) = match &old {
@@ -141,22 +153,32 @@ impl NetworkRecords {
             self.add_records(added, local_id, &mut modified);
             self.remove_records(removed, local_id, &mut modified);
         }
+
+        // All assigned endpoints are stored now, so any surplus was removed from the assignments.
         if self.endpoints.len() > endpoint_count {
-            let removed =
-                self.endpoints.keys().filter(|id| !assignments.endpoints.contains_key(*id));
-            for id in removed.cloned().collect::<Vec<_>>() {
+            let removed: Vec<String> = self
+                .endpoints
+                .keys()
+                .filter(|id| !assignments.endpoints.contains_key(*id))
+                .cloned()
+                .collect();
+            for id in removed {
                 let Some(old) = self.endpoints.remove(&id) else { continue };
                 let parts = self.service_part(&old, local_id).all();
                 self.remove_records(parts, local_id, &mut modified);
             }
         }
+
         self.change_for(modified)
     }
 
     /// Returns the part of an endpoint that stands for the service itself.
     fn service_part<'e>(&self, endpoint: &'e EndpointAssignment, local_id: &str) -> Part<'e> {
-        let is_ready = |b: &Backend| b.ready && self.running_address(b, local_id).is_some();
-        Part { endpoint, backend: None, has_ready: endpoint.backends.iter().any(is_ready) }
+        let has_ready = endpoint
+            .backends
+            .iter()
+            .any(|backend| backend.ready && self.running_address(backend, local_id).is_some());
+        Part { endpoint, backend: None, has_ready }
     }
 
     /// Increments the reference counts of the records of `parts`, and adds the keys of new records to `modified`.
@@ -187,10 +209,13 @@ impl NetworkRecords {
         for part in parts {
             for (key, value) in self.scoped_records(part, local_id) {
                 let Some(values) = self.entries.get_mut(&key) else { continue };
-                if let Some(count) = values.get_mut(&value).filter(|count| **count > 1) {
+                if let Some(count) = values.get_mut(&value)
+                    && *count > 1
+                {
                     *count -= 1;
                     continue;
                 }
+
                 values.remove(&value);
                 if values.is_empty() {
                     self.entries.remove(&key);
@@ -206,40 +231,24 @@ impl NetworkRecords {
         for entry in modified {
             let values = self.entries.get(&entry).map(BTreeMap::keys);
             let (stack, key) = entry;
-            let addresses = |name: &String| self.addresses(&stack, name);
-            let resolved = match &key {
-                RecordKey::Name(name) | RecordKey::Host(name) | RecordKey::Fallback(name) => {
-                    addresses(name)
-                }
-                RecordKey::Attached(_) | RecordKey::Reverse(_) | RecordKey::Srv(_) => None,
-            };
-            let change = changes.entry(stack).or_default();
+            let change = changes.entry(stack.clone()).or_default();
+
+            // `None` removes the name from the zone.
             match key {
                 RecordKey::Name(name) | RecordKey::Host(name) | RecordKey::Fallback(name) => {
-                    change.names.push((name, resolved));
+                    let addresses = self.addresses(&stack, &name);
+                    change.names.push((name, addresses));
                 }
                 RecordKey::Attached(name) => {
                     change.attached.push((name, values.and_then(best_claim)))
                 }
                 RecordKey::Reverse(address) => {
-                    let name = values.and_then(|mut names| match names.next() {
-                        Some(RecordValue::Name(name)) => Some(name.clone()),
-                        _ => None,
-                    });
-                    change.reverse.push((address, name));
+                    change.reverse.push((address, values.and_then(first_name)))
                 }
-                RecordKey::Srv(name) => {
-                    let servers = values.map(|servers| {
-                        let servers = servers.filter_map(|value| match value {
-                            RecordValue::Srv(server) => Some(server.clone()),
-                            _ => None,
-                        });
-                        servers.collect()
-                    });
-                    change.servers.push((name, servers));
-                }
+                RecordKey::Srv(name) => change.servers.push((name, values.map(srv_records))),
             }
         }
+
         let common = changes.remove("").unwrap_or_default();
         ZoneChange { stacks: changes.into_iter().collect(), ..common }
     }
@@ -247,12 +256,11 @@ impl NetworkRecords {
     /// Returns the addresses of a name. Service and task names take precedence over hostnames, and hostnames over
     /// fallback names.
     fn addresses(&self, stack: &str, name: &str) -> Option<Vec<IpAddr>> {
-        let lookup = |key: fn(String) -> RecordKey| {
-            self.entries.get(&(stack.to_owned(), key(name.to_owned())))
-        };
-        let values = lookup(RecordKey::Name)
-            .or_else(|| lookup(RecordKey::Host))
-            .or_else(|| lookup(RecordKey::Fallback))?;
+        let by_precedence = [RecordKey::Name, RecordKey::Host, RecordKey::Fallback];
+        let values = by_precedence
+            .into_iter()
+            .find_map(|key| self.entries.get(&(stack.to_owned(), key(name.to_owned()))))?;
+
         let addresses = values.keys().filter_map(|value| match value {
             RecordValue::Address(address) => Some(*address),
             _ => None,
@@ -264,56 +272,73 @@ impl NetworkRecords {
     /// only as a fallback.
     fn scoped_records(&self, part: Part<'_>, local_id: &str) -> ScopedRecords {
         let endpoint = part.endpoint;
-        let task = match part.backend.map(|b| (b, self.running_address(b, local_id))) {
-            Some((backend, Some(address))) => Some((backend, address)),
-            Some((_, None)) => return ScopedRecords::new(),
+        let task = match part.backend {
+            Some(backend) => match self.running_address(backend, local_id) {
+                Some(address) => Some((backend, address)),
+                None => return ScopedRecords::new(),
+            },
             None => None,
         };
+
+        // An endpoint without a service holds attached containers.
         if endpoint.service_name.is_empty() {
-            return task.map(|task| self.attached_records(task, local_id)).unwrap_or_default();
-        }
-        let visibility = Visibility::new(endpoint, &self.network);
-        let mut records = ScopedRecords::new();
-        let mut add = |scope: &str, is_visible: &dyn Fn(&str) -> bool| {
-            let unscoped = match task {
-                Some(task) => self.task_records(part, task, is_visible),
-                None => self.service_records(endpoint, is_visible),
+            return match task {
+                Some((container, address)) => self.attached_records(container, address, local_id),
+                None => ScopedRecords::new(),
             };
-            for (key, value) in unscoped {
-                // Reverse lookups only use the common zone.
-                if scope.is_empty() || !matches!(key, RecordKey::Reverse(_)) {
-                    records.insert(((scope.to_owned(), key), value));
-                }
-            }
-        };
-        add("", &|name| visibility.is_exported(name));
+        }
+
+        let visibility = Visibility::new(endpoint, &self.network);
+        let exported = self.visible_records(part, task, &|name| visibility.is_exported(name));
+        let mut records: ScopedRecords = in_scope("", exported).collect();
+
         if !endpoint.stack.is_empty() {
-            add(&endpoint.stack, &|_| true);
+            let all = self.visible_records(part, task, &|_| true);
+            records.extend(in_scope(&endpoint.stack, all));
         }
         if endpoint.dns_scoped {
-            add(FALLBACK_STACK, &|name| visibility.is_fallback(name));
+            let fallback = self.visible_records(part, task, &|name| visibility.is_fallback(name));
+            records.extend(in_scope(FALLBACK_STACK, fallback));
         }
         records
+    }
+
+    /// Returns the records of `task` at its address, or those of the service if there is no task.
+    fn visible_records(
+        &self,
+        part: Part<'_>,
+        task: Option<(&Backend, IpAddr)>,
+        is_visible: &dyn Fn(&str) -> bool,
+    ) -> UnscopedRecords {
+        match task {
+            Some((task, address)) => self.task_records(part, task, address, is_visible),
+            None => self.service_records(part.endpoint, is_visible),
+        }
     }
 
     /// Returns the records of an attached container. If several containers claim a name, those on node `local_id` win,
     /// followed by the oldest claim.
     fn attached_records(
         &self,
-        (container, address): (&Backend, IpAddr),
+        container: &Backend,
+        address: IpAddr,
         local_id: &str,
     ) -> ScopedRecords {
         let mut records = UnscopedRecords::new();
         self.add_reverse(&mut records, address, &container.task_name);
+
         let is_local = container.node_id == local_id;
         let rank = if is_local { 0 } else { container.claimed_at };
-        let local_names = container.local_names.iter().filter(|_| is_local);
+        let local_names: &[String] = if is_local { &container.local_names } else { &[] };
         for name in container.names.iter().chain(local_names) {
-            let claim = |address| RecordValue::Claim(rank, container.node_id.clone(), address);
             let key = RecordKey::Attached(normalize_name(name));
-            records.extend(self.with_ipv6(address).map(|address| (key.clone(), claim(address))));
+            for address in self.with_ipv6(address) {
+                let claim = RecordValue::Claim(rank, container.node_id.clone(), address);
+                records.insert((key.clone(), claim));
+            }
         }
-        records.into_iter().map(|(key, value)| ((String::new(), key), value)).collect()
+
+        in_scope("", records).collect()
     }
 
     /// Returns the records that a service has regardless of its tasks. Its name and aliases resolve to the virtual IP.
@@ -324,6 +349,7 @@ impl NetworkRecords {
     ) -> UnscopedRecords {
         let mut records = UnscopedRecords::new();
         let virtual_ip: Option<IpAddr> = endpoint.virtual_ip.parse().ok();
+
         for name in service_names(endpoint).filter(|name| is_visible(name)) {
             records.insert((service_key(endpoint, name), RecordValue::Exists));
             records.insert((service_key(endpoint, &format!("tasks.{name}")), RecordValue::Exists));
@@ -332,6 +358,7 @@ impl NetworkRecords {
                 add_srv_records(&mut records, endpoint, name, name);
             }
         }
+
         if let Some(address) = virtual_ip {
             self.add_reverse(&mut records, address, &endpoint.service_name);
         }
@@ -343,30 +370,40 @@ impl NetworkRecords {
     fn task_records(
         &self,
         Part { endpoint, has_ready, .. }: Part<'_>,
-        (task, address): (&Backend, IpAddr),
+        task: &Backend,
+        address: IpAddr,
         is_visible: &dyn Fn(&str) -> bool,
     ) -> UnscopedRecords {
         let mut records = UnscopedRecords::new();
         let is_stopping = !task.ready && !task.starting;
-        let is_target =
-            endpoint.virtual_ip.parse::<IpAddr>().is_err() && plan::is_eligible(task, has_ready);
-        for name in service_names(endpoint).filter(|name| !is_stopping && is_visible(name)) {
-            let tasks_name = format!("tasks.{name}");
-            for name in std::iter::once(&tasks_name).chain(is_target.then_some(name)) {
-                self.add_name(&mut records, service_key(endpoint, name), address);
-                add_srv_records(&mut records, endpoint, name, &task.task_name);
+        let has_virtual_ip = endpoint.virtual_ip.parse::<IpAddr>().is_ok();
+        let is_target = !has_virtual_ip && plan::is_eligible(task, has_ready);
+
+        if !is_stopping {
+            for name in service_names(endpoint).filter(|name| is_visible(name)) {
+                let tasks_name = format!("tasks.{name}");
+                self.add_name(&mut records, service_key(endpoint, &tasks_name), address);
+                add_srv_records(&mut records, endpoint, &tasks_name, &task.task_name);
+
+                if is_target {
+                    self.add_name(&mut records, service_key(endpoint, name), address);
+                    add_srv_records(&mut records, endpoint, name, &task.task_name);
+                }
             }
         }
+
         if is_visible(&endpoint.service_name) {
             self.add_name(&mut records, RecordKey::Name(normalize_name(&task.task_name)), address);
         }
         self.add_reverse(&mut records, address, &task.task_name);
+
         // Another task may already use the hostname of a stopping task.
         let is_fallback = is_stopping || endpoint.pending_delete;
         let host_key = if is_fallback { RecordKey::Fallback } else { RecordKey::Host };
         for name in task.names.iter().filter(|name| is_visible(name)) {
             self.add_name(&mut records, host_key(normalize_name(name)), address);
         }
+
         self.with_static_ipv6(task, records)
     }
 
@@ -375,11 +412,15 @@ impl NetworkRecords {
         let (Some(subnet), Some((ipv4, ipv6))) = (self.ipv6, plan::static_ipv6(task)) else {
             return records;
         };
+
         let derived = IpAddr::V6(subnet.derive_address(ipv4));
-        let replace = |address: IpAddr| if address == derived { IpAddr::V6(ipv6) } else { address };
         let replaced = records.into_iter().map(|record| match record {
-            (key, RecordValue::Address(address)) => (key, RecordValue::Address(replace(address))),
-            (RecordKey::Reverse(address), value) => (RecordKey::Reverse(replace(address)), value),
+            (key, RecordValue::Address(address)) if address == derived => {
+                (key, RecordValue::Address(ipv6.into()))
+            }
+            (RecordKey::Reverse(address), value) if address == derived => {
+                (RecordKey::Reverse(ipv6.into()), value)
+            }
             other => other,
         });
         replaced.collect()
@@ -387,22 +428,24 @@ impl NetworkRecords {
 
     /// Returns the address of a task with a running container. If the network does not span nodes, the task must be local.
     fn running_address(&self, task: &Backend, local_id: &str) -> Option<IpAddr> {
-        let is_local = self.network.spec.as_ref().is_some_and(|spec| spec.is_confined_to_node());
         let has_container = task.ready || task.starting || !task.names.is_empty();
-        let is_running = has_container && (!is_local || task.node_id == local_id);
-        is_running.then(|| task.address.parse().ok()).flatten()
+        let is_confined = self.network.spec.as_ref().is_some_and(|spec| spec.is_confined_to_node());
+        if !has_container || (is_confined && task.node_id != local_id) {
+            return None;
+        }
+        task.address.parse().ok()
     }
 
     fn add_name(&self, records: &mut UnscopedRecords, key: RecordKey, address: IpAddr) {
-        records.extend(
-            self.with_ipv6(address).map(|address| (key.clone(), RecordValue::Address(address))),
-        );
+        for address in self.with_ipv6(address) {
+            records.insert((key.clone(), RecordValue::Address(address)));
+        }
     }
 
     fn add_reverse(&self, records: &mut UnscopedRecords, address: IpAddr, name: &str) {
-        let value = || RecordValue::Name(normalize_name(name));
-        records
-            .extend(self.with_ipv6(address).map(|address| (RecordKey::Reverse(address), value())));
+        for address in self.with_ipv6(address) {
+            records.insert((RecordKey::Reverse(address), RecordValue::Name(normalize_name(name))));
+        }
     }
 
     /// Returns the address and, if the network has IPv6 enabled, the corresponding IPv6 address.
@@ -434,9 +477,39 @@ fn best_claim<'v>(values: impl Iterator<Item = &'v RecordValue>) -> Option<Claim
             _ => None,
         })
         .peekable();
+
     let (rank, owner, _) = *claims.peek()?;
     let addresses = claims.filter(|(_, node, _)| *node == owner).map(|(.., address)| address);
     Some(Claim { rank, addresses: addresses.collect() })
+}
+
+fn first_name<'v>(mut values: impl Iterator<Item = &'v RecordValue>) -> Option<String> {
+    match values.next()? {
+        RecordValue::Name(name) => Some(name.clone()),
+        _ => None,
+    }
+}
+
+fn srv_records<'v>(values: impl Iterator<Item = &'v RecordValue>) -> Vec<SrvRecord> {
+    let mut records = Vec::new();
+    for value in values {
+        if let RecordValue::Srv(record) = value {
+            records.push(record.clone());
+        }
+    }
+    records
+}
+
+/// Restricts `records` to the containers of `stack`, or to no particular stack if it is empty.
+fn in_scope(
+    stack: &str,
+    records: UnscopedRecords,
+) -> impl Iterator<Item = (ScopedKey, RecordValue)> {
+    records
+        .into_iter()
+        // Reverse lookups only use the common zone.
+        .filter(move |(key, _)| stack.is_empty() || !matches!(key, RecordKey::Reverse(_)))
+        .map(move |(key, value)| ((stack.to_owned(), key), value))
 }
 
 /// Adds SRV records that point to `host` for each declared port, by port number and, if set, by port name.
@@ -450,6 +523,7 @@ fn add_srv_records(
         let PortConfig { name: label, target, .. } = declared;
         let Ok(port) = u16::try_from(*target) else { continue };
         let protocol = port::protocol_name(declared.protocol());
+
         let labels = [target.to_string(), label.clone()];
         for label in labels.iter().filter(|label| !label.is_empty()) {
             let key = RecordKey::Srv(normalize_name(&format!("_{label}._{protocol}.{name}")));

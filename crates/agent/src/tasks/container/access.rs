@@ -10,9 +10,9 @@ use super::error::SpecError;
 /// Returns an engine spec that has only the host access and namespace modes of `spec`. Performs no I/O.
 pub(super) fn to_engine_access(spec: &ContainerSpec) -> Result<engine::ContainerSpec, SpecError> {
     let access = spec.host_access.clone().unwrap_or_default();
-    let sharing = |is_host| if is_host { engine::Sharing::Host } else { engine::Sharing::Private };
     let devices = access.devices.into_iter().filter(|device| !host_access::is_cdi_device(device));
     let rules = access.device_cgroup_rules.iter().map(|rule| to_engine_rule(rule));
+
     Ok(engine::ContainerSpec {
         privileged: access.privileged,
         devices: devices.map(to_engine_device).collect(),
@@ -31,15 +31,21 @@ pub(super) fn to_engine_access(spec: &ContainerSpec) -> Result<engine::Container
     })
 }
 
+fn sharing(is_host: bool) -> engine::Sharing {
+    if is_host { engine::Sharing::Host } else { engine::Sharing::Private }
+}
+
 fn to_engine_device(Device { source, target, access }: Device) -> engine::Device {
     let file = engine::DeviceFile::default();
     engine::Device { source: source.into(), target: target.into(), access, file }
 }
 
 fn to_engine_rule(text: &str) -> Result<engine::DeviceRule, SpecError> {
-    let invalid = |_| SpecError::Invalid { field: "device cgroup rule", value: text.to_owned() };
-    let host_access::DeviceRule { kind, major, minor, access } =
-        host_access::parse_device_rule(text).map_err(invalid)?;
+    let Ok(host_access::DeviceRule { kind, major, minor, access }) =
+        host_access::parse_device_rule(text)
+    else {
+        return Err(SpecError::Invalid { field: "device cgroup rule", value: text.to_owned() });
+    };
     Ok(engine::DeviceRule { kind, major, minor, access })
 }
 
@@ -48,6 +54,7 @@ pub(super) fn use_shared_shm(spec: &mut engine::ContainerSpec) {
     if matches!(spec.shm, engine::SharedMemory::Private | engine::SharedMemory::None) {
         return;
     }
+
     spec.mounts.retain(|mount| match &mount.kind {
         engine::MountKind::Tmpfs { size, .. } if mount.target == Path::new("/dev/shm") => {
             spec.shm_size = *size;

@@ -14,25 +14,21 @@ use super::{ContainerController, access, device_volumes, fatal, resources, spec}
 use crate::tasks::controller::StepError;
 
 /// Error returned when a container cannot be created.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CreateError {
-    /// This node cannot create a user namespace for the container.
+    /// This node cannot create a user namespace for the container. In `auto` mode, the reason is
+    /// recorded in the container's status instead.
+    #[error("failed to use a private user namespace: {0}")]
     UserNamespace(String),
-    Other(StepError),
-}
-
-impl From<StepError> for CreateError {
-    fn from(error: StepError) -> Self {
-        Self::Other(error)
-    }
+    #[error(transparent)]
+    Step(#[from] StepError),
 }
 
 impl From<CreateError> for StepError {
     fn from(error: CreateError) -> Self {
         match error {
-            CreateError::UserNamespace(reason) => {
-                Self::Fatal(format!("failed to use a private user namespace: {reason}"))
-            }
-            CreateError::Other(error) => error,
+            CreateError::UserNamespace(_) => Self::Fatal(error.to_string()),
+            CreateError::Step(error) => error,
         }
     }
 }
@@ -59,8 +55,10 @@ impl ContainerController {
     async fn create_with_fallback(&self, images: &FetchedImages) -> Result<(), StepError> {
         // A previous daemon created the container, so its user namespace is already selected.
         if self.find_container().is_some() {
-            return Ok(self.prepare_network(None).await.map(drop)?);
+            self.prepare_network(None).await?;
+            return Ok(());
         }
+
         let spec = self.build_spec(images).await?;
         let userns_fallback = match self.select_userns(&spec).await? {
             Selection::Host(reason) => reason,
@@ -72,6 +70,7 @@ impl ContainerController {
                 result => return Ok(result?),
             },
         };
+
         if !userns_fallback.is_empty() {
             let reason = &userns_fallback;
             tracing::info!(task = %self.task.id, reason, "falling back to the host user namespace");
@@ -87,11 +86,13 @@ impl ContainerController {
             let image = self.node.engine.images().get(&spec.image).await;
             user = image.ok().map(|image| image.config.user);
         }
-        let (mounts, sockets) = (spec.mounts.clone(), self.node.docker_sockets.clone());
+
+        let mounts = spec.mounts.clone();
+        let sockets = self.node.docker_sockets.clone();
         let inspect = tokio::task::spawn_blocking(move || MountFacts::inspect(&mounts, &sockets));
         let facts = inspect.await.map_err(fatal)?;
+
         userns::select(&self.task, &user.unwrap_or_default(), &facts)
-            .map_err(CreateError::UserNamespace)
     }
 
     /// Builds the parts of the container's spec that do not depend on its sandbox.
@@ -100,24 +101,29 @@ impl ContainerController {
         let context = self.node.node_info.template_context(&self.task, &self.node.node_id);
         let host_resolv_conf = self.node.networks.sandboxes().host_resolv_conf();
         host_resolv_conf.refresh().await;
+
         let mut spec =
             spec::container_spec(&self.task, &assignments, &context, &host_resolv_conf.current())
                 .map_err(fatal)?;
         images.apply_to(&mut spec);
+
         self.node.docker_sockets.apply_to_spec(&self.task, &mut spec).map_err(fatal)?;
         device_volumes::check_and_label(&self.node.engine, &self.task, &mut spec)
             .await
             .map_err(fatal)?;
+
         let host_gateway = self.node.networks.sandboxes().network_defaults().host_gateway;
         let host_gateway = host_gateway.map(|address| address.to_string());
         let node_address = host_gateway.as_ref().unwrap_or(&self.node.node_info.data_path_addr);
         spec.hosts = spec::parse_hosts(self.container_spec()?, node_address).map_err(fatal)?;
+
         let host_access = self.container_spec()?.host_access.as_ref();
         spec.cdi =
             access::resolve_cdi_devices(&self.node.engine, host_access).await.map_err(fatal)?;
         for setting in resources::discard_unsupported(&mut spec.resources) {
             tracing::warn!(task = %self.task.id, setting, "the kernel does not support a setting");
         }
+
         spec.volume_copies = crate::volumes::required_copies(&self.task.volumes);
         Ok(spec)
     }
@@ -133,6 +139,7 @@ impl ContainerController {
         self.join_services(&mut spec).await?;
         access::use_shared_shm(&mut spec);
         let missing_volumes = self.missing_volumes(&spec).await;
+
         // Spawn a task so that cancellation cannot interrupt the creation.
         let creating = self.create_lock.clone().lock_owned().await;
         let engine = self.node.engine.clone();
@@ -143,6 +150,7 @@ impl ContainerController {
         });
         let created = created.await.map_err(fatal)?;
         self.record_created_volumes(missing_volumes).await;
+
         match created {
             Ok(_) => Ok(()),
             // The container was created by a previous daemon.
@@ -160,12 +168,16 @@ impl ContainerController {
 
     /// Returns the address for the container's hostname in its hosts file. Many applications resolve their hostname at startup.
     fn hostname_address(&self, network: &NetworkMode) -> Option<IpAddr> {
-        let first = self.networks().first().and_then(|n| {
-            let allocated = || self.node.networks.instance_address(&n.network_id, &self.task.id);
-            n.address.parse().ok().or_else(allocated).map(IpAddr::V4)
-        });
+        if let Some(first) = self.networks().first() {
+            let assigned = first.address.parse().ok();
+            let address = assigned
+                .or_else(|| self.node.networks.instance_address(&first.network_id, &self.task.id));
+            if let Some(address) = address {
+                return Some(IpAddr::V4(address));
+            }
+        }
+
         match network {
-            _ if first.is_some() => first,
             NetworkMode::Namespace(_) => self.node.networks.default_bridge_address(&self.task.id),
             NetworkMode::Host => self.node.node_info.data_path_addr.parse().ok(),
             NetworkMode::None => None,
@@ -195,6 +207,7 @@ impl ContainerController {
                         "the network namespace belongs to the host user namespace".into(),
                     ));
                 }
+
                 let map = sandbox.id_mappings.map(|IdMappings { uids, gids }| IdMap { uids, gids });
                 Ok((NetworkMode::Namespace(sandbox.netns), map))
             }

@@ -30,11 +30,13 @@ pub async fn check_and_label(
     // A service with host access must have been defined by an admin, because operators cannot redefine it.
     let is_operator_task =
         task.dns_scoped && task.spec.as_deref().and_then(grant::first_host_access).is_none();
+
     for mount in &mut spec.mounts {
         let MountKind::Volume { name, labels, options, .. } = &mut mount.kind else { continue };
         if has_device(options) {
             labels.insert(ADMIN_ONLY_LABEL.to_owned(), "true".to_owned());
         }
+
         if !is_operator_task || name.is_empty() {
             continue;
         }
@@ -47,6 +49,7 @@ pub async fn check_and_label(
             return Err(SpecError::AdminOnlyVolume(volume.name));
         }
     }
+
     Ok(())
 }
 

@@ -29,9 +29,11 @@ impl DockerSockets {
     pub fn apply_to_spec(&self, task: &Task, spec: &mut ContainerSpec) -> Result<(), SpecError> {
         let access = task.docker_socket();
         let is_limited = matches!(access, DockerSocket::ReadOnly | DockerSocket::Off);
+
         for mount in &mut spec.mounts {
             let MountKind::Bind { source, .. } = &mut mount.kind else { continue };
             let resolved = std::fs::canonicalize(&*source).unwrap_or_else(|_| source.clone());
+
             if !self.is_api_socket(source) && !self.is_api_socket(&resolved) {
                 // The `swarmctl` sockets grant full access.
                 if is_limited && resolved != self.dir && resolved.starts_with(&self.dir) {
@@ -39,6 +41,7 @@ impl DockerSockets {
                 }
                 continue;
             }
+
             let socket = match access {
                 DockerSocket::Default | DockerSocket::Full => &self.full,
                 DockerSocket::ReadOnly => &self.read_only,
@@ -47,6 +50,7 @@ impl DockerSockets {
             mount.options.requested_source = Some(std::mem::replace(source, socket.clone()));
             mount.options.create_source = false;
         }
+
         spec.hidden.push(self.dir.clone());
         if is_limited {
             spec.hidden.extend(self.extra.iter().cloned());

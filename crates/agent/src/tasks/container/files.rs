@@ -28,36 +28,47 @@ impl<'a> FileBuilder<'a> {
     /// expanded, or a UID or GID is invalid.
     pub fn build(&self) -> Result<Vec<engine::SecretFile>, SpecError> {
         let values = self.template_values();
-        let secrets = self.spec.secrets.iter().filter(|s| s.env.is_none()).map(|s| {
-            let data = self.assignments.secrets.get(&s.secret_id);
-            let data = self.expanded_data(&s.secret_id, data, &s.secret_name, &values)?;
-            build_file(s.into(), data)
-        });
-        let configs = self.spec.configs.iter().map(|c| {
-            let data = self.assignments.configs.get(&c.config_id);
-            let data = self.expanded_data(&c.config_id, data, &c.config_name, &values)?;
-            build_file(c.into(), data)
-        });
-        secrets.chain(configs).collect()
+        let mut files = Vec::new();
+
+        for secret in self.spec.secrets.iter().filter(|secret| secret.env.is_none()) {
+            let data = self.assignments.secrets.get(&secret.secret_id);
+            let data = self.expanded_data(&secret.secret_id, data, &secret.secret_name, &values)?;
+            files.push(build_file(secret.into(), data)?);
+        }
+        for config in &self.spec.configs {
+            let data = self.assignments.configs.get(&config.config_id);
+            let data = self.expanded_data(&config.config_id, data, &config.config_name, &values)?;
+            files.push(build_file(config.into(), data)?);
+        }
+
+        Ok(files)
     }
 
     /// Returns the variables that secrets set. Fails if a payload is missing or cannot be the value of a variable.
     pub fn secret_env(&self) -> Result<engine::SecretEnv, SpecError> {
         let values = self.template_values();
+
+        // Several variables may come from one secret, which is expanded only once.
         let mut payloads: HashMap<&str, Payload> = HashMap::new();
         for (secret, _) in env_secret::references(self.spec) {
-            let (id, name) = (secret.secret_id.as_str(), &secret.secret_name);
-            if !payloads.contains_key(id) {
-                let data = self.assignments.secrets.get(id);
-                let data = self.expanded_data(id, data, name, &values)?;
-                let missing = || SpecError::MissingFile { kind: "secret", name: name.clone() };
-                payloads.insert(id, data.ok_or_else(missing)?);
+            let id = secret.secret_id.as_str();
+            if payloads.contains_key(id) {
+                continue;
             }
+
+            let data = self.assignments.secrets.get(id);
+            let Some(data) = self.expanded_data(id, data, &secret.secret_name, &values)? else {
+                return Err(SpecError::MissingFile {
+                    kind: "secret",
+                    name: secret.secret_name.clone(),
+                });
+            };
+            payloads.insert(id, data);
         }
-        let data = |secret: &SecretReference| {
+
+        let variables = env_secret::resolve(self.spec, |secret: &SecretReference| {
             payloads.get(secret.secret_id.as_str()).map(|payload| payload.as_slice())
-        };
-        let variables = env_secret::resolve(self.spec, data)?;
+        })?;
         let entries = variables.into_iter().map(|(name, value)| [name, value].join("="));
         Ok(engine::SecretEnv(Zeroizing::new(entries.collect())))
     }
@@ -70,30 +81,45 @@ impl<'a> FileBuilder<'a> {
         name: &str,
         values: &TemplateValues<'_>,
     ) -> Result<Option<Payload>, SpecError> {
-        let Some(data) = data.filter(|_| self.assignments.template_ids.contains(id)) else {
-            return Ok(data.cloned());
+        let Some(data) = data else { return Ok(None) };
+        if !self.assignments.template_ids.contains(id) {
+            return Ok(Some(data.clone()));
+        }
+
+        let expanded = match std::str::from_utf8(data) {
+            Ok(text) => {
+                self.expander.expand_file(text, &|source, key| values.get(&(source, key)).copied())
+            }
+            Err(_) => Err(TemplateError::InvalidUtf8),
         };
-        let failed = |error| SpecError::FileTemplate { name: name.to_owned(), error };
-        let text = std::str::from_utf8(data).map_err(|_| failed(TemplateError::InvalidUtf8))?;
         let expanded =
-            self.expander.expand_file(text, &|source, key| values.get(&(source, key)).copied());
-        Ok(Some(Payload::new(Zeroizing::new(expanded.map_err(failed)?.into_bytes()))))
+            expanded.map_err(|error| SpecError::FileTemplate { name: name.to_owned(), error })?;
+        Ok(Some(Payload::new(Zeroizing::new(expanded.into_bytes()))))
     }
 
     /// Builds the value index. The last definition of a variable takes precedence.
     fn template_values(&self) -> TemplateValues<'a> {
-        let (spec, assignments) = (self.spec, self.assignments);
-        let env = self.env.iter().filter_map(|entry| entry.split_once('='));
-        let env = env.map(|(name, value)| ((LookupSource::Env, name), value.as_bytes()));
-        let secrets = spec.secrets.iter().filter_map(|secret| {
-            let key = (LookupSource::Secret, secret.file.as_ref()?.name.as_str());
-            Some((key, assignments.secrets.get(&secret.secret_id)?.as_slice()))
-        });
-        let configs = spec.configs.iter().filter_map(|config| {
-            let key = (LookupSource::Config, config.file.as_ref()?.name.as_str());
-            Some((key, assignments.configs.get(&config.config_id)?.as_slice()))
-        });
-        env.chain(secrets).chain(configs).collect()
+        let mut values = TemplateValues::new();
+
+        for (name, value) in self.env.iter().filter_map(|entry| entry.split_once('=')) {
+            values.insert((LookupSource::Env, name), value.as_bytes());
+        }
+        for secret in &self.spec.secrets {
+            if let Some(file) = &secret.file
+                && let Some(data) = self.assignments.secrets.get(&secret.secret_id)
+            {
+                values.insert((LookupSource::Secret, file.name.as_str()), data.as_slice());
+            }
+        }
+        for config in &self.spec.configs {
+            if let Some(file) = &config.file
+                && let Some(data) = self.assignments.configs.get(&config.config_id)
+            {
+                values.insert((LookupSource::Config, file.name.as_str()), data.as_slice());
+            }
+        }
+
+        values
     }
 }
 
@@ -101,10 +127,7 @@ fn build_file(file: File<'_>, data: Option<Payload>) -> Result<engine::SecretFil
     let data =
         data.ok_or_else(|| SpecError::MissingFile { kind: file.kind, name: file.name.to_owned() })?;
     let target = file.target.cloned().unwrap_or_default();
-    let parse_id = |field: &'static str, text: &str| match text {
-        "" => Ok(0),
-        text => text.parse().map_err(|_| SpecError::Invalid { field, value: text.to_owned() }),
-    };
+
     Ok(engine::SecretFile {
         target: PathBuf::from(file.path()),
         uid: parse_id("uid", &target.uid)?,
@@ -112,4 +135,12 @@ fn build_file(file: File<'_>, data: Option<Payload>) -> Result<engine::SecretFil
         mode: target.mode,
         data: Zeroizing::new(data.to_vec()),
     })
+}
+
+/// Parses a UID or GID. An empty one means root.
+fn parse_id(field: &'static str, text: &str) -> Result<u32, SpecError> {
+    if text.is_empty() {
+        return Ok(0);
+    }
+    text.parse().map_err(|_| SpecError::Invalid { field, value: text.to_owned() })
 }

@@ -3,9 +3,10 @@
 use swarm_api::Hook;
 use swarm_engine::{Command, LifecycleHook};
 
+use super::spec::non_empty;
+
 /// Converts a hook. Empty fields default to the container's values.
 pub(super) fn to_engine_hook(hook: &Hook) -> LifecycleHook {
-    let non_empty = |value: &str| (!value.is_empty()).then(|| value.to_owned());
     let command = Command {
         args: hook.command.clone(),
         env: hook.env.clone(),

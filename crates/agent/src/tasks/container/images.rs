@@ -15,14 +15,17 @@ pub(super) struct FetchedImages(BTreeMap<String, String>);
 impl FetchedImages {
     /// Replaces the image references in `spec`.
     pub(super) fn apply_to(&self, spec: &mut ContainerSpec) {
-        let mounted = spec.mounts.iter_mut().filter_map(|mount| match &mut mount.kind {
-            MountKind::Image { reference } => Some(reference),
-            _ => None,
-        });
-        for reference in mounted.chain([&mut spec.image]) {
-            if let Some(local) = self.0.get(reference.as_str()) {
-                reference.clone_from(local);
+        self.replace(&mut spec.image);
+        for mount in &mut spec.mounts {
+            if let MountKind::Image { reference } = &mut mount.kind {
+                self.replace(reference);
             }
+        }
+    }
+
+    fn replace(&self, reference: &mut String) {
+        if let Some(local) = self.0.get(reference.as_str()) {
+            reference.clone_from(local);
         }
     }
 }
@@ -33,6 +36,7 @@ impl ContainerController {
         let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
         let auth = assignments.registry_auths.get(&self.task.service_id).map(|auth| &**auth);
         let references: Vec<&str> = self.container_spec()?.images().collect();
+
         let mut images = BTreeMap::new();
         for reference in references {
             let fetch = self.node.fetcher.ensure_image(&self.task, reference, auth, &self.progress);

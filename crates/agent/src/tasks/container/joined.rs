@@ -31,9 +31,11 @@ impl ContainerController {
     /// Waits for the joined services to run on this node, and sets their namespaces in `spec`.
     pub(super) async fn join_services(&self, spec: &mut ContainerSpec) -> Result<(), StepError> {
         let Some(access) = self.joining_access() else { return Ok(()) };
+
         let mut ids = Vec::new();
         for service in access.joined_services() {
             let (task, other, pid) = self.wait_for_container(service).await?;
+
             if service == access.network_service {
                 join_network(spec, &other, pid);
             }
@@ -51,6 +53,7 @@ impl ContainerController {
             }
             ids.push(other.id);
         }
+
         spec.labels.insert(JOINED_LABEL.into(), ids.join(","));
         self.progress.send_replace(String::new());
         Ok(())
@@ -64,15 +67,16 @@ impl ContainerController {
         self.progress.send_replace(format!("waiting for a task of {service} to start"));
         loop {
             let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
-            let is_candidate = |task: &&Task| {
-                let name = task.service_annotations.as_ref().map_or("", |a| &a.name);
-                name == service && task.should_run() && !task.is_terminal()
-            };
-            let mut tasks: Vec<&Task> =
-                assignments.tasks.values().map(|task| &**task).filter(is_candidate).collect();
+            let mut tasks: Vec<&Task> = assignments
+                .tasks
+                .values()
+                .map(|task| &**task)
+                .filter(|task| is_live_task_of(task, service))
+                .collect();
             if tasks.is_empty() {
                 return Err(fatal(format!("service {service} no longer has a task on this node")));
             }
+
             // Pair the replicas by slot if several run on this node.
             tasks.sort_by_key(|task| task.slot != self.task.slot);
             if let Some(running) = tasks.into_iter().find_map(|task| self.running_container(task)) {
@@ -84,19 +88,30 @@ impl ContainerController {
 
     fn running_container(&self, task: &Task) -> Option<(Task, ContainerState, i32)> {
         let container = self.node.engine.inspect(&task.full_name()).ok()?;
-        let is_running = container.owner() == Owner::Task && container.phase == Phase::Running;
-        let pid = container.pid.filter(|_| is_running)?;
+        if container.owner() != Owner::Task || container.phase != Phase::Running {
+            return None;
+        }
+
+        let pid = container.pid?;
         Some((task.clone(), container, pid))
     }
 
     /// Resolves to the task's error when a container that `container` has joined exits. Never resolves for other tasks.
     pub(super) async fn joined_container_exit(&self, container: &ContainerState) -> String {
-        let ids = container.labels().get(JOINED_LABEL).filter(|_| self.joining_access().is_some());
-        let Some(ids) = ids else { return std::future::pending().await };
+        let ids = match container.labels().get(JOINED_LABEL) {
+            Some(ids) if self.joining_access().is_some() => ids,
+            _ => return std::future::pending().await,
+        };
+
         // An error means that the container has already been removed.
         let _ = select_all(ids.split(',').map(|id| Box::pin(self.node.engine.wait(id)))).await;
         "the task whose namespaces this task shares has exited".to_owned()
     }
+}
+
+fn is_live_task_of(task: &Task, service: &str) -> bool {
+    let name = task.service_annotations.as_ref().map_or("", |annotations| &annotations.name);
+    name == service && task.should_run() && !task.is_terminal()
 }
 
 /// As in Docker, a container that joins a network namespace also gets the hostname, hosts file and DNS configuration.
@@ -115,8 +130,9 @@ fn join_network(spec: &mut ContainerSpec, other: &ContainerState, pid: i32) {
 
 /// Returns whether the process runs in another user namespace than the daemon. Returns false if that cannot be determined.
 fn has_user_namespace(pid: i32) -> bool {
-    let namespace = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/user"));
-    matches!((namespace(&pid.to_string()), namespace("self")), (Ok(other), Ok(own)) if other != own)
+    let Ok(other) = std::fs::read_link(format!("/proc/{pid}/ns/user")) else { return false };
+    let Ok(own) = std::fs::read_link("/proc/self/ns/user") else { return false };
+    other != own
 }
 
 /// Returns the host access that `joined` would gain if `joining` entered its PID namespace.
@@ -127,11 +143,15 @@ fn exposed_access(joining: &Task, joined: &Task, has_user_namespace: bool) -> Op
     if has_user_namespace || joined.spec.as_deref().and_then(grant::first_host_access).is_some() {
         return None;
     }
+
+    // Access to its own namespaces is no gain for `joined`, so remove that and see what remains.
     let mut spec = TaskSpec::clone(joining.spec.as_deref()?);
     let access = spec.container.as_mut()?.host_access.as_mut()?;
-    let namespaces = [&mut access.network_service, &mut access.ipc_service];
-    for service in namespaces.into_iter().filter(|service| **service == access.pid_service) {
-        service.clear();
+    if access.network_service == access.pid_service {
+        access.network_service.clear();
+    }
+    if access.ipc_service == access.pid_service {
+        access.ipc_service.clear();
     }
     access.pid_service.clear();
     grant::first_host_access(&spec)

@@ -5,39 +5,59 @@ use swarm_api::{BlockDeviceLimits, TaskSpec};
 use swarm_engine::cgroup;
 use swarm_engine::spec::{DeviceLimit, LimitKind, Resources};
 
+use super::spec::non_empty;
+
 /// Returns the limits of the task's container. Performs no I/O.
 pub(super) fn to_engine_resources(task: &TaskSpec) -> Resources {
     let requirements = task.resources.clone().unwrap_or_default();
     let limits = requirements.limits.unwrap_or_default();
     let reserved = requirements.reservations.unwrap_or_default();
-    let options = task.container.as_ref().and_then(|c| c.cgroup.clone()).unwrap_or_default();
-    let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
-    let non_zero = |value: u64| Some(value).filter(|value| *value > 0);
-    let non_empty = |list: String| Some(list).filter(|list| !list.is_empty());
-    let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
-    let (nano_cpus, cpu_period) = (positive(limits.nano_cpus), non_zero(options.cpu_period));
-    // The engine applies `nano_cpus` with the default period.
-    let quota = nano_cpus.zip(cpu_period).map(|(cpus, period)| nano_cpus_to_quota(cpus, period));
-    let with_memory =
-        |swap: i64| if swap < 0 { -1 } else { limits.memory_bytes.saturating_add(swap) };
+    let options = task.container.as_ref().and_then(|spec| spec.cgroup.clone()).unwrap_or_default();
+
+    // The engine applies `nano_cpus` with the default period, so another period needs a quota.
+    let cpu_period = non_zero(options.cpu_period);
+    let (nano_cpus, cpu_quota) = match (positive(limits.nano_cpus), cpu_period) {
+        (Some(cpus), Some(period)) => (None, Some(signed(nano_cpus_to_quota(cpus, period)))),
+        (cpus, _) => (cpus, None),
+    };
+
+    // The engine's limit covers memory and swap together. -1 means unlimited.
+    let memory_swap = match options.swap_bytes {
+        Some(swap) if swap < 0 => Some(-1),
+        Some(swap) => Some(limits.memory_bytes.saturating_add(swap)),
+        None => None,
+    };
+
     Resources {
-        nano_cpus: nano_cpus.filter(|_| quota.is_none()),
-        cpu_quota: quota.map(signed),
+        nano_cpus,
+        cpu_quota,
         cpu_period,
         cpu_shares: non_zero(options.cpu_shares),
         cpu_rt_runtime: non_zero(options.cpu_rt_runtime).map(signed),
         cpu_rt_period: non_zero(options.cpu_rt_period),
-        cpuset_cpus: non_empty(options.cpuset_cpus),
-        cpuset_mems: non_empty(options.cpuset_mems),
+        cpuset_cpus: non_empty(&options.cpuset_cpus),
+        cpuset_mems: non_empty(&options.cpuset_mems),
         memory: positive(limits.memory_bytes),
         memory_reservation: positive(reserved.memory_bytes),
-        memory_swap: options.swap_bytes.map(with_memory),
+        memory_swap,
         swappiness: options.memory_swappiness.map(u64::from),
         oom_kill_disable: options.oom_kill_disable,
         pids: Some(limits.pids).filter(|pids| *pids > 0),
         blkio_weight: u16::try_from(options.blkio_weight).ok().filter(|weight| *weight > 0),
         block_io: options.blkio_devices.iter().flat_map(device_limits).collect(),
     }
+}
+
+fn positive(value: i64) -> Option<u64> {
+    u64::try_from(value).ok().and_then(non_zero)
+}
+
+fn non_zero(value: u64) -> Option<u64> {
+    (value > 0).then_some(value)
+}
+
+fn signed(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
 }
 
 fn device_limits(device: &BlockDeviceLimits) -> Vec<DeviceLimit> {
@@ -48,17 +68,23 @@ fn device_limits(device: &BlockDeviceLimits) -> Vec<DeviceLimit> {
         (LimitKind::ReadIops, device.read_iops),
         (LimitKind::WriteIops, device.write_iops),
     ];
-    let limit = |(kind, value)| DeviceLimit { kind, path: device.path.clone().into(), value };
-    values.into_iter().filter(|(_, value)| *value > 0).map(limit).collect()
+    values
+        .into_iter()
+        .filter(|(_, value)| *value > 0)
+        .map(|(kind, value)| DeviceLimit { kind, path: device.path.clone().into(), value })
+        .collect()
 }
 
 /// Removes the limits that this node's kernel does not support, as Docker does, and returns their names.
 pub(super) fn discard_unsupported(limits: &mut Resources) -> Vec<&'static str> {
     let mut discarded = Vec::new();
-    if limits.swappiness.take_if(|_| !cgroup::supports_swappiness()).is_some() {
+
+    if limits.swappiness.is_some() && !cgroup::supports_swappiness() {
+        limits.swappiness = None;
         discarded.push("memory swappiness");
     }
-    if limits.blkio_weight.take_if(|_| !cgroup::supports_io_weight()).is_some() {
+    if limits.blkio_weight.is_some() && !cgroup::supports_io_weight() {
+        limits.blkio_weight = None;
         discarded.push("block I/O weight");
     }
     if limits.oom_kill_disable && !cgroup::supports_oom_kill_disable() {
@@ -69,6 +95,7 @@ pub(super) fn discard_unsupported(limits: &mut Resources) -> Vec<&'static str> {
         limits.block_io.retain(|limit| limit.kind.is_supported());
         discarded.push("per-device block I/O settings");
     }
+
     discarded
 }
 

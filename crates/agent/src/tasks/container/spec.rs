@@ -36,19 +36,23 @@ pub fn container_spec(
     let task_spec = task.spec.clone().unwrap_or_default();
     let spec = task_spec.container.clone().unwrap_or_default();
     let privileges = spec.privileges.clone().unwrap_or_default();
-    let non_empty = |value: &str| (!value.is_empty()).then(|| value.to_owned());
     let expander = &Expander::new(context);
-    let env = spec.env.iter().map(|entry| expander.expand_env(entry));
-    let env = env
-        .chain(task.assigned_generic_resources.iter().map(|claim| Ok(generic_resource_env(claim))));
-    let env: Vec<String> = env.collect::<Result<_, _>>()?;
+
+    let mut env = Vec::new();
+    for entry in &spec.env {
+        env.push(expander.expand_env(entry)?);
+    }
+    env.extend(task.assigned_generic_resources.iter().map(generic_resource_env));
+
     let access = to_engine_access(&spec)?;
-    let hostname = if spec.hostname.is_empty() {
-        let is_host = uses_host_network(&task_spec) || access.uts == engine::Sharing::Host;
-        is_host.then(|| context.node_hostname.clone())
-    } else {
+    let hostname = if !spec.hostname.is_empty() {
         Some(expand_hostname(&spec.hostname, expander)?)
+    } else if uses_host_network(&task_spec) || access.uts == engine::Sharing::Host {
+        Some(context.node_hostname.clone())
+    } else {
+        None
     };
+
     let secrets = FileBuilder { spec: &spec, assignments, expander, env: &env };
     Ok(engine::ContainerSpec {
         id_prefix: swarm_api::id::container_prefix(&task.id),
@@ -70,7 +74,7 @@ pub fn container_spec(
         mounts: spec
             .mounts
             .iter()
-            .map(|m| to_engine_mount(m, expander))
+            .map(|mount| to_engine_mount(mount, expander))
             .collect::<Result<_, _>>()?,
         resources: to_engine_resources(&task_spec),
         cap_add: spec.cap_add.clone(),
@@ -94,6 +98,11 @@ pub fn container_spec(
         log_config: log_config(task_spec.log_driver.clone().unwrap_or_default()),
         ..access
     })
+}
+
+/// Converts a protobuf string, which is empty if it is unset.
+pub(super) fn non_empty(value: &str) -> Option<String> {
+    (!value.is_empty()).then(|| value.to_owned())
 }
 
 /// Expands `template` and validates the result, because labels can contain arbitrary text.
@@ -128,7 +137,7 @@ fn generic_resource_env(resource: &GenericResource) -> String {
 /// Merges the user's labels with the Docker Swarm labels, which take precedence.
 fn labels(task: &Task, spec: &ContainerSpec, context: &Context) -> BTreeMap<String, String> {
     let mut labels = spec.labels.clone();
-    let service = task.service_annotations.as_ref().map_or("", |a| &a.name);
+    let service = task.service_annotations.as_ref().map_or("", |annotations| &annotations.name);
     for (key, value) in [
         ("com.docker.swarm.task", ""),
         (TASK_LABEL, &task.id),
@@ -139,10 +148,11 @@ fn labels(task: &Task, spec: &ContainerSpec, context: &Context) -> BTreeMap<Stri
     ] {
         labels.insert(key.into(), value.to_owned());
     }
+
     if !task.depends_on.is_empty() {
         labels.insert(DEPENDS_ON_LABEL.into(), task.depends_on.join(","));
     }
-    if task.spec.as_ref().is_some_and(|s| s.singleton) {
+    if task.spec.as_ref().is_some_and(|spec| spec.singleton) {
         labels.insert(lease::SINGLETON_LABEL.into(), "true".into());
     }
     labels
@@ -153,18 +163,25 @@ pub fn parse_hosts(
     spec: &ContainerSpec,
     node_address: &str,
 ) -> Result<Vec<(IpAddr, String)>, SpecError> {
-    let invalid = |line: &String| SpecError::Invalid { field: "host entry", value: line.clone() };
-    let parse = |line: &String| {
-        let (ip, name) = hosts::split_entry(line).ok_or_else(|| invalid(line))?;
-        let ip = if ip == hosts::HOST_GATEWAY { node_address } else { ip };
-        Ok((ip.parse().map_err(|_| invalid(line))?, name))
-    };
-    spec.hosts.iter().map(parse).collect()
+    let mut entries = Vec::new();
+    for line in &spec.hosts {
+        let Some(entry) = parse_host(line, node_address) else {
+            return Err(SpecError::Invalid { field: "host entry", value: line.clone() });
+        };
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
+fn parse_host(line: &str, node_address: &str) -> Option<(IpAddr, String)> {
+    let (ip, name) = hosts::split_entry(line)?;
+    let ip = if ip == hosts::HOST_GATEWAY { node_address } else { ip };
+    Some((ip.parse().ok()?, name))
 }
 
 /// Returns whether the task uses the host network, and therefore the host's hostname.
 fn uses_host_network(task: &swarm_api::TaskSpec) -> bool {
-    task.networks.first().is_some_and(|n| n.target == "host")
+    task.networks.first().is_some_and(|network| network.target == "host")
 }
 
 /// Returns the container's `resolv.conf`, or `None` to use the host's file.
@@ -174,67 +191,72 @@ fn resolv_conf(
     host_resolv_conf: &ResolvConf,
 ) -> Option<String> {
     let overrides = dns_overrides(&spec.dns.clone().unwrap_or_default());
+
     // A task without networks has no names to resolve in the cluster, so it queries its name servers directly, as in Docker.
     let is_direct = task.networks.is_empty()
         && spec.dns.as_ref().is_some_and(|dns| !dns.nameservers.is_empty());
     if !uses_host_network(task) && !is_direct {
         return Some(host_resolv_conf.for_container(&overrides).to_string());
     }
-    (overrides != DnsOverrides::default() || host_resolv_conf.is_customized)
-        .then(|| host_resolv_conf.for_host_network(&overrides).to_string())
+
+    if overrides == DnsOverrides::default() && !host_resolv_conf.is_customized {
+        return None;
+    }
+    Some(host_resolv_conf.for_host_network(&overrides).to_string())
 }
 
-fn to_engine_mount(
-    to_engine_mount: &Mount,
-    expander: &Expander<'_>,
-) -> Result<engine::Mount, SpecError> {
-    let source = expander.expand_value(&to_engine_mount.source)?;
+fn to_engine_mount(mount: &Mount, expander: &Expander<'_>) -> Result<engine::Mount, SpecError> {
+    let source = expander.expand_value(&mount.source)?;
+
     // An expanded label or hostname must not escape the directory specified in the spec.
-    let is_relative_bind = to_engine_mount.r#type() == Type::Bind && !source.starts_with('/');
-    if source != to_engine_mount.source
-        && (is_relative_bind || source.split('/').any(|component| component == ".."))
-    {
+    let is_relative_bind = mount.r#type() == Type::Bind && !source.starts_with('/');
+    let has_parent_component = source.split('/').any(|component| component == "..");
+    if source != mount.source && (is_relative_bind || has_parent_component) {
         return Err(SpecError::Invalid { field: "expanded mount source", value: source });
     }
-    let read_only = to_engine_mount.read_only;
-    let kind = match to_engine_mount.r#type() {
+
+    let read_only = mount.read_only;
+    let kind = match mount.r#type() {
         Type::Bind => engine::MountKind::Bind {
             source: PathBuf::from(source),
             read_only,
-            propagation: parse_propagation(&to_engine_mount.bind_propagation)?,
-            recursive: !to_engine_mount.bind_nonrecursive,
+            propagation: parse_propagation(&mount.bind_propagation)?,
+            recursive: !mount.bind_nonrecursive,
         },
         Type::Volume => engine::MountKind::Volume {
             name: source,
             read_only,
-            nocopy: to_engine_mount.volume_nocopy,
-            labels: expand_values(&to_engine_mount.volume_labels, expander)?,
-            driver: to_engine_mount.volume_driver.clone(),
-            options: expand_values(&to_engine_mount.volume_driver_opts, expander)?,
+            nocopy: mount.volume_nocopy,
+            labels: expand_values(&mount.volume_labels, expander)?,
+            driver: mount.volume_driver.clone(),
+            options: expand_values(&mount.volume_driver_opts, expander)?,
         },
         Type::Image => engine::MountKind::Image { reference: source },
-        Type::Tmpfs => engine::MountKind::Tmpfs {
-            size: u64::try_from(to_engine_mount.tmpfs_size_bytes).ok().filter(|s| *s > 0),
-            mode: Some(to_engine_mount.tmpfs_mode).filter(|m| *m > 0),
-            options: to_engine_mount
-                .tmpfs_options
-                .iter()
-                .cloned()
-                .chain(read_only.then(|| "ro".to_owned()))
-                .collect(),
-        },
+        Type::Tmpfs => {
+            let mut options = mount.tmpfs_options.clone();
+            if read_only {
+                options.push("ro".to_owned());
+            }
+            engine::MountKind::Tmpfs {
+                size: u64::try_from(mount.tmpfs_size_bytes).ok().filter(|size| *size > 0),
+                mode: Some(mount.tmpfs_mode).filter(|mode| *mode > 0),
+                options,
+            }
+        }
     };
-    let subpath = match to_engine_mount.r#type() {
-        Type::Image => &to_engine_mount.image_subpath,
-        _ => &to_engine_mount.volume_subpath,
+
+    let subpath = match mount.r#type() {
+        Type::Image => &mount.image_subpath,
+        _ => &mount.volume_subpath,
     };
     let options = engine::MountOptions {
         subpath: subpath.into(),
-        create_source: to_engine_mount.bind_create_source,
-        writable_submounts: to_engine_mount.bind_read_only_nonrecursive,
+        create_source: mount.bind_create_source,
+        writable_submounts: mount.bind_read_only_nonrecursive,
         ..engine::MountOptions::default()
     };
-    let target = expander.expand_value(&to_engine_mount.target)?;
+
+    let target = expander.expand_value(&mount.target)?;
     Ok(engine::Mount { options, ..engine::Mount::new(target, kind) })
 }
 
@@ -242,7 +264,7 @@ fn expand_values(
     pairs: &BTreeMap<String, String>,
     expander: &Expander<'_>,
 ) -> Result<BTreeMap<String, String>, TemplateError> {
-    pairs.iter().map(|(k, v)| Ok((k.clone(), expander.expand_value(v)?))).collect()
+    pairs.iter().map(|(key, value)| Ok((key.clone(), expander.expand_value(value)?))).collect()
 }
 
 fn parse_propagation(text: &str) -> Result<engine::Propagation, SpecError> {
@@ -252,32 +274,36 @@ fn parse_propagation(text: &str) -> Result<engine::Propagation, SpecError> {
 }
 
 fn to_engine_seccomp(options: Option<&SeccompOptions>) -> engine::Seccomp {
-    match options.map(SeccompOptions::mode) {
-        None | Some(seccomp_options::Mode::Default) => engine::Seccomp::Default,
-        Some(seccomp_options::Mode::Unconfined) => engine::Seccomp::Unconfined,
-        Some(seccomp_options::Mode::Custom) => {
-            engine::Seccomp::Profile(options.map(|o| o.profile.clone()).unwrap_or_default())
-        }
+    let Some(options) = options else { return engine::Seccomp::Default };
+    match options.mode() {
+        seccomp_options::Mode::Default => engine::Seccomp::Default,
+        seccomp_options::Mode::Unconfined => engine::Seccomp::Unconfined,
+        seccomp_options::Mode::Custom => engine::Seccomp::Profile(options.profile.clone()),
     }
 }
 
 fn to_engine_ulimit(limit: &swarm_api::Ulimit) -> engine::Ulimit {
     // -1 means unlimited, which the kernel represents as the maximum value.
-    let value = |v: i64| u64::try_from(v).unwrap_or(u64::MAX);
-    engine::Ulimit { name: limit.name.clone(), soft: value(limit.soft), hard: value(limit.hard) }
+    engine::Ulimit {
+        name: limit.name.clone(),
+        soft: u64::try_from(limit.soft).unwrap_or(u64::MAX),
+        hard: u64::try_from(limit.hard).unwrap_or(u64::MAX),
+    }
 }
 
 fn to_engine_healthcheck(config: &HealthConfig) -> engine::Healthcheck {
-    let positive_duration =
-        |d: &Option<prost_types::Duration>| d.as_ref().map(to_std).filter(|d| *d > Duration::ZERO);
     engine::Healthcheck {
         test: config.test.clone(),
         interval: positive_duration(&config.interval),
         timeout: positive_duration(&config.timeout),
         start_period: positive_duration(&config.start_period),
         start_interval: positive_duration(&config.start_interval),
-        retries: Some(config.retries).filter(|r| *r > 0),
+        retries: Some(config.retries).filter(|retries| *retries > 0),
     }
+}
+
+fn positive_duration(duration: &Option<prost_types::Duration>) -> Option<Duration> {
+    duration.as_ref().map(to_std).filter(|duration| !duration.is_zero())
 }
 
 fn log_config(LogDriver { name, options }: LogDriver) -> engine::LogConfig {

@@ -22,6 +22,7 @@ impl ContainerController {
         if !self.post_start_pending.load(Ordering::SeqCst) {
             return Ok(());
         }
+
         let engine = &self.node.engine;
         let report = |number: usize| {
             self.progress.send_replace(format!("running post_start hook {number}"));
@@ -31,6 +32,9 @@ impl ContainerController {
             self.progress.send_replace("post_start hooks succeeded".to_owned());
             return Ok(());
         };
+
+        // A hook also fails if the container exits while it runs. The exit is then the better
+        // explanation.
         let error = sanitize::escape_single_line(&error.to_string()).into_owned();
         Err(match timeout(EXIT_DELAY, engine.wait(&container.id)).await {
             Ok(Ok(exit)) if exit.code != 0 => fatal(format!("{}; {error}", to_exit(&exit))),
@@ -47,12 +51,14 @@ impl ContainerController {
         let engine = &self.node.engine;
         let mut health = engine.subscribe_health(&container.id)?;
         let ready = async {
-            let state = health.wait_for(|h| *h != HealthState::Starting).await.map(|h| *h).ok();
+            let settled = health.wait_for(|state| *state != HealthState::Starting);
+            let state = settled.await.map(|state| *state).ok();
             if state == Some(HealthState::None) {
                 self.connections().wait_for_ports(self.expected_ports().await).await;
             }
             state
         };
+
         tokio::select! {
             // Check for an exit first, because the health state is discarded on exit.
             biased;
@@ -71,18 +77,26 @@ impl ContainerController {
     /// Returns the ports that the task should listen on: the published and routed ports or, if there are none, the image's
     /// exposed ports.
     async fn expected_ports(&self) -> ExpectedPorts {
-        let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
-        let tcp = ports.iter().filter(|p| p.protocol() == Protocol::Tcp && p.target != 0);
-        let targets = tcp.map(|p| p.target).chain(self.task.route_ports.iter().copied());
-        let published: BTreeSet<u16> = targets.filter_map(|p| u16::try_from(p).ok()).collect();
+        let ports = self.endpoint_ports();
+        let published: BTreeSet<u16> = ports
+            .iter()
+            .filter(|port| port.protocol() == Protocol::Tcp && port.target != 0)
+            .map(|port| port.target)
+            .chain(self.task.route_ports.iter().copied())
+            .filter_map(|port| u16::try_from(port).ok())
+            .collect();
         if !ports.is_empty() || !published.is_empty() {
             return ExpectedPorts::Published(published);
         }
-        let image = self.container_spec().map(|c| c.image.clone()).unwrap_or_default();
-        let config = self.node.engine.images().get(&image).await.map(|image| image.config);
-        let names = config.map(|c| c.exposed_ports).unwrap_or_default().into_keys();
-        let number = |name: String| name.strip_suffix("/tcp")?.parse().ok();
-        ExpectedPorts::Exposed(names.filter_map(number).collect())
+
+        let reference = self.container_spec().map(|spec| spec.image.clone()).unwrap_or_default();
+        let Ok(image) = self.node.engine.images().get(&reference).await else {
+            return ExpectedPorts::Exposed(BTreeSet::new());
+        };
+        let names = image.config.exposed_ports.keys();
+        ExpectedPorts::Exposed(
+            names.filter_map(|name| name.strip_suffix("/tcp")?.parse().ok()).collect(),
+        )
     }
 
     /// Grants a singleton container the lease that it requires to start.
@@ -90,9 +104,11 @@ impl ContainerController {
         if !container.labels().contains_key(lease::SINGLETON_LABEL) {
             return Ok(());
         }
-        let waiting =
-            || StepError::Temporary("waiting for a singleton lease from the managers".into());
-        let remaining = self.node.lease.remaining().ok_or_else(waiting)?;
+
+        let Some(remaining) = self.node.lease.remaining() else {
+            let message = "waiting for a singleton lease from the managers";
+            return Err(StepError::Temporary(message.into()));
+        };
         Ok(self.node.engine.renew_lease(&container.id, remaining).await?)
     }
 }

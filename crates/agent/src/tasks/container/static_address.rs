@@ -35,6 +35,9 @@ impl ContainerController {
     pub(super) async fn create_deferred(&self) -> Result<(), StepError> {
         let images = self.fetch_images().await?;
         self.wait_for_volume_handover().await;
+
+        // The address may still be routed to the previous task until the current assignments are
+        // applied.
         let latest = self.node.assignments.borrow().clone().unwrap_or_default();
         let mut applied = self.node.networks.applied();
         let is_routed = async {
@@ -44,6 +47,7 @@ impl ContainerController {
             result.await.is_ok()
         };
         let _ = timeout(ROUTE_TIMEOUT, is_routed).await;
+
         self.create_container(&images).await?;
         self.progress.send_replace("starting the container".to_owned());
         Ok(())

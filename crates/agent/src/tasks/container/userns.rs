@@ -9,6 +9,7 @@ use swarm_api::{Task, Userns, stack, userns};
 use swarm_engine::spec::{Mount, MountKind};
 use swarm_overlay_net::{HostIds, UsernsConfig};
 
+use super::create::CreateError;
 use super::docker_sockets::DockerSockets;
 
 /// Table of the Unix sockets in the host's network namespace; see proc_net(5).
@@ -50,17 +51,19 @@ impl MountFacts {
         if sources.is_empty() {
             return Self { may_share_sockets: has_named_volume, host_socket: None };
         }
+
         let table = fs::read(SOCKET_TABLE).unwrap_or_default();
         let table = String::from_utf8_lossy(&table);
-        let is_mounted = |socket: &Path| {
-            sources
-                .iter()
-                .any(|source| source == socket || socket.parent() == Some(source.as_path()))
-        };
-        let host_socket = listening_sockets(&table)
-            .find(|socket| is_mounted(socket) && !daemon.contains(socket) && is_socket(socket));
+        let host_socket = listening_sockets(&table).find(|socket| {
+            is_mounted(socket, &sources) && !daemon.contains(socket) && is_socket(socket)
+        });
         Self { may_share_sockets: true, host_socket }
     }
+}
+
+/// Returns whether one of the bind mount `sources` is the socket or its directory.
+fn is_mounted(socket: &Path, sources: &[PathBuf]) -> bool {
+    sources.iter().any(|source| source == socket || socket.parent() == Some(source.as_path()))
 }
 
 /// Returns whether a socket exists at `path`. The socket table is not sufficient: it also lists paths in other mount
@@ -73,54 +76,76 @@ fn is_socket(path: &Path) -> bool {
 fn listening_sockets(table: &str) -> impl Iterator<Item = PathBuf> {
     table.lines().filter_map(|line| {
         let (columns, path) = line.split_once(" /")?;
-        let path = Path::new("/").join(path);
+
+        if columns.split_whitespace().nth(3) != Some(LISTENING_FLAGS) {
+            return None;
+        }
+
         // `/var/run` is a symlink to `/run` on nodes.
-        let run_path = path.strip_prefix("/var/run").map(|rest| Path::new("/run").join(rest)).ok();
-        let is_listening = columns.split_whitespace().nth(3) == Some(LISTENING_FLAGS);
-        is_listening.then(|| run_path.unwrap_or(path))
+        let path = Path::new("/").join(path);
+        match path.strip_prefix("/var/run") {
+            Ok(rest) => Some(Path::new("/run").join(rest)),
+            Err(_) => Some(path),
+        }
     })
 }
 
 /// Selects the user namespace for a container that runs as `user`. Fails with the reason if the task requires a private
 /// namespace and cannot use one.
-pub(super) fn select(task: &Task, user: &str, mounts: &MountFacts) -> Result<Selection, String> {
+pub(super) fn select(
+    task: &Task,
+    user: &str,
+    mounts: &MountFacts,
+) -> Result<Selection, CreateError> {
     let spec = task.spec.as_deref();
-    let private = |host_ids, group| Ok(Selection::Private(UsernsConfig { host_ids, group }));
     match task.userns() {
         Userns::Private => {
             if let Some(reason) = spec.and_then(userns::private_userns_conflict) {
-                return Err(reason);
+                return Err(CreateError::UserNamespace(reason));
             }
+
             let stack = stack::namespace(task.service_annotations.as_ref());
-            private(HostIds::None, mounts.may_share_sockets.then(|| stack.to_owned()))
+            let group = mounts.may_share_sockets.then(|| stack.to_owned());
+            Ok(Selection::Private(UsernsConfig { host_ids: HostIds::None, group }))
         }
-        Userns::Auto => {
-            // The peer of a host socket would not see container root as root.
-            let socket_reason = mounts.host_socket.as_ref().filter(|_| is_root(user)).map(|path| {
-                let path = path.display();
-                format!(
-                    "connecting to the host socket {path} as root requires the host user namespace"
-                )
-            });
-            match spec.and_then(userns::fallback_reason).or(socket_reason) {
-                Some(reason) => Ok(Selection::Host(reason)),
-                None if mounts.may_share_sockets => {
-                    private(HostIds::HighAndUsers, Some(String::new()))
-                }
-                None => private(HostIds::High, None),
-            }
-        }
-        // The managers resolve `auto` to `host` if the spec requires it.
+        Userns::Auto => Ok(select_automatically(task, user, mounts)),
         Userns::Host | Userns::Default => {
-            let is_requested = task.container().is_some_and(|c| c.userns() == Userns::Host);
-            let reason = spec.filter(|_| !is_requested).and_then(userns::fallback_reason);
-            Ok(Selection::Host(reason.unwrap_or_default()))
+            if task.container().is_some_and(|container| container.userns() == Userns::Host) {
+                return Ok(Selection::Host(String::new()));
+            }
+
+            // The managers resolve `auto` to `host` if the spec requires it.
+            Ok(Selection::Host(spec.and_then(userns::fallback_reason).unwrap_or_default()))
         }
     }
 }
 
+/// Selects a private user namespace unless the spec or a mounted socket rules it out.
+fn select_automatically(task: &Task, user: &str, mounts: &MountFacts) -> Selection {
+    if let Some(reason) = task.spec.as_deref().and_then(userns::fallback_reason) {
+        return Selection::Host(reason);
+    }
+
+    // The peer of a host socket would not see container root as root.
+    if let Some(path) = &mounts.host_socket
+        && is_root(user)
+    {
+        let path = path.display();
+        return Selection::Host(format!(
+            "connecting to the host socket {path} as root requires the host user namespace"
+        ));
+    }
+
+    Selection::Private(if mounts.may_share_sockets {
+        UsernsConfig { host_ids: HostIds::HighAndUsers, group: Some(String::new()) }
+    } else {
+        UsernsConfig { host_ids: HostIds::High, group: None }
+    })
+}
+
 fn is_root(user: &str) -> bool {
-    matches!(user.split_once(':').map_or(user, |(name, _)| name), "" | "0" | "root")
+    let name = user.split_once(':').map_or(user, |(name, _group)| name);
+    matches!(name, "" | "0" | "root")
 }
 
 #[cfg(test)]
@@ -169,7 +194,7 @@ mod tests {
         let reason = "capability SYS_TIME requires the host user namespace".to_owned();
         assert_eq!(run(Userns::Host, Userns::Default), Ok(Selection::Host(reason.clone())));
         assert_eq!(run(Userns::Host, Userns::Host), Ok(Selection::Host(String::new())));
-        assert_eq!(run(Userns::Private, Userns::Default), Err(reason));
+        assert_eq!(run(Userns::Private, Userns::Default), Err(CreateError::UserNamespace(reason)));
     }
 
     #[test]

@@ -28,7 +28,10 @@ impl<'a> Part<'a> {
         if self.has_ready != new.has_ready || !is_same_service(self.endpoint, new.endpoint) {
             return (self.all(), new.all());
         }
-        let (mut removed, mut added) = (Vec::new(), Vec::new());
+
+        // Walk both sorted lists in step, as in a merge.
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
         let mut before = self.endpoint.backends.iter().peekable();
         let mut after = new.endpoint.backends.iter().peekable();
         while let (Some(&old), Some(&current)) = (before.peek(), after.peek()) {
@@ -43,6 +46,7 @@ impl<'a> Part<'a> {
                 added.extend(current.map(|backend| new.with_backend(backend)));
             }
         }
+
         removed.extend(before.map(|backend| self.with_backend(backend)));
         added.extend(after.map(|backend| new.with_backend(backend)));
         (removed, added)
@@ -73,9 +77,15 @@ fn is_same_service(old: &EndpointAssignment, new: &EndpointAssignment) -> bool {
         lb_policy: _,
         idle_timeout: _,
     } = old;
-    (service_name, virtual_ip, aliases) == (&new.service_name, &new.virtual_ip, &new.aliases)
-        && (declared_ports, pending_delete) == (&new.declared_ports, &new.pending_delete)
-        && (stack, dns_scoped, exported_names) == (&new.stack, &new.dns_scoped, &new.exported_names)
+
+    *service_name == new.service_name
+        && *virtual_ip == new.virtual_ip
+        && *aliases == new.aliases
+        && *declared_ports == new.declared_ports
+        && *pending_delete == new.pending_delete
+        && *stack == new.stack
+        && *dns_scoped == new.dns_scoped
+        && *exported_names == new.exported_names
 }
 
 #[cfg(test)]
