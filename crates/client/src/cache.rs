@@ -74,10 +74,13 @@ impl Cache {
 
     /// Returns the numbers of running and of desired tasks in all services.
     pub fn replica_totals(&self) -> (u64, u64) {
-        let counts = self.statuses.values().filter_map(|status| status.counts);
-        counts.fold((0, 0), |(running, desired): (u64, u64), counts| {
-            (running + counts.running, desired.saturating_add(counts.desired))
-        })
+        let mut running: u64 = 0;
+        let mut desired: u64 = 0;
+        for counts in self.statuses.values().filter_map(|status| status.counts) {
+            running += counts.running;
+            desired = desired.saturating_add(counts.desired);
+        }
+        (running, desired)
     }
 
     /// Applies an update received at `now`. Returns whether any object may have changed.
@@ -100,10 +103,11 @@ impl Cache {
             }
             Update::Changed(message) => {
                 for event in &message.events {
-                    let Some(object) = event.object.as_ref().filter(|o| !self.is_outdated(o))
-                    else {
+                    let Some(object) = &event.object else { continue };
+                    if self.is_outdated(object) {
                         continue;
-                    };
+                    }
+
                     observe(self, event);
                     self.store(object, event.action() == ChangeAction::Removed);
                 }
@@ -115,7 +119,10 @@ impl Cache {
                 let is_changed = statuses != self.statuses
                     || tasks != self.tasks
                     || sources != self.task_sources;
-                (self.statuses, self.tasks, self.task_sources) = (statuses, tasks, sources);
+
+                self.statuses = statuses;
+                self.tasks = tasks;
+                self.task_sources = sources;
                 is_changed
             }
             Update::Confirmed(managers) => {
@@ -138,24 +145,32 @@ impl Cache {
             || has_newer(&self.volumes, object)
     }
 
+    /// Inserts or removes `object` in the map of its kind. The other maps ignore it.
     fn store(&mut self, object: &Object, is_removed: bool) {
         store(&mut self.tasks, object, is_removed);
         store(&mut self.networks, object, is_removed);
+
         let is_pending_delete = Volume::from_object(object).is_some_and(Stored::is_pending_delete);
         store(&mut self.volumes, object, is_removed || is_pending_delete);
-        if let Some(service) = store(&mut self.services, object, is_removed).filter(|_| is_removed)
+
+        if let Some(service) = store(&mut self.services, object, is_removed)
+            && is_removed
         {
             self.statuses.remove(&service.id);
         }
+
         // Leadership and reachability are not stored, so watch events omit them.
         if let Some(previous) = store(&mut self.nodes, object, is_removed)
             && let Some(node) = self.nodes.get_mut(&previous.id)
-            && let (Some(status), Some(known)) = (&mut node.manager_status, previous.manager_status)
+            && let Some(status) = &mut node.manager_status
+            && let Some(known) = previous.manager_status
         {
-            (status.leader, status.reachability) = (known.leader, known.reachability);
+            status.leader = known.leader;
+            status.reachability = known.reachability;
         }
     }
 
+    /// Copies the manager statuses to the cached nodes. Returns whether any of them changed.
     fn update_managers(&mut self, managers: Vec<Node>) -> bool {
         let mut has_changed = false;
         for manager in managers {
@@ -168,9 +183,8 @@ impl Cache {
 }
 
 fn has_newer<T: Stored>(objects: &BTreeMap<String, T>, object: &Object) -> bool {
-    T::from_object(object).is_some_and(|object| {
-        objects.get(object.id()).is_some_and(|cached| cached.version() > object.version())
-    })
+    let Some(object) = T::from_object(object) else { return false };
+    objects.get(object.id()).is_some_and(|cached| cached.version() > object.version())
 }
 
 /// Inserts or removes `object` if it has type `T`, and returns the previous value.

@@ -6,7 +6,7 @@ mod images;
 mod mounts;
 mod pin;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_rpc::{ApplyStackRequest, ErrorReason, StackResult};
 
@@ -43,10 +43,11 @@ pub struct Prepared {
 impl Prepared {
     /// Returns the warnings, including one for each unpinned image.
     pub fn all_warnings(&self) -> Vec<String> {
-        let unpinned = self.unpinned.iter();
-        let unpinned =
-            unpinned.map(|image| format!("image {image} could not be pinned to a digest"));
-        self.warnings.iter().cloned().chain(unpinned).collect()
+        let mut warnings = self.warnings.clone();
+        for image in &self.unpinned {
+            warnings.push(format!("image {image} could not be pinned to a digest"));
+        }
+        warnings
     }
 }
 
@@ -59,40 +60,61 @@ impl<'a> Pipeline<'a> {
     /// Builds and pins the images. Does not change the stack.
     pub async fn prepare(&self, mut request: ApplyStackRequest) -> Result<Prepared, DeployError> {
         let builds = self.builds.as_ref().filter(|builds| !builds.services.is_empty());
-        let warnings = builds.map(StackBuilds::check).transpose()?.unwrap_or_default();
+        let mut warnings = Vec::new();
         if let Some(builds) = builds {
-            // Builds are slow, so report an invalid stack first.
-            let mut preview = request.clone();
-            builds.rename(preview.spec.get_or_insert_default());
-            match StackChange::Deploy(preview).validate(self.client).await {
-                // The trust policy applies to the results of the builds, which the deployment checks.
-                Err(CallError::Rejected(status))
-                    if ErrorReason::from_status(&status) == ErrorReason::ImageUntrusted => {}
-                result => result?,
+            warnings = builds.check()?;
+            self.validate_before_builds(builds, request.clone()).await?;
+        }
+
+        let stack = request.spec.get_or_insert_default();
+        let existing = list_services(self.client, &stack.name).await?;
+
+        let mut built_names = BTreeMap::new();
+        let mut built_indexes = BTreeSet::new();
+        if let Some(builds) = builds {
+            // Mounts use the names in the Compose file, which the builds replace.
+            built_names = mounts::built_names(stack, builds.services);
+            built_indexes = builds.run(self.frontend, stack, &existing).await?;
+        }
+
+        let mut not_built = Vec::new();
+        for (index, service) in stack.services.iter_mut().enumerate() {
+            if !built_indexes.contains(&index) {
+                not_built.push(service.spec.get_or_insert_default());
             }
         }
-        let spec = request.spec.get_or_insert_default();
-        let existing = list_services(self.client, &spec.name).await?;
-        let built_names =
-            mounts::built_names(spec, builds.map_or(&[][..], |builds| builds.services));
-        let built = match builds {
-            Some(builds) => builds.run(self.frontend, spec, &existing).await?,
-            None => BTreeSet::new(),
-        };
-        let services = spec.services.iter_mut().enumerate();
-        let services = services.filter(|(index, _)| !built.contains(index));
-        let specs = services.map(|(_, service)| service.spec.get_or_insert_default()).collect();
         let mut unpinned =
-            pin::pin_images(self.client, self.frontend, specs, &existing, self.resolve_image)
+            pin::pin_images(self.client, self.frontend, not_built, &existing, self.resolve_image)
                 .await?;
-        unpinned.extend(self.pin_mounts(spec, &built_names, &existing).await?);
+        unpinned.extend(self.pin_mounts(stack, &built_names, &existing).await?);
+
         Ok(Prepared { request, unpinned, warnings })
+    }
+
+    /// Reports an invalid stack before the user has waited for its builds.
+    async fn validate_before_builds(
+        &self,
+        builds: &StackBuilds<'_>,
+        mut request: ApplyStackRequest,
+    ) -> Result<(), CallError> {
+        builds.rename(request.spec.get_or_insert_default());
+
+        match StackChange::Deploy(request).validate(self.client).await {
+            // The images do not exist yet. The deployment applies the trust policy to them.
+            Err(CallError::Rejected(status))
+                if ErrorReason::from_status(&status) == ErrorReason::ImageUntrusted =>
+            {
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     /// Prepares and commits the request. The result includes the warnings of both steps.
     pub async fn deploy(&self, request: ApplyStackRequest) -> Result<StackResult, DeployError> {
         let prepared = self.prepare(request).await?;
         let warnings = prepared.all_warnings();
+
         let mut result = StackChange::Deploy(prepared.request).commit(self.client).await?;
         result.warnings = [warnings, result.warnings].concat();
         Ok(result)

@@ -51,8 +51,13 @@ impl Endpoints {
     /// Returns a connection that starts with `client`. Each reconnect prefers the next endpoint, because a reachable daemon
     /// may be partitioned from the rest of the cluster.
     pub fn into_connection(self, client: Client) -> Connection {
-        let (endpoints, next) = (Arc::new(self), AtomicUsize::new(1));
-        let connect = move || endpoints.clone().client(next.fetch_add(1, Ordering::Relaxed), None);
+        let endpoints = Arc::new(self);
+        let next_index = AtomicUsize::new(1);
+
+        let connect = move || {
+            let first = next_index.fetch_add(1, Ordering::Relaxed);
+            endpoints.clone().client(first, None)
+        };
         Connection::starting_with(client, Arc::new(connect))
     }
 
@@ -60,7 +65,8 @@ impl Endpoints {
     fn client(self: Arc<Self>, first: usize, stream: Option<Box<dyn Transport>>) -> Client {
         let stream = Mutex::new(stream);
         Client::with_connector(move || {
-            let (endpoints, stream) = (self.clone(), stream.lock().take());
+            let endpoints = self.clone();
+            let stream = stream.lock().take();
             async move {
                 match stream {
                     Some(stream) => Ok(stream),
@@ -80,14 +86,19 @@ impl Endpoints {
     /// returns the first established connection.
     async fn connect(&self, first: usize) -> io::Result<Box<dyn Transport>> {
         let (skipped, preferred) = self.endpoints.split_at(first % self.endpoints.len().max(1));
-        let (mut remaining, mut errors) = (preferred.iter().chain(skipped), Vec::new());
+        let mut remaining = preferred.iter().chain(skipped);
         let mut attempts = FuturesUnordered::new();
+        let mut errors = Vec::new();
+
         loop {
             let next = remaining.next();
-            attempts.extend(next.map(|endpoint| self.connect_to(endpoint)));
+            if let Some(endpoint) = next {
+                attempts.push(self.connect_to(endpoint));
+            }
             if attempts.is_empty() {
                 return Err(io::Error::other(errors.join("; ")));
             }
+
             let delay = if next.is_some() { ATTEMPT_DELAY } else { Duration::MAX };
             match timeout(delay, attempts.next()).await {
                 Ok(Some(Ok(stream))) => return Ok(stream),
@@ -102,27 +113,35 @@ impl Endpoints {
     }
 
     async fn connect_to(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Transport>> {
-        let timed_out = |_| {
-            io::Error::new(io::ErrorKind::TimedOut, format!("connection to {endpoint} timed out"))
-        };
         match endpoint {
             Endpoint::Unix(path) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
             Endpoint::Tcp { host, port } => {
-                let message = "tcp:// requires client certificates: import a context or set \
-                     SWARM_CERT_PATH to the certificate directory";
-                let files = self.tls_files.as_ref().ok_or_else(|| io::Error::other(message))?;
-                let result = timeout(CONNECT_TIMEOUT, files.connect(host, *port))
-                    .await
-                    .map_err(timed_out)?;
-                let add_context =
-                    |e: io::Error| io::Error::new(e.kind(), format!("{endpoint}: {e}"));
-                Ok(Box::new(result.map_err(add_context)?))
+                let Some(credentials) = &self.tls_files else {
+                    return Err(io::Error::other(
+                        "tcp:// requires client certificates: import a context or set \
+                         SWARM_CERT_PATH to the certificate directory",
+                    ));
+                };
+
+                match timeout(CONNECT_TIMEOUT, credentials.connect(host, *port)).await {
+                    Ok(Ok(stream)) => Ok(Box::new(stream)),
+                    Ok(Err(error)) => {
+                        Err(io::Error::new(error.kind(), format!("{endpoint}: {error}")))
+                    }
+                    Err(_) => Err(timed_out(endpoint)),
+                }
             }
             Endpoint::Ssh { login, port, socket } => {
-                timeout(SSH_TIMEOUT, connect_ssh(login, *port, socket)).await.map_err(timed_out)?
+                timeout(SSH_TIMEOUT, connect_ssh(login, *port, socket))
+                    .await
+                    .map_err(|_| timed_out(endpoint))?
             }
         }
     }
+}
+
+fn timed_out(endpoint: &Endpoint) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("connection to {endpoint} timed out"))
 }
 
 /// Runs `swarmctl system dial-stdio` on the remote host to proxy the connection to its daemon.
@@ -134,14 +153,18 @@ async fn connect_ssh(
     let host = format!("unix://{}", socket.display());
     let host = shlex::try_quote(&host).map_err(io::Error::other)?;
     let remote_command = format!("swarmctl --host {host} system dial-stdio");
-    let mut ssh = Destination { login: login.to_owned(), port }.command(&[], &remote_command);
-    let result = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-    let mut ssh =
-        result.map_err(|e| io::Error::new(e.kind(), format!("failed to run ssh: {e}")))?;
+
+    let mut ssh = Destination { login: login.to_owned(), port }
+        .command(&[], &remote_command)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .map_err(|error| io::Error::new(error.kind(), format!("failed to run ssh: {error}")))?;
     let (Some(input), Some(output)) = (ssh.stdin.take(), ssh.stdout.take()) else {
         return Err(io::Error::other("failed to open stdin and stdout of ssh"));
     };
     let mut output = BufReader::new(output);
+
     // The daemon sends data first, so EOF indicates a failure.
     if output.fill_buf().await?.is_empty() {
         // Details have already been printed to stderr by ssh or the remote host.
@@ -159,6 +182,7 @@ async fn connect_ssh(
             ),
         }));
     }
+
     // ssh exits when its stdin is closed.
     tokio::spawn(async move { ssh.wait().await });
     Ok(Box::new(join(output, input)))

@@ -64,20 +64,19 @@ impl Client {
     /// Returns the leader's list, or a problem that says why it is unknown.
     async fn problems_of_leader(&self) -> Vec<Problem> {
         let client = self.clone().with_attempt_timeout(LIST_TIMEOUT);
+        let result = call!(client, list_problems, ListProblemsRequest { probe: true });
+
         let mut report = Report::default();
-        let (cause, remedy) =
-            match call!(client, list_problems, ListProblemsRequest { probe: true }) {
-                Ok(response) if response.omitted_node_problems == 0 => return response.problems,
-                Ok(response) => {
-                    report.problems = response.problems;
-                    let count = response.omitted_node_problems;
-                    let cause = format!("the leader omitted {count} problems of nodes");
-                    (cause, "resolve the listed problems, and run 'swarmctl doctor' again")
-                }
-                Err(error) => {
-                    (error.to_string(), "check that a majority of the managers are running")
-                }
-            };
+        let (cause, remedy) = match result {
+            Ok(response) if response.omitted_node_problems == 0 => return response.problems,
+            Ok(response) => {
+                report.problems = response.problems;
+                let count = response.omitted_node_problems;
+                let cause = format!("the leader omitted {count} problems of nodes");
+                (cause, "resolve the listed problems, and run 'swarmctl doctor' again")
+            }
+            Err(error) => (error.to_string(), "check that a majority of the managers are running"),
+        };
 
         report
             .add(&CHECK_FAILED, Object::only("cluster state"), cause, remedy)
@@ -91,10 +90,10 @@ fn merge(report: &mut DiagnoseResponse, mut listed: Vec<Problem>) {
     // Nodes withhold the details for admins from each other, but not from the leader.
     for node in &mut report.nodes {
         for problem in &mut node.problems {
-            let is_same = |other: &Problem| {
+            let detailed = listed.iter().position(|other| {
                 other.admin_only && other.node_id == node.node_id && other.code == problem.code
-            };
-            if let Some(index) = listed.iter().position(is_same) {
+            });
+            if let Some(index) = detailed {
                 *problem = listed.remove(index);
             }
         }
@@ -126,11 +125,14 @@ fn merge(report: &mut DiagnoseResponse, mut listed: Vec<Problem>) {
 /// Returns one line for each service that fell back to the host user namespace, and each reason. Ignores tasks that have been
 /// shut down.
 pub fn userns_fallback_notes(tasks: &[Task]) -> BTreeSet<String> {
-    let note = |task: &Task| {
-        let (service, reason) = (task.service_name(), task.userns_fallback()?);
-        Some(format!("service {service} uses the host user namespace: {reason}"))
-    };
-    tasks.iter().filter(|task| task.should_run()).filter_map(note).collect()
+    let mut notes = BTreeSet::new();
+    for task in tasks.iter().filter(|task| task.should_run()) {
+        if let Some(reason) = task.userns_fallback() {
+            let service = task.service_name();
+            notes.insert(format!("service {service} uses the host user namespace: {reason}"));
+        }
+    }
+    notes
 }
 
 /// Returns whether the report has no problems.
@@ -140,10 +142,14 @@ pub fn is_healthy(report: &DiagnoseResponse) -> bool {
 
 /// Formats counts sorted by kind, such as `2 names, 3 networks`.
 pub fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) -> String {
-    let mut items: Vec<String> =
-        counts.into_iter().map(|(kind, count)| format!("{count} {kind}")).collect();
-    items.sort_by(|a, b| a.split_once(' ').map(|a| a.1).cmp(&b.split_once(' ').map(|b| b.1)));
-    if items.is_empty() { "none".into() } else { items.join(", ") }
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    if counts.is_empty() {
+        return "none".into();
+    }
+
+    counts.sort_by_key(|(kind, _)| *kind);
+    let items: Vec<String> = counts.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+    items.join(", ")
 }
 
 #[cfg(test)]

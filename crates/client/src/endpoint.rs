@@ -34,27 +34,46 @@ impl FromStr for Endpoint {
     type Err = InvalidEndpoint;
 
     fn from_str(text: &str) -> Result<Self, InvalidEndpoint> {
-        let parse = || match text.split_once("://")? {
-            ("unix", path) => path.starts_with('/').then(|| Self::Unix(path.into())),
-            ("tcp", authority) => {
-                let (host, port) = split_host_port(authority.trim_end_matches('/'))?;
-                Some(Self::Tcp { host: host.to_owned(), port: port.unwrap_or(DEFAULT_PORT) })
-            }
-            ("ssh", authority) => {
-                let (authority, path) = authority.split_once('/').unwrap_or((authority, ""));
-                let socket =
-                    if path.is_empty() { DEFAULT_SOCKET.into() } else { format!("/{path}").into() };
-                let (user, address) = authority.split_at(authority.rfind('@').map_or(0, |i| i + 1));
-                let (host, port) = split_host_port(address)?;
-                let login = format!("{user}{host}");
-                // Prevent option injection into the `ssh` command line.
-                let is_option = login.starts_with('-') || login.contains("@-");
-                let is_valid = !is_option && user.chars().all(|c| is_name_char(c) && c != ':');
-                is_valid.then_some(Self::Ssh { login, port, socket })
-            }
+        let endpoint = match text.split_once("://") {
+            Some(("unix", path)) if path.starts_with('/') => Some(Self::Unix(path.into())),
+            Some(("tcp", authority)) => parse_tcp(authority),
+            Some(("ssh", rest)) => parse_ssh(rest),
             _ => None,
         };
-        parse().ok_or_else(|| InvalidEndpoint(text.to_owned()))
+        endpoint.ok_or_else(|| InvalidEndpoint(text.to_owned()))
+    }
+}
+
+/// Parses `HOST[:PORT]`.
+fn parse_tcp(authority: &str) -> Option<Endpoint> {
+    let (host, port) = split_host_port(authority.trim_end_matches('/'))?;
+    Some(Endpoint::Tcp { host: host.to_owned(), port: port.unwrap_or(DEFAULT_PORT) })
+}
+
+/// Parses `[USER@]HOST[:PORT][/PATH]`.
+fn parse_ssh(text: &str) -> Option<Endpoint> {
+    let (authority, path) = text.split_once('/').unwrap_or((text, ""));
+    let (user, address) = split_user(authority);
+    if !user.chars().all(|c| is_name_char(c) && c != ':') {
+        return None;
+    }
+
+    let (host, port) = split_host_port(address)?;
+    let login = format!("{user}{host}");
+    // Prevent option injection into the `ssh` command line.
+    if login.starts_with('-') || login.contains("@-") {
+        return None;
+    }
+
+    let socket = if path.is_empty() { DEFAULT_SOCKET.into() } else { format!("/{path}").into() };
+    Some(Endpoint::Ssh { login, port, socket })
+}
+
+/// Splits `[USER@]REST` after the `@`. The first part is empty if there is no user.
+fn split_user(text: &str) -> (&str, &str) {
+    match text.rfind('@') {
+        Some(index) => text.split_at(index + 1),
+        None => ("", text),
     }
 }
 
@@ -68,8 +87,14 @@ fn split_host_port(text: &str) -> Option<(&str, Option<u16>)> {
             None => (text, None),
         },
     };
-    let port = port.map(str::parse).transpose().ok()?;
-    (!host.is_empty() && host.chars().all(is_name_char)).then_some((host, port))
+    if host.is_empty() || !host.chars().all(is_name_char) {
+        return None;
+    }
+
+    match port {
+        Some(port) => Some((host, Some(port.parse().ok()?))),
+        None => Some((host, None)),
+    }
 }
 
 fn is_name_char(c: char) -> bool {
@@ -83,18 +108,20 @@ impl Display for Endpoint {
             Self::Tcp { host, port } if host.contains(':') => write!(f, "tcp://[{host}]:{port}"),
             Self::Tcp { host, port } => write!(f, "tcp://{host}:{port}"),
             Self::Ssh { login, port, socket } => {
-                match login.split_at(login.rfind('@').map_or(0, |i| i + 1)) {
-                    (user, host) if host.contains(':') => write!(f, "ssh://{user}[{host}]")?,
-                    _ => write!(f, "ssh://{login}")?,
+                let (user, host) = split_user(login);
+                if host.contains(':') {
+                    write!(f, "ssh://{user}[{host}]")?;
+                } else {
+                    write!(f, "ssh://{login}")?;
                 }
+
                 if let Some(port) = port {
                     write!(f, ":{port}")?;
                 }
-                if socket.as_os_str() == DEFAULT_SOCKET {
-                    Ok(())
-                } else {
-                    write!(f, "{}", socket.display())
+                if socket.as_os_str() != DEFAULT_SOCKET {
+                    write!(f, "{}", socket.display())?;
                 }
+                Ok(())
             }
         }
     }
@@ -103,15 +130,20 @@ impl Display for Endpoint {
 /// Returns the endpoints on which the managers among `nodes` accept remote clients, and whether any manager is listening. If
 /// none is, returns each manager's address with the default port instead.
 pub fn manager_endpoints(nodes: &[Node]) -> (Vec<String>, bool) {
-    let managers = nodes.iter().filter(|node| node.role() == NodeRole::Manager);
-    let descriptions = managers.filter_map(|node| node.description.as_ref());
-    let addrs = descriptions.clone().flat_map(|description| &description.client_addrs);
-    let endpoints: Vec<String> = addrs.map(|addr| format!("tcp://{addr}")).collect();
-    if !endpoints.is_empty() {
-        return (endpoints, true);
+    let mut listening = Vec::new();
+    let mut assumed = Vec::new();
+
+    for manager in nodes.iter().filter(|node| node.role() == NodeRole::Manager) {
+        let Some(description) = &manager.description else { continue };
+        for addr in &description.client_addrs {
+            listening.push(format!("tcp://{addr}"));
+        }
+        if let Some((host, _)) = description.listen_addr.rsplit_once(':') {
+            assumed.push(format!("tcp://{host}:{DEFAULT_PORT}"));
+        }
     }
-    let hosts = descriptions.filter_map(|description| description.listen_addr.rsplit_once(':'));
-    (hosts.map(|(host, _)| format!("tcp://{host}:{DEFAULT_PORT}")).collect(), false)
+
+    if listening.is_empty() { (assumed, false) } else { (listening, true) }
 }
 
 #[cfg(test)]

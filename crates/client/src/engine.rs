@@ -65,14 +65,14 @@ pub struct Engine {
 
 /// Builds a percent-encoded request path from segments and query parameters.
 pub fn api_path(segments: &[&str], parameters: &Query<'_>) -> String {
-    let encode = |text| utf8_percent_encode(text, ENCODE_SET);
     let mut path = String::new();
     for segment in segments {
-        path += &format!("/{}", encode(segment));
+        path += &format!("/{}", utf8_percent_encode(segment, ENCODE_SET));
     }
+
     for (index, (name, value)) in parameters.iter().enumerate() {
         let separator = if index == 0 { '?' } else { '&' };
-        path += &format!("{separator}{name}={}", encode(value));
+        path += &format!("{separator}{name}={}", utf8_percent_encode(value, ENCODE_SET));
     }
     path
 }
@@ -115,10 +115,12 @@ impl Engine {
             }
             Err(TunnelError::ConnectionLost(_)) => return Err(EngineError::ConnectionLost),
         };
+
         let status = response.status();
         if !status.is_client_error() && !status.is_server_error() {
             return Ok(response);
         }
+
         let body = Limited::new(response.into_body(), MAX_ERROR_SIZE).collect().await;
         let body = body.unwrap_or_default().to_bytes();
         let (message, exit_code) = match serde_json::from_slice(&body) {
@@ -147,7 +149,8 @@ impl Engine {
         path: String,
         body: &impl Serialize,
     ) -> Result<T> {
-        self.decode(self.send(with_json(Request::post(path), body)?).await?).await
+        let response = self.send(with_json(Request::post(path), body)?).await?;
+        self.decode(response).await
     }
 
     /// Sends a DELETE request and decodes the response. Use `()` for an empty response.
@@ -159,6 +162,7 @@ impl Engine {
     pub async fn upgrade(&self, path: String, body: &impl Serialize) -> Result<TokioIo<Upgraded>> {
         let request = Request::post(path).header(CONNECTION, "Upgrade").header(UPGRADE, "tcp");
         let mut response = self.send(with_json(request, body)?).await?;
+
         let upgraded = hyper::upgrade::on(&mut response).await;
         upgraded.map(TokioIo::new).map_err(|_| EngineError::ConnectionLost)
     }

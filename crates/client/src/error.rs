@@ -61,6 +61,7 @@ fn not_manager_message(info: &InfoResponse) -> String {
         "" => String::new(),
         error => format!(": {error}"),
     };
+
     match info.state() {
         LocalState::Inactive => {
             "this node is not part of a cluster: create one with 'swarmctl init' or join one \
@@ -82,18 +83,20 @@ fn not_manager_message(info: &InfoResponse) -> String {
 
 /// Returns whether the error is transient, so that a retry may succeed.
 pub fn is_transient(status: &Status) -> bool {
-    let is_connection_error = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
-        // Only transport errors have a source; a status sent by the daemon does not.
-        || std::error::Error::source(status).is_some();
-    is_connection_error && denial_reason(status).is_none()
+    // Only transport errors have a source; a status sent by the daemon does not.
+    let is_transport_error = std::error::Error::source(status).is_some();
+    let is_unavailable = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
+
+    (is_transport_error || is_unavailable) && denial_reason(status).is_none()
 }
 
 /// Returns the reason if the connection failed because the client was denied access.
 pub(crate) fn denial_reason(status: &Status) -> Option<String> {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
-        let io = error.downcast_ref::<io::Error>();
-        if let Some(error) = io.filter(|e| e.kind() == io::ErrorKind::PermissionDenied) {
+        if let Some(error) = error.downcast_ref::<io::Error>()
+            && error.kind() == io::ErrorKind::PermissionDenied
+        {
             return Some(error.to_string());
         }
         cause = error.source();

@@ -33,7 +33,10 @@ impl PinnedImage {
     pub fn from_spec(spec: &ServiceSpec) -> Option<Self> {
         let task = spec.task.as_ref()?;
         let reference = task.container.as_ref()?.image.clone();
-        let platforms = task.placement.as_ref().map(|p| p.platforms.clone()).unwrap_or_default();
+        let platforms = match &task.placement {
+            Some(placement) => placement.platforms.clone(),
+            None => Vec::new(),
+        };
         Some(PinnedImage { reference, platforms })
     }
 
@@ -64,9 +67,14 @@ pub fn image_mut(spec: &mut ServiceSpec) -> &mut String {
 
 /// Returns the image mounts of `spec`.
 pub fn mounts_mut(spec: &mut ServiceSpec) -> Vec<&mut swarm_api::Mount> {
-    let containers = spec.task.iter_mut().flat_map(|task| &mut task.container);
-    let mounts = containers.flat_map(|container| &mut container.mounts);
-    mounts.filter(|mount| mount.r#type() == swarm_api::mount::Type::Image).collect()
+    let Some(container) = spec.task.as_mut().and_then(|task| task.container.as_mut()) else {
+        return Vec::new();
+    };
+    container
+        .mounts
+        .iter_mut()
+        .filter(|mount| mount.r#type() == swarm_api::mount::Type::Image)
+        .collect()
 }
 
 /// Appends `:latest` to an untagged image.
@@ -86,18 +94,21 @@ pub async fn resolve(
 ) -> Result<Option<PinnedImage>, CallError> {
     let auth = frontend.registry_auth(image).await;
     let request = ResolveImageRequest { reference: image.to_owned(), auth, local_only: false };
+
     match client.images().resolve_image(request).await {
+        Ok(response) => Ok(Some(response.into_inner().into())),
         Err(status) if ErrorReason::from_status(&status) == ErrorReason::ImageDenied => {
             Err(CallError::Rejected(status))
         }
-        response => Ok(response.ok().map(|response| response.into_inner().into())),
+        Err(_) => Ok(None),
     }
 }
 
 /// Resolves `image` among the images of the connected node, without contacting a registry.
 pub async fn resolve_local(client: &Client, image: &str) -> Option<PinnedImage> {
     let request = ResolveImageRequest { reference: image.to_owned(), auth: None, local_only: true };
-    Some(client.images().resolve_image(request).await.ok()?.into_inner().into())
+    let response = client.images().resolve_image(request).await.ok()?;
+    Some(response.into_inner().into())
 }
 
 #[cfg(test)]

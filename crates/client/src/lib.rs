@@ -12,6 +12,93 @@
 //! - [`volume`]: the state of volume operations.
 //! - [`doctor`]: cluster diagnostics.
 //! - [`engine`]: the Docker Engine API of any node.
+//!
+//! # Examples
+//!
+//! ## Listing services
+//!
+//! [`config::target::Target`] selects the daemon as `swarmctl` does: from the environment or the
+//! current context, or else the local socket.
+//!
+//! ```no_run
+//! use swarm_client::call;
+//! use swarm_client::config::target::Target;
+//! use swarm_rpc::ListServicesRequest;
+//!
+//! # type Result = std::result::Result<(), Box<dyn std::error::Error>>;
+//! # async fn example() -> Result {
+//! let client = Target::default().resolve()?.open().await?;
+//!
+//! let response = call!(client, list_services, ListServicesRequest::default())?;
+//! for service in &response.services {
+//!     let counts = response.counts.get(&service.id).copied().unwrap_or_default();
+//!     println!("{}: {}/{}", service.spec_name(), counts.running, counts.desired);
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! ## Creating a service and waiting for its rollout
+//!
+//! A call returns when the managers have stored the change. A [`rollout::Waiter`] follows the tasks
+//! until they have converged or failed.
+//!
+//! ```no_run
+//! use swarm_api::service_spec::Mode;
+//! use swarm_api::{Annotations, ServiceSpec};
+//! use swarm_client::rollout::{Deadline, Status, WaitTarget, Waiter};
+//! use swarm_client::{call, image};
+//! use swarm_rpc::CreateServiceRequest;
+//!
+//! # type Result = std::result::Result<(), Box<dyn std::error::Error>>;
+//! # async fn example(client: swarm_client::Client) -> Result {
+//! let mut spec = ServiceSpec {
+//!     annotations: Some(Annotations { name: "web".into(), ..Default::default() }),
+//!     mode: Some(Mode::Replicated(Default::default())),
+//!     ..Default::default()
+//! };
+//! *image::image_mut(&mut spec) = "nginx:1.27".into();
+//! swarm_client::operation::scale(&mut spec, 3)?;
+//!
+//! let request = CreateServiceRequest { spec: Some(spec), ..Default::default() };
+//! let service = call!(client, create_service, request)?.service.unwrap_or_default();
+//!
+//! let target = WaitTarget::converge(&service.id, service.spec_name());
+//! let mut waiter = Waiter::start(client, vec![target], Deadline::Stall);
+//! while waiter.advance().await? {
+//!     let (done, desired) = waiter.rollouts()[0].progress.done_and_desired;
+//!     println!("{done} of {desired} tasks are running");
+//! }
+//!
+//! // A failed rollout is a result of the wait, not an error.
+//! if let Status::Failed(reason) = &waiter.rollouts()[0].progress.status {
+//!     eprintln!("the service did not converge: {reason}");
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! ## Deploying a stack
+//!
+//! A [`deploy::Pipeline`] pins the images to digests and applies the stack in one transaction. The
+//! `swarm-compose` crate produces a stack spec from Compose files.
+//!
+//! ```no_run
+//! use swarm_client::deploy::Pipeline;
+//! use swarm_rpc::ApplyStackRequest;
+//!
+//! # type Result = std::result::Result<(), Box<dyn std::error::Error>>;
+//! # async fn example(client: swarm_client::Client, spec: swarm_api::StackSpec) -> Result {
+//! let request = ApplyStackRequest { spec: Some(spec), prune: true, ..Default::default() };
+//! let result = Pipeline::new(&client).deploy(request).await?;
+//!
+//! for warning in &result.warnings {
+//!     eprintln!("warning: {warning}");
+//! }
+//! println!("the stack is at revision {}", result.revision);
+//! # Ok(())
+//! # }
+//! ```
 #![forbid(unsafe_code)]
 
 pub mod build;
@@ -123,6 +210,7 @@ impl Client {
             let connecting = connect();
             async move { connecting.await.map(TokioIo::new) }
         });
+
         Self::from_transport(BoxCloneSyncService::new(
             endpoint.connect_with_connector_lazy(connector),
         ))

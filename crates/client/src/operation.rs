@@ -29,6 +29,7 @@ impl Client {
             let node = call!(self, get_node, request)?.node.unwrap_or_default();
             let mut spec = node.spec.clone().unwrap_or_default();
             change(&mut spec)?;
+
             let version = node.meta.and_then(|meta| meta.version);
             let request = UpdateNodeRequest { node_id: node.id.clone(), version, spec: Some(spec) };
             match call!(self, update_node, request) {
@@ -44,11 +45,11 @@ impl Client {
         reference: &str,
         availability: NodeAvailability,
     ) -> Result<Node, CallError> {
-        let change = |spec: &mut NodeSpec| {
+        self.update_node(reference, |spec| {
             spec.set_availability(availability);
             Ok(())
-        };
-        self.update_node(reference, change).await
+        })
+        .await
     }
 
     /// Replaces the spec of a network with the result of `new_spec`, and returns the manager's warnings.
@@ -62,6 +63,7 @@ impl Client {
             let request = GetNetworkRequest { network: reference.to_owned() };
             let network = call!(self, get_network, request)?.network.unwrap_or_default();
             let spec = Some(new_spec(&network)?);
+
             let version = network.meta.and_then(|meta| meta.version);
             let request = UpdateNetworkRequest { network_id: network.id, version, spec };
             match call!(self, update_network, request) {
@@ -81,12 +83,14 @@ impl Client {
         loop {
             let cluster =
                 call!(self, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
+
             let mut request = UpdateClusterRequest {
                 version: cluster.meta.and_then(|meta| meta.version),
                 spec: cluster.spec,
                 ..UpdateClusterRequest::default()
             };
             change(&mut request);
+
             match call!(self, update_cluster, request) {
                 Ok(response) => return Ok(response),
                 Err(error) => retry.backoff(error, "the cluster").await?,

@@ -67,6 +67,32 @@ pub struct Rollout {
     canary_polled_at: Option<Instant>,
 }
 
+impl Rollout {
+    fn new(target: WaitTarget) -> Self {
+        Self {
+            tracker: Tracker::new(&target),
+            target,
+            progress: Progress::default(),
+            task_version: 0,
+            canary_polled_at: None,
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        self.progress.status.is_final()
+    }
+
+    /// Returns whether the comparison of a canary release should be requested again.
+    fn is_canary_poll_due(&self, cache: &Cache) -> bool {
+        let service = cache.services.get(&self.target.service_id);
+        let has_canary = service.is_some_and(|service| service.canary.is_some());
+        let is_outdated =
+            self.canary_polled_at.is_none_or(|time| time.elapsed() >= CANARY_INTERVAL);
+
+        has_canary && is_outdated && !self.is_finished()
+    }
+}
+
 /// Follows the rollouts of several services until each has converged or failed.
 #[derive(Debug)]
 pub struct Waiter {
@@ -88,21 +114,12 @@ impl Waiter {
     pub fn start(client: Client, targets: Vec<WaitTarget>, deadline: Deadline) -> Self {
         let ids = targets.iter().map(|target| target.service_id.clone()).collect();
         let watcher = Client { on_retry: None, retry_timeout: RETRY_TIMEOUT, ..client.clone() };
-        let to_rollout = |target| {
-            let tracker = Tracker::new(&target);
-            Rollout {
-                target,
-                progress: Progress::default(),
-                tracker,
-                task_version: 0,
-                canary_polled_at: None,
-            }
-        };
+
         Self {
             client,
             subscription: Subscription::start(watcher.into(), Selection::Rollouts(ids)),
             cache: Cache::default(),
-            rollouts: targets.into_iter().map(to_rollout).collect(),
+            rollouts: targets.into_iter().map(Rollout::new).collect(),
             deadline,
             started_at: Instant::now(),
             progressed_at: Instant::now(),
@@ -118,14 +135,16 @@ impl Waiter {
 
     /// Waits until the progress may have changed. Returns `false`, without waiting, if all rollouts have finished.
     pub async fn advance(&mut self) -> Result<bool, WaitError> {
-        if self.rollouts.iter().all(|rollout| rollout.progress.status.is_final()) {
+        if self.rollouts.iter().all(Rollout::is_finished) {
             return Ok(false);
         }
+
         loop {
             self.check_deadline()?;
             if let Ok(update) = timeout(TICK_INTERVAL, self.subscription.next()).await {
                 self.cache.apply(update, std::time::Instant::now());
             }
+
             let now = Instant::now();
             // A stale cache must not be mistaken for stable tasks.
             if self.check_connection()? && self.is_stability_confirmed(now).await {
@@ -142,11 +161,15 @@ impl Waiter {
             self.disconnected_at = None;
             return Ok(self.cache.sync.confirmed_at.is_some());
         };
+
         let outage = self.disconnected_at.get_or_insert_with(Instant::now).elapsed();
         if is_permanent(&error) || outage >= self.client.retry_timeout {
             return Err(error);
         }
-        if let Some(on_retry) = self.client.on_retry.take_if(|_| outage >= RETRY_CALLBACK_DELAY) {
+
+        if outage >= RETRY_CALLBACK_DELAY
+            && let Some(on_retry) = self.client.on_retry.take()
+        {
             on_retry(&error);
         }
         Ok(false)
@@ -155,28 +178,33 @@ impl Waiter {
     /// Compares the cache with the managers' state for the rollouts whose monitor period ends by `now`. A lost connection
     /// takes seconds to detect, and looks like stable tasks until then.
     async fn is_stability_confirmed(&self, now: Instant) -> bool {
-        let is_ending = |rollout: &&Rollout| match rollout.progress.status {
-            Status::Stabilizing { remaining, .. } => remaining <= now - self.evaluated_at,
-            _ => false,
-        };
-        let ending = self.rollouts.iter().filter(is_ending);
-        let ids: Vec<String> = ending.map(|rollout| rollout.target.service_id.clone()).collect();
+        let mut ids = Vec::new();
+        for rollout in &self.rollouts {
+            if let Status::Stabilizing { remaining, .. } = rollout.progress.status
+                && remaining <= now - self.evaluated_at
+            {
+                ids.push(rollout.target.service_id.clone());
+            }
+        }
         if ids.is_empty() {
             return true;
         }
+
         let request = ListServicesRequest {
             filters: Some(Filters { ids: ids.clone(), ..Filters::default() }),
             omit_history: true,
             include_status: true,
             ..ListServicesRequest::default()
         };
+
         let client = &Client { on_retry: None, ..self.client.clone() };
         let response = timeout(CONFIRM_TIMEOUT, async { call!(client, list_services, request) });
         // The subscription reports the cause of a failure.
         let Ok(Ok(current)) = response.await else { return false };
+
         ids.iter().all(|id| {
-            let [actual, cached] = [&current.statuses, &self.cache.statuses]
-                .map(|statuses| statuses.get(id).and_then(|status| status.rollout.as_ref()));
+            let actual = current.statuses.get(id).and_then(|status| status.rollout.as_ref());
+            let cached = self.cache.statuses.get(id).and_then(|status| status.rollout.as_ref());
             actual == cached || actual.is_some_and(|rollout| rollout.state() == State::Converged)
         })
     }
@@ -196,20 +224,22 @@ impl Waiter {
             }
             Deadline::After(_) | Deadline::Never => return Ok(()),
         };
-        Err(self.cache.sync.error.clone().map_or(error, |cause| WaitError::Call(cause.into())))
+
+        // If the managers are unreachable, that explains the missing progress.
+        match &self.cache.sync.error {
+            Some(cause) => Err(WaitError::Call(cause.clone().into())),
+            None => Err(error),
+        }
     }
 
     /// Updates the progress of the unfinished rollouts from the cache.
     fn evaluate(&mut self, now: Instant) {
         self.evaluated_at = now;
-        let mut tasks: HashMap<&str, Vec<&Task>> = HashMap::new();
-        for task in self.cache.tasks.values() {
-            if self.cache.services.get(&task.service_id).is_some_and(|s| s.is_current_task(task)) {
-                tasks.entry(&task.service_id).or_default().push(task);
-            }
-        }
-        let held = restarts::awaiting_restart(&self.cache, &self.rollouts);
-        for entry in self.rollouts.iter_mut().filter(|entry| !entry.progress.status.is_final()) {
+
+        let tasks_by_service = current_tasks_by_service(&self.cache);
+        let awaiting_restart = restarts::awaiting_restart(&self.cache, &self.rollouts);
+
+        for entry in self.rollouts.iter_mut().filter(|entry| !entry.is_finished()) {
             let id = entry.target.service_id.as_str();
             let Some(service) = self.cache.services.get(id) else {
                 let status = Status::Failed("service was removed".into());
@@ -218,77 +248,116 @@ impl Waiter {
             };
             let status = self.cache.statuses.get(id);
             let Some(rollout) = status.and_then(|status| status.rollout.as_ref()) else { continue };
-            let tasks = tasks.get(id).map_or(&[][..], Vec::as_slice);
-            let version = tasks.iter().map(|task| task.version()).max().unwrap_or(0);
-            if version != entry.task_version || deadline::has_long_running_task(service, tasks) {
-                (entry.task_version, self.progressed_at) = (version, Instant::now());
-            }
-            let elapsed = now - self.started_at;
+
+            let tasks = tasks_by_service.get(id).map(Vec::as_slice).unwrap_or_default();
             let volumes = &volumes_with_operations(&self.cache, service);
-            let observation = Observation { service, rollout, tasks, volumes, elapsed };
-            let mut progress = entry.tracker.advance(&observation);
-            if progress.status == Status::Done && held.contains(id) {
+            let elapsed = now - self.started_at;
+            let mut progress =
+                entry.tracker.advance(&Observation { service, rollout, tasks, volumes, elapsed });
+
+            // The service will be restarted when its dependency has been updated.
+            if progress.status == Status::Done && awaiting_restart.contains(id) {
                 progress.status = Status::InProgress;
             }
-            let release = service.canary.as_ref().filter(|_| !progress.status.is_final());
-            // The managers limit the duration of a canary step.
-            let is_measuring = release.is_some_and(|state| state.step_started_at.is_some());
-            if is_measuring || deadline::has_active_volume_operation(&entry.progress, &progress) {
+
+            let mut is_measuring_canary = false;
+            if let Some(canary) = &service.canary
+                && !progress.status.is_final()
+            {
+                // Only `poll_canaries` refreshes the comparison, so keep the last one.
+                progress.canary = entry.progress.canary.take();
+                is_measuring_canary = canary.step_started_at.is_some();
+            }
+
+            // Postpone the stall timeout while anything is happening. A canary step counts, because
+            // the managers limit its duration.
+            let task_version = tasks.iter().map(|task| task.version()).max().unwrap_or(0);
+            if task_version != entry.task_version
+                || is_measuring_canary
+                || deadline::has_long_running_task(service, tasks)
+                || deadline::has_active_volume_operation(&entry.progress, &progress)
+            {
                 self.progressed_at = Instant::now();
             }
-            progress.canary = entry.progress.canary.take().filter(|_| release.is_some());
+
+            entry.task_version = task_version;
             entry.progress = progress;
         }
+
         self.fail_dependents();
     }
 
     /// Refreshes the comparison that is the most outdated. It is not in the store, so the watch does not report it.
     async fn poll_canaries(&mut self) {
-        let is_due = |entry: &&mut Rollout| {
-            let service = self.cache.services.get(&entry.target.service_id);
-            service.is_some_and(|service| service.canary.is_some())
-                && !entry.progress.status.is_final()
-                && entry.canary_polled_at.is_none_or(|time| time.elapsed() >= CANARY_INTERVAL)
-        };
-        let due = self.rollouts.iter_mut().filter(is_due);
+        let due = self.rollouts.iter_mut().filter(|entry| entry.is_canary_poll_due(&self.cache));
         let Some(entry) = due.min_by_key(|entry| entry.canary_polled_at) else { return };
+
         entry.canary_polled_at = Some(Instant::now());
+
         let client = &Client { on_retry: None, ..self.client.clone() };
         let request = GetCanaryRequest { service: entry.target.service_id.clone() };
+        let response = timeout(CANARY_INTERVAL, async { call!(client, get_canary, request) });
         // The subscription reports the cause of a failure.
-        if let Ok(Ok(response)) =
-            timeout(CANARY_INTERVAL, async { call!(client, get_canary, request) }).await
-        {
+        if let Ok(Ok(response)) = response.await {
             entry.progress.canary = response.status;
         }
     }
 
     /// Marks rollouts as failed if they wait for a dependency that has failed.
     fn fail_dependents(&mut self) {
-        let failed =
-            self.rollouts.iter().filter(|r| matches!(r.progress.status, Status::Failed(_)));
-        let failed: Vec<String> = failed.map(|rollout| rollout.target.name.clone()).collect();
-        for entry in self.rollouts.iter_mut().filter(|entry| !entry.progress.status.is_final()) {
+        let failed: Vec<String> = self
+            .rollouts
+            .iter()
+            .filter(|entry| matches!(entry.progress.status, Status::Failed(_)))
+            .map(|entry| entry.target.name.clone())
+            .collect();
+
+        for entry in self.rollouts.iter_mut().filter(|entry| !entry.is_finished()) {
             let Some(service) = self.cache.services.get(&entry.target.service_id) else { continue };
-            if let Some(name) = pending_dependencies(service).find(|name| failed.contains(name)) {
+            if let Some(name) =
+                pending_dependencies(service).into_iter().find(|name| failed.contains(name))
+            {
                 entry.progress.status = Status::Failed(format!("dependency {name} failed"));
             }
         }
     }
 }
 
+/// Groups the tasks that have their service's current spec by service ID.
+fn current_tasks_by_service(cache: &Cache) -> HashMap<&str, Vec<&Task>> {
+    let mut tasks: HashMap<&str, Vec<&Task>> = HashMap::new();
+    for task in cache.tasks.values() {
+        if let Some(service) = cache.services.get(&task.service_id)
+            && service.is_current_task(task)
+        {
+            tasks.entry(&task.service_id).or_default().push(task);
+        }
+    }
+    tasks
+}
+
 /// Returns the service's volumes that have a current or past operation.
 fn volumes_with_operations<'a>(cache: &'a Cache, service: &Service) -> Vec<&'a Volume> {
-    let volumes = cache.volumes.values().filter(|v| v.operation.is_some() || !v.history.is_empty());
-    volumes.filter(|volume| find_mount(service, volume.name()).is_some()).collect()
+    cache
+        .volumes
+        .values()
+        .filter(|volume| volume.operation.is_some() || !volume.history.is_empty())
+        .filter(|volume| find_mount(service, volume.name()).is_some())
+        .collect()
 }
 
 /// Returns the names of the dependencies that block the start or update of the service.
-fn pending_dependencies(service: &Service) -> impl Iterator<Item = &String> {
-    let is_blocked = service.dependencies_met_version != Some(service.spec_version);
-    let spec = service.spec.iter().filter(move |_| is_blocked);
-    let strict = spec.flat_map(|spec| &spec.depends_on).filter(|d| !d.ordering_only);
-    strict.map(|dependency| &dependency.service)
+fn pending_dependencies(service: &Service) -> Vec<&String> {
+    let Some(spec) = &service.spec else { return Vec::new() };
+    if service.dependencies_met_version == Some(service.spec_version) {
+        return Vec::new();
+    }
+
+    spec.depends_on
+        .iter()
+        .filter(|dependency| !dependency.ordering_only)
+        .map(|dependency| &dependency.service)
+        .collect()
 }
 
 /// Returns whether reconnecting cannot resolve the error.

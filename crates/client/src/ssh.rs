@@ -34,12 +34,14 @@ impl Destination {
     pub fn command(&self, options: &[&str], remote_command: &str) -> Command {
         let mut ssh = Command::new("ssh");
         ssh.args(["-T", "-o", "ConnectTimeout=30"]);
+
         for option in options {
             ssh.args(["-o", option]);
         }
         if let Some(port) = self.port {
             ssh.args(["-p", &port.to_string()]);
         }
+
         ssh.args(["--", &self.login, remote_command]);
         ssh
     }
@@ -54,6 +56,7 @@ impl FromStr for Destination {
         if !authority.chars().all(|c| c.is_alphanumeric() || "@:[]._-+%=,/".contains(c)) {
             return Err(InvalidDestination(text.to_owned()));
         }
+
         match format!("ssh://{authority}").parse::<Endpoint>() {
             Ok(Endpoint::Ssh { login, port, socket }) if socket == Path::new(DEFAULT_SOCKET) => {
                 Ok(Self { login, port })

@@ -27,9 +27,11 @@ pub async fn list_services(client: &Client, stack: &str) -> Result<Vec<Service>,
         omit_history: true,
         ..ListServicesRequest::default()
     };
+
     let mut services = call!(client, list_services, request)?.services;
     services.retain(|service| {
-        service.labels().and_then(|labels| labels.get(NAMESPACE_LABEL)).is_some_and(|s| s == stack)
+        let namespace = service.labels().and_then(|labels| labels.get(NAMESPACE_LABEL));
+        namespace.is_some_and(|namespace| namespace == stack)
     });
     Ok(services)
 }
@@ -52,9 +54,11 @@ impl StackChange {
             // Upload nothing for a stack that would be rejected.
             self.clone().validate(client).await?;
         }
+
         for spec in uploads {
             call!(client, upload_stack_files, UploadStackFilesRequest { spec: Some(spec) })?;
         }
+
         let result = match self {
             Self::Deploy(request) => call!(client, apply_stack, request)?.result,
             Self::Rollback(request) => call!(client, rollback_stack, request)?.result,
@@ -78,6 +82,7 @@ impl StackChange {
         validate_only: bool,
     ) -> Result<SimulateChangeResponse, CallError> {
         self.split_uploads()?;
+
         let change = Some(match self {
             Self::Deploy(request) => Change::ApplyStack(request),
             Self::Rollback(request) => Change::RollbackStack(request),
@@ -91,11 +96,13 @@ impl StackChange {
         let Self::Deploy(ApplyStackRequest { spec: Some(spec), .. }) = self else {
             return Ok(Vec::new());
         };
+
         let uploads = spec.split_uploads(|data| digest(&SHA256, data).as_ref().to_vec());
-        let checked =
-            spec.check_size().and_then(|()| uploads.iter().try_for_each(StackSpec::check_size));
-        checked
-            .map_err(|error| CallError::Rejected(Status::invalid_argument(error.to_string())))?;
+        for part in std::iter::once(&*spec).chain(&uploads) {
+            part.check_size().map_err(|error| {
+                CallError::Rejected(Status::invalid_argument(error.to_string()))
+            })?;
+        }
         Ok(uploads)
     }
 }

@@ -34,7 +34,8 @@ pub fn activity(operation: &VolumeOperation) -> &'static str {
 pub fn percent_done(operation: &VolumeOperation) -> Option<u8> {
     let progress = operation.progress.as_ref()?;
     let done = u128::from(progress.done_bytes.min(progress.total_bytes));
-    u8::try_from((done * 100).checked_div(progress.total_bytes.into())?).ok()
+    let percent = (done * 100).checked_div(progress.total_bytes.into())?;
+    u8::try_from(percent).ok()
 }
 
 /// Returns the cause of the last retry of an operation in progress, or an empty string.
@@ -77,12 +78,19 @@ pub struct FailedMoves {
 impl FailedMoves {
     /// Describes a move of one of `volumes` that has failed since the first call.
     pub fn check(&mut self, volumes: &[&Volume]) -> Option<String> {
-        let failed =
-            || volumes.iter().flat_map(|volume| failed_moves(volume).map(|op| (volume.name(), op)));
-        let initial_ids =
-            self.initial_ids.get_or_insert_with(|| failed().map(|(_, op)| op.id.clone()).collect());
-        let (name, operation) = failed().find(|(_, op)| !initial_ids.contains(&op.id))?;
-        Some(describe_result(name, operation))
+        let initial_ids = self.initial_ids.get_or_insert_with(|| {
+            let moves = volumes.iter().flat_map(|volume| failed_moves(volume));
+            moves.map(|operation| operation.id.clone()).collect()
+        });
+
+        for volume in volumes {
+            for operation in failed_moves(volume) {
+                if !initial_ids.contains(&operation.id) {
+                    return Some(describe_result(volume.name(), operation));
+                }
+            }
+        }
+        None
     }
 }
 

@@ -35,8 +35,11 @@ impl Watch {
     /// events. An error closes the stream.
     pub async fn next(&mut self, client: &Client) -> Result<WatchMessage, Status> {
         let time_limit = if self.stream.is_some() { Duration::MAX } else { OPEN_TIMEOUT };
-        let result = timeout(time_limit, self.receive(client)).await;
-        let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
+        let result = match timeout(time_limit, self.receive(client)).await {
+            Ok(result) => result,
+            Err(_) => Err(Status::deadline_exceeded("request timed out")),
+        };
+
         match &result {
             Ok(message) => self.request.resume_from = message.version,
             Err(_) => self.close(),
@@ -66,6 +69,7 @@ impl Watch {
                 closed.insert(client.watch().watch(request).await?.into_inner())
             }
         };
+
         stream.message().await?.ok_or_else(|| Status::unavailable("the manager closed the stream"))
     }
 }

@@ -39,37 +39,48 @@ pub struct BuildContext {
 impl BuildContext {
     /// Opens the context of a build, and reads its Dockerfile and ignore file.
     pub fn open(options: &BuildOptions) -> io::Result<Self> {
-        let (dir, inline) = (&options.context, options.dockerfile_inline.as_deref());
+        let dir = &options.context;
         if dir == Path::new(STDIN_PATH) {
-            let dockerfile = inline.unwrap_or_default().to_owned();
-            let (ignore, dockerfile_name) = (Ignore::default(), EXTERNAL_DOCKERFILE.to_owned());
-            return Ok(Self { dir: None, ignore, dockerfile, dockerfile_name });
+            return Ok(Self {
+                dir: None,
+                ignore: Ignore::default(),
+                dockerfile: options.dockerfile_inline.clone().unwrap_or_default(),
+                dockerfile_name: EXTERNAL_DOCKERFILE.to_owned(),
+            });
         }
         if !dir.is_dir() {
             return Err(io::Error::other(format!("{} is not a directory", dir.display())));
         }
-        let read = |path: &Path| fs::read_to_string(path).map_err(|e| with_path("read", path, &e));
-        let file = options.dockerfile.clone().unwrap_or_else(|| dir.join(DOCKERFILE));
-        let dockerfile = inline.map_or_else(|| read(&file), |text| Ok(text.to_owned()))?;
-        let dockerfile_ignore = PathBuf::from(format!("{}{IGNORE_FILE}", file.display()));
-        let patterns =
-            [dockerfile_ignore, dir.join(IGNORE_FILE)].into_iter().find(|path| path.exists());
-        let patterns = patterns.map(|path| read(&path)).transpose()?.unwrap_or_default();
-        let ignore = Ignore::parse(&patterns)
-            .map_err(|error| io::Error::other(format!("{IGNORE_FILE}: {error}")))?;
+
+        let dockerfile_path = options.dockerfile.clone().unwrap_or_else(|| dir.join(DOCKERFILE));
+        let dockerfile = match &options.dockerfile_inline {
+            Some(text) => text.clone(),
+            None => read_text(&dockerfile_path)?,
+        };
+        let ignore = read_ignore_file(dir, &dockerfile_path)?;
         let dir = dir.canonicalize()?;
-        let canonical_file = if inline.is_none() { Some(file.canonicalize()?) } else { None };
-        let relative = canonical_file.as_deref().and_then(|real| real.strip_prefix(&dir).ok());
-        let name = relative.map(|path| path.display().to_string());
-        let name = name.filter(|name| !ignore.is_ignored(name));
-        let dockerfile_name = name.unwrap_or_else(|| EXTERNAL_DOCKERFILE.to_owned());
+
+        // A Dockerfile that is inline, outside the context or ignored is not archived with the
+        // directory, so it is added under a reserved name.
+        let mut dockerfile_name = EXTERNAL_DOCKERFILE.to_owned();
+        if options.dockerfile_inline.is_none()
+            && let Ok(relative) = dockerfile_path.canonicalize()?.strip_prefix(&dir)
+            && !ignore.is_ignored(&relative.to_string_lossy())
+        {
+            dockerfile_name = relative.display().to_string();
+        }
+
         Ok(Self { dir: Some(dir), ignore, dockerfile, dockerfile_name })
     }
 
     /// Creates a context that consists of exactly the files in `dir`.
     pub fn unfiltered(dir: &Path) -> Self {
-        let (dockerfile, dockerfile_name) = Default::default();
-        Self { dir: Some(dir.to_owned()), ignore: Ignore::default(), dockerfile, dockerfile_name }
+        Self {
+            dir: Some(dir.to_owned()),
+            ignore: Ignore::default(),
+            dockerfile: String::new(),
+            dockerfile_name: String::new(),
+        }
     }
 
     /// Returns whether the archive would contain the absolute path `path`, if it existed.
@@ -87,16 +98,19 @@ impl BuildContext {
                 let _ = sender.blocking_send(Err(error));
             }
         });
+
         ReceiverStream::new(receiver)
     }
 
     /// Writes the archive. After an error, the archive has no end marker.
     pub fn write(&self, output: impl Write, mode: HeaderMode) -> io::Result<()> {
         let mut output = BufWriter::with_capacity(BUFFER_SIZE, output);
+
         // Dropping the builder would finish a partial archive, which the node would accept.
         let mut archive = ManuallyDrop::new(Builder::new(&mut output));
         archive.follow_symlinks(false);
         archive.mode(mode);
+
         self.append_all(&mut *archive)?;
         archive.finish()?;
         output.flush()
@@ -117,36 +131,67 @@ impl BuildContext {
         while let Some(dir) = pending.pop() {
             let mut entries = fs::read_dir(root.join(&dir))?.collect::<io::Result<Vec<_>>>()?;
             entries.sort_by_key(fs::DirEntry::file_name);
+
             for entry in entries {
-                let (path, kind) = (dir.join(entry.file_name()), entry.file_type()?);
-                let is_ignored = self.ignore.is_ignored(&path.to_string_lossy());
-                if kind.is_dir() {
-                    // Descend into ignored directories too, because a `!` pattern may re-include files in them.
+                let path = dir.join(entry.file_name());
+                let file_type = entry.file_type()?;
+
+                // Descend into ignored directories too: a `!` pattern may re-include their files.
+                if file_type.is_dir() {
                     pending.push(path.clone());
                 }
-                if is_ignored {
+                if self.ignore.is_ignored(&path.to_string_lossy()) {
                     continue;
                 }
+
                 let source = entry.path();
-                let result = match kind.is_file() {
-                    true => File::open(&source).and_then(|mut file| {
-                        if let Some(value) = read_capability_xattr(&file) {
-                            let name = format!("SCHILY.xattr.{CAPABILITY_XATTR}");
-                            archive.append_pax_extensions([(name.as_str(), value.as_slice())])?;
-                        }
-                        archive.append_file(&path, &mut file)
-                    }),
-                    false if kind.is_dir() || kind.is_symlink() => {
-                        archive.append_path_with_name(&source, &path)
-                    }
-                    // Skip sockets and devices, which are specific to this host.
-                    false => Ok(()),
-                };
-                result.map_err(|error| with_path("archive", &source, &error))?;
+                append_entry(archive, &source, &path, file_type)
+                    .map_err(|error| with_path("archive", &source, &error))?;
             }
         }
         Ok(())
     }
+}
+
+/// Reads `DOCKERFILE.dockerignore` if it exists, or else the `.dockerignore` of the context.
+fn read_ignore_file(context_dir: &Path, dockerfile: &Path) -> io::Result<Ignore> {
+    let candidates = [
+        PathBuf::from(format!("{}{IGNORE_FILE}", dockerfile.display())),
+        context_dir.join(IGNORE_FILE),
+    ];
+    let patterns = match candidates.iter().find(|path| path.exists()) {
+        Some(path) => read_text(path)?,
+        None => String::new(),
+    };
+
+    Ignore::parse(&patterns).map_err(|error| io::Error::other(format!("{IGNORE_FILE}: {error}")))
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    fs::read_to_string(path).map_err(|error| with_path("read", path, &error))
+}
+
+/// Archives the directory entry at `source` as `name`, without the contents of a directory.
+fn append_entry(
+    archive: &mut Builder<impl Write>,
+    source: &Path,
+    name: &Path,
+    file_type: fs::FileType,
+) -> io::Result<()> {
+    if file_type.is_dir() || file_type.is_symlink() {
+        return archive.append_path_with_name(source, name);
+    }
+    // Skip sockets and devices, which are specific to this host.
+    if !file_type.is_file() {
+        return Ok(());
+    }
+
+    let mut file = File::open(source)?;
+    if let Some(capabilities) = read_capability_xattr(&file) {
+        let key = format!("SCHILY.xattr.{CAPABILITY_XATTR}");
+        archive.append_pax_extensions([(key.as_str(), capabilities.as_slice())])?;
+    }
+    archive.append_file(name, &mut file)
 }
 
 fn append_text_file(archive: &mut Builder<impl Write>, name: &str, text: &str) -> io::Result<()> {
@@ -170,12 +215,15 @@ fn with_path(action: &str, path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("failed to {action} {}: {error}", path.display()))
 }
 
+/// Sends each write to the upload as one chunk, and blocks while the queue is full.
 struct ChannelWriter(mpsc::Sender<io::Result<Bytes>>);
 
 impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let result = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
-        result.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        match self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes))) {
+            Ok(()) => Ok(bytes.len()),
+            Err(_) => Err(io::ErrorKind::BrokenPipe.into()),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -16,12 +16,17 @@ use crate::{CallError, call};
 
 /// Builds an image for each platform and returns the digest of the index.
 pub(super) async fn build(build: &ImageBuild<'_>) -> Result<String, ImageError> {
-    let (client, options) = (build.client, build.options);
+    let client = build.client;
+    let options = build.options;
+
     let Some((name, extra_tags)) = options.tags.split_first() else {
         let message = "a multi-platform image requires a name: specify one with --tag";
         return Err(ImageError::Failed(message.to_owned()));
     };
-    options.tags.iter().try_for_each(|tag| ImageRef::parse(tag).map(drop))?;
+    for tag in &options.tags {
+        ImageRef::parse(tag)?;
+    }
+
     let info = client.node().info(InfoRequest {}).await.map_err(CallError::Rejected)?;
     let local_id = info.into_inner().node_id;
     // If the nodes cannot be listed, as on a worker, build every platform on the connected node.
@@ -29,15 +34,18 @@ pub(super) async fn build(build: &ImageBuild<'_>) -> Result<String, ImageError> 
         Ok(response) => response.nodes,
         Err(_) => Vec::new(),
     };
+
     let mut images = Vec::new();
     for platform in &options.platforms {
-        let image =
-            build_platform(build, platform, select_node(&nodes, platform, &local_id)).await?;
+        let node = select_node(&nodes, platform, &local_id);
+        let image = build_platform(build, platform, node).await?;
         images.push(ManifestListEntry { image, ..ManifestListEntry::default() });
     }
+
     let request = CreateManifestListRequest { name: name.clone(), images, amend: false };
     let response = client.images().create_manifest_list(request).await;
     let digest = response.map_err(CallError::Rejected)?.into_inner().digest;
+
     for extra_tag in extra_tags {
         Engine::new(client, None).tag_image(name, extra_tag).await?;
     }
@@ -53,8 +61,10 @@ async fn build_platform(
     let hostname = node.map_or("this node", Node::hostname);
     let heading = ProgressMessage::stream(format!("Building for {platform} on {hostname}\n"));
     build.frontend.progress(&heading).map_err(ImageError::Output)?;
+
     let engine = Engine::new(build.client, node.map(|node| node.id.as_str()));
     let image = build.run_on(&engine, platform, &[]).await?;
+
     if node.is_some() {
         let local_engine = Engine::new(build.client, None);
         if !copy_image(&engine, &local_engine, &image, false).await? {
@@ -62,9 +72,11 @@ async fn build_platform(
                 format!("the image for {platform} was removed before it could be fetched");
             return Err(ImageError::Interrupted(message));
         }
+
         let inspect = local_engine.inspect_image(&image).await?;
         check_platform(&inspect, platform, hostname)?;
     }
+
     Ok(image)
 }
 
@@ -87,17 +99,19 @@ fn platform_matches(platform: &str, os: &str, arch: &str) -> bool {
 /// Selects a remote node to build on, or `None` for the connected node. Prefers managers, because the selected node must
 /// be trusted: it receives the context and secrets and controls the image content.
 fn select_node<'n>(nodes: &'n [Node], platform: &str, local_id: &str) -> Option<&'n Node> {
-    let is_match = |node: &&Node| {
-        let reported =
-            node.description.as_ref().and_then(|description| description.platform.as_ref());
-        reported.is_some_and(|actual| platform_matches(platform, &actual.os, &actual.architecture))
-    };
     let candidates: Vec<&Node> =
-        nodes.iter().filter(|node| node.is_ready()).filter(is_match).collect();
+        nodes.iter().filter(|node| node.is_ready() && has_platform(node, platform)).collect();
     if candidates.iter().any(|node| node.id == local_id) {
         return None;
     }
-    candidates.into_iter().min_by_key(|node| node.role() != NodeRole::Manager)
+
+    let manager = candidates.iter().find(|node| node.role() == NodeRole::Manager);
+    manager.or(candidates.first()).copied()
+}
+
+fn has_platform(node: &Node, platform: &str) -> bool {
+    let reported = node.description.as_ref().and_then(|description| description.platform.as_ref());
+    reported.is_some_and(|actual| platform_matches(platform, &actual.os, &actual.architecture))
 }
 
 #[cfg(test)]

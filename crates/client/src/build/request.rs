@@ -46,28 +46,38 @@ impl ImageBuild<'_> {
         platform: &str,
         tags: &[String],
     ) -> Result<String, ImageError> {
-        tags.iter().try_for_each(|tag| ImageRef::parse(tag).map(drop))?;
+        for tag in tags {
+            ImageRef::parse(tag)?;
+        }
+
         if let Some(url) = self.options.remote_url() {
             if self.options.dockerfile_inline.is_some() {
                 let message =
                     format!("cannot read a Dockerfile from stdin with the remote context {url}");
                 return Err(ImageError::Failed(message));
             }
+
             let file = self.options.dockerfile.as_ref().map(|path| path.display().to_string());
             let request = self.request(file.as_deref().unwrap_or(DOCKERFILE), platform, tags)?;
             return self.send(engine, request, empty_body()).await;
         }
+
         let archive = self.contexts.open(self.options).await?;
         let auths = self.base_image_credentials(&archive.dockerfile).await;
         let request = self.request(&archive.dockerfile_name, platform, tags)?;
         let request = with_json_header(request, "X-Registry-Config", &auths)?;
+
+        // If a file of the context cannot be read, the request fails with a transport error that
+        // hides the cause. Record the read error, so that it can be reported instead.
         let read_error = Arc::new(OnceLock::new());
-        let recorded = read_error.clone();
-        let chunks = archive.chunks.inspect_err(move |error| {
-            recorded.get_or_init(|| error.to_string());
+        let chunks = archive.chunks.inspect_err({
+            let read_error = read_error.clone();
+            move |error| {
+                read_error.get_or_init(|| error.to_string());
+            }
         });
         let result = self.send(engine, request, stream_body(chunks)).await;
-        // Report a read error first, because it also causes the request to fail.
+
         match read_error.get() {
             Some(error) => {
                 Err(ImageError::Failed(format!("failed to read build context: {error}")))
@@ -76,6 +86,7 @@ impl ImageBuild<'_> {
         }
     }
 
+    /// Sends the request, reports its progress, and returns the ID of the image.
     async fn send(
         &self,
         engine: &Engine,
@@ -96,19 +107,22 @@ impl ImageBuild<'_> {
         let path =
             request_path(self.options, dockerfile, platform, tags).map_err(EngineError::from)?;
         let mut request = Request::post(path).header(CONTENT_TYPE, "application/x-tar");
+
         if !self.secrets.is_empty() {
             if self.secrets.values().map(Vec::len).sum::<usize>() > MAX_SECRET_BYTES {
                 let message = format!("total size of secrets exceeds {MAX_SECRET_BYTES} bytes");
                 return Err(ImageError::Failed(message));
             }
+
             let encoded: BTreeMap<_, _> =
                 self.secrets.iter().map(|(id, value)| (id, URL_SAFE.encode(value))).collect();
             request = with_json_header(request, "X-Build-Secrets", &encoded)?;
         }
-        match self.restriction {
-            Some(restriction) => Ok(with_json_header(request, RESTRICTION_HEADER, restriction)?),
-            None => Ok(request),
+
+        if let Some(restriction) = self.restriction {
+            request = with_json_header(request, RESTRICTION_HEADER, restriction)?;
         }
+        Ok(request)
     }
 
     /// Returns the user's credentials for the registries of the base images.
@@ -118,16 +132,18 @@ impl ImageBuild<'_> {
         if self.restriction.is_some() {
             return auths;
         }
+
         // Ignore parse errors; the node reports them.
         let stages = Dockerfile::parse(dockerfile).map(|file| file.stages).unwrap_or_default();
         for stage in stages {
-            let is_skipped = stage.base.contains('$') || stage.base == "scratch";
-            let Some(image) = ImageRef::parse(&stage.base).ok().filter(|_| !is_skipped) else {
+            if stage.base.contains('$') || stage.base == "scratch" {
                 continue;
-            };
+            }
+            let Ok(image) = ImageRef::parse(&stage.base) else { continue };
             if auths.contains_key(&image.registry) {
                 continue;
             }
+
             if let Some(auth) = self.frontend.registry_auth(&stage.base).await {
                 auths.insert(image.registry, AuthConfig::from(auth));
             }
@@ -146,13 +162,16 @@ fn request_path(
     let build_args = serde_json::to_string(&options.args)?;
     let labels = serde_json::to_string(&options.labels)?;
     let cache_from = serde_json::to_string(&options.cache_from)?;
-    let to_ulimit =
-        |(name, &(soft, hard)): (&String, &(i64, i64))| Ulimit { name: name.clone(), soft, hard };
-    let ulimits =
-        serde_json::to_string(&options.ulimits.iter().map(to_ulimit).collect::<Vec<_>>())?;
     let contexts = serde_json::to_string(&options.additional_contexts)?;
     let shm_size = options.shm_size.to_string();
-    let bool_param = |is_set: bool| if is_set { "1" } else { "" };
+
+    let ulimits: Vec<Ulimit> = options
+        .ulimits
+        .iter()
+        .map(|(name, &(soft, hard))| Ulimit { name: name.clone(), soft, hard })
+        .collect();
+    let ulimits = serde_json::to_string(&ulimits)?;
+
     let mut query = vec![
         ("dockerfile", dockerfile),
         ("dialect", "buildkit"),
@@ -160,8 +179,8 @@ fn request_path(
         ("target", &options.target),
         ("buildargs", &build_args),
         ("labels", &labels),
-        ("nocache", bool_param(options.no_cache)),
-        ("pull", bool_param(options.pull)),
+        ("nocache", if options.no_cache { "1" } else { "" }),
+        ("pull", if options.pull { "1" } else { "" }),
         ("platform", platform),
         ("networkmode", &options.network),
         ("shmsize", &shm_size),
@@ -175,5 +194,6 @@ fn request_path(
     query.extend(options.no_cache_filter.iter().map(|name| ("nocachefilter", name.as_str())));
     query.extend(options.entitlements.iter().map(|name| ("allow", name.as_str())));
     query.extend(options.extra_hosts.iter().map(|line| ("extrahosts", line.as_str())));
+
     Ok(api_path(&["build"], &query))
 }

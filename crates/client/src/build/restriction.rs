@@ -36,6 +36,7 @@ impl BuildRestriction {
     ) -> Result<Self, CallError> {
         let stacks = call!(client, list_stacks, ListStacksRequest::default())?.stacks;
         let registry = call!(client, get_registry, GetRegistryRequest {})?.registry;
+
         Ok(Self {
             stack: stack.to_owned(),
             images: images.to_vec(),
@@ -55,6 +56,7 @@ impl BuildRestriction {
         };
         let stacks = self.known_stacks.iter().map(String::as_str).collect();
         let policy = ImagePolicy { registry_hosts: &self.registry_hosts, stacks };
+
         policy.access(&operator, image) == ImageAccess::Repository
     }
 }

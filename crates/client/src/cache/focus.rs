@@ -85,6 +85,8 @@ impl Drop for FocusGuard {
         self.focus.0.send_if_modified(|sources| {
             sources.entry(self.source.clone()).and_modify(|guards| *guards -= 1);
             sources.retain(|_, guards| *guards > 0);
+
+            // A removed source needs no immediate poll.
             false
         });
     }
@@ -107,19 +109,27 @@ pub(super) async fn poll(client: &Client, sources: Vec<TaskSource>) -> Result<Sa
         ListServicesRequest { versions_only: true, include_status: true, ..Default::default() };
     let statuses = call!(client, list_services, request)?.statuses;
     let mut sample = Sample { statuses, ..Sample::default() };
+
     for (index, source) in sources.into_iter().enumerate() {
         let capacity = MAX_CACHED_TASKS.saturating_sub(sample.tasks.len() as u64);
-        let has_capacity = index < MAX_SOURCES && capacity > 0;
-        let result = if has_capacity { fetch(client, &source, capacity).await } else { Ok(None) };
-        let tasks = match result {
-            // The object does not exist, or a prefix is ambiguous.
-            Err(CallError::Rejected(status)) if is_bad_reference(&status) => Some(Vec::new()),
-            result => result?,
+        if index >= MAX_SOURCES || capacity == 0 {
+            sample.sources.insert(source, Coverage::TooLarge);
+            continue;
+        }
+
+        let coverage = match fetch(client, &source, capacity).await {
+            Ok(Some(tasks)) => {
+                sample.tasks.extend(index_by_id(tasks));
+                Coverage::Complete
+            }
+            Ok(None) => Coverage::TooLarge,
+            // The object does not exist, or a prefix is ambiguous, so there are no tasks to show.
+            Err(CallError::Rejected(status)) if is_bad_reference(&status) => Coverage::Complete,
+            Err(error) => return Err(error),
         };
-        let coverage = if tasks.is_some() { Coverage::Complete } else { Coverage::TooLarge };
-        sample.tasks.extend(index_by_id(tasks.unwrap_or_default()));
         sample.sources.insert(source, coverage);
     }
+
     Ok(sample)
 }
 
@@ -148,5 +158,6 @@ async fn fetch(
             }
         }
     }
+
     Ok(Some(call!(client, list_tasks, request)?.tasks))
 }

@@ -85,15 +85,20 @@ impl Selection {
             }
             Self::Services => vec![select_all(Kind::Service)],
             Self::Rollouts(ids) => {
-                let of_service = |id: &String| {
-                    [Kind::Service, Kind::Task]
-                        .map(|kind| WatchSelector { service_id: id.clone(), ..select_all(kind) })
-                };
+                let mut selectors = Vec::new();
+                for id in ids {
+                    for kind in [Kind::Service, Kind::Task] {
+                        selectors
+                            .push(WatchSelector { service_id: id.clone(), ..select_all(kind) });
+                    }
+                }
+
                 // Node changes alter the desired task count of a global service.
-                let shared = [Kind::Node, Kind::Volume].map(select_all);
-                ids.iter().flat_map(of_service).chain(shared).collect()
+                selectors.extend([Kind::Node, Kind::Volume].map(select_all));
+                selectors
             }
         };
+
         WatchRequest { selectors, include_status: self.has_tasks(), ..WatchRequest::default() }
     }
 
@@ -111,13 +116,20 @@ impl Selection {
             ..ListServicesRequest::default()
         };
         let response = call!(client, list_services, request)?;
-        let (services, statuses) = (index_by_id(response.services), response.statuses);
-        let task_sources = matches!(self, Self::LargeCluster).then(BTreeMap::new);
-        let mut cache = Cache { services, statuses, task_sources, ..Cache::default() };
+        let mut cache = Cache {
+            services: index_by_id(response.services),
+            statuses: response.statuses,
+            ..Cache::default()
+        };
+
+        if matches!(self, Self::LargeCluster) {
+            cache.task_sources = Some(BTreeMap::new());
+        }
         if self.has_tasks() {
             let request = ListTasksRequest { service_ids: ids, ..ListTasksRequest::default() };
             cache.tasks = index_by_id(call!(client, list_tasks, request)?.tasks);
         }
+
         let needs_volumes = match self {
             Self::Cluster | Self::LargeCluster => true,
             Self::Services => false,
@@ -127,14 +139,18 @@ impl Selection {
             let summaries = call!(client, list_volumes, ListVolumesRequest::default())?.volumes;
             cache.volumes = index_by_id(summaries.into_iter().filter_map(|summary| summary.volume));
         }
+
         if matches!(self, Self::Cluster | Self::LargeCluster) {
-            cache.nodes =
-                index_by_id(call!(client, list_nodes, ListNodesRequest::default())?.nodes);
+            let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+            cache.nodes = index_by_id(nodes);
+
             let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
             cache.networks = index_by_id(networks);
+
             let cluster = call!(client, get_cluster, GetClusterRequest {})?.cluster;
             cache.name = cluster.unwrap_or_default().name().to_owned();
         }
+
         Ok(cache)
     }
 }
@@ -162,7 +178,9 @@ impl Subscription {
         let watch = Watch::new(selection.watch_request());
         let reflector =
             Reflector { selection, watch, focus, needs_list: true, task_capacity: 0, sender };
-        Self { updates, _task: AbortOnDropHandle::new(tokio::spawn(reflector.run(connection))) }
+        let task = tokio::spawn(reflector.run(connection));
+
+        Self { updates, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Returns the next update. Cancel safe.
@@ -197,6 +215,7 @@ impl Reflector {
             let Err(error) = self.sync(&connection.client(), &mut check_timeout).await;
             self.watch.close();
             send(&self.sender, Update::Disconnected(error)).await;
+
             sleep(RECONNECT_DELAY).await;
             connection.reconnect();
         }
@@ -209,12 +228,16 @@ impl Reflector {
         check_timeout: &mut Duration,
     ) -> Result<Infallible, SyncError> {
         // Open the watch before listing, so that no change is missed.
-        self.needs_list |= next_message(&mut self.watch, client).await?.resync;
-        let (sender, focus) = (self.sender.clone(), self.focus.clone());
+        let first_message = next_message(&mut self.watch, client).await?;
+        self.needs_list |= first_message.resync;
+
+        let sender = self.sender.clone();
+        let focus = self.focus.clone();
         loop {
             if self.needs_list {
                 self.send_snapshot(client).await?;
             }
+
             let is_large = matches!(self.selection, Selection::LargeCluster);
             tokio::select! {
                 result = poll_focus(client, &sender, &focus), if is_large => return result,
@@ -231,29 +254,41 @@ impl Reflector {
             self.watch = Watch::new(self.selection.watch_request());
             next_message(&mut self.watch, client).await?;
         }
+
         let snapshot = self.selection.list(client).await?;
-        // With a long task history, the number of tasks doubles between checks.
+
+        // Check the size again when the cache reaches the limit. A long task history can exceed
+        // the limit in a cluster with few replicas; to avoid listing such a cluster constantly,
+        // the number of tasks may always double first.
         let count = snapshot.tasks.len() as u64;
         self.task_capacity = count.max(MAX_CACHED_TASKS.saturating_sub(count));
+
         send(&self.sender, Update::Snapshot(Box::new(snapshot))).await;
         self.needs_list = false;
         Ok(())
     }
 
+    /// Forwards changes until the objects must be listed again.
+    ///
     /// Cancel safe: a message is read only when there is capacity to forward it.
     async fn forward_until_resync(&mut self, client: &Client) -> Result<(), SyncError> {
         while !self.needs_list {
             let permit = self.sender.reserve().await.map_err(|_| CallError::ConnectionLost)?;
-            match next_message(&mut self.watch, client).await? {
-                message if message.resync => self.needs_list = true,
-                message => {
-                    let capacity = self.task_capacity.checked_add_signed(-task_growth(&message));
-                    self.task_capacity = capacity.unwrap_or_default();
-                    self.needs_list =
-                        capacity.is_none() && matches!(self.selection, Selection::Cluster);
-                    permit.send(Update::Changed(message));
+            let message = next_message(&mut self.watch, client).await?;
+            if message.resync {
+                self.needs_list = true;
+                break;
+            }
+
+            match self.task_capacity.checked_add_signed(-task_growth(&message)) {
+                Some(remaining) => self.task_capacity = remaining,
+                // The cluster may have become too large, which the next snapshot checks.
+                None => {
+                    self.task_capacity = 0;
+                    self.needs_list = matches!(self.selection, Selection::Cluster);
                 }
             }
+            permit.send(Update::Changed(message));
         }
         Ok(())
     }
@@ -261,14 +296,18 @@ impl Reflector {
 
 /// Returns the number of tasks that `message` creates, minus those that it removes.
 fn task_growth(message: &WatchMessage) -> i64 {
-    let events = message.events.iter();
-    let tasks = events.filter(|event| event.object.as_ref().and_then(Task::from_object).is_some());
-    let growth = tasks.map(|event| match event.action() {
-        ChangeAction::Created => 1,
-        ChangeAction::Updated => 0,
-        ChangeAction::Removed => -1,
-    });
-    growth.sum()
+    let mut growth = 0;
+    for event in &message.events {
+        if event.object.as_ref().and_then(Task::from_object).is_none() {
+            continue;
+        }
+        match event.action() {
+            ChangeAction::Created => growth += 1,
+            ChangeAction::Updated => {}
+            ChangeAction::Removed => growth -= 1,
+        }
+    }
+    growth
 }
 
 /// Polls the statuses and the tasks in focus, until a request fails.
@@ -282,7 +321,8 @@ async fn poll_focus(
         let sources = focus.borrow_and_update().keys().cloned().collect();
         let started_at = Instant::now();
         send(sender, Update::Polled(focus::poll(client, sources).await?)).await;
-        // A busy manager is polled less often.
+
+        // A busy manager is polled less often. A new source ends the wait early.
         let delay = POLL_DELAY.max(started_at.elapsed() * 2);
         sleep(FOCUS_DELAY).await;
         let _ = timeout(delay - FOCUS_DELAY, focus.changed()).await;
@@ -294,8 +334,11 @@ async fn next_message(watch: &mut Watch, client: &Client) -> Result<WatchMessage
         Ok(message) => return Ok(message),
         Err(status) => status,
     };
-    let error = timeout(MIN_CHECK_TIMEOUT, client.classify_error(status)).await;
-    Err(error.map_or(SyncError::Timeout, SyncError::Call))
+
+    match timeout(MIN_CHECK_TIMEOUT, client.classify_error(status)).await {
+        Ok(error) => Err(SyncError::Call(error)),
+        Err(_) => Err(SyncError::Timeout),
+    }
 }
 
 /// Confirms periodically that the leader responds, until a check fails.
@@ -309,6 +352,7 @@ async fn monitor_leader(
         let started_at = Instant::now();
         let check = timeout(*check_timeout, async { call!(client, list_nodes, request) }).await;
         *check_timeout = (started_at.elapsed() * 2).clamp(MIN_CHECK_TIMEOUT, MAX_CHECK_TIMEOUT);
+
         let response = check.map_err(|_| SyncError::Timeout)??;
         send(sender, Update::Confirmed(response.nodes)).await;
         sleep(LEADER_CHECK_DELAY).await;

@@ -88,14 +88,10 @@ impl Meta {
 impl TlsFiles {
     /// Reads the files from a directory, using Docker's file names.
     pub fn read(dir: &Path) -> Result<Self> {
-        let read_file = |name: &str| {
-            let path = dir.join(name);
-            std::fs::read_to_string(&path).map_err(ConfigError::io("read", &path))
-        };
         Ok(Self {
-            ca: read_file(CA_FILE)?,
-            certificate: read_file(CERT_FILE)?,
-            key: read_file(KEY_FILE)?,
+            ca: read_file(dir, CA_FILE)?,
+            certificate: read_file(dir, CERT_FILE)?,
+            key: read_file(dir, KEY_FILE)?,
         })
     }
 
@@ -108,8 +104,10 @@ impl TlsFiles {
 impl Context {
     /// Returns the content of `meta.json`.
     pub fn to_meta(&self) -> Meta {
-        let host = self.hosts.iter().find(|host| !host.starts_with("unix:")).cloned();
-        let docker = host.is_some().then_some(DockerEndpoint { host, skip_tls_verify: false });
+        let remote_host = self.hosts.iter().find(|host| !host.starts_with("unix:"));
+        let docker = remote_host
+            .map(|host| DockerEndpoint { host: Some(host.clone()), skip_tls_verify: false });
+
         Meta {
             name: self.name.clone(),
             metadata: Some(Metadata { description: self.description.clone() }),
@@ -123,16 +121,18 @@ impl Context {
         if hosts.is_empty() {
             hosts.extend(meta.endpoints.docker.and_then(|docker| docker.host));
         }
+
         let description = meta.metadata.unwrap_or_default().description;
         Self { name: name.to_owned(), description, hosts, tls_files }
     }
 
     /// Returns the path and content of each file in the context's archive.
     pub fn archive_entries(&self) -> Result<Vec<(String, String)>> {
-        let meta = self.to_meta().to_json()?;
-        let files = self.tls_files.iter().flat_map(TlsFiles::entries);
-        let files = files.map(|(name, text)| (format!("{TLS_DIR}/{name}"), text.to_owned()));
-        Ok([(META_FILE.to_owned(), meta)].into_iter().chain(files).collect())
+        let mut entries = vec![(META_FILE.to_owned(), self.to_meta().to_json()?)];
+        for (name, text) in self.tls_files.iter().flat_map(TlsFiles::entries) {
+            entries.push((format!("{TLS_DIR}/{name}"), text.to_owned()));
+        }
+        Ok(entries)
     }
 
     /// Serializes the context as a tar archive.
@@ -144,6 +144,7 @@ impl Context {
             header.set_mode(0o600);
             archive.append_data(&mut header, name, text.as_bytes()).map_err(invalid_archive)?;
         }
+
         archive.into_inner().map_err(invalid_archive)
     }
 
@@ -153,27 +154,41 @@ impl Context {
     }
 
     fn read_archive(name: &str, data: &[u8]) -> io::Result<Self> {
-        let (mut meta, mut contents) = (None, [const { String::new() }; 3]);
+        let mut meta = None;
+        let mut tls =
+            TlsFiles { ca: String::new(), certificate: String::new(), key: String::new() };
+
         for entry in Archive::new(Cursor::new(data)).entries()? {
             let entry = entry?;
             let path = entry.path()?.into_owned();
-            let mut text = String::new();
             if !entry.header().entry_type().is_file() {
                 continue;
             }
+
+            let mut text = String::new();
             entry.take(MAX_FILE_SIZE).read_to_string(&mut text)?;
-            let file = path.strip_prefix(TLS_DIR).ok().and_then(Path::to_str);
-            match [CA_FILE, CERT_FILE, KEY_FILE].iter().position(|name| file == Some(name)) {
-                Some(index) => contents[index] = text,
-                None if path == Path::new(META_FILE) => meta = Some(serde_json::from_str(&text)?),
-                None => {}
+
+            if path == Path::new(META_FILE) {
+                meta = Some(serde_json::from_str(&text)?);
+            } else if let Ok(tls_file) = path.strip_prefix(TLS_DIR) {
+                match tls_file.to_str() {
+                    Some(CA_FILE) => tls.ca = text,
+                    Some(CERT_FILE) => tls.certificate = text,
+                    Some(KEY_FILE) => tls.key = text,
+                    _ => {}
+                }
             }
         }
+
         let meta = meta.ok_or_else(|| io::Error::other(format!("missing {META_FILE}")))?;
-        let [ca, certificate, key] = contents;
-        let has_files = !key.is_empty();
-        Ok(Self::from_meta(name, meta, has_files.then_some(TlsFiles { ca, certificate, key })))
+        let tls_files = if tls.key.is_empty() { None } else { Some(tls) };
+        Ok(Self::from_meta(name, meta, tls_files))
     }
+}
+
+fn read_file(dir: &Path, name: &str) -> Result<String> {
+    let path = dir.join(name);
+    std::fs::read_to_string(&path).map_err(ConfigError::io("read", &path))
 }
 
 fn invalid_archive(error: io::Error) -> ConfigError {

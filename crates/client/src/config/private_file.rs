@@ -24,21 +24,19 @@ impl StagingDir {
         if dest.exists() && !is_empty_dir(dest) {
             return Err(ConfigError::DirectoryExists(dest.to_owned()));
         }
-        let parent_dir = match dest.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
-        let temp_dir = TempDir::with_prefix_in(".swarmctl-", parent_dir);
-        let temp_dir =
-            temp_dir.map_err(ConfigError::io("create a temporary directory in", parent_dir))?;
+
+        let parent = parent_dir(dest);
+        let temp_dir = TempDir::with_prefix_in(".swarmctl-", parent)
+            .map_err(ConfigError::io("create a temporary directory in", parent))?;
         Ok(Self { dest: dest.to_owned(), temp_dir })
     }
 
     /// Moves the directory to its destination.
     pub fn finish(self) -> Result<()> {
         // `rename` atomically replaces an empty directory.
-        let result = fs::rename(self.temp_dir.path(), &self.dest);
-        result.map_err(ConfigError::io("create", &self.dest))?;
+        fs::rename(self.temp_dir.path(), &self.dest)
+            .map_err(ConfigError::io("create", &self.dest))?;
+
         // The temporary path no longer exists, so disable its cleanup.
         let _ = self.temp_dir.keep();
         Ok(())
@@ -47,27 +45,36 @@ impl StagingDir {
     /// Writes a file to the staging directory.
     pub fn write(&self, name: &str, text: &str) -> Result<()> {
         let path = self.temp_dir.path().join(name);
-        let write_file = || -> io::Result<()> {
-            let mut file =
-                OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(&path)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()
-        };
-        write_file().map_err(ConfigError::io("write", &self.dest.join(name)))
+        write_new(&path, text.as_bytes()).map_err(ConfigError::io("write", &self.dest.join(name)))
     }
 }
 
 /// Atomically writes a new file. Fails if the file exists.
 pub fn write_private_file(path: &Path, data: &[u8]) -> Result<()> {
-    let dir = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let write_file = || -> io::Result<()> {
-        let mut file = NamedTempFile::new_in(dir.unwrap_or(Path::new(".")))?;
-        file.write_all(data)?;
-        file.as_file().sync_all()?;
-        file.persist_noclobber(path)?;
-        Ok(())
-    };
-    write_file().map_err(ConfigError::io("write", path))
+    write_new_atomically(path, data).map_err(ConfigError::io("write", path))
+}
+
+fn write_new(path: &Path, data: &[u8]) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(path)?;
+    file.write_all(data)?;
+    file.sync_all()
+}
+
+fn write_new_atomically(path: &Path, data: &[u8]) -> io::Result<()> {
+    let mut file = NamedTempFile::new_in(parent_dir(path))?;
+    file.write_all(data)?;
+    file.as_file().sync_all()?;
+
+    file.persist_noclobber(path)?;
+    Ok(())
+}
+
+/// Returns the directory that contains `path`, which is `.` for a bare file name.
+fn parent_dir(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
 }
 
 fn is_empty_dir(path: &Path) -> bool {

@@ -22,15 +22,15 @@ pub struct ContextStore(PathBuf);
 impl ContextStore {
     /// Opens the store in `$SWARM_CONFIG`, or in the user's configuration directory by default.
     pub fn open() -> Result<Self> {
-        let env_path = |name: &str| {
-            std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+        if let Some(dir) = env_path("SWARM_CONFIG") {
+            return Ok(Self(dir));
+        }
+
+        let config_home = match env_path("XDG_CONFIG_HOME") {
+            Some(dir) => dir,
+            None => env_path("HOME").ok_or(ConfigError::NoDirectory)?.join(".config"),
         };
-        let default_dir = || {
-            let home = || Some(env_path("HOME")?.join(".config"));
-            Some(env_path("XDG_CONFIG_HOME").or_else(home)?.join("swarmctl"))
-        };
-        let dir = env_path("SWARM_CONFIG").or_else(default_dir);
-        dir.map(Self).ok_or(ConfigError::NoDirectory)
+        Ok(Self(config_home.join("swarmctl")))
     }
 
     fn context_dir(&self, name: &str) -> PathBuf {
@@ -49,23 +49,25 @@ impl ContextStore {
 
     /// Returns the name of the context in effect. The environment takes precedence over [`Self::saved_name`].
     pub fn effective_name(&self) -> Result<String> {
-        let from_env = std::env::var(CONTEXT_ENV).ok().filter(|name| !name.is_empty());
-        from_env.map_or_else(|| self.saved_name(), Ok)
+        match std::env::var(CONTEXT_ENV) {
+            Ok(name) if !name.is_empty() => Ok(name),
+            _ => self.saved_name(),
+        }
     }
 
     /// Sets the current context.
     pub fn set_current(&self, name: &str) -> Result<()> {
         let path = self.0.join(CURRENT_FILE);
-        let result = if name == DEFAULT_CONTEXT {
-            fs::remove_file(&path).or_else(|error| match error.kind() {
-                ErrorKind::NotFound => Ok(()),
-                _ => Err(error),
-            })
-        } else {
-            self.get(name)?;
-            fs::write(&path, format!("{name}\n"))
-        };
-        result.map_err(ConfigError::io("write", &path))
+        if name == DEFAULT_CONTEXT {
+            return match fs::remove_file(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                result => result.map_err(ConfigError::io("write", &path)),
+            };
+        }
+
+        // Fails if the context does not exist.
+        self.get(name)?;
+        fs::write(&path, format!("{name}\n")).map_err(ConfigError::io("write", &path))
     }
 
     /// Lists all contexts except the default context.
@@ -75,36 +77,45 @@ impl ContextStore {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.map_err(ConfigError::io("read", &dir))?,
         };
-        let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        // Skip staging directories, which start with a dot.
-        names.filter(|name| !name.starts_with('.')).map(|name| self.get(&name)).collect()
+
+        let mut contexts = Vec::new();
+        for entry in entries.flatten() {
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            // Skip staging directories, which start with a dot.
+            if !name.starts_with('.') {
+                contexts.push(self.get(&name)?);
+            }
+        }
+        Ok(contexts)
     }
 
     /// Loads a context by name.
     pub fn get(&self, name: &str) -> Result<Context> {
         if name == DEFAULT_CONTEXT {
-            let hosts = vec![format!("unix://{}", DEFAULT_SOCKET)];
-            let description = "Local daemon".to_owned();
             return Ok(Context {
                 name: DEFAULT_CONTEXT.into(),
-                description,
-                hosts,
+                description: "Local daemon".to_owned(),
+                hosts: vec![format!("unix://{DEFAULT_SOCKET}")],
                 tls_files: None,
             });
         }
+
         swarm_api::name::validate_secret_or_config(name)?;
         let dir = self.context_dir(name);
-        let text = match fs::read_to_string(dir.join(META_FILE)) {
+        let meta_path = dir.join(META_FILE);
+
+        let text = match fs::read_to_string(&meta_path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(ConfigError::NotFound(name.to_owned()));
             }
             text => text.map_err(ConfigError::io("read", &dir))?,
         };
-        let meta = serde_json::from_str(&text);
-        let meta =
-            meta.map_err(|error| ConfigError::invalid(dir.join(META_FILE).display(), error))?;
-        let files = dir.join(KEY_FILE).exists().then(|| TlsFiles::read(&dir)).transpose()?;
-        Ok(Context::from_meta(name, meta, files))
+        let meta = serde_json::from_str(&text)
+            .map_err(|error| ConfigError::invalid(meta_path.display(), error))?;
+
+        let tls_files =
+            if dir.join(KEY_FILE).exists() { Some(TlsFiles::read(&dir)?) } else { None };
+        Ok(Context::from_meta(name, meta, tls_files))
     }
 
     /// Saves a new context. Fails if the name already exists.
@@ -115,8 +126,10 @@ impl ContextStore {
         if name == DEFAULT_CONTEXT || dir.exists() {
             return Err(ConfigError::AlreadyExists(name.clone()));
         }
+
         let parent = self.0.join("contexts");
         fs::create_dir_all(&parent).map_err(ConfigError::io("create directory", &parent))?;
+
         let staging = StagingDir::new(&dir)?;
         staging.write(META_FILE, &context.to_meta().to_json()?)?;
         for (name, text) in context.tls_files.iter().flat_map(TlsFiles::entries) {
@@ -130,10 +143,16 @@ impl ContextStore {
         if name == DEFAULT_CONTEXT {
             return Err(ConfigError::RemoveDefault);
         }
+
         self.get(name)?;
         let dir = self.context_dir(name);
         fs::remove_dir_all(&dir).map_err(ConfigError::io("remove", &dir))
     }
+}
+
+/// Returns the path in an environment variable, unless it is unset or empty.
+fn env_path(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
 #[cfg(test)]

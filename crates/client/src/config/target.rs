@@ -9,7 +9,7 @@ use super::context::TlsFiles;
 use super::error::{ConfigError, Result};
 use super::store::{CONTEXT_ENV, ContextStore, DEFAULT_CONTEXT};
 use crate::dial::Endpoints;
-use crate::endpoint::{DEFAULT_SOCKET, Endpoint};
+use crate::endpoint::{DEFAULT_SOCKET, Endpoint, InvalidEndpoint};
 
 /// An explicit daemon selection, which takes precedence over the environment and the current context.
 #[derive(Clone, Debug, Default)]
@@ -30,16 +30,11 @@ enum Selection {
 impl Target {
     /// Resolves the selection to daemon endpoints and TLS files.
     pub fn resolve(&self) -> Result<Endpoints> {
-        let lookup_env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        // Without a home directory, e.g. in a system service, only the default context exists.
-        let current = || {
-            ContextStore::open()
-                .map_or(Ok(DEFAULT_CONTEXT.into()), |contexts| contexts.saved_name())
-        };
-        match self.select(lookup_env, current)? {
+        match self.select(non_empty_env, current_context_name)? {
             Selection::Host(host) => {
                 let endpoint: Endpoint = host.parse()?;
-                let dir = lookup_env("SWARM_CERT_PATH").or_else(|| lookup_env("DOCKER_CERT_PATH"));
+                let dir =
+                    non_empty_env("SWARM_CERT_PATH").or_else(|| non_empty_env("DOCKER_CERT_PATH"));
                 let tls_files = match (&endpoint, dir) {
                     (Endpoint::Tcp { .. }, Some(dir)) => Some(read_client_files(Path::new(&dir))?),
                     _ => None,
@@ -54,6 +49,8 @@ impl Target {
         }
     }
 
+    /// Returns the first of these that is set: the explicit host, the explicit context,
+    /// `SWARM_CONTEXT`, `SWARM_HOST`, a current context other than the default, and `DOCKER_HOST`.
     fn select(
         &self,
         lookup_env: impl Fn(&str) -> Option<String>,
@@ -68,27 +65,51 @@ impl Target {
         if let Some(host) = lookup_env("SWARM_HOST") {
             return Ok(Selection::Host(host));
         }
+
         let current = current()?;
         // Ignore a Unix socket in DOCKER_HOST: it is either dockerd or this cluster's Docker API socket, not the control socket.
-        let is_remote = |host: &String| host.starts_with("tcp://") || host.starts_with("ssh://");
-        let docker_host = lookup_env("DOCKER_HOST").filter(is_remote);
-        Ok(match docker_host.filter(|_| current == DEFAULT_CONTEXT) {
-            Some(host) => Selection::Host(host),
-            None => Selection::Context(current),
-        })
+        if current == DEFAULT_CONTEXT
+            && let Some(host) = lookup_env("DOCKER_HOST")
+            && (host.starts_with("tcp://") || host.starts_with("ssh://"))
+        {
+            return Ok(Selection::Host(host));
+        }
+        Ok(Selection::Context(current))
+    }
+}
+
+fn non_empty_env(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn current_context_name() -> Result<String> {
+    match ContextStore::open() {
+        Ok(store) => store.saved_name(),
+        // Without a home directory, e.g. in a system service, only the default context exists.
+        Err(_) => Ok(DEFAULT_CONTEXT.into()),
     }
 }
 
 fn context_endpoints(name: &str) -> Result<Endpoints> {
-    let (context, location) = (ContextStore::open()?.get(name)?, format!("context {name}"));
-    let parse =
-        |host: &String| host.parse::<Endpoint>().map_err(|e| ConfigError::invalid(&location, e));
-    let endpoints = context.hosts.iter().map(parse).collect::<Result<Vec<_>>>()?;
+    let context = ContextStore::open()?.get(name)?;
+    let location = format!("context {name}");
+
+    let mut endpoints: Vec<Endpoint> = Vec::new();
+    for host in &context.hosts {
+        endpoints.push(
+            host.parse()
+                .map_err(|error: InvalidEndpoint| ConfigError::invalid(&location, error))?,
+        );
+    }
     if endpoints.is_empty() {
         return Err(ConfigError::NoHosts(name.to_owned()));
     }
-    let files = context.tls_files.map(|files| parse_client_files(&files, &location));
-    Ok(Endpoints { endpoints, tls_files: files.transpose()? })
+
+    let tls_files = match &context.tls_files {
+        Some(files) => Some(parse_client_files(files, &location)?),
+        None => None,
+    };
+    Ok(Endpoints { endpoints, tls_files })
 }
 
 fn read_client_files(dir: &Path) -> Result<ClientCredentials> {

@@ -59,9 +59,12 @@ impl StackBuilds<'_> {
     pub(super) fn check(&self) -> Result<Vec<String>, DeployError> {
         let mut warnings = Vec::new();
         let Some(restriction) = &self.restriction else { return Ok(warnings) };
+
         for build in self.services {
-            let (name, options) = (restricted_name(restriction, build), &build.options);
-            check_restricted(&name, options).map_err(|error| build.error(error))?;
+            let options = &build.options;
+            check_restricted(&restricted_name(restriction, build), options)
+                .map_err(|error| build.error(error))?;
+
             for (key, values) in [("tags", &options.tags), ("cache_from", &options.cache_from)] {
                 if !values.is_empty() {
                     warnings.push(format!(
@@ -71,6 +74,7 @@ impl StackBuilds<'_> {
                 }
             }
         }
+
         Ok(warnings)
     }
 
@@ -93,29 +97,37 @@ impl StackBuilds<'_> {
         existing: &[Service],
     ) -> Result<BTreeSet<usize>, DeployError> {
         self.rename(stack);
+
         let registry = call!(self.client, get_registry, GetRegistryRequest {})?.registry;
         let signer = match registry {
             Some(_) if self.sign => AutoSigner::new(self.client).await?,
             _ => AutoSigner::disabled(self.client),
         };
+
         for build in self.services {
             let Some(service) = stack.services.get_mut(build.index) else { continue };
             let spec = service.spec.get_or_insert_default();
-            let pinned = match self.reusable_image(frontend, build, spec, existing).await {
-                // An operator can forge the label, so an existing image is built again instead of being signed.
-                Some(pinned) if !signer.lacks_signature(frontend, &pinned.reference).await => {
-                    pinned
-                }
-                _ => {
-                    self.build(frontend, build, image_mut(spec), registry.as_ref(), &signer).await?
-                }
+
+            // An operator can forge the build label to make any image look reusable. If that image
+            // lacks a signature, it is therefore built again instead of being signed as it is.
+            let pinned = if let Some(current) =
+                self.reusable_image(frontend, build, spec, existing).await
+                && !signer.lacks_signature(frontend, &current.reference).await
+            {
+                current
+            } else {
+                self.build(frontend, build, image_mut(spec), registry.as_ref(), &signer).await?
             };
             pinned.apply_to_declared(spec);
+
             let labels = &mut spec.annotations.get_or_insert_default().labels;
-            labels.extend(build.label(&pinned).map(|value| (BUILD_LABEL.to_owned(), value)));
+            if let Some(label) = build.label(&pinned) {
+                labels.insert(BUILD_LABEL.to_owned(), label);
+            }
             // The next deployment compares this label with its own build result.
             labels.insert(IMAGE_LABEL.to_owned(), pinned.reference);
         }
+
         Ok(self.services.iter().map(|build| build.index).collect())
     }
 
@@ -131,14 +143,20 @@ impl StackBuilds<'_> {
         let name = &spec.annotations.as_ref()?.name;
         let stored = existing.iter().find(|service| service.spec_name() == *name)?;
         let current = PinnedImage::from_spec(stored.spec.as_ref()?)?;
+
         let is_unchanged = *stored.labels()?.get(BUILD_LABEL)? == build.label(&current)?;
         let skips_cache = build.options.no_cache || !build.options.no_cache_filter.is_empty();
         if !is_unchanged || skips_cache || build.options.pull {
             return None;
         }
-        image::resolve(self.client, frontend, &current.reference).await.ok()?.map(|_| current)
+
+        match image::resolve(self.client, frontend, &current.reference).await {
+            Ok(Some(_)) => Some(current),
+            Ok(None) | Err(_) => None,
+        }
     }
 
+    /// Builds `image`, and pushes and signs it if it belongs in the cluster registry.
     async fn build(
         &self,
         frontend: &dyn Frontend,
@@ -147,17 +165,24 @@ impl StackBuilds<'_> {
         registry: Option<&ClusterRegistry>,
         signer: &AutoSigner<'_>,
     ) -> Result<PinnedImage, DeployError> {
-        let failed = |error| build.error(error);
-        let push_ref = registry.map(|registry| registry::push_reference(registry, image));
-        let push_ref = push_ref.transpose().map_err(failed)?.flatten();
+        let push_ref = match registry {
+            Some(registry) => {
+                registry::push_reference(registry, image).map_err(|error| build.error(error))?
+            }
+            None => None,
+        };
         let name = push_ref.as_deref().unwrap_or(image);
+
         let heading = ProgressMessage::stream(format!("Building image {name}\n"));
-        frontend.progress(&heading).map_err(ImageError::Output).map_err(failed)?;
+        frontend.progress(&heading).map_err(|error| build.error(ImageError::Output(error)))?;
+
         let mut options = build.options.clone();
         if self.restriction.is_some() {
-            (options.tags, options.cache_from) = (Vec::new(), Vec::new());
+            options.tags.clear();
+            options.cache_from.clear();
         }
         options.tags.insert(0, name.to_owned());
+
         let request = ImageBuild {
             client: self.client,
             frontend,
@@ -166,17 +191,27 @@ impl StackBuilds<'_> {
             secrets: build.secrets.0.clone(),
             restriction: self.restriction.as_ref(),
         };
-        build_image(&request, None).await.map_err(failed)?;
+        build_image(&request, None).await.map_err(|error| build.error(error))?;
+
         if push_ref.is_some() {
-            let push_failed = |error| DeployError::Push { image: name.to_owned(), error };
-            let pushed = transfer::push(&Engine::new(self.client, None), name, frontend).await;
-            signer
-                .sign(frontend, name, &pushed.map_err(push_failed)?)
+            self.push_and_sign(frontend, name, signer)
                 .await
-                .map_err(push_failed)?;
+                .map_err(|error| DeployError::Push { image: name.to_owned(), error })?;
         }
-        let missing = || ImageError::Interrupted(format!("image {name} not found after build"));
-        image::resolve_local(self.client, name).await.ok_or_else(missing).map_err(failed)
+
+        image::resolve_local(self.client, name).await.ok_or_else(|| {
+            build.error(ImageError::Interrupted(format!("image {name} not found after build")))
+        })
+    }
+
+    async fn push_and_sign(
+        &self,
+        frontend: &dyn Frontend,
+        name: &str,
+        signer: &AutoSigner<'_>,
+    ) -> Result<(), ImageError> {
+        let digest = transfer::push(&Engine::new(self.client, None), name, frontend).await?;
+        signer.sign(frontend, name, &digest).await
     }
 }
 

@@ -6,17 +6,20 @@ use swarm_api::mount::Type;
 use swarm_api::{Mount, Service, ServiceSpec, StackSpec};
 use swarm_reference::ImageRef;
 
+use super::pin::Resolver;
 use super::{Pipeline, ServiceBuild};
 use crate::{CallError, image};
 
 /// Returns the names by which a mount can refer to the image of each build, with the index of its service. As in Compose,
 /// these are the image's name and the service's key.
 pub(super) fn built_names(stack: &StackSpec, builds: &[ServiceBuild]) -> BTreeMap<String, usize> {
-    let names = builds.iter().flat_map(|build| {
-        let names = [service_image(stack, build.index).unwrap_or_default(), build.key.as_str()];
-        names.map(|name| (normalize(name), build.index))
-    });
-    names.collect()
+    let mut names = BTreeMap::new();
+    for build in builds {
+        let image = service_image(stack, build.index).unwrap_or_default();
+        names.insert(normalize(image), build.index);
+        names.insert(normalize(&build.key), build.index);
+    }
+    names
 }
 
 fn service_image(stack: &StackSpec, index: usize) -> Option<&str> {
@@ -24,7 +27,10 @@ fn service_image(stack: &StackSpec, index: usize) -> Option<&str> {
 }
 
 fn normalize(name: &str) -> String {
-    ImageRef::parse(name).map_or_else(|_| name.to_owned(), |image| image.familiar())
+    match ImageRef::parse(name) {
+        Ok(image) => image.familiar(),
+        Err(_) => name.to_owned(),
+    }
 }
 
 impl Pipeline<'_> {
@@ -36,35 +42,44 @@ impl Pipeline<'_> {
         built: &BTreeMap<String, usize>,
         existing: &[Service],
     ) -> Result<BTreeSet<String>, CallError> {
-        let built_image = |index: usize| service_image(stack, index).map(str::to_owned);
-        let built: BTreeMap<&String, Option<String>> =
-            built.iter().map(|(name, index)| (name, built_image(*index))).collect();
-        let (mut cache, mut unresolved) = (BTreeMap::new(), BTreeSet::new());
+        let mut built_images = BTreeMap::new();
+        for (name, index) in built {
+            if let Some(image) = service_image(stack, *index) {
+                built_images.insert(name, image.to_owned());
+            }
+        }
+
+        let mut resolver = Resolver::new(self.client, self.frontend);
+        let mut unresolved = BTreeSet::new();
         for service in &mut stack.services {
             let Some(spec) = &mut service.spec else { continue };
             let stored = existing.iter().find(|stored| stored.spec_name() == spec.name());
             let stored = stored.and_then(|stored| stored.spec.as_ref());
+
             for mount in image::mounts_mut(spec) {
                 let name = normalize(&mount.source);
-                if let Some(Some(image)) = built.get(&name) {
+                if let Some(image) = built_images.get(&name) {
                     mount.source.clone_from(image);
                     continue;
                 }
+
                 let current = unchanged_source(stored, mount);
-                let should_resolve = self.resolve_image.should_resolve(current.is_some());
-                if should_resolve && !cache.contains_key(&name) {
-                    match image::resolve(self.client, self.frontend, &name).await {
-                        Ok(found) => drop(cache.insert(name.clone(), found.map(|i| i.reference))),
-                        Err(_) if current.is_some() => {}
-                        Err(error) => return Err(error),
+                if !self.resolve_image.should_resolve(current.is_some()) {
+                    mount.source = current.unwrap_or(name);
+                    continue;
+                }
+
+                let resolved = resolver.resolve(&name, current.is_some()).await?;
+                match resolved.map(|image| image.reference).or(current) {
+                    Some(pinned) => mount.source = pinned,
+                    None => {
+                        unresolved.insert(name.clone());
+                        mount.source = name;
                     }
                 }
-                let pinned = cache.get(&name).filter(|_| should_resolve).cloned().flatten();
-                let pinned = pinned.or(current);
-                unresolved.extend((should_resolve && pinned.is_none()).then(|| name.clone()));
-                mount.source = pinned.unwrap_or(name);
             }
         }
+
         Ok(unresolved)
     }
 }
@@ -73,8 +88,9 @@ impl Pipeline<'_> {
 fn unchanged_source(stored: Option<&ServiceSpec>, mount: &Mount) -> Option<String> {
     let mut mounts = stored?.container()?.mounts.iter();
     let old = mounts.find(|old| old.r#type() == Type::Image && old.target == mount.target)?;
-    let (current, requested) =
-        (ImageRef::parse(&old.source).ok()?, ImageRef::parse(&normalize(&mount.source)).ok()?);
+
+    let current = ImageRef::parse(&old.source).ok()?;
+    let requested = ImageRef::parse(&normalize(&mount.source)).ok()?;
     let is_same = current == requested || ImageRef { digest: None, ..current } == requested;
     is_same.then(|| old.source.clone())
 }

@@ -40,6 +40,41 @@ impl ResolveImage {
     }
 }
 
+/// Looks up the digests of images, and remembers the result for each name.
+pub(super) struct Resolver<'a> {
+    client: &'a Client,
+    frontend: &'a dyn Frontend,
+    results: BTreeMap<String, Option<PinnedImage>>,
+}
+
+impl<'a> Resolver<'a> {
+    pub(super) fn new(client: &'a Client, frontend: &'a dyn Frontend) -> Self {
+        Self { client, frontend, results: BTreeMap::new() }
+    }
+
+    /// Returns the pinned image, or `None` if it cannot be resolved. An image that this client may
+    /// not use is an error, unless the caller has a deployed image to fall back to.
+    pub(super) async fn resolve(
+        &mut self,
+        name: &str,
+        has_fallback: bool,
+    ) -> Result<Option<PinnedImage>, CallError> {
+        if let Some(result) = self.results.get(name) {
+            return Ok(result.clone());
+        }
+
+        match image::resolve(self.client, self.frontend, name).await {
+            Ok(result) => {
+                self.results.insert(name.to_owned(), result.clone());
+                Ok(result)
+            }
+            // Not remembered: another service may name the same image without having a fallback.
+            Err(_) if has_fallback => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
 /// Pins the image of each service. Returns the images that could not be resolved.
 ///
 /// If the Compose file still names the image of the last deployment, the service's current digest is the fallback for an
@@ -51,48 +86,54 @@ pub(super) async fn pin_images(
     existing: &[Service],
     policy: ResolveImage,
 ) -> Result<BTreeSet<String>, CallError> {
-    let (mut cache, mut unresolved) = (BTreeMap::new(), BTreeSet::new());
+    let mut resolver = Resolver::new(client, frontend);
+    let mut unresolved = BTreeSet::new();
+
     for spec in specs {
         let name = image_mut(spec).clone();
-        let current = unchanged_image(spec, existing).filter(|c| policy.may_keep(c, &name));
-        let should_resolve = policy.should_resolve(current.is_some());
-        if should_resolve && spec.container().is_some_and(|c| c.pull_policy() == PullPolicy::Never)
-        {
-            match image::resolve_local(client, &name).await.or(current) {
-                Some(pinned) => pinned.apply_to_declared(spec),
-                None => image::add_default_tag(spec),
+        let current =
+            unchanged_image(spec, existing).filter(|current| policy.may_keep(current, &name));
+        let never_pulls =
+            spec.container().is_some_and(|container| container.pull_policy() == PullPolicy::Never);
+
+        let pinned = if !policy.should_resolve(current.is_some()) {
+            current
+        } else if never_pulls {
+            image::resolve_local(client, &name).await.or(current)
+        } else {
+            let pinned = resolver.resolve(&name, current.is_some()).await?.or(current);
+            if pinned.is_none() {
+                unresolved.insert(name);
             }
-            continue;
-        }
-        if should_resolve && !cache.contains_key(&name) {
-            match image::resolve(client, frontend, &name).await {
-                Ok(resolved) => drop(cache.insert(name.clone(), resolved)),
-                Err(_) if current.is_some() => {}
-                Err(error) => return Err(error),
-            }
-        }
-        match cache.get(&name).filter(|_| should_resolve).cloned().flatten().or(current) {
+            pinned
+        };
+
+        match pinned {
             Some(pinned) => pinned.apply_to_declared(spec),
-            None => {
-                unresolved.extend(should_resolve.then_some(name));
-                image::add_default_tag(spec);
-            }
+            None => image::add_default_tag(spec),
         }
     }
+
     Ok(unresolved)
 }
 
 fn is_same_repository(first: &str, second: &str) -> bool {
-    let repository = |image: &str| ImageRef::parse(image).ok().map(|image| image.familiar_name());
-    repository(first) == repository(second)
+    repository_of(first) == repository_of(second)
+}
+
+fn repository_of(image: &str) -> Option<String> {
+    Some(ImageRef::parse(image).ok()?.familiar_name())
 }
 
 /// Returns the service's stored image if the Compose file names the same image as in the last deployment.
 fn unchanged_image(spec: &ServiceSpec, existing: &[Service]) -> Option<PinnedImage> {
     let desired = spec.annotations.as_ref()?;
-    let stored = existing.iter().find(|s| s.spec_name() == desired.name)?;
-    let same = stored.labels()?.get(IMAGE_LABEL)? == desired.labels.get(IMAGE_LABEL)?;
-    same.then(|| PinnedImage::from_spec(stored.spec.as_ref()?)).flatten()
+    let stored = existing.iter().find(|service| service.spec_name() == desired.name)?;
+    if stored.labels()?.get(IMAGE_LABEL)? != desired.labels.get(IMAGE_LABEL)? {
+        return None;
+    }
+
+    PinnedImage::from_spec(stored.spec.as_ref()?)
 }
 
 #[cfg(test)]

@@ -38,9 +38,14 @@ impl Client {
         let start = Instant::now();
         let mut queries = Vec::new();
         for (index, node) in nodes.iter().enumerate() {
-            let response = node.is_ready().then(|| request(Engine::new(self, Some(&node.id))));
+            let response = if node.is_ready() {
+                Some(request(Engine::new(self, Some(&node.id))))
+            } else {
+                None
+            };
             queries.push(async move { (index, await_response(response, start, timeout).await) });
         }
+
         // Unordered, so that a slow node occupies only one slot.
         let queries = stream::iter(queries).buffer_unordered(MAX_CONCURRENT_NODES);
         let mut results: Vec<_> = queries.collect().await;
@@ -49,6 +54,7 @@ impl Client {
     }
 }
 
+/// Waits for `response`, which is `None` for a node that is down, until `timeout` after `start`.
 async fn await_response<T>(
     response: Option<impl Future<Output = Result<T, EngineError>>>,
     start: Instant,
@@ -56,7 +62,11 @@ async fn await_response<T>(
 ) -> Result<T, NodeError> {
     let response = response.ok_or(NodeError::Down)?;
     let Some(timeout) = timeout else { return Ok(response.await?) };
-    Ok(timeout_at(start + timeout, response).await.map_err(|_| NodeError::Timeout(timeout))??)
+
+    match timeout_at(start + timeout, response).await {
+        Ok(result) => Ok(result?),
+        Err(_) => Err(NodeError::Timeout(timeout)),
+    }
 }
 
 #[cfg(test)]

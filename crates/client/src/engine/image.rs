@@ -28,6 +28,7 @@ impl Engine {
     pub async fn pull_image(&self, reference: &str) -> Result<()> {
         let path = api_path(&["images", "create"], &[("fromImage", reference)]);
         let response = self.request(Method::POST, path).await?;
+
         let mut messages = read_json_lines::<ProgressMessage>(response);
         while let Some(message) = messages.try_next().await? {
             if let Some(message) = message.error {

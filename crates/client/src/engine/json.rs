@@ -48,7 +48,8 @@ impl<T> Deref for Document<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Document<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = Value::deserialize(deserializer)?;
-        Ok(Self { decoded: T::deserialize(&json).map_err(D::Error::custom)?, json })
+        let decoded = T::deserialize(&json).map_err(D::Error::custom)?;
+        Ok(Self { decoded, json })
     }
 }
 
@@ -75,7 +76,11 @@ pub(super) async fn read_limited_json<T: DeserializeOwned>(
 fn decode_limited<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, EngineError> {
     // Serde also decodes a struct from an array.
     let objects = bytes.iter().filter(|byte| matches!(byte, b'{' | b'[')).count();
-    if objects > limit / OBJECT_COST { Err(EngineError::TooLarge { limit }) } else { decode(bytes) }
+    if objects > limit / OBJECT_COST {
+        return Err(EngineError::TooLarge { limit });
+    }
+
+    decode(bytes)
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EngineError> {
@@ -89,7 +94,10 @@ pub fn read_json_lines<T: DeserializeOwned>(
     let body = response.into_body().into_data_stream().map_err(io::Error::other);
     FramedRead::new(StreamReader::new(body), LinesCodec::new_with_max_length(MAX_LINE_LEN))
         .try_filter(|line| future::ready(!line.is_empty()))
-        .map(|line| Ok(serde_json::from_str(&line.map_err(|_| EngineError::ConnectionLost)?)?))
+        .map(|line| {
+            let line = line.map_err(|_| EngineError::ConnectionLost)?;
+            Ok(serde_json::from_str(&line)?)
+        })
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ impl Engine {
     ) -> Result<impl Stream<Item = io::Result<LogMessage>> + Send + use<>> {
         let has_tty = self.inspect_container(id).await?.config.tty;
         let since = options.since.map(|since| format!("{}.{:09}", since.seconds, since.nanos));
+
         let query = [
             ("stdout", "1"),
             ("stderr", "1"),
@@ -35,6 +36,7 @@ impl Engine {
             ("tail", &options.tail.to_string()),
             ("since", since.as_deref().unwrap_or("0")),
         ];
+
         let path = api_path(&["containers", id, "logs"], &query);
         let body = self.request(Method::GET, path).await?.into_body();
         let reader = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
@@ -57,17 +59,24 @@ impl LineDecoder {
     /// Returns the length of the next line, if it is complete. Consumes the frame header.
     fn next_len(&mut self, buffer: &mut BytesMut) -> Option<usize> {
         if self.has_tty {
-            let newline = buffer.iter().take(MAX_LINE_LEN).position(|byte| *byte == b'\n');
-            let limit = (buffer.len() >= MAX_LINE_LEN).then_some(MAX_LINE_LEN);
-            return newline.map(|index| index + 1).or(limit);
+            return match buffer.iter().take(MAX_LINE_LEN).position(|byte| *byte == b'\n') {
+                Some(newline) => Some(newline + 1),
+                None if buffer.len() >= MAX_LINE_LEN => Some(MAX_LINE_LEN),
+                None => None,
+            };
         }
+
         if self.remaining == 0 {
-            let mut header = buffer.get(..HEADER_LEN)?;
-            self.is_error = header.get_u32().to_be_bytes()[0] != STDOUT_STREAM_ID;
-            self.remaining = header.get_u32() as usize;
+            let [stream_id, _, _, _, length @ ..] = *buffer.first_chunk::<HEADER_LEN>()?;
+            self.is_error = stream_id != STDOUT_STREAM_ID;
+            self.remaining = u32::from_be_bytes(length) as usize;
             buffer.advance(HEADER_LEN);
         }
-        let len = Some(self.remaining.min(MAX_LINE_LEN)).filter(|len| *len <= buffer.len())?;
+
+        let len = self.remaining.min(MAX_LINE_LEN);
+        if buffer.len() < len {
+            return None;
+        }
         self.remaining -= len;
         Some(len)
     }
@@ -78,11 +87,17 @@ impl LineDecoder {
         if let Some((prefix, rest)) = text.split_once(' ')
             && let Some(timestamp) = swarm_docker_types::time::parse(prefix)
         {
-            (self.timestamp, text) = (Some(timestamp), rest);
+            self.timestamp = Some(timestamp);
+            text = rest;
         }
+
         let stream = if self.is_error { LogStream::Stderr } else { LogStream::Stdout };
-        let (timestamp, data) = (self.timestamp, text.to_owned().into());
-        LogMessage { timestamp, stream: stream.into(), data, ..LogMessage::default() }
+        LogMessage {
+            timestamp: self.timestamp,
+            stream: stream.into(),
+            data: text.to_owned().into(),
+            ..LogMessage::default()
+        }
     }
 }
 
@@ -91,11 +106,13 @@ impl Decoder for LineDecoder {
     type Error = io::Error;
 
     fn decode(&mut self, buffer: &mut BytesMut) -> io::Result<Option<LogMessage>> {
-        Ok(self.next_len(buffer).map(|len| self.parse_line(&buffer.split_to(len))))
+        let Some(len) = self.next_len(buffer) else { return Ok(None) };
+        Ok(Some(self.parse_line(&buffer.split_to(len))))
     }
 
     fn decode_eof(&mut self, buffer: &mut BytesMut) -> io::Result<Option<LogMessage>> {
         match self.decode(buffer)? {
+            // The last line of a TTY may have no newline.
             None if self.has_tty && !buffer.is_empty() => {
                 Ok(Some(self.parse_line(&buffer.split())))
             }

@@ -64,11 +64,13 @@ impl Engine {
     /// Replaces Docker's error for a swarm-scoped network on a non-manager node with [`CallError::NotManager`], which
     /// calls for other cluster objects return. `expected` is the status of that error.
     async fn detect_non_manager<T>(&self, result: Result<T>, expected: StatusCode) -> Result<T> {
-        if let Err(EngineError::Rejected { status, message, .. }) = &result
-            && *status == expected
-            && let error @ CallError::NotManager(_) =
-                self.client.classify_error(Status::unavailable(message)).await
-        {
+        let Err(EngineError::Rejected { status, message, .. }) = &result else { return result };
+        if *status != expected {
+            return result;
+        }
+
+        let error = self.client.classify_error(Status::unavailable(message)).await;
+        if matches!(error, CallError::NotManager(_)) {
             return Err(error.into());
         }
         result

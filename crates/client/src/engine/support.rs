@@ -16,6 +16,7 @@ impl Engine {
             Section::Node => "node",
             Section::Cluster => "cluster",
         };
+
         let response = self.request(Method::POST, api_path(&["support-bundle", name], &[])).await?;
         match Limited::new(response.into_body(), MAX_RESPONSE_SIZE).collect().await {
             Ok(body) => Ok(serde_json::from_slice(&body.to_bytes())?),

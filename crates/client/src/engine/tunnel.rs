@@ -55,6 +55,7 @@ impl Client {
     {
         let connection = self.connect_engine(node).await.map_err(TunnelError::Connect)?;
         let (mut sender, driver) = http1::handshake(TokioIo::new(connection)).await?;
+
         // The task exits when the response is complete or the last handle to the upgraded connection is dropped.
         tokio::spawn(driver.with_upgrades());
         Ok(sender.send_request(request).await?)
@@ -111,11 +112,13 @@ impl AsyncWrite for ChunkWriter {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let closed = |_| io::Error::from(io::ErrorKind::BrokenPipe);
-        ready!(self.0.poll_reserve(cx)).map_err(closed)?;
+        ready!(self.0.poll_reserve(cx)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+
         let chunk = &bytes[..bytes.len().min(MAX_CHUNK_SIZE)];
         let data = Bytes::copy_from_slice(chunk);
-        self.0.send_item(EngineChunk { data, ..EngineChunk::default() }).map_err(closed)?;
+        self.0
+            .send_item(EngineChunk { data, ..EngineChunk::default() })
+            .map_err(|_| io::ErrorKind::BrokenPipe)?;
         Poll::Ready(Ok(chunk.len()))
     }
 

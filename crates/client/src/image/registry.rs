@@ -14,8 +14,11 @@ pub fn push_reference(
     if has_registry(image)? {
         return Ok(registry.hosts.contains(&parsed.registry).then(|| image.to_owned()));
     }
-    let missing = || ImageError::Failed("cluster registry has no hostname".to_owned());
-    let host = registry.hosts.first().ok_or_else(missing)?;
+
+    let Some(host) = registry.hosts.first() else {
+        return Err(ImageError::Failed("cluster registry has no hostname".to_owned()));
+    };
+
     let tag = parsed.tag.as_deref().unwrap_or("latest");
     Ok(Some(format!("{host}/{}:{tag}", parsed.familiar_name())))
 }

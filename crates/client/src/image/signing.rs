@@ -51,11 +51,14 @@ impl<'a> AutoSigner<'a> {
         if !self.is_active() {
             return Ok(());
         }
+
         let reference = ImageRef::parse(&format!("{name}@{digest}"))?.familiar();
         let auth = frontend.registry_auth(name).await;
         let request = SignImageRequest { reference, auth, ..SignImageRequest::default() };
+
         let response = self.client.signatures().sign_image(request).await;
         let response = response.map_err(|status| to_error(name, &status))?.into_inner();
+
         let text = format!("Signed {} with key {}", response.pinned, response.keys.join(", "));
         frontend.progress(&ProgressMessage::status(text)).map_err(ImageError::Output)
     }
@@ -65,12 +68,14 @@ impl<'a> AutoSigner<'a> {
         if !self.is_active() {
             return false;
         }
+
         let request = VerifyImageRequest {
             reference: reference.to_owned(),
             auth: frontend.registry_auth(reference).await,
             keys: self.settings.keys.clone(),
             ..VerifyImageRequest::default()
         };
+
         let response = self.client.signatures().verify_image(request).await;
         response.is_ok_and(|response| response.get_ref().keys.len() < self.settings.keys.len())
     }

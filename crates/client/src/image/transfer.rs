@@ -26,8 +26,11 @@ pub async fn push(
     let request = Request::post(api_path(&["images", name, "push"], &[]));
     let request = with_auth(request, frontend.registry_auth(name).await)?;
     let response = engine.send(request.body(empty_body()).map_err(EngineError::from)?).await?;
-    let digest = follow_progress(response, frontend).await?.pop().map(|aux| aux.digest);
-    digest.ok_or_else(|| ImageError::Interrupted(format!("the push of {name} did not finish")))
+
+    match follow_progress(response, frontend).await?.pop() {
+        Some(result) => Ok(result.digest),
+        None => Err(ImageError::Interrupted(format!("the push of {name} did not finish"))),
+    }
 }
 
 /// Copies an image between nodes. Returns `false` if the source node does not have the image. The source node controls
@@ -44,11 +47,13 @@ pub async fn copy_image(
         Err(error) if error.is_not_found() => return Ok(false),
         Err(error) => return Err(error.into()),
     };
+
     let query = [("quiet", "1"), ("untagged", if with_tags { "0" } else { "1" })];
     let request = Request::post(api_path(&["images", "load"], &query))
         .header(CONTENT_TYPE, "application/x-tar")
         .body(stream_body(archive.map_err(std::io::Error::other)))
         .map_err(EngineError::from)?;
+
     follow_progress(to.send(request).await?, &Unattended).await?;
     Ok(true)
 }
@@ -72,13 +77,17 @@ pub async fn follow_progress(
     response: Response<Incoming>,
     frontend: &dyn Frontend,
 ) -> Result<Vec<Aux>, ImageError> {
-    let (mut messages, mut results) = (read_json_lines::<ProgressMessage>(response), Vec::new());
+    let mut messages = read_json_lines::<ProgressMessage>(response);
+    let mut results = Vec::new();
+
     while let Some(message) = messages.try_next().await? {
         if let Some(error) = &message.error {
             return Err(ImageError::Failed(error.trim_end().to_owned()));
         }
+
         frontend.progress(&message).map_err(ImageError::Output)?;
         results.extend(message.aux);
     }
+
     Ok(results)
 }

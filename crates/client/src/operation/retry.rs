@@ -32,11 +32,13 @@ impl Retry {
         if !matches!(&error, CallError::Rejected(status) if status.code() == Code::Aborted) {
             return Err(error);
         }
+
         if self.started.elapsed() >= RETRY_TIMEOUT {
             return Err(CallError::Rejected(Status::aborted(format!(
                 "failed to update {object}: too many concurrent modifications; try again"
             ))));
         }
+
         sleep(self.delays.next_delay()).await;
         Ok(())
     }

@@ -20,7 +20,9 @@ pub struct ServiceUpdate {
 impl ServiceUpdate {
     /// Appends the warnings to a one-line message.
     pub fn with_warnings(self, message: String) -> String {
-        std::iter::once(message).chain(self.warnings).collect::<Vec<_>>().join("; ")
+        let mut parts = vec![message];
+        parts.extend(self.warnings);
+        parts.join("; ")
     }
 }
 
@@ -38,11 +40,11 @@ impl Client {
         registry_auth: Option<RegistryAuth>,
         change: impl Fn(&mut ServiceSpec) -> Result<(), E>,
     ) -> Result<ServiceUpdate, E> {
-        let build_request = |service: &Service| {
-            let registry_auth = registry_auth.clone();
-            Ok(UpdateServiceRequest { registry_auth, ..update_request(service, &change)? })
-        };
-        self.update_service_with(reference, build_request).await
+        self.update_service_with(reference, |service| {
+            let request = update_request(service, &change)?;
+            Ok(UpdateServiceRequest { registry_auth: registry_auth.clone(), ..request })
+        })
+        .await
     }
 
     /// Sets the replica count of a replicated service or job.
@@ -56,11 +58,11 @@ impl Client {
 
     /// Replaces all tasks of a service with a rolling update, or reruns a job.
     pub async fn restart_service(&self, reference: &str) -> Result<ServiceUpdate, CallError> {
-        let restart = |spec: &mut ServiceSpec| {
+        self.update_service(reference, None, |spec| {
             spec.task.get_or_insert_default().force_update += 1;
             Ok(())
-        };
-        self.update_service(reference, None, restart).await
+        })
+        .await
     }
 
     /// Starts a rollback to `to_version`, or to the previous spec if it is 0.
@@ -70,19 +72,22 @@ impl Client {
         to_version: u64,
     ) -> Result<ServiceUpdate, CallError> {
         let mut first_spec = None;
-        // If a conflict was caused by a spec change, fail instead of silently reverting that change. Any other conflict only
-        // reflects update progress, so retrying is safe.
-        let build_request = |service: &Service| {
-            if *first_spec.get_or_insert_with(|| service.spec.clone()) == service.spec {
-                return rollback_request(service, to_version);
+
+        self.update_service_with(reference, |service| {
+            // If another client changed the spec since the first attempt, a retry would silently
+            // revert that change. Any other conflict only reflects update progress.
+            let first_spec = first_spec.get_or_insert_with(|| service.spec.clone());
+            if *first_spec != service.spec {
+                let name = service.spec_name();
+                return Err(CallError::Rejected(Status::aborted(format!(
+                    "service {name} was modified concurrently: check 'swarmctl service history \
+                     {name}' and try again"
+                ))));
             }
-            let name = service.spec_name();
-            Err(CallError::Rejected(Status::aborted(format!(
-                "service {name} was modified concurrently: check 'swarmctl service history \
-                 {name}' and try again"
-            ))))
-        };
-        self.update_service_with(reference, build_request).await
+
+            rollback_request(service, to_version)
+        })
+        .await
     }
 
     /// Sends the request that `build_request` derives from the latest version of a service.
@@ -95,6 +100,7 @@ impl Client {
         loop {
             let service = self.get_service(reference).await?;
             let request = build_request(&service)?;
+
             match call!(self, update_service, request) {
                 Ok(response) => {
                     let service = response.service.unwrap_or(service);
@@ -108,9 +114,11 @@ impl Client {
 
 /// Sets the replica count in a spec. Fails for a global service or global job.
 pub fn scale(spec: &mut ServiceSpec, replicas: u64) -> Result<(), CallError> {
-    let message = "scale can only be used with replicated or replicated-job mode";
-    let unsupported = || CallError::Rejected(Status::invalid_argument(message));
-    spec.set_replicas(replicas).then_some(()).ok_or_else(unsupported)
+    if !spec.set_replicas(replicas) {
+        let message = "scale can only be used with replicated or replicated-job mode";
+        return Err(CallError::Rejected(Status::invalid_argument(message)));
+    }
+    Ok(())
 }
 
 /// Builds the request that applies `change` to the spec of `service`.
@@ -133,6 +141,7 @@ pub fn rollback_request(
         let message = format!("service {} does not have a previous spec", service.spec_name());
         return Err(CallError::Rejected(Status::failed_precondition(message)));
     }
+
     Ok(UpdateServiceRequest { rollback, rollback_to: to_version, ..empty_request(service) })
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_api::time::{to_std, to_std_or};
+use swarm_api::time::to_std;
 use swarm_api::{Service, Task, TaskState};
 
 use super::Progress;
@@ -12,37 +12,41 @@ use crate::volume::retry_reason;
 /// time to a health check result, or the stop grace period.
 pub fn max_expected_delay(service: &Service) -> Duration {
     let Some(spec) = &service.spec else { return Duration::ZERO };
-    let or_zero =
-        |duration: Option<&prost_types::Duration>| duration.map_or(Duration::ZERO, to_std);
-    let updates = [&spec.update, &spec.rollback].into_iter().flatten();
-    let update_delays = updates.map(|u| or_zero(u.delay.as_ref()) + or_zero(u.monitor.as_ref()));
-    let task = spec.task.as_ref();
-    let restart_delay = task.and_then(|t| t.restart).and_then(|r| r.delay);
-    let container = task.and_then(|t| t.container.as_ref());
-    let health_delay =
-        container.and_then(|c| c.healthcheck.as_ref()).map_or(Duration::ZERO, |check| {
-            let attempt = to_std_or(check.interval.as_ref(), Duration::ZERO)
-                .saturating_add(or_zero(check.timeout.as_ref()));
-            or_zero(check.start_period.as_ref())
-                .saturating_add(attempt.saturating_mul(check.retries.max(1)))
-        });
-    let stop_grace_period =
-        container.map_or(Duration::ZERO, |c| or_zero(c.stop_grace_period.as_ref()));
-    update_delays
-        .chain([or_zero(restart_delay.as_ref()), health_delay, stop_grace_period])
-        .max()
-        .unwrap_or_default()
+    let mut delays = Vec::new();
+
+    for config in [&spec.update, &spec.rollback].into_iter().flatten() {
+        delays.push(or_zero(config.delay) + or_zero(config.monitor));
+    }
+
+    if let Some(restart) = spec.task.as_ref().and_then(|task| task.restart) {
+        delays.push(or_zero(restart.delay));
+    }
+
+    if let Some(container) = spec.container() {
+        delays.push(or_zero(container.stop_grace_period));
+
+        if let Some(check) = &container.healthcheck {
+            let attempt = or_zero(check.interval).saturating_add(or_zero(check.timeout));
+            let all_attempts = attempt.saturating_mul(check.retries.max(1));
+            delays.push(or_zero(check.start_period).saturating_add(all_attempts));
+        }
+    }
+
+    delays.into_iter().max().unwrap_or_default()
+}
+
+fn or_zero(duration: Option<prost_types::Duration>) -> Duration {
+    duration.as_ref().map_or(Duration::ZERO, to_std)
 }
 
 /// Returns whether a task is in a long-running operation: running a job or pulling an image. Nodes abort stalled pulls
 /// automatically.
 pub fn has_long_running_task(service: &Service, tasks: &[&Task]) -> bool {
-    let is_busy_state = |state| match state {
+    tasks.iter().any(|task| match task.state() {
         TaskState::Preparing => true,
         TaskState::Running => service.job_status.is_some(),
         _ => false,
-    };
-    tasks.iter().any(|t| is_busy_state(t.state()))
+    })
 }
 
 /// Returns whether tasks wait for a volume operation that has advanced, or that is working without errors.

@@ -20,8 +20,12 @@ pub struct WaitTarget {
 impl WaitTarget {
     /// Creates a target that must converge and remain stable.
     pub fn converge(service_id: &str, name: &str) -> Self {
-        let (service_id, name) = (service_id.to_owned(), name.to_owned());
-        WaitTarget { service_id, name, rolling_back: false, verify_stability: true }
+        WaitTarget {
+            service_id: service_id.to_owned(),
+            name: name.to_owned(),
+            rolling_back: false,
+            verify_stability: true,
+        }
     }
 
     /// Creates a target for an unchanged service, which only needs its tasks to be running. Stability is not verified.
@@ -99,9 +103,10 @@ impl Progress {
         let reasons: BTreeSet<&str> = self
             .slots
             .iter()
-            .map(|s| s.reason.as_str())
+            .map(|slot| slot.reason.as_str())
             .filter(|reason| !reason.is_empty())
             .collect();
+
         if reasons.is_empty() {
             String::new()
         } else {

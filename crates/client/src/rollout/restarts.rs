@@ -10,14 +10,12 @@ use crate::cache::Cache;
 
 /// Returns the IDs of the services that depend with `restart`, directly or indirectly, on an unfinished rollout.
 pub(super) fn awaiting_restart(cache: &Cache, rollouts: &[Rollout]) -> BTreeSet<String> {
-    let is_changing = |rollout: &&Rollout| {
-        let status = cache.statuses.get(&rollout.target.service_id);
-        let state = status.and_then(|status| status.rollout.as_ref()).map(|r| r.state());
-        !rollout.progress.status.is_final()
-            && matches!(state, Some(State::Progressing | State::RollingBack))
-    };
-    let mut queue: Vec<&str> =
-        rollouts.iter().filter(is_changing).map(|rollout| rollout.target.name.as_str()).collect();
+    let mut queue: Vec<&str> = rollouts
+        .iter()
+        .filter(|rollout| is_changing(cache, rollout))
+        .map(|rollout| rollout.target.name.as_str())
+        .collect();
+
     let mut awaiting = BTreeSet::new();
     while let Some(name) = queue.pop() {
         for service in cache.services.values().filter(|service| restarts_with(service, name)) {
@@ -27,6 +25,13 @@ pub(super) fn awaiting_restart(cache: &Cache, rollouts: &[Rollout]) -> BTreeSet<
         }
     }
     awaiting
+}
+
+fn is_changing(cache: &Cache, rollout: &Rollout) -> bool {
+    let status = cache.statuses.get(&rollout.target.service_id);
+    let Some(reported) = status.and_then(|status| status.rollout.as_ref()) else { return false };
+
+    !rollout.is_finished() && matches!(reported.state(), State::Progressing | State::RollingBack)
 }
 
 fn restarts_with(service: &Service, name: &str) -> bool {

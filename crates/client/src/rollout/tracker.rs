@@ -64,16 +64,27 @@ impl Tracker {
     /// Updates the state with an observation and returns the current progress.
     pub fn advance(&mut self, observation: &Observation<'_>) -> Progress {
         let Observation { service, rollout, tasks, volumes, .. } = *observation;
-        self.initial_task_ids.get_or_insert_with(|| tasks.iter().map(|t| t.id.clone()).collect());
+        if self.initial_task_ids.is_none() {
+            self.initial_task_ids = Some(tasks.iter().map(|task| task.id.clone()).collect());
+        }
+
+        let mut messages = Vec::new();
+        for task in tasks.iter().filter(|task| task.has_failed()) {
+            let failure = task.describe_failure();
+            if self.reported_failures.insert(failure.clone()) {
+                messages.push(failure);
+            }
+        }
+
+        // The first check that reaches a result determines the status.
         let slots = slot::group(tasks.iter().copied());
-        let failures = tasks.iter().filter(|task| task.has_failed()).map(|t| t.describe_failure());
-        let mut messages: Vec<String> =
-            failures.filter(|text| self.reported_failures.insert(text.clone())).collect();
+
         let status = self
             .check_rollout(service, rollout, &mut messages)
             .or_else(|| self.failed_moves.check(volumes).map(Status::Failed))
             .or_else(|| self.check_crash_loops(service, &slots))
             .unwrap_or_else(|| self.check_stability(observation, &mut messages));
+
         Progress {
             done_and_desired: (rollout.done, rollout.total),
             rolling_back: self.rolling_back && !service.is_job(),
@@ -108,7 +119,8 @@ impl Tracker {
                 (is_monitored || service.is_job()).then_some(Status::Done)
             }
             State::RollingBack => {
-                if !std::mem::replace(&mut self.rolling_back, true) {
+                if !self.rolling_back {
+                    self.rolling_back = true;
                     messages.push(format!("rolling back service: {reason}"));
                 }
                 None
@@ -148,15 +160,21 @@ impl Tracker {
     /// Returns a failure if the tasks of a slot repeatedly fail, or exit under the `any` restart condition, and the most
     /// recent one was created during the wait.
     fn check_crash_loop(&self, tasks: &[&Task], always_restarts: bool) -> Option<Status> {
-        let has_exited =
-            |t: &Task| t.has_failed() || (always_restarts && t.state() == TaskState::Complete);
-        let exited: Vec<_> = tasks.iter().filter(|t| has_exited(t)).collect();
-        let (newest, count) = (exited.first()?, exited.len());
+        let exited: Vec<_> = tasks
+            .iter()
+            .filter(|task| {
+                task.has_failed() || (always_restarts && task.state() == TaskState::Complete)
+            })
+            .collect();
+        let newest = exited.first()?;
+        let count = exited.len();
+
         let is_initial = self.initial_task_ids.as_ref().is_some_and(|ids| ids.contains(&newest.id));
         let is_running = tasks.first().is_some_and(|task| task.state() == TaskState::Running);
         if is_running || is_initial || count < MAX_SLOT_FAILURES {
             return None;
         }
+
         Some(Status::Failed(if newest.has_failed() {
             format!("{} ({count} times; still retrying)", newest.describe_failure())
         } else {
@@ -187,12 +205,14 @@ impl Tracker {
             }
             return Status::InProgress;
         }
-        let total = match rollout.total {
-            _ if !self.verify_stability => Duration::ZERO,
-            0 => Duration::ZERO,
-            _ => monitor_period(service, self.rolling_back),
+
+        let total = if self.verify_stability && rollout.total > 0 {
+            monitor_period(service, self.rolling_back)
+        } else {
+            Duration::ZERO
         };
-        let stable_for = elapsed.saturating_sub(*self.stable_since.get_or_insert(elapsed));
+        let stable_since = *self.stable_since.get_or_insert(elapsed);
+        let stable_for = elapsed.saturating_sub(stable_since);
 
         let is_release_suspended = service.canary.is_some() && rollout.total == 0;
         let has_converged = rollout.state() == State::Converged || is_release_suspended;
@@ -213,10 +233,11 @@ fn delaying_operation(volume: &Volume) -> Option<(String, VolumeOperation)> {
 }
 
 fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
-    let spec = service.spec.as_ref();
-    let config =
-        spec.and_then(|s| if rolling_back { s.rollback.as_ref() } else { s.update.as_ref() });
-    swarm_api::time::to_std_or(config.and_then(|c| c.monitor.as_ref()), defaults::UPDATE_MONITOR)
+    let Some(spec) = &service.spec else { return defaults::UPDATE_MONITOR };
+    let config = if rolling_back { &spec.rollback } else { &spec.update };
+
+    let monitor = config.as_ref().and_then(|config| config.monitor.as_ref());
+    swarm_api::time::to_std_or(monitor, defaults::UPDATE_MONITOR)
 }
 
 /// Describes a slot, unless its task is being stopped by a scale-down.
@@ -225,8 +246,10 @@ fn slot_status((number, node): (u64, &str), tasks: &[&Task]) -> Option<Slot> {
     if !task.should_run() && !task.is_terminal() {
         return None;
     }
+
     let label =
         if number == 0 { swarm_api::id::short(node).to_owned() } else { number.to_string() };
+
     // Fall back to the failure of the previous task, which explains the restart.
     let reason = match (task.status_reason(), previous.iter().find(|task| task.has_failed())) {
         ("", Some(failed)) if task.state() < TaskState::Running => failed.failure_reason(),
