@@ -33,7 +33,8 @@ pub async fn find_all<T>(
     names: &[String],
     find: impl AsyncFn(&str) -> Result<T>,
 ) -> (Vec<T>, Vec<Error>) {
-    let (mut objects, mut errors) = (Vec::new(), Vec::new());
+    let mut objects = Vec::new();
+    let mut errors = Vec::new();
     for name in names {
         match find(name).await {
             Ok(object) => objects.push(object),

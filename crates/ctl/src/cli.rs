@@ -173,6 +173,7 @@ impl Cli {
         args: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<Self, clap::Error> {
         let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
+
         let matches = match Self::definition().try_get_matches_from(&args) {
             // Retry in case a boolean flag has a value, such as `--rm=false`.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
@@ -182,6 +183,7 @@ impl Cli {
             }
             result => result,
         };
+
         Self::from_arg_matches(&matches?)
     }
 }
@@ -207,16 +209,19 @@ fn command_args(args: &[OsString]) -> impl Iterator<Item = &str> {
 /// Allows boolean flags to accept `=true` and `=false`, as in Docker. Used only for parsing, because the help output
 /// would list the values for every flag.
 fn with_bool_values(command: clap::Command) -> clap::Command {
-    let allow_value = |arg: Arg| match arg.get_action() {
-        ArgAction::SetTrue => arg
-            .action(ArgAction::Set)
-            .num_args(0..=1)
-            .require_equals(true)
-            .default_value("false")
-            .default_missing_value("true"),
-        _ => arg,
-    };
-    command.mut_args(allow_value).mut_subcommands(with_bool_values)
+    command.mut_args(with_bool_value).mut_subcommands(with_bool_values)
+}
+
+fn with_bool_value(arg: Arg) -> Arg {
+    if !matches!(arg.get_action(), ArgAction::SetTrue) {
+        return arg;
+    }
+
+    arg.action(ArgAction::Set)
+        .num_args(0..=1)
+        .require_equals(true)
+        .default_value("false")
+        .default_missing_value("true")
 }
 
 /// Runs the parsed command to completion.

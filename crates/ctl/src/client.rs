@@ -67,6 +67,7 @@ impl Client {
     pub async fn connect(target: &DaemonTarget) -> Result<Self> {
         let resolved = target.resolve()?;
         let host = resolved.describe();
+
         let daemon = match resolved.endpoints.as_slice() {
             [Endpoint::Unix(path)] => {
                 probe_socket(path, &host).await?;
@@ -74,6 +75,7 @@ impl Client {
             }
             _ => resolved.open().await.context("failed to connect to the cluster")?,
         };
+
         Ok(Client { daemon, target: target.clone(), host })
     }
 
@@ -142,6 +144,7 @@ impl Client {
             Ok(error) => error,
             Err(other) => return other,
         };
+
         match error {
             CallError::Rejected(status) => DaemonError::from(status).into(),
             CallError::NotManager(_) | CallError::NoLeader(_) => error.into(),

@@ -1,9 +1,9 @@
 //! Shell completion for commands, flags and object names. `swarmctl completion` prints a small script that calls back
 //! into [`complete`] for candidates.
 //!
-//! - [`request`]: parses the shell's request and formats candidates.
-//! - [`arguments`]: maps arguments to object kinds.
-//! - [`names`]: fetches the names of existing objects.
+//! - `request`: parses the shell's request and formats candidates.
+//! - `arguments`: maps arguments to object kinds.
+//! - `names`: fetches the names of existing objects.
 
 mod arguments;
 mod names;
@@ -56,15 +56,19 @@ pub fn complete(request: &[OsString]) -> Result<()> {
 }
 
 fn find_candidates(line: &CommandLine) -> Vec<CompletionCandidate> {
-    let Some(index) = line.args.len().checked_sub(1).filter(|index| *index > 0) else {
+    // The first argument is the program, and the last is the word to complete.
+    if line.args.len() < 2 {
         return Vec::new();
-    };
+    }
+    let index = line.args.len() - 1;
+
     // Use the daemon selected by the preceding arguments.
     let parsed =
         crate::Cli::command().ignore_errors(true).try_get_matches_from(&line.args[..index]);
     let target = parsed.ok().and_then(|matches| DaemonTarget::from_arg_matches(&matches).ok());
     let mut command =
         arguments::with_completers(crate::Cli::command(), &target.unwrap_or_default());
+
     let cwd = std::env::current_dir().ok();
     let args = line.args.clone();
     let candidates = clap_complete::engine::complete(&mut command, args, index, cwd.as_deref());
@@ -77,16 +81,18 @@ fn filter_flags(
     mut candidates: Vec<CompletionCandidate>,
     current_word: &str,
 ) -> Vec<CompletionCandidate> {
-    let has_prefix = |candidate: &CompletionCandidate, prefix: &str| {
-        candidate.get_value().to_string_lossy().starts_with(prefix)
-    };
     candidates.retain(|candidate| has_prefix(candidate, "--") || !has_prefix(candidate, "-"));
+
     if !current_word.starts_with('-')
         && candidates.iter().any(|candidate| !has_prefix(candidate, "-"))
     {
         candidates.retain(|candidate| !has_prefix(candidate, "-"));
     }
     candidates
+}
+
+fn has_prefix(candidate: &CompletionCandidate, prefix: &str) -> bool {
+    candidate.get_value().to_string_lossy().starts_with(prefix)
 }
 
 #[cfg(test)]

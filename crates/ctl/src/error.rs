@@ -93,7 +93,7 @@ pub fn join_errors(errors: Vec<Error>) -> Result<()> {
     if errors.is_empty() {
         return Ok(());
     }
-    let lines: Vec<String> = errors.iter().map(|e| format!("{e:#}")).collect();
+    let lines: Vec<String> = errors.iter().map(|error| format!("{error:#}")).collect();
     Err(anyhow::anyhow!(lines.join("\n")))
 }
 
@@ -105,13 +105,14 @@ pub fn report_usage_error(error: &clap::Error, is_run: bool) -> ExitCode {
 }
 
 fn usage_message(error: &clap::Error) -> String {
-    let command = match error.get(ContextKind::InvalidSubcommand) {
-        Some(ContextValue::String(name)) => name,
-        _ => return prefer_add_flag(error, condense_to_one_line(&simplify_int_error(error))),
+    let Some(ContextValue::String(command)) = error.get(ContextKind::InvalidSubcommand) else {
+        return prefer_add_flag(error, condense_to_one_line(&simplify_int_error(error)));
     };
+
     if let Some(message) = unsupported::message(command) {
         return format!("error: {message}");
     }
+
     let suggestions = match error.get(ContextKind::SuggestedSubcommand) {
         Some(ContextValue::Strings(names)) => names.as_slice(),
         _ => &[],
@@ -141,6 +142,7 @@ fn simplify_int_error(error: &clap::Error) -> String {
     else {
         return text;
     };
+
     let message = match reason.kind() {
         IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "number is out of range",
         _ => "expected an integer",
@@ -151,13 +153,22 @@ fn simplify_int_error(error: &clap::Error) -> String {
 /// Condenses a clap error to one line, with tips in parentheses and without the usage text.
 fn condense_to_one_line(message: &str) -> String {
     let (error, rest) = message.split_once("\n\n").unwrap_or((message, ""));
-    let join_lines = |lines: &str| lines.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    let tips = rest.split("\n\n").flat_map(|text| text.split("tip: ").skip(1));
-    // Omit the tip about passing a flag as a value, which does not help with typos.
-    let tips =
-        tips.map(|tip| join_lines(tip.trim_end())).filter(|tip| !tip.starts_with("to pass "));
-    let tips: String = tips.map(|tip| format!(" ({tip})")).collect();
-    join_lines(error).trim_end().to_owned() + &tips
+    let mut line = join_lines(error).trim_end().to_owned();
+
+    for paragraph in rest.split("\n\n") {
+        for tip in paragraph.split("tip: ").skip(1) {
+            let tip = join_lines(tip.trim_end());
+            // Omit the tip about passing a flag as a value, which does not help with typos.
+            if !tip.starts_with("to pass ") {
+                line += &format!(" ({tip})");
+            }
+        }
+    }
+    line
+}
+
+fn join_lines(text: &str) -> String {
+    text.lines().map(str::trim).collect::<Vec<_>>().join(" ")
 }
 
 /// Prints the error on stderr and returns its exit code.
@@ -165,14 +176,16 @@ pub fn report(error: &Error) -> ExitCode {
     if let Some(SilentExit(code)) = error.downcast_ref::<SilentExit>() {
         return ExitCode::from(*code);
     }
+
+    // Exit silently if the reader closed the pipe, as in `swarmctl … | head`.
     let is_broken_pipe = error
         .chain()
         .filter_map(|cause| cause.downcast_ref::<io::Error>())
-        .any(|e| e.kind() == io::ErrorKind::BrokenPipe);
-    // Exit silently if the reader closed the pipe, as in `swarmctl … | head`.
+        .any(|cause| cause.kind() == io::ErrorKind::BrokenPipe);
     if is_broken_pipe {
         return ExitCode::SUCCESS;
     }
+
     for line in format!("{error:#}").lines() {
         crate::output::diagnostic(format_args!("error: {line}"));
     }

@@ -82,11 +82,13 @@ pub async fn confirm(warning: &str) -> Result<bool> {
 /// Like [`confirm`], for a command that skips the prompt with `skip_flag`.
 pub async fn confirm_with_hint(warning: &str, skip_flag: &str) -> Result<bool> {
     output::diagnostic(format_args!("{warning}. Are you sure you want to continue? [y/N]"));
+
     let reply = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         std::io::stdin().read_line(&mut line).map(|_| line)
     });
     let reply = reply.await?.context("failed to read confirmation from stdin")?;
+
     if reply.is_empty() {
         anyhow::bail!("no confirmation on stdin: use {skip_flag} to skip the prompt");
     }

@@ -17,6 +17,7 @@ fn main() -> ExitCode {
             Err(_) => ExitCode::FAILURE,
         };
     }
+
     let cli = match swarm_ctl::Cli::parse_args(&args) {
         Ok(cli) => cli,
         Err(error) if is_help_or_version(&error) => error.exit(),
@@ -24,11 +25,13 @@ fn main() -> ExitCode {
             return swarm_ctl::error::report_usage_error(&error, swarm_ctl::is_run_command(&args));
         }
     };
+
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return swarm_ctl::error::report(&error.into()),
     };
     let result = runtime.block_on(swarm_ctl::run(cli));
+
     // Do not wait for a thread that may still be blocked on stdin.
     runtime.shutdown_background();
     match result {

@@ -44,6 +44,16 @@ pub fn diagnostic(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{}", escape_control(&text.to_string()));
 }
 
+/// Shortens `text` to at most `max_chars` characters, of which the last is `…` if any were cut.
+pub fn ellipsize(text: &str, max_chars: usize) -> String {
+    if text.chars().count() <= max_chars {
+        return text.to_owned();
+    }
+
+    let kept: String = text.chars().take(max_chars - 1).collect();
+    format!("{kept}…")
+}
+
 /// Returns whether to use color: the stream is a terminal and `NO_COLOR` is unset or empty (<https://no-color.org>).
 pub fn supports_color(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())

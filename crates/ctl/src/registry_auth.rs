@@ -6,7 +6,7 @@ mod credentials;
 mod login;
 mod logout;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
 use swarm_api::RegistryAuth;
 use swarm_reference::ImageRef;
 use tokio::task::spawn_blocking;
@@ -32,7 +32,8 @@ pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
 
 /// Returns the credentials for the first image of `spec` that has any. A service stores the credentials of one registry.
 pub async fn auth_for_service(spec: &swarm_api::ServiceSpec) -> Result<Option<RegistryAuth>> {
-    let images: Vec<&str> = spec.container().into_iter().flat_map(|c| c.images()).collect();
+    let images: Vec<&str> =
+        spec.container().into_iter().flat_map(|container| container.images()).collect();
     for image in images {
         if let Some(auth) = auth_for(image).await? {
             return Ok(Some(auth));
@@ -60,12 +61,12 @@ pub fn parse_host(server: &str) -> Result<String> {
     if host.is_empty() || DOCKER_HUB_HOSTS.contains(&host) {
         return Ok(DOCKER_HUB.to_owned());
     }
+
     // The repository name is a placeholder; only the host is used.
-    let image =
-        ImageRef::parse(&format!("{host}/image")).ok().filter(|image| image.registry == host);
-    let image =
-        image.with_context(|| format!("invalid registry \"{server}\": expected HOST[:PORT]"))?;
-    Ok(image.registry)
+    match ImageRef::parse(&format!("{host}/image")) {
+        Ok(image) if image.registry == host => Ok(image.registry),
+        _ => bail!("invalid registry \"{server}\": expected HOST[:PORT]"),
+    }
 }
 
 #[cfg(test)]

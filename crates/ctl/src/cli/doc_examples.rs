@@ -32,18 +32,24 @@ impl Example {
     fn parse_error(&self) -> Option<String> {
         let error = Cli::try_parse_from(&self.args).err()?;
         let is_allowed = error.kind() == ErrorKind::DisplayHelp
-            || !self.in_code_block && INCOMPLETE_COMMAND_ERRORS.contains(&error.kind());
-        (!is_allowed).then(|| format!("{}: {}\n{error}", self.line, self.args.join(" ")))
+            || (!self.in_code_block && INCOMPLETE_COMMAND_ERRORS.contains(&error.kind()));
+        if is_allowed {
+            return None;
+        }
+
+        Some(format!("{}: {}\n{error}", self.line, self.args.join(" ")))
     }
 }
 
 fn doc_paths() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
     let mut paths = DOC_FILES.map(|name| root.join(name)).to_vec();
+
     for dir in DOC_DIRS {
         let entries = std::fs::read_dir(root.join(dir)).unwrap();
         paths.extend(entries.map(|entry| entry.unwrap().path()));
     }
+
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
     paths
 }
@@ -51,16 +57,22 @@ fn doc_paths() -> Vec<PathBuf> {
 /// Returns the arguments of each `swarmctl` invocation in a shell line.
 fn extract_commands(line: &str) -> Vec<Vec<String>> {
     let line = line.split(" # ").next().unwrap_or_default();
-    let calls = line.match_indices(COMMAND_PREFIX);
-    let calls = calls
-        .filter(|(index, _)| line[..*index].chars().next_back().is_none_or(|c| " (".contains(c)));
-    calls.map(|(index, _)| split_command(&line[index..], line[..index].ends_with('('))).collect()
+
+    let mut commands = Vec::new();
+    for (index, _) in line.match_indices(COMMAND_PREFIX) {
+        let (before, command) = line.split_at(index);
+        if before.is_empty() || before.ends_with([' ', '(']) {
+            commands.push(split_command(command, before.ends_with('(')));
+        }
+    }
+    commands
 }
 
 /// Splits the command at the start of `line` into arguments. A command in parentheses extends to the closing parenthesis.
 fn split_command(line: &str, in_parens: bool) -> Vec<String> {
     let line = if in_parens { line.split(')').next().unwrap_or_default() } else { line };
     let tokens = shlex::split(line).unwrap_or_else(|| panic!("invalid shell syntax: {line}"));
+
     let mut command = Vec::new();
     for token in tokens.into_iter().take_while(|token| !SHELL_OPERATORS.contains(&token.as_str())) {
         let is_last = token.ends_with(';');
@@ -81,6 +93,7 @@ fn find_examples(text: &str) -> Vec<Example> {
             in_code_block = !in_code_block;
             continue;
         }
+
         let commands = if in_code_block {
             extract_commands(text)
         } else {
@@ -92,18 +105,21 @@ fn find_examples(text: &str) -> Vec<Example> {
         };
         examples.extend(commands.into_iter().map(|args| Example { line, args, in_code_block }));
     }
+
     examples
 }
 
 #[test]
 fn documented_commands_parse() {
-    let (mut count, mut failures) = (0, Vec::new());
+    let mut count = 0;
+    let mut failures = Vec::new();
     for path in doc_paths() {
         let commands = find_examples(&std::fs::read_to_string(&path).unwrap());
         count += commands.len();
         let errors = commands.iter().filter_map(Example::parse_error);
         failures.extend(errors.map(|error| format!("{}:{error}", path.display())));
     }
+
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(count > 100, "only {count} commands were found");
 }

@@ -38,17 +38,22 @@ pub fn customize(root: Command) -> Command {
 }
 
 fn root_help_template(root: &Command) -> StyledStr {
-    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let header = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
+
     for (heading, names) in GROUPS {
         text += &format!("{header}{heading}:{header:#}\n");
         for command in names.split(' ').filter_map(|name| root.find_subcommand(name)) {
-            let (name, about) = (command.get_name(), summary(command));
+            let name = command.get_name();
+            let about = summary(command);
             text += &format!("  {literal}{name:width$}{literal:#}  {about}\n");
         }
         text.push('\n');
     }
+
     format!("{text}{header}Options:{header:#}\n{{options}}{{after-help}}").into()
 }
 
@@ -61,11 +66,17 @@ pub fn summary(command: &Command) -> String {
 fn with_examples(mut command: Command, path: &str) -> Command {
     if let Some((_, examples)) = EXAMPLES.iter().find(|(name, _)| *name == path) {
         let header = command.get_styles().get_header();
-        let existing = command.get_after_help().map(|text| format!("{text}\n\n"));
-        let lines: String = examples.iter().map(|line| format!("\n  {line}")).collect();
-        let text = format!("{}{header}Examples:{header:#}{lines}", existing.unwrap_or_default());
+        let mut text = match command.get_after_help() {
+            Some(existing) => format!("{existing}\n\n"),
+            None => String::new(),
+        };
+        text += &format!("{header}Examples:{header:#}");
+        for example in *examples {
+            text += &format!("\n  {example}");
+        }
         command = command.after_help(text);
     }
+
     command.mut_subcommands(|subcommand| {
         let path = format!("{path} {}", subcommand.get_name());
         with_examples(subcommand, path.trim_start())

@@ -23,6 +23,7 @@ fn render() -> String {
     root.build();
     let options = root.clone().help_template("{options}").render_help();
     let mut page = format!("{INTRODUCTION}\n```text\n{options}```\n");
+
     for (heading, names) in GROUPS {
         page += &format!("\n## {heading}\n\n| Command | Description |\n|---|---|\n");
         let commands = names.split(' ').filter_map(|name| root.find_subcommand(name));
@@ -38,18 +39,23 @@ fn render() -> String {
 /// Renders the help of `command` and its subcommands. `parent` is the full name of the parent command.
 fn render_section(root: &Command, command: &Command, parent: &str) -> String {
     let name = format!("{parent} {}", command.get_name());
-    let is_duplicate = |top: &Command| parent != "swarmctl" && has_same_interface(top, command);
-    if root.find_subcommand(command.get_name()).is_some_and(is_duplicate) {
+    if parent != "swarmctl"
+        && let Some(top_level) = root.find_subcommand(command.get_name())
+        && has_same_interface(top_level, command)
+    {
         let short = command.get_name();
         return format!("\n### {name}\n\nSame as [`swarmctl {short}`](#swarmctl-{short}).\n");
     }
+
     let without_global_args = command.clone().mut_args(|arg| {
         let hide = arg.is_hide_set() || arg.is_global_set() || arg.get_id() == "help";
         arg.hide(hide).hide_env_values(true)
     });
+
     let help = without_global_args.clone().render_help().to_string();
     let lines: Vec<&str> = help.lines().map(str::trim_end).collect();
     let mut text = format!("\n### {name}\n\n```text\n{}\n```\n", lines.join("\n"));
+
     let visible = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
     text.extend(visible.map(|subcommand| render_section(root, subcommand, &name)));
     text

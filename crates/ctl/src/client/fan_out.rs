@@ -16,9 +16,12 @@ pub async fn query_all_nodes<T>(
 ) -> Result<Vec<(String, T)>> {
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     let request = &request;
-    let results = client.query_nodes(&nodes, None, |engine| async move { request(&engine).await });
-    let (mut responses, mut errors) = (Vec::new(), Vec::new());
-    for (node, result) in nodes.iter().zip(results.await) {
+    let results =
+        client.query_nodes(&nodes, None, |engine| async move { request(&engine).await }).await;
+
+    let mut responses = Vec::new();
+    let mut errors = Vec::new();
+    for (node, result) in nodes.iter().zip(results) {
         let host = node.hostname().to_owned();
         match result {
             Ok(response) => responses.push((host, response)),
@@ -27,10 +30,15 @@ pub async fn query_all_nodes<T>(
             Err(error) => errors.push(anyhow::Error::from(error).context(host)),
         }
     }
+
     if responses.is_empty() && !errors.is_empty() {
         return Err(errors.remove(0));
     }
-    errors.iter().for_each(|error| output::diagnostic(format_args!("warning: {error:#}")));
+
+    for error in &errors {
+        output::diagnostic(format_args!("warning: {error:#}"));
+    }
+
     for node in nodes.iter().filter(|node| !node.is_ready()) {
         output::diagnostic(format_args!("warning: {}: node is down", node.hostname()));
     }
@@ -45,12 +53,14 @@ pub async fn apply_to_all_nodes(
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     let action = &action;
     let actions = nodes.iter().map(|node| async move {
-        let result = match node.is_ready() {
-            true => action(&Engine::new(client, Some(&node.id))).await,
-            false => Err(anyhow!("node is down")),
+        let result = if node.is_ready() {
+            action(&Engine::new(client, Some(&node.id))).await
+        } else {
+            Err(anyhow!("node is down"))
         };
         (node.hostname(), result)
     });
+
     let mut results = stream::iter(actions).buffer_unordered(MAX_CONCURRENT_NODES);
     let mut failed = Vec::new();
     while let Some((host, result)) = results.next().await {
@@ -62,6 +72,7 @@ pub async fn apply_to_all_nodes(
             }
         }
     }
+
     if !failed.is_empty() {
         failed.sort_unstable();
         bail!("failed on {} of {} nodes: {}", failed.len(), nodes.len(), failed.join(", "));

@@ -66,11 +66,19 @@ fn fields(account: &AcmeAccount) -> [(&'static str, &str); 6] {
 }
 
 fn to_record(account: &AcmeAccount) -> Record {
-    let record = Record::new().set("CABundle", &account.ca_pem);
-    fields(account).into_iter().fold(record, |record, (name, value)| record.set(name, value))
+    let mut record = Record::new().set("CABundle", &account.ca_pem);
+    for (name, value) in fields(account) {
+        record = record.set(name, value);
+    }
+    record
 }
 
 fn to_text(account: &AcmeAccount) -> String {
-    let line = |(label, value): (&str, &str)| format!("{:<16}{value}\n", format!("{label}:"));
-    fields(account).into_iter().filter(|(_, value)| !value.is_empty()).map(line).collect()
+    let mut text = String::new();
+    for (label, value) in fields(account) {
+        if !value.is_empty() {
+            text += &format!("{:<16}{value}\n", format!("{label}:"));
+        }
+    }
+    text
 }

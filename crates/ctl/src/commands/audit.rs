@@ -52,18 +52,25 @@ impl AuditFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
-        let (user, object) = (self.user, self.object);
-        let mut request = ListAuditEventsRequest { since, user, object, after: String::new() };
+        let mut request = ListAuditEventsRequest {
+            since,
+            user: self.user,
+            object: self.object,
+            after: String::new(),
+        };
+
         let mut table = self.table;
         if self.follow && table.is_default_table() {
             table.format = Some("json".into());
         }
         let list_flags = table.into();
+
         loop {
             let response = match client.audit().list_audit_events(request.clone()).await {
                 Ok(response) => response.into_inner(),
                 Err(status) => return Err(client.status_to_error(status).await),
             };
+
             let rows = response.events.iter().map(|event| row(event, now)).collect();
             Listing { columns: COLUMNS, rows, quiet_field: "Object" }.print(&list_flags)?;
             if response.dropped > 0 {
@@ -72,6 +79,7 @@ impl AuditFlags {
                     response.dropped
                 ));
             }
+
             if !self.follow {
                 return Ok(());
             }

@@ -5,7 +5,7 @@ mod ls;
 mod renew;
 mod summary;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 use clap::Subcommand;
 
 use crate::client::Client;
@@ -32,10 +32,12 @@ impl CertificateCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Ca => {
-                let pem = get_cluster(client).await?.certificates.map(|settings| settings.ca_pem);
-                let pem = pem.filter(|pem| !pem.is_empty());
-                let pem = pem
-                    .context("the cluster has no CA for routes until all managers are upgraded")?;
+                let settings = get_cluster(client).await?.certificates;
+                let pem = settings.map(|settings| settings.ca_pem).unwrap_or_default();
+                ensure!(
+                    !pem.is_empty(),
+                    "the cluster has no CA for routes until all managers are upgraded"
+                );
                 Ok(output::multiline(&pem)?)
             }
             Self::Inspect(flags) => flags.run(client).await,

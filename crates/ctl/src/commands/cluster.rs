@@ -101,6 +101,7 @@ impl ClusterCommand {
         if let Self::Init(flags) = self {
             return flags.run(target).await;
         }
+
         let client = &Client::connect(target).await?;
         match self {
             Self::Init(flags) => flags.run(target).await,

@@ -1,7 +1,8 @@
 //! Commands for standalone and task containers on any node.
 //!
-//! The commands call the Docker API of the container's node ([`crate::engine`]). [`resolve`] locates the container,
-//! [`streams`] attaches the standard streams, and [`flags`] defines the options for new containers.
+//! The commands call the Docker API of the container's node ([`swarm_client::engine`]). `resolve`
+//! locates the container, `streams` attaches the standard streams, and `flags` defines the options
+//! for new containers.
 
 mod attach;
 mod commit;
@@ -146,4 +147,9 @@ impl ContainerCommand {
             Self::Commit(flags) => flags.run(client).await,
         }
     }
+}
+
+/// Formats a boolean query parameter of the Docker API.
+fn bool_param(value: bool) -> &'static str {
+    if value { "1" } else { "0" }
 }

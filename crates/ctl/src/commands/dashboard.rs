@@ -17,8 +17,10 @@ pub async fn run(client: &Client) -> Result<()> {
              service ls', or specify a container"
         );
     }
+
     // Report connection errors before entering the alternate screen.
     get_cluster(client).await?;
+
     let options = Options {
         connection: client.to_connection()?,
         swarmctl: std::env::current_exe().context("failed to locate the swarmctl binary")?,

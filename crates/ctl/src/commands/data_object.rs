@@ -41,6 +41,7 @@ pub async fn read_data<T: Stored>(
     swarm_api::name::validate_secret_or_config(name)?;
     let noun = T::NOUN;
     let Some(file) = file else { bail!("{noun} file is required (\"-\" for stdin)") };
+
     let data = input::read(file).await?;
     if data.is_empty() || data.len() >= size_limit {
         bail!(
@@ -72,17 +73,22 @@ impl RolloutFlags {
         result: UpdateDataResponse,
     ) -> Result<()> {
         let UpdateDataResponse { id, name, created, services } = result;
-        output::line(match created {
-            true => format!("Updated {} {name} (id: {id})", T::NOUN),
-            false => format!("The data of {} {name} is unchanged", T::NOUN),
-        })?;
+        if created {
+            output::line(format!("Updated {} {name} (id: {id})", T::NOUN))?;
+        } else {
+            output::line(format!("The data of {} {name} is unchanged", T::NOUN))?;
+        }
         for service in &services {
             output::line(format!("Updating service {} (id: {})", service.name, service.id))?;
         }
+
         if self.detach || services.is_empty() {
             return Ok(());
         }
-        let targets = services.iter().map(|s| WaitTarget::converge(&s.id, &s.name)).collect();
+        let targets = services
+            .iter()
+            .map(|service| WaitTarget::converge(&service.id, &service.name))
+            .collect();
         progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
     }
 }
@@ -95,16 +101,19 @@ pub fn rows<T: Stored>(
 ) -> Vec<Record> {
     objects.retain(|object| filters.match_labels("label", object.labels()));
     objects.sort_by(|a, b| natural_cmp(a.name(), b.name()));
+
     let now = SystemTime::now();
-    let row = |object: &T| {
+    let mut rows = Vec::new();
+    for object in &objects {
         let meta = object.meta().copied().unwrap_or_default();
-        extend(Record::new().set("ID", object.id()).set("Name", object.name()))
+        let row = extend(Record::new().set("ID", object.id()).set("Name", object.name()))
             .set("CreatedAt", format_ago(meta.created_at.as_ref(), now))
             .set("UpdatedAt", format_ago(meta.updated_at.as_ref(), now))
             .set("Labels", labels::join(object.labels()))
-            .set("_Labels", object.labels())
-    };
-    objects.iter().map(row).collect()
+            .set("_Labels", object.labels());
+        rows.push(row);
+    }
+    rows
 }
 
 /// Formats the metadata for `inspect --pretty`.

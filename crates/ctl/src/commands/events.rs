@@ -85,11 +85,13 @@ impl EventsFlags {
                 EventFormat::Template(Box::new(Template::parse(source, DataKind::Object)?))
             }
         };
+
         let now = SystemTime::now();
         let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
         let since = to_docker_timestamp(self.since.as_deref(), now)?;
         let until = to_docker_timestamp(self.until.as_deref(), now)?;
         let query = [("filters", &*filters), ("since", &since), ("until", &until)];
+
         let engine = Engine::new(client, self.node.as_deref());
         let mut events = engine.events(&query).await?;
         while let Some(event) = events.try_next().await? {

@@ -53,18 +53,23 @@ impl InspectFlags {
         print(&objects, errors, &self.format)
     }
 
+    fn accepts_type(&self, kind: &str) -> bool {
+        self.kind.as_deref().is_none_or(|expected| expected == kind)
+    }
+
     async fn find(&self, client: &Client, name: &str) -> Result<Value> {
         let engine = Engine::new(client, None);
-        let matches_type =
-            |kind: &str| self.kind.as_deref().is_none_or(|expected| expected == kind);
-        for (_, collection) in OBJECT_TYPES.iter().filter(|(kind, _)| matches_type(kind)) {
-            let segments = [*collection, name, "json"];
-            let segments = if JSON_SUFFIX_COLLECTIONS.contains(collection) {
-                &segments[..]
-            } else {
-                &segments[..2]
-            };
-            match engine.get(api_path(segments, &[])).await.map_err(Into::into) {
+        for (kind, collection) in OBJECT_TYPES {
+            if !self.accepts_type(kind) {
+                continue;
+            }
+
+            let mut segments = vec![collection, name];
+            if JSON_SUFFIX_COLLECTIONS.contains(&collection) {
+                segments.push("json");
+            }
+
+            match engine.get(api_path(&segments, &[])).await.map_err(Into::into) {
                 Err(error) if is_absent(&error) => {}
                 // The name is not valid for this type, but may be valid for another.
                 Err(error)
@@ -72,13 +77,15 @@ impl InspectFlags {
                 result => return result,
             }
         }
+
         // The container may be on another node.
-        if matches_type(CONTAINER) {
+        if self.accepts_type(CONTAINER) {
             match NodeFlag::default().find_container(client, name).await {
                 Err(error) if is_absent(&error) => {}
                 container => return Ok(container?.inspect.into_json()),
             }
         }
+
         let kind = self.kind.as_deref().unwrap_or("object");
         Err(EngineError::not_found(format!("no such {kind}: {name}")).into())
     }

@@ -35,6 +35,7 @@ fn write_pages(command: &Command, parent: Option<&str>, dir: &Path) -> io::Resul
     let page = Man::new(command.clone()).source(SOURCE).manual(MANUAL_TITLE);
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());
     let mut file = File::create(dir.join(page.get_filename()))?;
+
     page.render_title(&mut file)?;
     page.render_name_section(&mut file)?;
     page.render_synopsis_section(&mut file)?;
@@ -43,12 +44,16 @@ fn write_pages(command: &Command, parent: Option<&str>, dir: &Path) -> io::Resul
     if command.has_subcommands() {
         page.render_subcommands_section(&mut file)?;
     }
+
     match parent {
         Some(parent) => writeln!(file, ".SH SEE ALSO\n.BR {} (1)", parent.replace('-', "\\-"))?,
         None => file.write_all(EXTRA_SECTIONS)?,
     }
-    let visible = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
-    visible.into_iter().try_for_each(|subcommand| write_pages(subcommand, Some(name), dir))
+
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        write_pages(subcommand, Some(name), dir)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -41,16 +41,16 @@ impl NotificationCommand {
             Self::Create(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Rm(Targets { targets }) => {
-                let request = |name: &str| RemoveNotificationTargetRequest { target: name.into() };
                 batch::apply(&targets, async |name| {
-                    call!(client, remove_notification_target, request(name))
+                    let request = RemoveNotificationTargetRequest { target: name.into() };
+                    call!(client, remove_notification_target, request)
                 })
                 .await
             }
             Self::Test(Targets { targets }) => {
-                let request = |name: &str| TestNotificationTargetRequest { target: name.into() };
                 batch::apply(&targets, async |name| {
-                    call!(client, test_notification_target, request(name))
+                    let request = TestNotificationTargetRequest { target: name.into() };
+                    call!(client, test_notification_target, request)
                 })
                 .await
             }

@@ -84,8 +84,12 @@ impl NodeSelection {
         if self.all_nodes {
             return apply_to_all_nodes(client, action).await;
         }
+
         action(&self.node.engine(client)).await?;
-        Ok(summary.map_or(Ok(()), output::line)?)
+        if let Some(summary) = summary {
+            output::line(summary)?;
+        }
+        Ok(())
     }
 
     /// Describes the result of a request. With `--all-nodes`, a node that is already in the requested state, which the engine
@@ -97,8 +101,9 @@ impl NodeSelection {
         (status, unchanged): (hyper::StatusCode, String),
     ) -> Result<String> {
         match result {
+            Ok(()) => Ok(changed),
             Err(error) if self.all_nodes && error.status() == Some(status) => Ok(unchanged),
-            result => Ok(result.map(|()| changed)?),
+            Err(error) => Err(error.into()),
         }
     }
 }

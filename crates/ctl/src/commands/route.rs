@@ -55,9 +55,11 @@ impl RouteCommand {
 
 /// Returns the issuer and state of the route's certificate, or an empty string if it needs none.
 fn describe_certificate(status: &RouteStatus) -> String {
-    match &status.certificate {
-        None => String::new(),
-        Some(c) if c.not_after.is_none() => c.state().label().to_owned(),
-        Some(c) => format!("{} ({})", c.state().label(), c.issuer().label()),
+    let Some(certificate) = &status.certificate else { return String::new() };
+    let state = certificate.state().label();
+
+    match certificate.not_after {
+        Some(_) => format!("{state} ({})", certificate.issuer().label()),
+        None => state.to_owned(),
     }
 }

@@ -85,6 +85,7 @@ pub fn spec_from_args(args: &[&str]) -> Result<ServiceSpec> {
         #[command(flatten)]
         flags: create::CreateFlags,
     }
+
     let args = std::iter::once(&"create").chain(args);
     CreateCli::try_parse_from(args)?.flags.to_spec()
 }

@@ -48,10 +48,12 @@ impl UiFlags {
         // Report connection errors on the terminal instead of in the browser.
         let client = Client::connect(target).await?;
         let caller = call!(client, get_cluster, GetClusterRequest {})?.caller;
-        let (name, daemon) = (user_name(&target.resolve()?), client.to_connection()?);
-        let listener = TcpListener::bind((LISTEN_ADDR, self.port)).await;
-        let listener =
-            listener.with_context(|| format!("failed to listen on port {}", self.port))?;
+        let name = user_name(&target.resolve()?);
+        let daemon = client.to_connection()?;
+
+        let listener = TcpListener::bind((LISTEN_ADDR, self.port))
+            .await
+            .with_context(|| format!("failed to listen on port {}", self.port))?;
         let port = listener.local_addr()?.port();
         let allowed_hosts =
             [LISTEN_ADDR, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
@@ -62,6 +64,7 @@ impl UiFlags {
             deployer: Deployer { converter: converter()?, frontend },
             authenticator: None,
         });
+
         let user = match caller {
             Some(client) => User::for_client(client, daemon),
             None => User::new(name, daemon),
@@ -72,8 +75,10 @@ impl UiFlags {
             "This link is valid for one browser and expires in two minutes. Press Ctrl-C to \
              stop the server.",
         );
+
         // The file must exist until the browser has read it. Without a browser, the printed link is enough.
         let _redirect = if self.no_open { None } else { open_browser(&url).ok() };
+
         tokio::select! {
             never = serve(&server, &listener) => match never {},
             interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
@@ -110,6 +115,7 @@ fn open_browser(url: &str) -> io::Result<NamedTempFile> {
     let mut redirect =
         tempfile::Builder::new().prefix("swarmctl-ui-").suffix(".html").tempfile()?;
     write!(redirect, "<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0; url={url}\">")?;
+
     let mut command = Command::new("xdg-open");
     command.arg(redirect.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = command.spawn()?;

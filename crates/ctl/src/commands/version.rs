@@ -27,17 +27,23 @@ impl VersionFlags {
     pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         let Some(format) = self.format.parse()? else {
             output::line(format_args!("swarmctl {VERSION}"))?;
-            match async { Client::connect(target).await?.info().await }.await {
-                Ok(info) => output::line(format_args!("swarmd   {}", info.version))?,
+            match daemon_version(target).await {
+                Ok(version) => output::line(format_args!("swarmd   {version}"))?,
                 Err(error) => output::diagnostic(format_args!("swarmd   unknown: {error:#}")),
             }
             return Ok(());
         };
+
         let server = server_version(target).await.inspect_err(|error| {
             output::diagnostic(format_args!("failed to get daemon version: {error:#}"));
         });
         Ok(output::write_bytes(format.render(&version_json(server.ok()))?.as_bytes())?)
     }
+}
+
+async fn daemon_version(target: &DaemonTarget) -> Result<String> {
+    let client = Client::connect(target).await?;
+    Ok(client.info().await?.version)
 }
 
 /// Fetches the daemon version in Docker Engine API format.
@@ -47,18 +53,15 @@ async fn server_version(target: &DaemonTarget) -> Result<Document<Version>> {
 }
 
 fn version_json(server: Option<Document<Version>>) -> Record {
-    Record::new()
-        .set(
-            "Client",
-            Record::new()
-                .set("Platform", Record::new().set("Name", "swarmctl"))
-                .set("Version", VERSION)
-                // The client always uses the daemon's API version.
-                .set("ApiVersion", server.as_ref().map_or("", |server| &server.api_version))
-                .set("Os", OS)
-                .set("Arch", normalize_arch(ARCH)),
-        )
-        .set("Server", server.map(Document::into_json))
+    let client = Record::new()
+        .set("Platform", Record::new().set("Name", "swarmctl"))
+        .set("Version", VERSION)
+        // The client always uses the daemon's API version.
+        .set("ApiVersion", server.as_ref().map_or("", |server| &server.api_version))
+        .set("Os", OS)
+        .set("Arch", normalize_arch(ARCH));
+
+    Record::new().set("Client", client).set("Server", server.map(Document::into_json))
 }
 
 #[cfg(test)]

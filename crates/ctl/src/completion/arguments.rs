@@ -38,32 +38,36 @@ fn add_completer(arg: Arg, parent: &str, name: &str, target: &DaemonTarget) -> A
         arg.get_value_names().and_then(<[_]>::first).map(|value_name| value_name.to_string());
     let value_name = value_name.unwrap_or_default();
     let target = target.clone();
+
     if arg.get_id() == "filter" {
         let keys = filter_keys(&arg);
         let kinds = listed_kinds(parent, name);
-        let filters = move |prefix: &OsStr| complete_filter(prefix, &keys, kinds, &target);
-        return arg.add(ArgValueCompleter::new(filters));
+        return arg.add(ArgValueCompleter::new(move |prefix: &OsStr| {
+            complete_filter(prefix, &keys, kinds, &target)
+        }));
     }
     if name == "cp" && arg.is_positional() {
         return arg
             .add(ArgValueCompleter::new(move |prefix: &OsStr| complete_cp_path(prefix, &target)));
     }
+
     if ["DEST", "DIR", "FILE", "PATH"].iter().any(|path| value_name.starts_with(path)) {
         return arg.value_hint(ValueHint::AnyPath);
     }
+
     let kinds = value_kinds(&value_name);
     let names_new_object =
         arg.is_positional() && CREATE_COMMANDS.contains(&name) && kinds != [Kind::Image];
     if kinds.is_empty() || names_new_object {
         return arg;
     }
+
     // Arguments such as `SERVICE=REPLICAS` complete up to the `=`; the user types the number.
     let suffix = if value_name.contains('=') { "=" } else { "" };
-    let names = move |prefix: &OsStr| {
+    arg.add(ArgValueCompleter::new(move |prefix: &OsStr| {
         let candidates = names::list(kinds, &target).into_iter().map(|name| name + suffix);
         candidates_with_prefix(candidates, prefix)
-    };
-    arg.add(ArgValueCompleter::new(names))
+    }))
 }
 
 /// Completes `cp` arguments with local paths and `CONTAINER:` prefixes.
@@ -145,13 +149,13 @@ fn listed_kinds(parent: &str, name: &str) -> &'static [Kind] {
 
 /// Returns the filter keys of `arg` and the fixed values of each key. The values are parsed from the key's help text.
 fn filter_keys(arg: &Arg) -> Vec<(String, Vec<String>)> {
-    let keys = arg.get_value_parser().possible_values().into_iter().flatten();
-    keys.map(|key| {
-        let values = key.get_help().map(ToString::to_string).unwrap_or_default();
-        let values = values.split(", ").filter(|value| !value.is_empty()).map(str::to_owned);
-        (key.get_name().to_owned(), values.collect())
-    })
-    .collect()
+    let mut keys = Vec::new();
+    for key in arg.get_value_parser().possible_values().into_iter().flatten() {
+        let help = key.get_help().map(ToString::to_string).unwrap_or_default();
+        let values = help.split(", ").filter(|value| !value.is_empty()).map(str::to_owned);
+        keys.push((key.get_name().to_owned(), values.collect()));
+    }
+    keys
 }
 
 fn complete_filter(
@@ -164,19 +168,21 @@ fn complete_filter(
     let Some((key, _)) = text.split_once('=') else {
         return candidates_with_prefix(keys.iter().map(|(key, _)| format!("{key}=")), prefix);
     };
-    let fixed_values =
-        keys.iter().find(|(fixed_values, _)| fixed_values == key).map(|(_, values)| values.clone());
-    let values = match (fixed_values, key) {
-        (Some(values), _) if !values.is_empty() => values,
-        (Some(_), "before" | "name" | "since") => names::list(kinds, target),
-        (Some(_), "ancestor" | "image" | "reference") => names::list(&[Kind::Image], target),
-        (Some(_), "config") => names::list(&[Kind::Config], target),
-        (Some(_), "container") => names::list(&[Kind::Container], target),
-        (Some(_), "network") => names::list(&[Kind::Network], target),
-        (Some(_), "node") => names::list(&[Kind::Node], target),
-        (Some(_), "secret") => names::list(&[Kind::Secret], target),
-        (Some(_), "service") => names::list(&[Kind::Service], target),
-        (Some(_), "volume") => names::list(&[Kind::Volume], target),
+    let Some((_, fixed_values)) = keys.iter().find(|(name, _)| name == key) else {
+        return Vec::new();
+    };
+
+    let values = match key {
+        _ if !fixed_values.is_empty() => fixed_values.clone(),
+        "before" | "name" | "since" => names::list(kinds, target),
+        "ancestor" | "image" | "reference" => names::list(&[Kind::Image], target),
+        "config" => names::list(&[Kind::Config], target),
+        "container" => names::list(&[Kind::Container], target),
+        "network" => names::list(&[Kind::Network], target),
+        "node" => names::list(&[Kind::Node], target),
+        "secret" => names::list(&[Kind::Secret], target),
+        "service" => names::list(&[Kind::Service], target),
+        "volume" => names::list(&[Kind::Volume], target),
         _ => Vec::new(),
     };
     candidates_with_prefix(values.into_iter().map(|value| format!("{key}={value}")), prefix)

@@ -52,6 +52,7 @@ pub fn list(kinds: &[Kind], target: &DaemonTarget) -> Vec<String> {
     if kinds == [Kind::Context] {
         return context_names().unwrap_or_default();
     }
+
     // Completers are synchronous, so block on a temporary runtime.
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
@@ -59,6 +60,7 @@ pub fn list(kinds: &[Kind], target: &DaemonTarget) -> Vec<String> {
     let fetch = async { timeout(FETCH_TIMEOUT, fetch_all(kinds, target)).await };
     let mut names = runtime.block_on(fetch).unwrap_or_default();
     runtime.shutdown_background();
+
     names.retain(|name| !name.is_empty());
     names.sort_by(|a, b| natural_cmp(a, b));
     names.dedup();
@@ -82,7 +84,10 @@ async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
         Kind::Certificate => {
             let request = swarm_rpc::ListCertificatesRequest::default();
             let all = call!(client, list_certificates, request)?.certificates;
-            all.iter().flat_map(|s| &s.certificate).map(|c| c.name().to_owned()).collect()
+            all.iter()
+                .flat_map(|summary| &summary.certificate)
+                .map(|certificate| certificate.name().to_owned())
+                .collect()
         }
         Kind::Route => {
             let all = call!(client, list_routes, swarm_rpc::ListRoutesRequest::default())?.routes;
@@ -154,13 +159,12 @@ async fn volume_names(client: &Client) -> Result<Vec<String>> {
     let cluster = async { call!(client, list_volumes, ListVolumesRequest::default()) };
     let (local, cluster) =
         tokio::join!(engine.list_volumes(""), timeout(FETCH_TIMEOUT / 2, cluster));
-    let cluster = cluster.into_iter().flatten().flat_map(|response| response.volumes);
-    Ok(local?
-        .volumes
-        .into_iter()
-        .map(|volume| volume.name)
-        .chain(cluster.map(|s| s.name))
-        .collect())
+
+    let mut names: Vec<String> = local?.volumes.into_iter().map(|volume| volume.name).collect();
+    if let Ok(Ok(response)) = cluster {
+        names.extend(response.volumes.into_iter().map(|summary| summary.name));
+    }
+    Ok(names)
 }
 
 fn object_names<T: Stored>(objects: &[T]) -> Vec<String> {
@@ -174,8 +178,10 @@ fn stack_name(service: &swarm_api::Service) -> Option<String> {
 /// Returns a container's name. Task containers use the task name without the ID, such as `web.1`.
 fn container_name(container: &ContainerSummary) -> String {
     let name = container.name();
-    let task = name.rsplit_once('.').filter(|_| container.labels.contains_key(TASK_LABEL));
-    task.map_or(name, |(task, _)| task).to_owned()
+    match name.rsplit_once('.') {
+        Some((task, _id)) if container.labels.contains_key(TASK_LABEL) => task.to_owned(),
+        _ => name.to_owned(),
+    }
 }
 
 #[cfg(test)]

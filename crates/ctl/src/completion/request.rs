@@ -46,6 +46,7 @@ impl ShellKind {
         let value = candidate.get_value().to_string_lossy();
         let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
         let help = help.lines().next().unwrap_or_default();
+
         match self {
             Self::Bash(word_breaks) => {
                 // Bash treats the text before a break character as a separate word.
@@ -64,12 +65,18 @@ impl ShellKind {
 
 /// Splits a shell line into arguments. The closing quote of the last argument may be missing.
 fn split_shell_line(line: &str) -> Vec<String> {
-    let split_with_closing_quote =
-        |quote: &'static str| Some((quote, shlex::split(&format!("{line}{quote}"))?));
-    let (quote, mut args) =
-        ["", "\"", "'"].into_iter().find_map(split_with_closing_quote).unwrap_or_default();
-    let has_trailing_space = line.ends_with(char::is_whitespace) && !line.ends_with("\\ ");
-    if quote.is_empty() && has_trailing_space {
+    let complete = shlex::split(line);
+    if complete.is_none() {
+        for quote in ['"', '\''] {
+            if let Some(args) = shlex::split(&format!("{line}{quote}")) {
+                return args;
+            }
+        }
+    }
+
+    // After a space, the cursor is in a new argument that is still empty.
+    let mut args = complete.unwrap_or_default();
+    if line.ends_with(char::is_whitespace) && !line.ends_with("\\ ") {
         args.push(String::new());
     }
     args

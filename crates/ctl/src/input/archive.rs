@@ -33,20 +33,24 @@ pub fn reject_terminal_output(file: Option<&Path>) -> Result<()> {
 pub async fn save(response: Response<Incoming>, file: Option<&Path>) -> Result<()> {
     let Some(path) = file else { return write_body(response, &mut tokio::io::stdout()).await };
     let context = || format!("failed to write {}", path.display());
+
     // Write directly to devices and pipes.
     if std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
         let mut writer = tokio::fs::File::create(path).await.with_context(context)?;
         return write_body(response, &mut writer).await;
     }
+
     let dir = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let temp_file = tempfile::NamedTempFile::new_in(dir.unwrap_or(Path::new(".")));
     let temp_file = temp_file.with_context(context)?;
     let mut writer = tokio::fs::File::from_std(temp_file.reopen().with_context(context)?);
+
     tokio::select! {
         result = write_body(response, &mut writer) => result?,
         // Handle Ctrl-C so that the partial file is removed.
         _ = tokio::signal::ctrl_c() => return Err(interrupted()),
     }
+
     temp_file.persist(path).with_context(context)?;
     Ok(())
 }
@@ -57,8 +61,8 @@ async fn write_body(
 ) -> Result<()> {
     let mut archive = response.into_body().into_data_stream();
     while let Some(chunk) = archive.next().await {
-        let chunk = chunk.context("incomplete archive received from the node");
-        writer.write_all(&chunk?).await.context("failed to write archive")?;
+        let chunk = chunk.context("incomplete archive received from the node")?;
+        writer.write_all(&chunk).await.context("failed to write archive")?;
     }
     writer.flush().await.context("failed to write archive")
 }
@@ -76,6 +80,7 @@ pub fn upload_body(file: Option<&Path>) -> Result<(Body, oneshot::Receiver<io::R
         }
         None => Box::new(io::stdin()),
     };
+
     let (sender, receiver) = mpsc::channel(READ_AHEAD);
     let (result_tx, result_rx) = oneshot::channel();
     // Use a detached thread, because a blocked read from stdin must not delay process exit.
@@ -87,6 +92,7 @@ pub fn upload_body(file: Option<&Path>) -> Result<(Body, oneshot::Receiver<io::R
         }
         let _ = result_tx.send(result);
     });
+
     Ok((stream_body(ReceiverStream::new(receiver)), result_rx))
 }
 

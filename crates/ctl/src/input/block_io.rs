@@ -30,18 +30,14 @@ pub struct BlockIoFlags {
 impl BlockIoFlags {
     /// Converts the flags.
     pub fn to_block_io(&self) -> BlockIo {
-        let rates = |flags: &[(String, u64)]| {
-            let devices = flags.iter().cloned().map(|(path, rate)| ThrottleDevice { path, rate });
-            non_empty::<Vec<_>>(devices.collect())
-        };
         let weights = self.blkio_weight_device.iter().cloned();
         let weights = weights.map(|(path, weight)| WeightDevice { path, weight });
         BlockIo {
             weights: non_empty::<Vec<_>>(weights.collect()),
-            read_bps: rates(&self.device_read_bps),
-            write_bps: rates(&self.device_write_bps),
-            read_iops: rates(&self.device_read_iops),
-            write_iops: rates(&self.device_write_iops),
+            read_bps: throttle_devices(&self.device_read_bps),
+            write_bps: throttle_devices(&self.device_write_bps),
+            read_iops: throttle_devices(&self.device_read_iops),
+            write_iops: throttle_devices(&self.device_write_iops),
         }
     }
 
@@ -63,6 +59,11 @@ impl BlockIoFlags {
             options.blkio_device(path).write_iops = *rate;
         }
     }
+}
+
+fn throttle_devices(flags: &[(String, u64)]) -> Option<Vec<ThrottleDevice>> {
+    let devices = flags.iter().cloned().map(|(path, rate)| ThrottleDevice { path, rate });
+    non_empty::<Vec<_>>(devices.collect())
 }
 
 fn split(text: &str) -> Result<(String, &str)> {

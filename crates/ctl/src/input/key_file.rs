@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use swarm_api::signing::MAX_KEY_FILE_SIZE;
 use swarm_rpc::KeyFile;
@@ -27,6 +27,7 @@ impl PasswordFlag {
             !(self.password_stdin && path == "-"),
             "the key and its password cannot both be read from stdin: set {PASSWORD_VARIABLE}"
         );
+
         let pem = read_pem(path).await?;
         let password = if self.password_stdin {
             let text = String::from_utf8(super::read("-").await?);
@@ -41,15 +42,15 @@ impl PasswordFlag {
             // cosign encrypts a key even if the password is empty.
             String::new()
         };
+
         Ok(KeyFile { pem, password })
     }
 }
 
 /// Reads a PEM file with a key.
 pub async fn read_pem(path: &str) -> Result<String> {
-    let text = String::from_utf8(super::read(path).await?).ok();
-    text.filter(|text| text.len() <= MAX_KEY_FILE_SIZE && text.contains("-----BEGIN "))
-        .with_context(|| {
-            format!("{path} is not a key: expected a PEM file of at most {MAX_KEY_FILE_SIZE} bytes")
-        })
+    match String::from_utf8(super::read(path).await?) {
+        Ok(text) if text.len() <= MAX_KEY_FILE_SIZE && text.contains("-----BEGIN ") => Ok(text),
+        _ => bail!("{path} is not a key: expected a PEM file of at most {MAX_KEY_FILE_SIZE} bytes"),
+    }
 }

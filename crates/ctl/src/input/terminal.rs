@@ -13,11 +13,13 @@ pub fn prompt_password(prompt: &str) -> Result<String> {
     if !stdin.is_terminal() {
         return read_line();
     }
+
     output::diagnostic(prompt);
     let original = tcgetattr(&stdin)?;
     let mut no_echo = original.clone();
     no_echo.local_flags.remove(LocalFlags::ECHO);
     tcsetattr(&stdin, SetArg::TCSAFLUSH, &no_echo)?;
+
     let result = read_line();
     tcsetattr(&stdin, SetArg::TCSAFLUSH, &original)?;
     result

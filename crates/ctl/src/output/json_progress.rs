@@ -37,7 +37,11 @@ impl ProgressOutput {
             Self::Stdout => io::stdout().is_terminal(),
             Self::Stderr => io::stderr().is_terminal(),
         };
-        let (width, height) = terminal_size::terminal_size().filter(|_| is_terminal)?;
+        if !is_terminal {
+            return None;
+        }
+
+        let (width, height) = terminal_size::terminal_size()?;
         Some((width.0.into(), height.0.into()))
     }
 }
@@ -98,6 +102,7 @@ impl Renderer {
             // The daemon colors a build step's stderr red. Escaping would print those codes as text.
             return escape_control(strip_stderr_color(stream)).into_owned();
         }
+
         let ProgressMessage { id, status, progress, .. } = message;
         if status.is_empty() || (self.terminal_size.is_none() && !progress.is_empty()) {
             return String::new();
@@ -106,25 +111,22 @@ impl Renderer {
             self.layers.clear();
             return format!("{}\n", escape_single_line(status));
         }
+
         let line = format!("{id}: {status} {progress}");
         let line = escape_single_line(line.trim_end());
-        match self.terminal_size {
-            Some((width, height)) => {
-                // Leave the last column empty, because some terminals wrap after it.
-                let line: String = line.chars().take(width.saturating_sub(1)).collect();
-                self.redraw(id, line, height)
-            }
-            None => {
-                let is_duplicate =
-                    self.layers.iter().any(|(layer, last)| layer == id && *last == line);
-                if is_duplicate {
-                    return String::new();
-                }
-                self.layers.retain(|(layer, _)| layer != id);
-                self.layers.push((id.to_owned(), line.to_string()));
-                format!("{line}\n")
-            }
+        if let Some((width, height)) = self.terminal_size {
+            // Leave the last column empty, because some terminals wrap after it.
+            let line: String = line.chars().take(width.saturating_sub(1)).collect();
+            return self.redraw(id, line, height);
         }
+
+        // Without a terminal, a layer's line is printed whenever it changes.
+        if self.layers.iter().any(|(layer, last)| layer == id && *last == line) {
+            return String::new();
+        }
+        self.layers.retain(|(layer, _)| layer != id);
+        self.layers.push((id.to_owned(), line.to_string()));
+        format!("{line}\n")
     }
 
     /// Returns the output that overwrites the line of layer `id`, or that appends a line if the layer is new.
@@ -133,6 +135,7 @@ impl Renderer {
             self.layers.push((id.to_owned(), String::new()));
             return format!("{line}\n");
         };
+
         let lines_up = self.layers.len() - index;
         // Lines that have scrolled off the screen cannot be updated.
         if lines_up >= height {

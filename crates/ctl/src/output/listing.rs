@@ -61,21 +61,21 @@ pub struct Listing {
 impl Listing {
     /// Renders the rows in the format selected by `flags`.
     pub fn render(&self, flags: &ListFlags) -> Result<String> {
-        let format = flags.table.format.as_deref().map_or("table", str::trim);
-        match format {
-            _ if flags.table.output.is_some() => self.render_document(flags),
+        if let Some(format) = flags.table.output {
+            let values =
+                if flags.quiet { self.quiet_values().collect() } else { self.public_rows() };
+            return format.render(&Value::Array(values));
+        }
+
+        match flags.table.format.as_deref().map_or("table", str::trim) {
             "table" | "" if flags.quiet => {
                 Ok(lines(self.quiet_values().map(|key| cell_text(&key))))
             }
             "table" | "" => Ok(self.render_default_table()),
             "json" => Ok(lines(self.rows.iter().map(|row| without_table_fields(row).to_string()))),
-            _ => match format.strip_prefix("table ") {
+            format => match format.strip_prefix("table ") {
                 Some(template) => self.render_template_table(template.trim()),
-                None => {
-                    let template = Template::parse(format, DataKind::Row)?;
-                    let rows = self.rows.iter().map(|row| template.render(row));
-                    Ok(lines(rows.collect::<Result<Vec<_>>>()?.into_iter()))
-                }
+                None => self.render_template(format),
             },
         }
     }
@@ -94,23 +94,28 @@ impl Listing {
         self.rows.iter().map(|row| row[self.quiet_field].clone())
     }
 
-    fn render_document(&self, flags: &ListFlags) -> Result<String> {
-        let values = match flags.quiet {
-            true => self.quiet_values().collect(),
-            false => self.public_rows(),
-        };
-        flags.table.output.unwrap_or(OutputFormat::Json).render(&Value::Array(values))
+    /// Renders one line per row.
+    fn render_template(&self, template: &str) -> Result<String> {
+        let template = Template::parse(template, DataKind::Row)?;
+
+        let mut text = String::new();
+        for row in &self.rows {
+            text += &template.render(row)?;
+            text.push('\n');
+        }
+        Ok(text)
     }
 
     /// Renders the table with the default columns.
     fn render_default_table(&self) -> String {
-        let join_cells = |cells: Vec<String>| cells.join("\t");
-        let heading = self.columns.iter().map(|(heading, _)| (*heading).to_owned());
-        let mut lines = vec![join_cells(heading.collect())];
-        for row in self.rows.iter().map(|row| escape_cells(row)) {
-            lines.push(join_cells(
-                self.columns.iter().map(|(_, field)| cell_text(&row[field])).collect(),
-            ));
+        let headings: Vec<&str> = self.columns.iter().map(|(heading, _)| *heading).collect();
+        let mut lines = vec![headings.join("\t")];
+
+        for row in &self.rows {
+            let row = escape_cells(row);
+            let cells: Vec<String> =
+                self.columns.iter().map(|(_, field)| cell_text(&row[field])).collect();
+            lines.push(cells.join("\t"));
         }
         align(&lines)
     }
@@ -127,9 +132,10 @@ impl Listing {
 }
 
 fn column_heading(columns: &[Column], field: &str) -> String {
-    let mut columns = columns.iter();
-    let column = columns.find(|(_, name)| name.trim_start_matches('_') == field);
-    column.map_or_else(|| field.to_uppercase(), |(heading, _)| (*heading).to_owned())
+    match columns.iter().find(|(_, name)| name.trim_start_matches('_') == field) {
+        Some((heading, _)) => (*heading).to_owned(),
+        None => field.to_uppercase(),
+    }
 }
 
 fn lines(lines: impl Iterator<Item = String>) -> String {

@@ -21,6 +21,7 @@ impl PartialFile {
             target.file_name().context("invalid output path: expected a file name")?.to_owned();
         name.push(format!(".part-{}", std::process::id()));
         let path = target.with_file_name(name);
+
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
         let file = file.with_context(|| format!("failed to write {}", path.display()))?;
         Ok(Self { file, path, target: target.to_owned() })
@@ -33,8 +34,9 @@ impl PartialFile {
 
     /// Appends `data`.
     pub fn write(&mut self, data: &[u8]) -> Result<()> {
-        let result = self.file.write_all(data);
-        result.with_context(|| format!("failed to write {}", self.path.display()))
+        self.file
+            .write_all(data)
+            .with_context(|| format!("failed to write {}", self.path.display()))
     }
 
     /// Moves the file to its target. Fails if the target exists, unless `overwrite` is set.
@@ -46,7 +48,9 @@ impl PartialFile {
             // Unlike a rename, a hard link fails if the target was created in the meantime.
             fs::hard_link(&self.path, &self.target)?;
         }
-        let dir = self.target.parent().filter(|p| !p.as_os_str().is_empty());
+
+        // Make the new directory entry durable.
+        let dir = self.target.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
     }
 }

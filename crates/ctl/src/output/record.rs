@@ -23,9 +23,12 @@ impl Record {
     }
 
     /// Adds or replaces all fields of `object`. Has no effect unless `object` is a JSON object.
-    pub fn merge(self, object: Value) -> Self {
+    pub fn merge(mut self, object: Value) -> Self {
         let Value::Object(fields) = object else { return self };
-        fields.into_iter().fold(self, |record, (name, value)| record.set(&name, value))
+        for (name, value) in fields {
+            self = self.set(&name, value);
+        }
+        self
     }
 }
 

@@ -38,7 +38,10 @@ impl StatusLines {
             let lines_drawn = std::mem::replace(&mut self.lines_drawn, lines.len());
             return redraw(lines_drawn, messages, lines.iter().map(|(_, line)| line));
         }
-        messages.iter().try_for_each(super::line)?;
+
+        for message in messages {
+            super::line(message)?;
+        }
         for (key, line) in lines {
             if self.last_lines.get(&key) != Some(&line) {
                 super::line(&line)?;
@@ -52,8 +55,10 @@ impl StatusLines {
 /// Formats a progress bar of `width` characters, of which the fraction `done / total` is filled.
 pub fn bar(width: usize, done: usize, total: usize) -> String {
     let filled = width * done / total;
-    let arrow = if filled < width { ">" } else { "" };
-    format!("[{:<width$}]", format!("{}{arrow}", "=".repeat(filled.saturating_sub(arrow.len()))))
+    let tip = if filled < width { ">" } else { "" };
+    let shaft = "=".repeat(filled.saturating_sub(tip.len()));
+
+    format!("[{:<width$}]", shaft + tip)
 }
 
 /// Replaces the last `lines_drawn` lines with `messages`, which are permanent, and `lines`, which can be redrawn.
@@ -62,13 +67,17 @@ pub fn redraw<'a>(
     messages: &[String],
     lines: impl IntoIterator<Item = &'a String>,
 ) -> io::Result<()> {
-    let width = terminal_size::terminal_size().map_or(DEFAULT_WIDTH, |(w, _)| usize::from(w.0));
+    let width =
+        terminal_size::terminal_size().map_or(DEFAULT_WIDTH, |(width, _)| usize::from(width.0));
+
     let mut text = String::new();
     if lines_drawn > 0 {
+        // Move the cursor up to the first line.
         text.push_str(&format!("\x1b[{lines_drawn}A"));
     }
     // Clear to the end of the screen because the new output may have fewer lines.
     text.push_str("\r\x1b[J");
+
     for line in messages {
         text.push_str(&format!("{}\n", escape_control(line)));
     }

@@ -8,24 +8,27 @@ const PADDING: usize = 3;
 /// Aligns tab-separated lines into columns.
 pub fn align(lines: &[String]) -> String {
     let rows: Vec<Vec<&str>> = lines.iter().map(|line| line.split('\t').collect()).collect();
+
+    // The last cell of a row is not padded, so it does not widen its column.
     let mut widths: Vec<usize> = Vec::new();
     for row in &rows {
-        for (i, cell) in row.iter().take(row.len() - 1).enumerate() {
-            if widths.len() <= i {
+        for (column, cell) in row.iter().take(row.len() - 1).enumerate() {
+            if widths.len() <= column {
                 widths.push(MIN_WIDTH);
             }
-            widths[i] = widths[i].max(cell.chars().count() + PADDING);
+            widths[column] = widths[column].max(cell.chars().count() + PADDING);
         }
     }
+
     rows.iter().map(|row| format_row(row, &widths)).collect()
 }
 
 fn format_row(row: &[&str], widths: &[usize]) -> String {
     let mut out = String::new();
-    for (i, cell) in row.iter().enumerate() {
+    for (column, cell) in row.iter().enumerate() {
         out.push_str(cell);
-        if i + 1 < row.len() {
-            let gap = widths[i].saturating_sub(cell.chars().count());
+        if column + 1 < row.len() {
+            let gap = widths[column].saturating_sub(cell.chars().count());
             out.extend(std::iter::repeat_n(' ', gap));
         }
     }

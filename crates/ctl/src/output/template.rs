@@ -1,8 +1,8 @@
 //! Go templates for `--format`, compatible with the Docker CLI. `swarm_template` parses and executes templates; this
 //! module adds data conversion, Docker's functions and Docker's handling of omitted fields.
 //!
-//! - [`field`]: field lookup.
-//! - [`value`]: conversion between JSON and template values.
+//! - `field`: field lookup.
+//! - `value`: conversion between JSON and template values.
 
 mod field;
 mod value;
@@ -90,10 +90,12 @@ struct HeaderEnvironment<F>(F);
 
 impl<F: Fn(&str) -> String> Environment for HeaderEnvironment<F> {
     fn call(&self, name: &str, args: &[Value], budget: &Budget) -> Option<Result<Value, Cause>> {
-        match args.first().filter(|_| functions::CELL_FUNCTIONS.contains(&name)) {
-            Some(heading) => Some(Ok(heading.clone())),
-            None => functions::call(name, args, budget),
+        if functions::CELL_FUNCTIONS.contains(&name)
+            && let Some(heading) = args.first()
+        {
+            return Some(Ok(heading.clone()));
         }
+        functions::call(name, args, budget)
     }
 
     fn field(&self, _: &Value, _: &str, name: &str) -> Result<Value, Cause> {
@@ -118,15 +120,21 @@ fn template_error(failure: Failure) -> Error {
 
 /// Expands `\t` and `\n` in the literal text of `source`, leaving actions unchanged.
 fn unescape(source: &str) -> String {
-    let expand = |text: &str| text.replace("\\t", "\t").replace("\\n", "\n");
-    let (mut out, mut rest) = (String::new(), source);
+    let mut out = String::new();
+    let mut rest = source;
+
     while let Some(start) = rest.find("{{") {
         let end = rest[start..].find("}}").map_or(rest.len(), |length| start + length + 2);
-        out += &expand(&rest[..start]);
+        out += &expand_escapes(&rest[..start]);
         out += &rest[start..end];
         rest = &rest[end..];
     }
-    out + &expand(rest)
+
+    out + &expand_escapes(rest)
+}
+
+fn expand_escapes(text: &str) -> String {
+    text.replace("\\t", "\t").replace("\\n", "\n")
 }
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ impl Login {
             let text = text.with_context(|| format!("invalid password in {file}: not UTF-8"))?;
             password = Some(text.lines().next().unwrap_or_default().to_owned());
         }
+
         let can_prompt = password.is_none() && stdin().is_terminal();
         Ok(Self { password: RefCell::new(password), can_prompt })
     }
@@ -69,6 +70,7 @@ impl Login {
                 *password = Some(entered);
             }
         }
+
         password.clone().with_context(|| {
             format!(
                 "{NO_ROOT}: sudo requires a password, or the user may not use sudo; log in as \

@@ -24,8 +24,9 @@ pub async fn suggest_cluster_registry(client: &Client, image: &str, error: Error
     if code == Some(Code::InvalidArgument) || has_registry(image).unwrap_or(true) {
         return error;
     }
-    let cluster = call!(client, get_cluster, GetClusterRequest {}).ok().and_then(|r| r.cluster);
-    match cluster.and_then(|cluster| cluster.registry).unwrap_or_default().hosts.first() {
+
+    let Ok(response) = call!(client, get_cluster, GetClusterRequest {}) else { return error };
+    match response.cluster.and_then(|cluster| cluster.registry).unwrap_or_default().hosts.first() {
         Some(host) => anyhow!(
             "{error:#}; {image} refers to Docker Hub: for the cluster registry, use {host}/{image}"
         ),
@@ -44,8 +45,10 @@ impl RegistryRef {
         if has_registry(image)? {
             return Ok(Self(image.to_owned()));
         }
-        let registry = cluster_registry(client).await;
-        let registry = registry.with_context(|| format!("{image} does not specify a registry"))?;
+
+        let registry = cluster_registry(client)
+            .await
+            .with_context(|| format!("{image} does not specify a registry"))?;
         Ok(Self(push_reference(&registry, image)?.unwrap_or_else(|| image.to_owned())))
     }
 }

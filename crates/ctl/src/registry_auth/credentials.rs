@@ -64,10 +64,14 @@ pub enum StorageLocation {
 impl CredentialStore {
     /// Loads the user's configuration file. A missing file is treated as empty.
     pub fn open() -> Result<Self> {
-        let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".docker"));
-        let dir = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
-        let dir =
-            dir.context("failed to locate credentials: neither DOCKER_CONFIG nor HOME is set")?;
+        let dir = if let Some(dir) = std::env::var_os("DOCKER_CONFIG") {
+            PathBuf::from(dir)
+        } else if let Some(home) = std::env::var_os("HOME") {
+            Path::new(&home).join(".docker")
+        } else {
+            bail!("failed to locate credentials: neither DOCKER_CONFIG nor HOME is set");
+        };
+
         Self::load(dir.join("config.json"))
     }
 
@@ -81,8 +85,9 @@ impl CredentialStore {
                 return Err(error).with_context(|| format!("failed to read {}", path.display()));
             }
         };
-        let config = serde_json::from_slice(&text);
-        let config = config.with_context(|| format!("{} is not valid JSON", path.display()))?;
+
+        let config = serde_json::from_slice(&text)
+            .with_context(|| format!("{} is not valid JSON", path.display()))?;
         Ok(Self { path, config })
     }
 
@@ -91,6 +96,7 @@ impl CredentialStore {
         if let Some(helper) = self.helper_for(registry) {
             return get_from_helper(&helper, registry);
         }
+
         let Some(entry) = self.auths_entry(registry) else { return Ok(None) };
         let invalid = || format!("invalid credentials for {registry} in {}", self.path.display());
         let entry =
@@ -101,14 +107,11 @@ impl CredentialStore {
             password: entry.password.unwrap_or_default(),
             identity_token: entry.identity_token.unwrap_or_default(),
         };
+
         if let Some(encoded) = entry.auth.filter(|encoded| !encoded.is_empty()) {
-            let decoded =
-                STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-            let pair = decoded.as_deref().and_then(|decoded| decoded.split_once(':'));
-            let (user, password) = pair.with_context(invalid)?;
-            user.clone_into(&mut auth.username);
-            password.trim_end_matches('\0').clone_into(&mut auth.password);
+            (auth.username, auth.password) = decode_auth(&encoded).with_context(invalid)?;
         }
+
         let empty = auth.username.is_empty() && auth.identity_token.is_empty();
         Ok((!empty).then_some(auth))
     }
@@ -124,11 +127,13 @@ impl CredentialStore {
             run_helper(&helper, "store", &serde_json::to_string(&payload)?)?;
             return Ok(StorageLocation::Helper(helper));
         }
+
         let encoded = STANDARD.encode(format!("{}:{}", auth.username, auth.password));
         let auths = self.config.entry("auths").or_insert_with(|| Map::new().into());
         let auths = auths.as_object_mut().context("\"auths\" is not an object")?;
         let entry = AuthEntry { auth: Some(encoded), ..AuthEntry::default() };
         auths.insert(server_key(&auth.registry).to_owned(), serde_json::to_value(entry)?);
+
         self.write()?;
         Ok(StorageLocation::File(self.path.clone()))
     }
@@ -142,9 +147,10 @@ impl CredentialStore {
                 run_helper(&helper, "erase", server_key(registry))?;
             }
         }
+
         if let Some(auths) = self.config.get_mut("auths").and_then(Value::as_object_mut) {
             let before = auths.len();
-            auths.retain(|key, _| parse_host(key).ok().as_deref() != Some(registry));
+            auths.retain(|key, _| !is_key_for(key, registry));
             if auths.len() < before {
                 existed = true;
                 self.write()?;
@@ -155,10 +161,12 @@ impl CredentialStore {
 
     fn auths_entry(&self, registry: &str) -> Option<&Value> {
         let auths = self.config.get("auths")?.as_object()?;
-        let matches_host = |key: &String| parse_host(key).ok().as_deref() == Some(registry);
-        auths
-            .get(server_key(registry))
-            .or_else(|| auths.iter().find(|(key, _)| matches_host(key)).map(|e| e.1))
+        if let Some(entry) = auths.get(server_key(registry)) {
+            return Some(entry);
+        }
+
+        let (_, entry) = auths.iter().find(|(key, _)| is_key_for(key, registry))?;
+        Some(entry)
     }
 
     /// Returns the credential helper for `registry`, falling back to `credsStore`.
@@ -174,19 +182,35 @@ impl CredentialStore {
     /// Writes the file atomically. If the path is a symlink, its target is replaced.
     fn write(&self) -> Result<()> {
         let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
-        let write = || -> Result<()> {
-            let dir = path.parent().context("path has no parent directory")?;
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-            // The temporary file is created with owner-only permissions.
-            let mut file = tempfile::NamedTempFile::new_in(dir)?;
-            serde_json::to_writer_pretty(&mut file, &self.config)?;
-            file.write_all(b"\n")?;
-            file.as_file().sync_all()?;
-            file.persist(&path)?;
-            Ok(())
-        };
-        write().with_context(|| format!("failed to write {}", path.display()))
+        write_json(&path, &self.config)
+            .with_context(|| format!("failed to write {}", path.display()))
     }
+}
+
+fn write_json(path: &Path, config: &Map<String, Value>) -> Result<()> {
+    let dir = path.parent().context("path has no parent directory")?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+
+    // The temporary file is created with owner-only permissions.
+    let mut file = tempfile::NamedTempFile::new_in(dir)?;
+    serde_json::to_writer_pretty(&mut file, config)?;
+    file.write_all(b"\n")?;
+    file.as_file().sync_all()?;
+
+    file.persist(path)?;
+    Ok(())
+}
+
+/// Decodes the `auth` field into a username and a password.
+fn decode_auth(encoded: &str) -> Option<(String, String)> {
+    let decoded = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
+    let (user, password) = decoded.split_once(':')?;
+    Some((user.to_owned(), password.trim_end_matches('\0').to_owned()))
+}
+
+/// Returns whether a key of `auths`, which may be a URL, refers to `registry`.
+fn is_key_for(key: &str, registry: &str) -> bool {
+    parse_host(key).is_ok_and(|host| host == registry)
 }
 
 /// Returns the key that Docker uses for the registry in `config.json` and with credential helpers.
@@ -198,6 +222,7 @@ fn get_from_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>>
     let Some(response) = run_helper(helper, "get", server_key(registry))? else { return Ok(None) };
     let HelperCredentials { username, secret, .. } = serde_json::from_str(&response)
         .with_context(|| format!("docker-credential-{helper} returned invalid JSON"))?;
+
     let registry = registry.to_owned();
     Ok(Some(match username.as_str() {
         TOKEN_USER => RegistryAuth { registry, identity_token: secret, ..RegistryAuth::default() },
@@ -209,20 +234,9 @@ fn get_from_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>>
 /// matching credentials.
 fn run_helper(helper: &str, action: &str, input: &str) -> Result<Option<String>> {
     let binary = format!("docker-credential-{helper}");
-    let run = || -> std::io::Result<std::process::Output> {
-        let mut child = Command::new(&binary)
-            .arg(action)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()?;
-        if let Some(mut stdin) = child.stdin.take() {
-            // If the helper exits without reading, its exit code reports the error.
-            let _ = stdin.write_all(input.as_bytes());
-        }
-        child.wait_with_output()
-    };
-    let output = run().with_context(|| format!("failed to run {binary}"))?;
+    let output = run_with_input(&binary, action, input)
+        .with_context(|| format!("failed to run {binary}"))?;
+
     let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     if output.status.success() {
         return Ok(Some(stdout));
@@ -230,9 +244,25 @@ fn run_helper(helper: &str, action: &str, input: &str) -> Result<Option<String>>
     if stdout == HELPER_NOT_FOUND {
         return Ok(None);
     }
+
     let stderr = String::from_utf8_lossy(&output.stderr);
     let reason = if stdout.is_empty() { stderr.trim() } else { &stdout };
     bail!("{binary} {action} failed: {}", reason.lines().next().unwrap_or("unknown error"))
+}
+
+fn run_with_input(binary: &str, arg: &str, input: &str) -> std::io::Result<std::process::Output> {
+    let mut child = Command::new(binary)
+        .arg(arg)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()?;
+
+    if let Some(mut stdin) = child.stdin.take() {
+        // If the helper exits without reading, its exit code reports the error.
+        let _ = stdin.write_all(input.as_bytes());
+    }
+    child.wait_with_output()
 }
 
 #[cfg(test)]

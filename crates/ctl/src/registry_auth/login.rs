@@ -45,18 +45,20 @@ impl LoginFlags {
         if username.is_empty() || password.is_empty() {
             bail!("username and password are required");
         }
+
         let auth = RegistryAuth { registry, username, password, ..RegistryAuth::default() };
         let request = CheckRegistryAuthRequest { auth: Some(auth.clone()) };
         into_local_response(client.images().check_registry_auth(request).await)?;
-        if let StorageLocation::File(path) =
-            spawn_blocking(move || CredentialStore::open()?.store(&auth)).await??
-        {
+
+        let location = spawn_blocking(move || CredentialStore::open()?.store(&auth)).await??;
+        if let StorageLocation::File(path) = location {
             output::diagnostic(format_args!(
                 "warning: your password is stored unencrypted in {}; configure a credential \
                  helper to remove this warning",
                 path.display()
             ));
         }
+
         Ok(output::line("Login Succeeded")?)
     }
 
@@ -67,12 +69,14 @@ impl LoginFlags {
             let password = password.trim_end_matches(['\r', '\n']).to_owned();
             return Ok((self.username.unwrap_or_default(), password));
         }
+
         if (self.username.is_none() || self.password.is_none()) && !io::stdin().is_terminal() {
             bail!(
                 "cannot perform an interactive login without a terminal: use --username and \
                  --password-stdin"
             );
         }
+
         spawn_blocking(move || {
             let username = match self.username {
                 Some(username) => username,

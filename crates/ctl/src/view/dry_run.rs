@@ -11,15 +11,20 @@ use crate::output::table;
 
 /// Combines service changes into one batch, preserving their order.
 pub fn batch(changes: impl IntoIterator<Item = Change>) -> Change {
-    let wrap = |change| SimulateChangeRequest { change: Some(change), validate_only: false };
-    Change::Batch(SimulatedChanges { changes: changes.into_iter().map(wrap).collect() })
+    let changes = changes
+        .into_iter()
+        .map(|change| SimulateChangeRequest { change: Some(change), validate_only: false });
+    Change::Batch(SimulatedChanges { changes: changes.collect() })
 }
 
 /// Simulates the change and prints the result, without applying it.
 pub async fn simulate_and_print(client: &Client, change: Change) -> Result<()> {
     let request = SimulateChangeRequest { change: Some(change), validate_only: false };
     let response = call!(client, simulate_change, request)?;
-    response.warnings.iter().for_each(output::diagnostic);
+
+    for warning in &response.warnings {
+        output::diagnostic(warning);
+    }
     Ok(output::multiline(&format_result(response))?)
 }
 
@@ -32,6 +37,7 @@ pub fn format_result(mut response: SimulateChangeResponse) -> String {
         lines.extend(response.slots.iter().map(row));
         text = table::align(&lines) + "\n";
     }
+
     text += &format_summary(&response);
     if response.incomplete {
         text += "The simulation stopped before the cluster converged; more changes may follow.\n";
@@ -40,9 +46,11 @@ pub fn format_result(mut response: SimulateChangeResponse) -> String {
 }
 
 fn row(slot: &SimulatedSlot) -> String {
-    let node = |name: &str| if name.is_empty() { "-".to_owned() } else { name.to_owned() };
-    let (before, after) = (node(&slot.node_before), node(&slot.node_after));
-    let notes = [slot.reason.as_str(), &slot.volume_note].into_iter().filter(|n| !n.is_empty());
+    let before = if slot.node_before.is_empty() { "-" } else { &slot.node_before };
+    let after = if slot.node_after.is_empty() { "-" } else { &slot.node_after };
+    let notes =
+        [slot.reason.as_str(), &slot.volume_note].into_iter().filter(|note| !note.is_empty());
+
     format!("{}\t{before}\t{after}\t{}", slot.name, notes.collect::<Vec<_>>().join("; "))
 }
 
@@ -50,19 +58,22 @@ fn format_summary(response: &SimulateChangeResponse) -> String {
     // Count only tasks, which have names such as `web.1`. An entry without a dot describes a service that has no tasks.
     let slots = response.slots.iter().filter(|slot| slot.name.contains('.'));
     let (unplaced, placed): (Vec<_>, Vec<_>) = slots.partition(|slot| slot.node_after.is_empty());
-    let tasks = |count: usize| match count {
-        1 => "1 task".to_owned(),
-        count => format!("{count} tasks"),
-    };
     let unchanged = usize::try_from(response.unchanged).unwrap_or(usize::MAX);
     let counts = [
         (placed.len(), "would be started"),
         (unplaced.len(), "would not run"),
         (unchanged, "would be unchanged"),
     ];
-    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
-    let parts: Vec<String> =
-        counts.map(|(count, outcome)| format!("{} {outcome}", tasks(count))).collect();
+
+    let mut parts = Vec::new();
+    for (count, outcome) in counts {
+        match count {
+            0 => {}
+            1 => parts.push(format!("1 task {outcome}")),
+            _ => parts.push(format!("{count} tasks {outcome}")),
+        }
+    }
+
     let summary = if parts.is_empty() { "No task would change".into() } else { parts.join(", ") };
     format!("{summary}. No changes were applied.\n")
 }

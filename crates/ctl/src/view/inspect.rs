@@ -87,6 +87,7 @@ impl PrettyFlags {
             output::multiline(&sections.join("\n"))?;
             return join_errors(errors);
         }
+
         let objects: Vec<Value> =
             objects.iter().map(to_json).map(serde_json::to_value).collect::<Result<_, _>>()?;
         print(&objects, errors, &self.format)

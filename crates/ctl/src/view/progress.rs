@@ -52,18 +52,18 @@ impl TimeoutFlag {
 pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) -> Result<()> {
     let first_service_id =
         targets.first().map(|target| target.service_id.clone()).unwrap_or_default();
-    let result = tokio::select! {
-        result = track_until_final(client, targets, options) => result,
-        _ = tokio::signal::ctrl_c() => {
-            output::diagnostic(format_args!(
-                "Operation continuing in background.\nUse `swarmctl service ps \
-                 {first_service_id}` to \
-                 check progress."
-            ));
-            Err(interrupted())
-        }
-    };
-    result
+
+    tokio::select! {
+            result = track_until_final(client, targets, options) => result,
+            _ = tokio::signal::ctrl_c() => {
+                output::diagnostic(format_args!(
+                    "Operation continuing in background.\nUse `swarmctl service ps \
+                     {first_service_id}` to \
+                     check progress."
+                ));
+                Err(interrupted())
+            }
+    }
 }
 
 async fn track_until_final(
@@ -75,6 +75,7 @@ async fn track_until_final(
     let daemon = swarm_client::Client::clone(&client.with_leader_wait(limit));
     let mut screen = Screen::new(options.quiet, targets.len() == 1);
     let mut waiter = Waiter::start(daemon, targets, options.deadline);
+
     loop {
         match waiter.advance().await {
             Ok(true) => {}
@@ -86,9 +87,13 @@ async fn track_until_final(
             }
             Err(error) => return Err(timeout_error(waiter.rollouts(), &error)),
         }
-        let views = waiter.rollouts().iter();
-        let views = views.map(|r| ServiceView { name: &r.target.name, progress: &r.progress });
-        screen.render(&views.collect::<Vec<_>>())?;
+
+        let views: Vec<_> = waiter
+            .rollouts()
+            .iter()
+            .map(|rollout| ServiceView { name: &rollout.target.name, progress: &rollout.progress })
+            .collect();
+        screen.render(&views)?;
     }
 }
 
@@ -111,21 +116,22 @@ fn timeout_error(tracked: &[Rollout], summary: &WaitError) -> Error {
 
 /// Returns the errors of the failed services. If a single service was tracked and it succeeded, prints a confirmation.
 fn report_results(tracked: &[Rollout], quiet: bool) -> Result<()> {
+    if let [only] = tracked {
+        match &only.progress.status {
+            Status::Failed(reason) => return Err(anyhow!("{reason}")),
+            _ if quiet => {}
+            _ if only.progress.is_job => output::line("job complete")?,
+            _ => {
+                output::line(format_args!("verify: Service {} converged", only.target.service_id))?
+            }
+        }
+        return Ok(());
+    }
+
     let mut errors = Vec::new();
     for entry in tracked {
-        match &entry.progress.status {
-            Status::Failed(reason) if tracked.len() == 1 => errors.push(anyhow!("{reason}")),
-            Status::Failed(reason) => errors.push(anyhow!("{}: {reason}", entry.target.name)),
-            _ if tracked.len() == 1 && !quiet && entry.progress.is_job => {
-                output::line("job complete")?
-            }
-            _ if tracked.len() == 1 && !quiet => {
-                output::line(format_args!(
-                    "verify: Service {} converged",
-                    entry.target.service_id
-                ))?;
-            }
-            _ => {}
+        if let Status::Failed(reason) = &entry.progress.status {
+            errors.push(anyhow!("{}: {reason}", entry.target.name));
         }
     }
     join_errors(errors)

@@ -86,31 +86,36 @@ pub async fn print_tasks(
     let filters = FilterSet::from(flags.filter.as_slice());
     let tasks = call!(client, list_tasks, request)?.tasks;
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
-    let node_id = if filters.values("node").iter().any(|n| n == "self") {
+    let node_id = if filters.values("node").iter().any(|node| node == "self") {
         client.info().await?.node_id
     } else {
         String::new()
     };
+
     let table = TaskTable {
         flags,
         hostnames: hostnames(&nodes),
         local_node_id: node_id,
         now: SystemTime::now(),
     };
+
     let matching: Vec<Task> =
         tasks.into_iter().filter(|task| table.matches_filters(task, &filters)).collect();
     let notes = swarm_client::doctor::userns_fallback_notes(&matching);
     Listing { columns: COLUMNS, rows: table.rows(matching), quiet_field: "ID" }
         .print(&flags.list)?;
+
     if !flags.list.quiet && flags.list.table.format.is_none() {
-        notes.iter().for_each(|note| output::diagnostic(format_args!("note: {note}")));
+        for note in &notes {
+            output::diagnostic(format_args!("note: {note}"));
+        }
     }
     Ok(())
 }
 
 /// Returns a map from node ID to hostname.
 pub fn hostnames(nodes: &[Node]) -> BTreeMap<String, String> {
-    nodes.iter().map(|n| (n.id.clone(), n.hostname().to_owned())).collect()
+    nodes.iter().map(|node| (node.id.clone(), node.hostname().to_owned())).collect()
 }
 
 struct TaskTable<'a> {
@@ -125,45 +130,50 @@ impl TaskTable<'_> {
         if self.flags.no_resolve { id } else { self.hostnames.get(id).map_or(id, String::as_str) }
     }
 
-    /// Returns the task name: `web.1`, or `web.<node>` for a global service.
-    fn name(&self, task: &Task) -> String {
-        task.slot_name()
+    /// Returns whether the task is on `node`, which is a hostname, an ID prefix or `self`.
+    fn is_on_node(&self, task: &Task, node: &str) -> bool {
+        let hostname = self.hostnames.get(&task.node_id).map_or("", String::as_str);
+        node == hostname
+            || task.node_id.starts_with(node)
+            || (node == "self" && task.node_id == self.local_node_id)
     }
 
     fn matches_filters(&self, task: &Task, filters: &FilterSet) -> bool {
-        let labels = task.service_annotations.as_ref().map(|a| &a.labels);
-        let host = self.hostnames.get(&task.node_id).map_or("", String::as_str);
+        let labels = task.service_annotations.as_ref().map(|annotations| &annotations.labels);
+
         filters.match_any("id", |id| task.id.starts_with(id))
-            && filters.match_any("name", |n| self.name(task).starts_with(n))
-            && filters.match_any("desired-state", |s| parse_state(s) == Some(task.desired_state()))
-            && filters.match_any("node", |n| {
-                n == host
-                    || task.node_id.starts_with(n)
-                    || n == "self" && task.node_id == self.local_node_id
+            && filters.match_any("name", |name| task.slot_name().starts_with(name))
+            && filters.match_any("desired-state", |state| {
+                parse_state(state) == Some(task.desired_state())
             })
+            && filters.match_any("node", |node| self.is_on_node(task, node))
             && filters.match_labels("label", labels)
     }
 
     /// Builds the rows, sorted by name and then newest first. Older tasks of a slot are indented as history.
     fn rows(&self, mut tasks: Vec<Task>) -> Vec<Record> {
         tasks.sort_by(|a, b| {
-            natural_cmp(&self.name(a), &self.name(b)).then_with(|| newest_first(a, b))
+            natural_cmp(&a.slot_name(), &b.slot_name()).then_with(|| newest_first(a, b))
         });
+
         let mut seen = BTreeSet::new();
-        tasks
-            .iter()
-            .map(|task| {
-                let name = self.name(task);
-                let is_newest = seen.insert(name.clone());
-                self.row(task, &name, is_newest)
-            })
-            .collect()
+        let mut rows = Vec::new();
+        for task in &tasks {
+            let name = task.slot_name();
+            let is_newest = seen.insert(name.clone());
+            rows.push(self.row(task, &name, is_newest));
+        }
+        rows
     }
 
     fn row(&self, task: &Task, name: &str, is_newest: bool) -> Record {
         let no_trunc = self.flags.no_trunc;
-        let image = task.container().map_or("", |c| &c.image);
+        let image = task.container().map_or("", |container| &container.image);
         let status = task.status.clone().unwrap_or_default();
+        let since = format_ago(status.timestamp.as_ref(), self.now).to_lowercase();
+        let userns =
+            status.container.as_ref().and_then(|container| userns_mode(container.userns()));
+
         Record::new()
             .set("ID", if no_trunc { &task.id } else { swarm_api::id::short(&task.id) })
             .set("Name", name)
@@ -171,37 +181,31 @@ impl TaskTable<'_> {
             .set("Image", if no_trunc { image.to_owned() } else { without_digest(image) })
             .set("Node", self.hostname(&task.node_id))
             .set("DesiredState", capitalize(state(task.desired_state())))
-            .set(
-                "CurrentState",
-                format!(
-                    "{} {}",
-                    capitalize(state(status.state())),
-                    format_ago(status.timestamp.as_ref(), self.now).to_lowercase()
-                ),
-            )
+            .set("CurrentState", format!("{} {since}", capitalize(state(status.state()))))
             .set("Error", format_error_cell(&waiting_reason(task, self.now), no_trunc))
             .set("Ports", host_ports(task))
-            .set("UsernsMode", status.container.as_ref().and_then(|c| userns_mode(c.userns())))
+            .set("UsernsMode", userns)
             .set("UsernsFallback", task.userns_fallback().unwrap_or_default())
     }
 }
 
 fn newest_first(a: &Task, b: &Task) -> Ordering {
-    let created = |t: &Task| t.meta.as_ref().map_or(0, |m| m.created_index);
-    created(b).cmp(&created(a)).then_with(|| b.id.cmp(&a.id))
+    created_index(b).cmp(&created_index(a)).then_with(|| b.id.cmp(&a.id))
+}
+
+fn created_index(task: &Task) -> u64 {
+    task.meta.as_ref().map_or(0, |meta| meta.created_index)
 }
 
 fn format_error_cell(reason: &str, no_trunc: bool) -> String {
     if reason.is_empty() {
         return String::new();
     }
+
     // Keep each task on one line.
     let line = reason.replace(['\n', '\t'], " ");
-    if no_trunc || line.chars().count() <= ERROR_WIDTH {
-        return format!("\"{line}\"");
-    }
-    let truncated: String = line.chars().take(ERROR_WIDTH - 1).collect();
-    format!("\"{truncated}…\"")
+    let text = if no_trunc { line } else { output::ellipsize(&line, ERROR_WIDTH) };
+    format!("\"{text}\"")
 }
 
 #[cfg(test)]

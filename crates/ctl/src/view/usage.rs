@@ -54,6 +54,7 @@ impl UsageFlags {
     pub async fn fetch(&self, client: &Client) -> Result<Usage> {
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
+
         let window = since.map(|since| {
             let nanos = unix_nanos(now).saturating_sub(to_nanos(&since));
             std::time::Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
@@ -63,10 +64,12 @@ impl UsageFlags {
             Ok(response) => response.into_inner(),
             Err(status) => return Err(client.status_to_error(status).await),
         };
+
         // End the range at the newest sample, so that it follows the leader's clock instead of the local one.
         let samples = data.nodes.iter().chain(&data.services).flat_map(|series| &series.samples);
         let end_secs = samples.map(timestamp_secs).max().unwrap_or(0);
         let window = window.map(|window| i64::try_from(window.as_secs()).unwrap_or(i64::MAX));
+
         Ok(Usage {
             data,
             start_secs: window.map(|window| end_secs.saturating_sub(window)),
@@ -82,44 +85,43 @@ fn timestamp_secs(sample: &UsageSample) -> i64 {
 impl Usage {
     /// Returns the table cells for the node or service `id` in `all_series`.
     pub fn cells(&self, all_series: &[UsageSeries], id: &str) -> Record {
-        let samples = all_series
-            .iter()
-            .find(|series| series.id == id)
-            .map_or(&[][..], |series| &series.samples);
-        let current = samples
-            .last()
-            .filter(|last| timestamp_secs(last) + MAX_SAMPLE_AGE_SECS > self.end_secs);
-        let cell = |format: &dyn Fn(&UsageSample) -> String| {
-            current.map_or_else(|| UNKNOWN.to_owned(), format)
+        let series = all_series.iter().find(|series| series.id == id);
+        let samples = series.map(|series| series.samples.as_slice()).unwrap_or_default();
+
+        let cells = match samples.last() {
+            Some(last) if timestamp_secs(last) + MAX_SAMPLE_AGE_SECS > self.end_secs => {
+                current_cells(last)
+            }
+            _ => Record::new()
+                .set("CPUPerc", UNKNOWN)
+                .set("MemUsage", UNKNOWN)
+                .set("NetIO", UNKNOWN)
+                .set("Disk", UNKNOWN),
         };
-        let cells = Record::new()
-            .set("CPUPerc", cell(&|sample| format_cpu_percent(sample.nano_cpus as f64)))
-            .set("MemUsage", cell(&|sample| format_binary(sample.memory_bytes)))
-            .set(
-                "NetIO",
-                cell(&|sample| {
-                    let [received, sent] = [sample.rx_rate, sample.tx_rate].map(format_decimal);
-                    format!("{received}/s / {sent}/s")
-                }),
-            )
-            .set(
-                "Disk",
-                cell(&|sample| {
-                    let [used, total] = [sample.disk_bytes, sample.disk_total].map(format_decimal);
-                    format!("{used} / {total}")
-                }),
-            );
-        let Some(from) = self.start_secs else { return cells };
-        let trend = |metric: fn(&UsageSample) -> u64| {
-            Trend::from_samples(samples, metric, (from, self.end_secs))
-        };
-        let (cpus, memory) = (trend(|s| s.nano_cpus), trend(|s| s.memory_bytes));
+        let Some(start_secs) = self.start_secs else { return cells };
+
+        let range = (start_secs, self.end_secs);
+        let cpus = Trend::from_samples(samples, |sample| sample.nano_cpus, range);
+        let memory = Trend::from_samples(samples, |sample| sample.memory_bytes, range);
         cells
             .set("CPUMeanMax", cpus.mean_and_max(format_cpu_percent))
             .set("CPUTrend", cpus.sparkline())
             .set("MemMeanMax", memory.mean_and_max(|bytes| format_binary(bytes as u64)))
             .set("MemTrend", memory.sparkline())
     }
+}
+
+fn current_cells(sample: &UsageSample) -> Record {
+    let received = format_decimal(sample.rx_rate);
+    let sent = format_decimal(sample.tx_rate);
+    let disk_used = format_decimal(sample.disk_bytes);
+    let disk_total = format_decimal(sample.disk_total);
+
+    Record::new()
+        .set("CPUPerc", format_cpu_percent(sample.nano_cpus as f64))
+        .set("MemUsage", format_binary(sample.memory_bytes))
+        .set("NetIO", format!("{received}/s / {sent}/s"))
+        .set("Disk", format!("{disk_used} / {disk_total}"))
 }
 
 /// Formats CPU usage as a percentage of one CPU, so two busy CPUs are 200%.
@@ -139,48 +141,84 @@ impl Trend {
         metric: fn(&UsageSample) -> u64,
         range: (i64, i64),
     ) -> Self {
-        let (from, until) = range;
-        let value = |sample: &UsageSample| metric(sample) as f64;
-        let boundary = |bucket: usize| {
-            let offset =
-                i128::from(until.saturating_sub(from)) * bucket as i128 / SPARKLINE_WIDTH as i128;
-            from.saturating_add(i64::try_from(offset).unwrap_or(i64::MAX))
-        };
-        let bucket = |bucket: usize| {
-            let (start, end) = (boundary(bucket), boundary(bucket + 1));
-            let in_bucket =
-                samples.iter().filter(|s| timestamp_secs(s) > start && timestamp_secs(s) <= end);
-            let values: Vec<f64> = in_bucket.map(value).collect();
-            if !values.is_empty() {
-                return Some(values.iter().sum::<f64>() / values.len() as f64);
-            }
-            let next = samples.iter().find(|sample| timestamp_secs(sample) > end)?;
-            (timestamp_secs(next) - end < MAX_SAMPLE_INTERVAL_SECS).then(|| value(next))
-        };
-        let max = samples.iter().map(value).fold(0.0, f64::max);
-        Self { buckets: (0..SPARKLINE_WIDTH).map(bucket).collect(), max }
+        let points: Vec<Point> = samples
+            .iter()
+            .map(|sample| Point { secs: timestamp_secs(sample), value: metric(sample) as f64 })
+            .collect();
+
+        let mut buckets = Vec::new();
+        for index in 0..SPARKLINE_WIDTH {
+            let start = bucket_start(range, index);
+            let end = bucket_start(range, index + 1);
+            buckets.push(bucket_value(&points, start, end));
+        }
+
+        let max = points.iter().map(|point| point.value).fold(0.0, f64::max);
+        Self { buckets, max }
     }
 
     /// Formats the mean and maximum.
     fn mean_and_max(&self, format: impl Fn(f64) -> String) -> String {
         let values: Vec<f64> = self.buckets.iter().copied().flatten().collect();
-        if values.is_empty() {
-            return UNKNOWN.to_owned();
+        match mean(&values) {
+            Some(mean) => format!("{} / {}", format(mean), format(self.max)),
+            None => UNKNOWN.to_owned(),
         }
-        let mean = values.iter().sum::<f64>() / values.len() as f64;
-        format!("{} / {}", format(mean), format(self.max))
     }
 
     fn sparkline(&self) -> String {
         let highest = self.buckets.iter().flatten().copied().fold(0.0, f64::max);
-        let height = |bucket: &Option<f64>| {
-            let Some(value) = bucket else { return ' ' };
+
+        let mut line = String::new();
+        for bucket in &self.buckets {
+            let Some(value) = bucket else {
+                line.push(' ');
+                continue;
+            };
+
             let share = if highest > 0.0 { value / highest } else { 0.0 };
-            SPARKLINE_BARS
-                [((share * SPARKLINE_BARS.len() as f64) as usize).min(SPARKLINE_BARS.len() - 1)]
-        };
-        self.buckets.iter().map(height).collect()
+            let height = (share * SPARKLINE_BARS.len() as f64) as usize;
+            line.push(SPARKLINE_BARS[height.min(SPARKLINE_BARS.len() - 1)]);
+        }
+        line
     }
+}
+
+/// The value of a metric at a Unix time.
+struct Point {
+    secs: i64,
+    value: f64,
+}
+
+/// Returns the Unix time at which the bucket `index` of a range starts.
+fn bucket_start((from, until): (i64, i64), index: usize) -> i64 {
+    let length = i128::from(until.saturating_sub(from));
+    let offset = length * index as i128 / SPARKLINE_WIDTH as i128;
+    from.saturating_add(i64::try_from(offset).unwrap_or(i64::MAX))
+}
+
+/// Returns the mean of the points after `start` and up to `end`, or `None` if there is no data.
+fn bucket_value(points: &[Point], start: i64, end: i64) -> Option<f64> {
+    let values: Vec<f64> = points
+        .iter()
+        .filter(|point| point.secs > start && point.secs <= end)
+        .map(|point| point.value)
+        .collect();
+    if !values.is_empty() {
+        return mean(&values);
+    }
+
+    // An aggregated sample can span several buckets, so an empty bucket takes the next value if
+    // that is near enough.
+    let next = points.iter().find(|point| point.secs > end)?;
+    (next.secs - end < MAX_SAMPLE_INTERVAL_SECS).then_some(next.value)
+}
+
+fn mean(values: &[f64]) -> Option<f64> {
+    if values.is_empty() {
+        return None;
+    }
+    Some(values.iter().sum::<f64>() / values.len() as f64)
 }
 
 #[cfg(test)]

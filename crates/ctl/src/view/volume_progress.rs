@@ -16,12 +16,14 @@ pub fn line(volume: &str, operation: &VolumeOperation, is_terminal: bool) -> (St
     let mut text = format!("volume {volume}: {}", activity(operation));
     match percent_done(operation).zip(operation.progress.as_ref()) {
         Some((percent, progress)) if is_terminal => {
-            let [done, total] = [progress.done_bytes, progress.total_bytes].map(format_decimal);
+            let done = format_decimal(progress.done_bytes);
+            let total = format_decimal(progress.total_bytes);
             text += &format!(" {} {done}/{total}", bar(BAR_WIDTH, percent.into(), 100));
         }
         Some((percent, _)) => text += &format!(" {}%", percent - percent % PERCENT_STEP),
         None => {}
     }
+
     if operation.phase() == VolumePhase::Finalizing {
         text += &format!(" ({})", finalizing_label(operation));
     }

@@ -84,9 +84,9 @@ impl DnsCommand {
                 Listing { columns: COLUMNS, rows, quiet_field: "Domain" }.print(&flags)
             }
             Self::Rm { domains } => {
-                let request = |domain: &str| RemoveDnsProviderRequest { domain: domain.into() };
                 batch::apply(&domains, async |domain| {
-                    call!(client, remove_dns_provider, request(domain))
+                    let request = RemoveDnsProviderRequest { domain: domain.into() };
+                    call!(client, remove_dns_provider, request)
                 })
                 .await
             }
@@ -106,6 +106,7 @@ impl SetFlags {
             (None, Some(service)) => Some(Kind::Hook(HookProvider { service })),
             (None, None) => self.cloudflare.then_some(Kind::Cloudflare(CloudflareProvider {})),
         };
+
         let provider = DnsProvider {
             domain: self.domain.clone(),
             kind,
@@ -113,6 +114,7 @@ impl SetFlags {
             resolvers: self.resolver,
             propagation_timeout: self.propagation_timeout.map(to_proto),
         };
+
         let secret = read_secret(self.secret_file.as_deref()).await?;
         let request = SetDnsProviderRequest { provider: Some(provider), secret };
         call!(client, set_dns_provider, request)?;
@@ -122,8 +124,9 @@ impl SetFlags {
 
 fn parse_algorithm(text: &str) -> Result<TsigAlgorithm> {
     let all = [TsigAlgorithm::HmacSha256, TsigAlgorithm::HmacSha384, TsigAlgorithm::HmacSha512];
-    let expected = || format!("expected one of {}", all.map(TsigAlgorithm::label).join(", "));
-    all.into_iter().find(|algorithm| algorithm.label() == text).with_context(expected)
+    all.into_iter()
+        .find(|algorithm| algorithm.label() == text)
+        .with_context(|| format!("expected one of {}", all.map(TsigAlgorithm::label).join(", ")))
 }
 
 fn row(provider: &DnsProvider) -> Record {

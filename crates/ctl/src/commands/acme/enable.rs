@@ -50,6 +50,7 @@ impl EnableFlags {
             Some(file) => read_utf8(file).await?,
             None => String::new(),
         };
+
         let account = AcmeAccount {
             directory_url: directory_url.to_owned(),
             email: self.email.unwrap_or_default(),
@@ -64,9 +65,11 @@ impl EnableFlags {
             eab_id: self.eab_id.unwrap_or_default(),
             eab_key: read_secret(self.eab_key_file.as_deref()).await?,
         };
+
         // The leader waits for the ACME server, which can exceed the timeout of other requests.
         let client = client.with_repository_timeout();
         let account = call!(client, enable_acme, request)?.account.unwrap_or_default();
+
         output::line(format!("ACME is enabled with the account {}", account.url))?;
         if !account.terms_url.is_empty() {
             output::line(format!("Accepted the terms of service at {}", account.terms_url))?;
@@ -76,7 +79,8 @@ impl EnableFlags {
 }
 
 fn parse_challenge(text: &str) -> Result<AcmeChallenge> {
-    let found =
-        [AcmeChallenge::Http, AcmeChallenge::TlsAlpn].into_iter().find(|c| c.label() == text);
-    found.context("expected http-01 or tls-alpn-01; for dns-01, run `swarmctl acme dns set`")
+    [AcmeChallenge::Http, AcmeChallenge::TlsAlpn]
+        .into_iter()
+        .find(|challenge| challenge.label() == text)
+        .context("expected http-01 or tls-alpn-01; for dns-01, run `swarmctl acme dns set`")
 }

@@ -47,10 +47,12 @@ impl CreateFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         swarm_api::name::validate_secret_or_config(&self.name)?;
         let destination = Destination::prepare(&self)?;
+
         let (hosts, is_listening) = match self.endpoint.as_slice() {
             [] => manager_endpoints(&call!(client, list_nodes, ListNodesRequest::default())?.nodes),
             endpoints => (endpoints.iter().map(Endpoint::to_string).collect(), true),
         };
+
         let (key, csr_der) = new_csr()?;
         let request = CreateApiClientRequest {
             name: self.name.clone(),
@@ -61,30 +63,31 @@ impl CreateFlags {
             images: self.image,
         };
         let response = call!(client, create_api_client, request)?;
+
         let files = TlsFiles {
             ca: response.root_ca_pem,
             certificate: response.certificate_pem,
             key: key.to_string(),
         };
-        match destination.write(&self.name, hosts, files) {
-            Ok(hint) => {
-                output::line(response.client.unwrap_or_default().id)?;
-                output::diagnostic(hint);
-                if !is_listening {
-                    output::diagnostic(format_args!(
-                        "No manager accepts remote clients yet. Start swarmd on a manager with \
-                         --docker-api-tcp 0.0.0.0:{DEFAULT_PORT}"
-                    ));
-                }
-                Ok(())
-            }
+        let hint = match destination.write(&self.name, hosts, files) {
+            Ok(hint) => hint,
             Err(error) => {
                 // The credentials could not be saved, so remove the client that was just created.
                 let request = RemoveApiClientRequest { client: self.name.clone() };
                 call!(client, remove_api_client, request)?;
-                Err(error)
+                return Err(error);
             }
+        };
+
+        output::line(response.client.unwrap_or_default().id)?;
+        output::diagnostic(hint);
+        if !is_listening {
+            output::diagnostic(format_args!(
+                "No manager accepts remote clients yet. Start swarmd on a manager with \
+                 --docker-api-tcp 0.0.0.0:{DEFAULT_PORT}"
+            ));
         }
+        Ok(())
     }
 }
 
@@ -99,6 +102,7 @@ impl Destination {
         if let Some(dir) = &flags.output {
             return Ok(Self::CertDir(dir.clone(), StagingDir::new(dir)?));
         }
+
         let file = PathBuf::from(format!("{}.dockercontext", flags.name));
         if file.exists() {
             bail!(
@@ -118,6 +122,7 @@ impl Destination {
                 let context =
                     Context { name: name.into(), description, hosts, tls_files: Some(files) };
                 write_private_file(&path, &context.to_archive()?)?;
+
                 Ok(format!(
                     "{0} contains the client's credentials; keep it private. To use it, \
                      run:\n\n    swarmctl context import {name} {0} && swarmctl context use \
@@ -126,7 +131,9 @@ impl Destination {
                 ))
             }
             Self::CertDir(dir, staging) => {
-                files.entries().iter().try_for_each(|(name, text)| staging.write(name, text))?;
+                for (name, text) in files.entries() {
+                    staging.write(name, text)?;
+                }
                 staging.finish()?;
                 env_hint(&dir, &host)
             }

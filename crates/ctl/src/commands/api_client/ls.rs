@@ -36,6 +36,7 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut clients = get_cluster(client).await?.api_clients;
         clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+
         let now = SystemTime::now();
         let rows = clients.iter().map(|client| row(client, now)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)

@@ -17,8 +17,10 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the clients.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = |name: &str| RemoveApiClientRequest { client: name.to_owned() };
-        batch::apply(&self.clients, async |name| call!(client, remove_api_client, request(name)))
-            .await
+        batch::apply(&self.clients, async |name| {
+            let request = RemoveApiClientRequest { client: name.to_owned() };
+            call!(client, remove_api_client, request)
+        })
+        .await
     }
 }

@@ -35,25 +35,31 @@ impl CreateFlags {
         let mut target =
             BackupTarget { name: self.name.clone(), url: self.url, ..Default::default() };
         let mut credentials = self.settings.apply_to(&mut target).await?;
-        for (field, variable) in [
-            (&mut credentials.access_key_id, "AWS_ACCESS_KEY_ID"),
-            (&mut credentials.secret_access_key, "AWS_SECRET_ACCESS_KEY"),
-        ] {
-            if is_s3 && field.is_empty() {
-                *field = std::env::var(variable).unwrap_or_default();
-            }
+
+        if is_s3 && credentials.access_key_id.is_empty() {
+            credentials.access_key_id = std::env::var("AWS_ACCESS_KEY_ID").unwrap_or_default();
         }
-        // Each ID has 128 bits from a cryptographically secure generator.
-        let generated = credentials.password.is_empty().then(|| random_id() + &random_id());
-        credentials.password = generated.clone().unwrap_or(credentials.password);
-        let (target, credentials) = (Some(target), Some(credentials));
-        call!(
-            client,
-            set_backup_target,
-            SetBackupTargetRequest { target, credentials, update: false }
-        )?;
+        if is_s3 && credentials.secret_access_key.is_empty() {
+            credentials.secret_access_key =
+                std::env::var("AWS_SECRET_ACCESS_KEY").unwrap_or_default();
+        }
+
+        let mut generated_password = None;
+        if credentials.password.is_empty() {
+            // Each ID has 128 bits from a cryptographically secure generator.
+            credentials.password = random_id() + &random_id();
+            generated_password = Some(credentials.password.clone());
+        }
+
+        let request = SetBackupTargetRequest {
+            target: Some(target),
+            credentials: Some(credentials),
+            update: false,
+        };
+        call!(client, set_backup_target, request)?;
+
         output::line(self.name)?;
-        if let Some(password) = generated {
+        if let Some(password) = generated_password {
             output::line(format_args!("Password: {password}"))?;
             output::diagnostic(
                 "Store this password outside the cluster. It is not shown again, and if the \

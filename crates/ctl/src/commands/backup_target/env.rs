@@ -27,6 +27,7 @@ impl EnvFlags {
         let request = GetBackupRepositoryRequest { target: self.target, volume };
         let repository = call!(client, get_backup_repository, request)?.repository;
         let repository = repository.context("manager response contains no repository")?;
+
         if !repository.ca_pem.is_empty() {
             output::diagnostic("The target has a custom CA: set RESTIC_CACERT to its PEM file.");
         }
@@ -43,10 +44,14 @@ fn exports(repository: &BackupRepository) -> Result<String> {
         ("AWS_SECRET_ACCESS_KEY", credentials.secret_access_key),
         ("AWS_DEFAULT_REGION", repository.region.clone()),
     ];
-    let variables = variables.into_iter().filter(|(_, value)| !value.is_empty());
-    variables
-        .map(|(name, value)| Ok(format!("export {name}={}\n", shlex::try_quote(&value)?)))
-        .collect()
+
+    let mut script = String::new();
+    for (name, value) in variables {
+        if !value.is_empty() {
+            script += &format!("export {name}={}\n", shlex::try_quote(&value)?);
+        }
+    }
+    Ok(script)
 }
 
 #[cfg(test)]

@@ -42,6 +42,7 @@ impl TargetFlags {
             target.ca_pem = read_utf8(file).await?;
         }
         target.cluster_snapshots = self.cluster_snapshots.unwrap_or(target.cluster_snapshots);
+
         Ok(BackupCredentials {
             password: read_secret(self.password_file.as_deref()).await?,
             access_key_id: self.access_key_id.unwrap_or_default(),

@@ -29,7 +29,8 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists the targets.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (targets, now) = (get_cluster(client).await?.backup_targets, SystemTime::now());
+        let targets = get_cluster(client).await?.backup_targets;
+        let now = SystemTime::now();
         let rows = targets.iter().map(|target| row(target, now)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
     }

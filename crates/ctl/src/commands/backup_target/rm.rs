@@ -17,8 +17,10 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the targets.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = |name: &str| RemoveBackupTargetRequest { name: name.to_owned() };
-        batch::apply(&self.targets, async |name| call!(client, remove_backup_target, request(name)))
-            .await
+        batch::apply(&self.targets, async |name| {
+            let request = RemoveBackupTargetRequest { name: name.to_owned() };
+            call!(client, remove_backup_target, request)
+        })
+        .await
     }
 }

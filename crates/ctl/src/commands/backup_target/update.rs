@@ -30,11 +30,14 @@ impl UpdateFlags {
                  backup-target update --help')"
             );
         }
+
         let targets = get_cluster(client).await?.backup_targets;
-        let target = targets.into_iter().find(|target| target.name == self.name);
-        let mut target =
-            target.with_context(|| format!("backup target {} not found", self.name))?;
+        let mut target = targets
+            .into_iter()
+            .find(|target| target.name == self.name)
+            .with_context(|| format!("backup target {} not found", self.name))?;
         target.url = self.url.unwrap_or(target.url);
+
         let credentials = Some(self.settings.apply_to(&mut target).await?);
         let request = SetBackupTargetRequest { target: Some(target), credentials, update: true };
         call!(client, set_backup_target, request)?;

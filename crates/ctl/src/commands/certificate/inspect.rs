@@ -33,20 +33,7 @@ impl InspectFlags {
 
 fn to_record(Summary { certificate, status, services }: &Summary) -> Record {
     let current = certificate.current.clone().unwrap_or_default();
-    let order = |order: &AcmeOrder| {
-        Record::new()
-            .set("URL", &order.url)
-            .set("Challenge", order.challenge().label())
-            .set("CreatedAt", rfc3339(order.created_at.as_ref()))
-    };
-    let failure = |failure: &CertificateFailure| {
-        Record::new()
-            .set("Message", &failure.message)
-            .set("Remedy", failure.problem().remedy())
-            .set("Attempts", failure.attempts)
-            .set("FailedAt", rfc3339(failure.failed_at.as_ref()))
-            .set("RetryAt", rfc3339(failure.retry_at.as_ref()))
-    };
+
     Record::new()
         .set("ID", &certificate.id)
         .set("Host", certificate.name())
@@ -61,9 +48,25 @@ fn to_record(Summary { certificate, status, services }: &Summary) -> Record {
         .set("RenewAt", rfc3339(current.renew_at.as_ref()))
         .set("UnusedSince", rfc3339(certificate.unused_since.as_ref()))
         .set("Services", services)
-        .set("Order", certificate.order.as_ref().map(order))
-        .set("Failure", certificate.failure.as_ref().map(failure))
+        .set("Order", certificate.order.as_ref().map(order_record))
+        .set("Failure", certificate.failure.as_ref().map(failure_record))
         .set("Chain", &current.chain_pem)
+}
+
+fn order_record(order: &AcmeOrder) -> Record {
+    Record::new()
+        .set("URL", &order.url)
+        .set("Challenge", order.challenge().label())
+        .set("CreatedAt", rfc3339(order.created_at.as_ref()))
+}
+
+fn failure_record(failure: &CertificateFailure) -> Record {
+    Record::new()
+        .set("Message", &failure.message)
+        .set("Remedy", failure.problem().remedy())
+        .set("Attempts", failure.attempts)
+        .set("FailedAt", rfc3339(failure.failed_at.as_ref()))
+        .set("RetryAt", rfc3339(failure.retry_at.as_ref()))
 }
 
 fn to_text(Summary { certificate, status, services }: &Summary) -> String {
@@ -79,6 +82,7 @@ fn to_text(Summary { certificate, status, services }: &Summary) -> String {
         ("Expires", rfc3339(current.not_after.as_ref())),
         ("Renewal", rfc3339(current.renew_at.as_ref())),
     ];
+
     if let Some(order) = &certificate.order {
         fields.push(("Order", format!("{} ({})", order.url, order.challenge().label())));
     }
@@ -87,7 +91,7 @@ fn to_text(Summary { certificate, status, services }: &Summary) -> String {
         fields.push(("Remedy", failure.problem().remedy().to_owned()));
         fields.push(("Next attempt", rfc3339(failure.retry_at.as_ref())));
     }
+
     fields.retain(|(_, value)| !value.is_empty());
-    let line = |(label, value): &(&str, String)| format!("{:<16}{value}\n", format!("{label}:"));
-    fields.iter().map(line).collect()
+    fields.iter().map(|(label, value)| format!("{:<16}{value}\n", format!("{label}:"))).collect()
 }

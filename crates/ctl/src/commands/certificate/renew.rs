@@ -32,9 +32,11 @@ impl RenewFlags {
         let id = summary::find(client, name).await?.certificate.id;
         let request = RenewRouteCertificateRequest { certificate: id.clone() };
         call!(client, renew_route_certificate, request)?;
+
         if self.detach {
             return Ok(());
         }
+
         // The leader ends every attempt with a certificate or a failure.
         loop {
             let certificate = summary::find(client, &id).await?.certificate;

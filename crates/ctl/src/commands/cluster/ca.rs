@@ -56,19 +56,24 @@ impl CaFlags {
     /// Prints the root CA certificate, or rotates the CA and waits for completion.
     pub async fn run(self, client: &Client) -> Result<()> {
         self.validate()?;
+
         if !self.rotate {
             return print_root_ca(client).await;
         }
+
         let request = self.build_request().await?;
         if let Some(expiry) = self.cert_expiry {
             update::SpecFlags::from_cert_expiry(expiry).apply_to_cluster(client).await?;
         }
-        let version = get_cluster(client).await?.meta.and_then(|m| m.version);
+
+        let version = get_cluster(client).await?.meta.and_then(|meta| meta.version);
         let request = RotateRootCaRequest { version, ..request };
         call!(client, rotate_root_ca, request)?;
+
         if self.detach {
             return Ok(());
         }
+
         tokio::select! {
             result = wait_for_rotation(client, self.quiet) => result?,
             _ = tokio::signal::ctrl_c() => {
@@ -76,6 +81,7 @@ impl CaFlags {
                 return Err(interrupted());
             }
         }
+
         warn_stale_clients(&get_cluster(client).await?);
         if self.quiet { Ok(()) } else { print_root_ca(client).await }
     }
@@ -89,15 +95,18 @@ impl CaFlags {
             ("detach", self.detach),
             ("quiet", self.quiet),
         ];
+
         if !self.rotate
             && let Some((flag, _)) = flags.iter().find(|(_, is_set)| *is_set)
         {
             bail!("`--{flag}` flag requires the `--rotate` flag to update the CA");
         }
+
         reject_unsupported("--external-ca", !self.external_ca.is_empty())?;
         if let Some(expiry) = self.cert_expiry {
             update::validate_cert_expiry(expiry)?;
         }
+
         match (&self.ca_cert, &self.ca_key) {
             (Some(_), None) => {
                 bail!("the --ca-cert flag requires that a --ca-key flag be provided as well")
@@ -123,8 +132,8 @@ impl CaFlags {
 
 /// Reads a file and fails if it is empty. The path may be a pipe from process substitution (`<(command)`).
 async fn read_pem(flag: &str, path: &str) -> Result<String> {
-    let text = String::from_utf8(input::read(path).await.context(flag.to_owned())?);
-    let text = text.with_context(|| format!("{flag} {path}"))?;
+    let bytes = input::read(path).await.context(flag.to_owned())?;
+    let text = String::from_utf8(bytes).with_context(|| format!("{flag} {path}"))?;
     if text.trim().is_empty() {
         bail!("{flag} {path}: the file is empty");
     }
@@ -140,13 +149,14 @@ async fn print_root_ca(client: &Client) -> Result<()> {
 /// Warns about clients that still trust a replaced root CA. These clients continue to work, but would also accept
 /// certificates forged with the old CA key.
 fn warn_stale_clients(cluster: &Cluster) {
-    let root_digest = cluster.root_ca.as_ref().map_or("", |root_digest| &root_digest.digest);
+    let root_digest = cluster.root_ca.as_ref().map_or("", |root| &root.digest);
     let stale: Vec<&str> = cluster
         .api_clients
         .iter()
-        .filter(|c| c.root_ca_digest != root_digest)
-        .map(|c| c.name.as_str())
+        .filter(|client| client.root_ca_digest != root_digest)
+        .map(|client| client.name.as_str())
         .collect();
+
     if !stale.is_empty() {
         output::diagnostic(format_args!(
             "The following API clients still trust the previous root CA. If its key may be \
@@ -159,26 +169,32 @@ fn warn_stale_clients(cluster: &Cluster) {
 /// Displays progress until all nodes use the new root CA. Fails if the rotation stalls on unavailable nodes.
 async fn wait_for_rotation(client: &Client, quiet: bool) -> Result<()> {
     let mut printer = ProgressPrinter::new(quiet);
-    let (mut last_progress, mut changed_at) = (None, Instant::now());
+    let mut last_progress = None;
+    let mut changed_at = Instant::now();
+
     loop {
         let cluster = get_cluster(client).await?;
         let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
         let root = cluster.root_ca.context("manager response contains no root CA")?;
         let progress = RotationProgress::new(&root, &nodes);
         printer.print(&progress)?;
+
         if progress.is_done() {
             return Ok(());
         }
+
         if last_progress.as_ref() != Some(&progress) {
-            (last_progress, changed_at) = (Some(progress), Instant::now());
-        } else if let Some(unavailable) =
-            progress.format_blocking_nodes().filter(|_| changed_at.elapsed() >= STALL_TIMEOUT)
+            last_progress = Some(progress);
+            changed_at = Instant::now();
+        } else if changed_at.elapsed() >= STALL_TIMEOUT
+            && let Some(unavailable) = progress.format_blocking_nodes()
         {
             bail!(
                 "root rotation is waiting for {unavailable} and continues in the background: it \
                  completes when these nodes recover or are removed with 'swarmctl node rm --force'"
             );
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -32,6 +32,7 @@ impl DoctorFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
         let Diagnosis { report, notes } = diagnose(client, TaskErrors::Include).await?;
+
         match format {
             Some(format) => {
                 let json = to_json(&report).set("Notes", &notes);
@@ -39,9 +40,12 @@ impl DoctorFlags {
             }
             None => {
                 output::line(format_report(&report))?;
-                notes.iter().try_for_each(|note| output::line(format_args!("note: {note}")))?;
+                for note in &notes {
+                    output::line(format_args!("note: {note}"))?;
+                }
             }
         }
+
         if is_healthy(&report) { Ok(()) } else { Err(SilentExit(EXIT_UNHEALTHY).into()) }
     }
 }
@@ -60,7 +64,9 @@ async fn diagnose(client: &Client, task_errors: TaskErrors) -> Result<Diagnosis>
 }
 
 fn format_report(report: &DiagnoseResponse) -> String {
-    let (mut lines, common) = (Vec::new(), common_problems(report));
+    let common = common_problems(report);
+    let mut lines = Vec::new();
+
     for node in &report.nodes {
         let state = match node.problems.len() {
             0 => "healthy".to_owned(),
@@ -71,18 +77,26 @@ fn format_report(report: &DiagnoseResponse) -> String {
         if !node.repairs.is_empty() {
             lines.push(format!("  repaired since startup: {}", format_counts(&node.repairs)));
         }
-        let specific =
-            node.problems.iter().filter(|problem| !common.contains_key(&problem_key(problem)));
-        specific.for_each(|problem| push_problem(&mut lines, problem));
+
+        for problem in &node.problems {
+            if !common.contains_key(&problem_key(problem)) {
+                push_problem(&mut lines, problem);
+            }
+        }
     }
+
     for (problem, hostnames) in common.values() {
         lines.push(format!("{} nodes ({}):", hostnames.len(), hostnames.join(", ")));
         push_problem(&mut lines, problem);
     }
+
     if !report.problems.is_empty() {
         lines.push("cluster:".to_owned());
-        report.problems.iter().for_each(|problem| push_problem(&mut lines, problem));
+        for problem in &report.problems {
+            push_problem(&mut lines, problem);
+        }
     }
+
     lines.extend(report.skipped_checks.iter().map(|check| format!("not checked: {check}")));
     lines.join("\n")
 }
@@ -92,10 +106,12 @@ fn common_problems(report: &DiagnoseResponse) -> BTreeMap<[String; 3], (&Problem
     let mut problems = BTreeMap::new();
     for node in &report.nodes {
         for problem in &node.problems {
-            let entry = problems.entry(problem_key(problem)).or_insert((problem, Vec::new()));
-            entry.1.push(node.hostname.as_str());
+            let (_, hostnames) =
+                problems.entry(problem_key(problem)).or_insert((problem, Vec::new()));
+            hostnames.push(node.hostname.as_str());
         }
     }
+
     problems.retain(|_, (_, hostnames)| hostnames.len() > MAX_REPETITIONS);
     problems
 }
@@ -110,31 +126,30 @@ fn push_problem(lines: &mut Vec<String>, problem: &Problem) {
 }
 
 fn to_json(report: &DiagnoseResponse) -> Record {
-    let problems = |problems: &[Problem]| -> Vec<Record> {
-        let entry = |problem: &Problem| {
-            Record::new()
-                .set("Code", &problem.code)
-                .set("Severity", problem.severity().name())
-                .set("StartedAt", problem.started_at.map(|time| time.to_string()))
-                .set("Subject", problem.subject())
-                .set("Problem", &problem.cause)
-                .set("Remediation", &problem.remedy)
-        };
-        problems.iter().map(entry).collect()
-    };
-    let node = |node: &NodeDiagnosis| {
-        Record::new()
-            .set("ID", &node.node_id)
-            .set("Hostname", &node.hostname)
-            .set("Findings", problems(&node.problems))
-            .set("Checks", &node.checks)
-            .set("Repairs", &node.repairs)
-    };
     Record::new()
         .set("Healthy", is_healthy(report))
-        .set("Nodes", report.nodes.iter().map(node).collect::<Vec<_>>())
-        .set("Findings", problems(&report.problems))
+        .set("Nodes", report.nodes.iter().map(node_record).collect::<Vec<_>>())
+        .set("Findings", report.problems.iter().map(problem_record).collect::<Vec<_>>())
         .set("SkippedChecks", &report.skipped_checks)
+}
+
+fn node_record(node: &NodeDiagnosis) -> Record {
+    Record::new()
+        .set("ID", &node.node_id)
+        .set("Hostname", &node.hostname)
+        .set("Findings", node.problems.iter().map(problem_record).collect::<Vec<_>>())
+        .set("Checks", &node.checks)
+        .set("Repairs", &node.repairs)
+}
+
+fn problem_record(problem: &Problem) -> Record {
+    Record::new()
+        .set("Code", &problem.code)
+        .set("Severity", problem.severity().name())
+        .set("StartedAt", problem.started_at.map(|time| time.to_string()))
+        .set("Subject", problem.subject())
+        .set("Problem", &problem.cause)
+        .set("Remediation", &problem.remedy)
 }
 
 #[cfg(test)]

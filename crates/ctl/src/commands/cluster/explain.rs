@@ -39,29 +39,35 @@ impl ExplainFlags {
         if self.table.is_default_table() {
             output::multiline(&format_heading(&response, SystemTime::now()))?;
         }
-        let current_node = match (&response.service, response.tasks.as_slice()) {
-            (_, [task, rest @ ..]) if rest.iter().all(|t| t.slot_name() == task.slot_name()) => {
-                task.node_id.clone()
-            }
-            _ => String::new(),
-        };
+
+        // The best node comes first. Rank 0 means unranked, and those nodes come last.
         let mut nodes = response.nodes;
         nodes.sort_by(|a, b| {
-            let is_unranked = |node: &NodeFit| node.rank == 0;
-            let order = (is_unranked(a), a.rank).cmp(&(is_unranked(b), b.rank));
-            order.then_with(|| natural_cmp(&a.hostname, &b.hostname))
+            let by_rank = (a.rank == 0, a.rank).cmp(&(b.rank == 0, b.rank));
+            by_rank.then_with(|| natural_cmp(&a.hostname, &b.hostname))
         });
-        let is_global = response.service.as_ref().is_some_and(|s| s.is_global() && !s.is_job());
-        let rows = nodes.iter().map(|node| row(node, &current_node, is_global)).collect();
+
+        let current_node = node_of_single_slot(&response.tasks).unwrap_or_default();
+        let is_global = response
+            .service
+            .as_ref()
+            .is_some_and(|service| service.is_global() && !service.is_job());
+        let rows = nodes.iter().map(|node| row(node, current_node, is_global)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.table.into())
     }
 }
 
+/// Returns the node of the first task, if all tasks belong to the same slot.
+fn node_of_single_slot(tasks: &[Task]) -> Option<&str> {
+    let (first, rest) = tasks.split_first()?;
+    rest.iter().all(|task| task.slot_name() == first.slot_name()).then_some(&first.node_id)
+}
+
 /// Formats the task states, followed by the table heading.
 fn format_heading(response: &ExplainPlacementResponse, now: SystemTime) -> String {
-    let is_running = |task: &&Task| task.state() == TaskState::Running;
     let (running, not_running): (Vec<&Task>, Vec<&Task>) =
-        response.tasks.iter().partition(is_running);
+        response.tasks.iter().partition(|task| task.state() == TaskState::Running);
+
     let mut lines: Vec<String> = Vec::new();
     match (running.as_slice(), not_running.as_slice()) {
         ([task], []) => lines.push(format!("{} is running", task.slot_name())),
@@ -76,18 +82,22 @@ fn format_heading(response: &ExplainPlacementResponse, now: SystemTime) -> Strin
             lines.extend(not_running.iter().map(|task| describe_task(task, now)));
         }
     }
+
     if !response.last_failure.is_empty() {
         lines.push(format!("last failure: {}", response.last_failure));
     }
     if lines.is_empty() {
         lines.push(format!("no tasks: {}", response.no_tasks_reason));
     }
+
     format!("{}\n\nPlacement of a new task by node:\n", lines.join("\n"))
 }
 
 fn describe_task(task: &Task, now: SystemTime) -> String {
-    let (name, state) = (task.slot_name(), state(task.state()));
+    let name = task.slot_name();
+    let state = state(task.state());
     let verb = if task.state() == TaskState::Failed { "has" } else { "is" };
+
     match waiting_reason(task, now).as_str() {
         "" => format!("{name} {verb} {state}"),
         reason => format!("{name} {verb} {state}: {reason}"),
@@ -112,6 +122,7 @@ fn verdict(node: &NodeFit, is_global: bool) -> String {
     if !node.failed_filters.is_empty() {
         return format!("no: {}", node.failed_filters.join("; "));
     }
+
     let penalty = match node.recent_failures {
         0 => String::new(),
         n => format!(": deprioritized after {n} recent task failures with this spec"),

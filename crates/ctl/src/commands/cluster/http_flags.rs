@@ -39,10 +39,13 @@ impl HttpFlags {
     pub fn validate(&self, is_new: bool) -> Result<()> {
         let mut settings = HttpSettings::default();
         self.apply_to_settings(&mut settings);
+
         // The other port of an existing cluster may differ from its default.
         if !is_new {
-            (settings.http_port, settings.https_port) = (0, 0);
+            settings.http_port = 0;
+            settings.https_port = 0;
         }
+
         Ok(swarm_spec::route::canonicalize_settings(&mut settings)?)
     }
 
@@ -64,6 +67,7 @@ impl HttpFlags {
                 *list = values.iter().filter(|value| !value.is_empty()).cloned().collect();
             }
         }
+
         settings.access_log = self.http_access_log.unwrap_or(settings.access_log);
         settings.traefik_labels = self.traefik_labels.unwrap_or(settings.traefik_labels);
     }

@@ -36,9 +36,11 @@ impl InfoFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
         let info = client.info().await?;
+
         let fetch_cluster =
             async { if info.control_available { try_get_cluster(client).await } else { None } };
         let (cluster, engine) = join(fetch_cluster, engine_info(client)).await;
+
         match format {
             None => output::line(format_info(&info, cluster.as_ref(), engine.as_deref()))?,
             Some(format) => {
@@ -63,9 +65,13 @@ async fn engine_info(client: &Client) -> Option<Document<Info>> {
 /// Returns the default address pools with their subnet prefix lengths.
 fn address_pools(cluster: Option<&Cluster>) -> Vec<(String, u32)> {
     let Some(cluster) = cluster else { return Vec::new() };
-    let prefix_len =
-        |pool: &str| if pool.contains(':') { IPV6_PREFIX_LEN } else { cluster.subnet_size };
-    cluster.default_addr_pool.iter().map(|pool| (pool.clone(), prefix_len(pool))).collect()
+
+    let mut pools = Vec::new();
+    for pool in &cluster.default_addr_pool {
+        let prefix_len = if pool.contains(':') { IPV6_PREFIX_LEN } else { cluster.subnet_size };
+        pools.push((pool.clone(), prefix_len));
+    }
+    pools
 }
 
 /// Returns the default user namespace mode of containers.
@@ -88,8 +94,12 @@ fn to_json(
     cluster: Option<&Cluster>,
     engine: Option<Document<Info>>,
 ) -> Record {
-    let pool = |(base, size): &(String, u32)| Record::new().set("Base", base).set("Size", size);
+    let pools: Vec<Record> = address_pools(cluster)
+        .iter()
+        .map(|(base, size)| Record::new().set("Base", base).set("Size", size))
+        .collect();
     let swarm = Record::new().set("LocalNodeState", info.state_name()).set("NodeID", &info.node_id);
+
     Record::new()
         .set("Swarm", swarm)
         .merge(engine.map(Document::into_json).unwrap_or_default())
@@ -103,7 +113,7 @@ fn to_json(
         .set("ControlAvailable", info.control_available)
         .set("NodeAddr", &info.addr)
         .set("Managers", &info.managers)
-        .set("DefaultAddressPools", address_pools(cluster).iter().map(pool).collect::<Vec<_>>())
+        .set("DefaultAddressPools", pools)
         .set("DefaultUserns", cluster.map(default_userns))
         .set("DefaultDockerSocket", cluster.map(default_docker_socket))
         .set("HTTPIngress", cluster.map(|cluster| http_json(&cluster.http_settings())))
@@ -130,9 +140,14 @@ fn http_lines(settings: &HttpSettings) -> Vec<String> {
         ("Access Log", settings.access_log.to_string()),
         ("Traefik Labels", settings.traefik_labels.to_string()),
     ];
-    let fields = fields.iter().filter(|(_, value)| !value.is_empty());
-    let lines = fields.map(|(label, value)| format!("  {label}: {value}"));
-    std::iter::once(" HTTP Ingress:".to_owned()).chain(lines).collect()
+
+    let mut lines = vec![" HTTP Ingress:".to_owned()];
+    for (label, value) in fields {
+        if !value.is_empty() {
+            lines.push(format!("  {label}: {value}"));
+        }
+    }
+    lines
 }
 
 /// Formats host information and the container and image counts.
@@ -157,6 +172,7 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
     if !info.error.is_empty() {
         lines.push(format!(" Error: {}", info.error));
     }
+
     if info.state() != LocalState::Inactive {
         lines.push(format!(" NodeID: {}", info.node_id));
         lines.push(format!(" Is Manager: {}", info.role() == NodeRole::Manager));
@@ -164,24 +180,32 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
         if info.role() == NodeRole::Manager {
             lines.push(format!(" Control Available: {}", info.control_available));
         }
+
         let pools = address_pools(cluster);
         if !pools.is_empty() {
             lines.push(" Default Address Pools:".into());
-            lines
-                .extend(pools.iter().map(|(base, size)| format!("  {base} (subnet size /{size})")));
+            for (base, size) in pools {
+                lines.push(format!("  {base} (subnet size /{size})"));
+            }
         }
+
         if let Some(cluster) = cluster {
             lines.push(format!(" Default User Namespace: {}", default_userns(cluster)));
             lines.push(format!(" Default Docker Socket: {}", default_docker_socket(cluster)));
-            let export = cluster.spec.iter().flat_map(|spec| &spec.log_export);
-            lines.extend(export.map(|export| format!(" Log Export: {}", export.endpoint)));
+            if let Some(export) = cluster.spec.as_ref().and_then(|spec| spec.log_export.as_ref()) {
+                lines.push(format!(" Log Export: {}", export.endpoint));
+            }
             lines.extend(http_lines(&cluster.http_settings()));
         }
+
         lines.push(format!(" Node Address: {}", info.addr));
         lines.push(" Manager Addresses:".into());
         lines.extend(info.managers.iter().map(|manager| format!("  {manager}")));
     }
-    lines.extend(engine.into_iter().flat_map(host_lines));
+
+    if let Some(engine) = engine {
+        lines.extend(host_lines(engine));
+    }
     lines.join("\n")
 }
 

@@ -60,6 +60,7 @@ impl InitFlags {
         self.spec.validate()?;
         self.spec.http.validate(true)?;
         data_path::resolve_port(self.data_path_port)?;
+
         Ok(InitRequest {
             listen_addr: self.listen_addr.clone(),
             advertise_addr: self.advertise_addr.clone(),
@@ -78,6 +79,7 @@ impl InitFlags {
             self.remote.reject_unused()?;
             return self.run_on_daemon(&Client::connect(target).await?).await;
         };
+
         if !target.to_args().is_empty() {
             bail!("--host and --context cannot be combined with the USER@HOST argument");
         }
@@ -88,6 +90,7 @@ impl InitFlags {
     async fn create_cluster(&self, client: &Client) -> Result<(String, bool)> {
         let response = into_local_response(client.node().init(self.build_request()?).await)?;
         wait_until_serving(client).await?;
+
         let autolock_enabled =
             self.spec.has_changes() && self.spec.apply_to_cluster(client).await?;
         Ok((response.node_id, autolock_enabled))
@@ -96,6 +99,7 @@ impl InitFlags {
     /// Creates the cluster and prints instructions for joining it.
     async fn run_on_daemon(&self, client: &Client) -> Result<()> {
         let (node_id, autolock_enabled) = self.create_cluster(client).await?;
+
         output::line(format_args!(
             "Swarm initialized: current node ({node_id}) is now a manager.\n"
         ))?;
@@ -105,6 +109,7 @@ impl InitFlags {
             "To add a manager to this swarm, run 'swarmctl join-token manager' and follow the \
              instructions.",
         )?;
+
         if autolock_enabled {
             output::line("")?;
             unlock_key::print_key(client).await?;

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::NodeAvailability;
 use swarm_rpc::JoinRequest;
@@ -66,10 +66,10 @@ impl JoinFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let token = match (self.token_file, self.token) {
             (Some(file), _) => {
-                let text = String::from_utf8(input::read(&file).await?);
-                text.map_err(|_| anyhow!("invalid token in {file}: expected UTF-8 text"))?
-                    .trim()
-                    .to_owned()
+                let Ok(text) = String::from_utf8(input::read(&file).await?) else {
+                    bail!("invalid token in {file}: expected UTF-8 text");
+                };
+                text.trim().to_owned()
             }
             (None, token) => {
                 let token = token.unwrap_or_default();
@@ -77,6 +77,7 @@ impl JoinFlags {
                 token
             }
         };
+
         let request = JoinRequest {
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr,
@@ -85,6 +86,7 @@ impl JoinFlags {
             token,
             availability: NodeAvailability::from(self.availability).into(),
         };
+
         let mut node = client.node();
         let Ok(result) = timeout(JOIN_TIMEOUT, node.join(request)).await else {
             bail!(
@@ -92,6 +94,7 @@ impl JoinFlags {
                  background: run 'swarmctl info' to check its status"
             );
         };
+
         let role = match into_local_response(result)?.role() {
             swarm_api::NodeRole::Manager => Role::Manager,
             swarm_api::NodeRole::Worker => Role::Worker,
@@ -114,13 +117,16 @@ fn reexec_without_token(token: &str) {
 
 /// Removes `--token` from the arguments. Returns `None` if it is not present.
 fn without_token(mut args: impl Iterator<Item = OsString>) -> Option<Vec<OsString>> {
-    let (mut filtered_args, mut has_token) = (Vec::new(), false);
+    let mut filtered_args = Vec::new();
+    let mut has_token = false;
+
     while let Some(arg) = args.next() {
         if arg == "--" {
             filtered_args.push(arg);
             filtered_args.extend(args);
             break;
         }
+
         if arg == "--token" {
             has_token = true;
             args.next();
@@ -130,6 +136,7 @@ fn without_token(mut args: impl Iterator<Item = OsString>) -> Option<Vec<OsStrin
             filtered_args.push(arg);
         }
     }
+
     has_token.then_some(filtered_args)
 }
 

@@ -4,12 +4,12 @@ mod cloud_init;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_api::time::to_proto;
-use swarm_api::{Cluster, JoinTokens, NodeRole, duration};
+use swarm_api::{Cluster, NodeRole, duration};
 use swarm_ca::JoinToken;
-use swarm_rpc::{CreateJoinTokenRequest, UpdateClusterRequest};
+use swarm_rpc::CreateJoinTokenRequest;
 
 use super::Role;
 use super::edit::{get_cluster, update_cluster};
@@ -47,14 +47,17 @@ impl JoinTokenFlags {
         if self.ttl.is_some() || self.single_use || self.user_data.cloud_init {
             return self.print_temporary(client).await;
         }
+
         let role = self.role.name();
         if self.rotate {
             rotate_token(client, self.role).await?;
         }
+
         if self.quiet {
             let cluster = get_cluster(client).await?;
             return Ok(output::line(join_token(&cluster, self.role)?)?);
         }
+
         if self.rotate {
             output::line(format_args!("Successfully rotated {role} join token.\n"))?;
         }
@@ -67,16 +70,20 @@ impl JoinTokenFlags {
         let install_commands = self.user_data.install_commands()?;
         let ttl = self.ttl.unwrap_or(DEFAULT_TTL);
         let token = create_token(client, self.role, ttl, self.single_use).await?.to_string();
+
         if self.quiet {
             return Ok(output::line(token)?);
         }
-        let (info, ttl) = (client.info().await?, duration::format(ttl));
+
+        let info = client.info().await?;
+        let ttl = duration::format(ttl);
         if self.user_data.cloud_init {
             let mut managers = vec![info.addr.clone()];
             managers.extend(info.managers.into_iter().filter(|addr| *addr != info.addr));
             output::diagnostic(format_args!("The token in this user data expires in {ttl}."));
             return Ok(output::line(cloud_init::user_data(&install_commands, &token, &managers)?)?);
         }
+
         let role = self.role.name();
         output::line(format_args!(
             "To add a {role} to this swarm, run the following command within {ttl}:\n"
@@ -94,6 +101,7 @@ pub async fn create_token(
 ) -> Result<JoinToken> {
     let root = get_cluster(client).await?.root_ca.context("manager response has no root CA")?;
     let token = JoinToken::random(&root.digest);
+
     let request = CreateJoinTokenRequest {
         digest: token.digest(),
         role: NodeRole::from(role).into(),
@@ -113,12 +121,10 @@ pub async fn join_command(client: &Client, role: Role) -> Result<String> {
 
 /// Returns the join token for `role`.
 pub fn join_token(cluster: &Cluster, role: Role) -> Result<&str> {
-    let tokens: &JoinTokens =
-        cluster
-            .root_ca
-            .as_ref()
-            .and_then(|root| root.join_tokens.as_ref())
-            .context("manager response contains no join tokens: the admin role is required")?;
+    let Some(tokens) = cluster.root_ca.as_ref().and_then(|root| root.join_tokens.as_ref()) else {
+        bail!("manager response contains no join tokens: the admin role is required");
+    };
+
     Ok(match role {
         Role::Worker => &tokens.worker,
         Role::Manager => &tokens.manager,
@@ -126,9 +132,9 @@ pub fn join_token(cluster: &Cluster, role: Role) -> Result<&str> {
 }
 
 async fn rotate_token(client: &Client, role: Role) -> Result<Cluster> {
-    let rotate = |request: &mut UpdateClusterRequest| {
+    update_cluster(client, |request| {
         request.rotate_worker_token = role == Role::Worker;
         request.rotate_manager_token = role == Role::Manager;
-    };
-    update_cluster(client, rotate).await
+    })
+    .await
 }

@@ -19,6 +19,7 @@ impl LeaveFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let response =
             into_local_response(client.node().leave(LeaveRequest { force: self.force }).await)?;
+
         if !response.warning.is_empty() {
             output::diagnostic(format_args!("warning: {}", response.warning));
         }

@@ -50,7 +50,10 @@ impl LogFlags {
     pub fn validate(&self) -> Result<()> {
         let mut spec = ClusterSpec::default();
         self.apply(&mut spec);
-        spec.log_export.iter().try_for_each(LogExport::validate)?;
+        if let Some(export) = &spec.log_export {
+            export.validate()?;
+        }
+
         let Some(driver) = &spec.default_log_driver else { return Ok(()) };
         log_driver::check(driver)?;
         // `check` allows missing options, but without them every new task in the cluster would fail.
@@ -69,6 +72,7 @@ impl LogFlags {
                 ca_pem: self.log_export_ca.clone().unwrap_or_default(),
             });
         }
+
         if let Some(name) = &self.default_log_driver {
             let options = BTreeMap::from_iter(self.default_log_opt.clone());
             let driver = LogDriver { name: name.clone(), options };

@@ -35,10 +35,13 @@ fn format_moves(mut response: RebalanceResponse, dry_run: bool) -> String {
         let hint = "tasks with exclusive files or ports are never moved";
         return format!("No move would improve the balance ({hint}).\n");
     }
+
     response.moves.sort_by(|a, b| natural_cmp(&a.name, &b.name));
     let mut lines = vec!["TASK\tFROM\tTO\tREASON".to_owned()];
-    let row = |m: &swarm_rpc::TaskMove| format!("{}\t{}\t{}\t{}", m.name, m.from, m.to, m.reason);
-    lines.extend(response.moves.iter().map(row));
+    for task in &response.moves {
+        lines.push(format!("{}\t{}\t{}\t{}", task.name, task.from, task.to, task.reason));
+    }
+
     let tasks = if count == 1 { "1 task".to_owned() } else { format!("{count} tasks") };
     let summary = if dry_run {
         format!("{tasks} would move. No changes were applied.")

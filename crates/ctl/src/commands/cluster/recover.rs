@@ -62,32 +62,35 @@ pub struct RecoverFlags {
 impl RecoverFlags {
     /// Replaces this process with `swarmd recover`.
     pub fn run(self) -> Result<()> {
-        let mut options = vec![("--advertise-addr", OsString::from(self.advertise_addr))];
-        options.extend(self.state_dir.map(|dir| ("--state-dir", dir.into_os_string())));
-        let optional = [
-            ("--listen-addr", self.listen_addr),
-            ("--data-path-addr", self.data_path_addr),
-            ("--hostname", self.hostname),
-        ];
-        options.extend(optional.into_iter().filter_map(|(flag, v)| Some((flag, v?.into()))));
-        let mut args: Vec<OsString> =
-            options.into_iter().flat_map(|(flag, value)| [flag.into(), value]).collect();
-        args.extend(["recover".into(), "--from".into(), self.from.into_os_string()]);
-        let source_options: [(&str, Option<OsString>); 5] = [
-            ("--key-file", self.key_file.map(Into::into)),
-            ("--password-file", self.password_file.map(Into::into)),
-            ("--snapshot", self.snapshot.map(Into::into)),
-            ("--region", self.region.map(Into::into)),
-            ("--ca-file", self.ca_file.map(Into::into)),
-        ];
-        for (flag, value) in source_options {
-            args.extend(value.into_iter().flat_map(|value| [flag.into(), value]));
+        // Options of the daemon precede the subcommand.
+        let mut args = Vec::new();
+        push_option(&mut args, "--advertise-addr", Some(self.advertise_addr));
+        push_option(&mut args, "--state-dir", self.state_dir);
+        push_option(&mut args, "--listen-addr", self.listen_addr);
+        push_option(&mut args, "--data-path-addr", self.data_path_addr);
+        push_option(&mut args, "--hostname", self.hostname);
+
+        args.push("recover".into());
+        push_option(&mut args, "--from", Some(self.from));
+        push_option(&mut args, "--key-file", self.key_file);
+        push_option(&mut args, "--password-file", self.password_file);
+        push_option(&mut args, "--snapshot", self.snapshot);
+        push_option(&mut args, "--region", self.region);
+        push_option(&mut args, "--ca-file", self.ca_file);
+        if self.dry_run {
+            args.push("--dry-run".into());
         }
-        let switches = [("--dry-run", self.dry_run), ("--yes", self.yes)];
-        args.extend(
-            switches.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.into()),
-        );
+        if self.yes {
+            args.push("--yes".into());
+        }
+
         Err(exec_daemon(&args))
+    }
+}
+
+fn push_option(args: &mut Vec<OsString>, flag: &str, value: Option<impl Into<OsString>>) {
+    if let Some(value) = value {
+        args.extend([flag.into(), value.into()]);
     }
 }
 
@@ -101,17 +104,27 @@ pub fn exec_daemon(arguments: &[OsString]) -> Error {
 /// Runs `swarmd` and returns its stdout. Stdin and stderr are inherited, so it can prompt for a key and report its own errors.
 pub fn daemon_output(arguments: &[OsString]) -> Result<Vec<u8>> {
     let binary = daemon_path();
-    let mut command = Command::new(&binary);
-    let command = command.args(arguments).stdin(Stdio::inherit()).stderr(Stdio::inherit());
-    let output = command.output().with_context(|| format!("failed to run {}", binary.display()))?;
+    let output = Command::new(&binary)
+        .args(arguments)
+        .stdin(Stdio::inherit())
+        .stderr(Stdio::inherit())
+        .output()
+        .with_context(|| format!("failed to run {}", binary.display()))?;
+
     match output.status.code() {
         Some(0) => Ok(output.stdout),
-        code => Err(SilentExit(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)).into()),
+        Some(code) => Err(SilentExit(u8::try_from(code).unwrap_or(1)).into()),
+        None => Err(SilentExit(1).into()),
     }
 }
 
 /// Returns the path of the `swarmd` binary next to this executable, or only its name so that it is looked up in `PATH`.
 fn daemon_path() -> PathBuf {
-    let sibling = std::env::current_exe().map(|exe| exe.with_file_name(DAEMON_BINARY));
-    sibling.ok().filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from(DAEMON_BINARY))
+    if let Ok(exe) = std::env::current_exe() {
+        let sibling = exe.with_file_name(DAEMON_BINARY);
+        if sibling.exists() {
+            return sibling;
+        }
+    }
+    PathBuf::from(DAEMON_BINARY)
 }

@@ -19,17 +19,16 @@ impl SetManagersFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = SetManagersRequest { addrs: self.addrs };
         let managers = into_local_response(client.node().set_managers(request).await)?.managers;
-        let (reachable, failed): (Vec<&ManagerProbeResult>, Vec<&ManagerProbeResult>) =
-            managers.iter().partition(|manager| manager.error.is_empty());
-        for ManagerProbeResult { addr, node_id, .. } in reachable {
-            output::line(format_args!("Found manager {node_id} at {addr}."))?;
+
+        let mut errors = Vec::new();
+        for ManagerProbeResult { addr, node_id, error, .. } in managers {
+            if error.is_empty() {
+                output::line(format_args!("Found manager {node_id} at {addr}."))?;
+            } else {
+                errors.push(format!("no manager at {addr}: {error}"));
+            }
         }
-        if failed.is_empty() {
-            return Ok(());
-        }
-        let describe = |manager: &&ManagerProbeResult| {
-            format!("no manager at {}: {}", manager.addr, manager.error)
-        };
-        Err(anyhow!(failed.iter().map(describe).collect::<Vec<_>>().join("\n")))
+
+        if errors.is_empty() { Ok(()) } else { Err(anyhow!(errors.join("\n"))) }
     }
 }

@@ -47,15 +47,18 @@ impl SupportBundleFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let name = format!("swarm-support-{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
         let path = self.output.unwrap_or_else(|| format!("{name}.tar.gz").into());
+
         if path == Path::new("-") {
             ensure!(!output::stdout_is_terminal(), "cannot write an archive to a terminal");
             let archive = Archive::new(std::io::stdout(), name);
             return collect(client, &self.nodes, archive).await.map(drop);
         }
+
         let file = path.display();
         if path.exists() && !self.force {
             bail!("{file} already exists: choose another name or use --force to overwrite it");
         }
+
         let partial = PartialFile::create(&path)?;
         let counts = collect(client, &self.nodes, Archive::new(partial.file(), name)).await?;
         partial.finish(self.force).with_context(|| format!("failed to write {file}"))?;
@@ -73,51 +76,72 @@ async fn collect(
     let local = Member { id: info.node_id, hostname: info.hostname };
     let mut cluster = fetch(client, None, Section::Cluster).await?;
     let members = select(std::mem::take(&mut cluster.nodes), &local, references)?;
-    let (version, hostname) = (env!("CARGO_PKG_VERSION"), &local.hostname);
+
+    let version = env!("CARGO_PKG_VERSION");
+    let hostname = &local.hostname;
     let mut summary = vec![format!("Collected by swarmctl {version} through {hostname}.")];
     if cluster.files.is_empty() {
         summary.push(warn("the cluster state and other nodes", &"this node is not a manager"));
     }
+
     archive.add_report("cluster", &cluster)?;
-    let requests = members.iter().map(|member| {
-        let node = (member.id != local.id).then_some(member.id.as_str());
-        async move { (member, fetch(client, node, Section::Node).await) }
-    });
-    let nodes = async {
-        let mut reports = stream::iter(requests).buffer_unordered(MAX_CONCURRENCY);
-        let mut collected = 0;
-        while let Some((member, report)) = reports.next().await {
-            let directory = node_directory(member);
-            match report {
-                Ok(report) => {
-                    archive.add_report(&directory, &report)?;
-                    summary.push(format!("{directory}: collected"));
-                    collected += 1;
-                }
-                Err(error) => summary.push(warn(&directory, &format!("{error:#}"))),
-            }
-        }
-        anyhow::Ok(collected)
-    };
+
+    // The diagnosis runs while the nodes are collected, because both wait for slow nodes.
+    let nodes = collect_nodes(client, &members, &local, &mut archive, &mut summary);
+
     let doctor_client = client.with_leader_wait(Some(LEADER_TIMEOUT));
     let diagnosis = timeout(DOCTOR_TIMEOUT, doctor::report_for_bundle(&doctor_client));
     let (collected, diagnosis) = tokio::join!(nodes, diagnosis);
+
     match diagnosis.unwrap_or_else(|_| Err(anyhow!("timed out"))) {
         Ok(report) => archive.add("doctor.txt", &report)?,
         Err(error) => summary.push(warn("doctor.txt", &format!("{error:#}"))),
     }
+
     let counts = format!("{} of {} nodes", collected?, members.len());
     archive.add("summary.txt", &(summary.join("\n") + "\n"))?;
     archive.finish()?;
     Ok(counts)
 }
 
+/// Adds the reports of `members` to the archive, and a line for each to the summary. Returns the
+/// number of nodes that responded.
+async fn collect_nodes(
+    client: &Client,
+    members: &[Member],
+    local: &Member,
+    archive: &mut Archive<impl Write>,
+    summary: &mut Vec<String>,
+) -> Result<usize> {
+    let requests = members.iter().map(|member| {
+        let node = (member.id != local.id).then_some(member.id.as_str());
+        async move { (member, fetch(client, node, Section::Node).await) }
+    });
+    let mut reports = stream::iter(requests).buffer_unordered(MAX_CONCURRENCY);
+
+    let mut collected = 0;
+    while let Some((member, report)) = reports.next().await {
+        let directory = node_directory(member);
+        match report {
+            Ok(report) => {
+                archive.add_report(&directory, &report)?;
+                summary.push(format!("{directory}: collected"));
+                collected += 1;
+            }
+            Err(error) => summary.push(warn(&directory, &format!("{error:#}"))),
+        }
+    }
+    Ok(collected)
+}
+
 /// Requests a report from `node`, or from the connected node.
 async fn fetch(client: &Client, node: Option<&str>, section: Section) -> Result<Report> {
     let engine = Engine::new(client, node);
-    let response = timeout(NODE_TIMEOUT, engine.support_report(section)).await;
-    let report =
-        response.map_err(|_| anyhow!("no response within {} s", NODE_TIMEOUT.as_secs()))??;
+    let Ok(response) = timeout(NODE_TIMEOUT, engine.support_report(section)).await else {
+        bail!("no response within {} s", NODE_TIMEOUT.as_secs());
+    };
+
+    let report = response?;
     archive::validate(&report)?;
     Ok(report)
 }
@@ -134,27 +158,39 @@ fn warn(subject: &str, reason: &impl std::fmt::Display) -> String {
 fn select(members: Vec<Member>, local: &Member, references: &[String]) -> Result<Vec<Member>> {
     let is_manager = !members.is_empty();
     let members = if is_manager { members } else { vec![local.clone()] };
+    if references.is_empty() {
+        return Ok(members);
+    }
+
     let mut selected: Vec<Member> = Vec::new();
     for reference in references {
-        ensure!(!reference.is_empty(), "invalid node: expected a hostname or an ID");
-        let matching = |is_match: &dyn Fn(&Member) -> bool| -> Vec<Member> {
-            members.iter().filter(|member| is_match(member)).cloned().collect()
-        };
-        // A worker chooses its hostname, so IDs take precedence. Nodes that share a hostname are all selected.
-        let mut found = matching(&|member| member.id == *reference);
+        let found = find_members(&members, reference)?;
         if found.is_empty() {
-            found = matching(&|member| member.hostname == *reference);
+            ensure!(is_manager, "cannot collect from {reference}: this node is not a manager");
+            bail!("node {reference} not found");
         }
-        if found.is_empty() {
-            found = matching(&|member| member.id.starts_with(reference.as_str()));
-            ensure!(found.len() <= 1, "node {reference:?} is ambiguous: use a longer ID");
+
+        for member in found {
+            if !selected.contains(member) {
+                selected.push(member.clone());
+            }
         }
-        match found.is_empty() {
-            true if is_manager => bail!("node {reference} not found"),
-            true => bail!("cannot collect from {reference}: this node is not a manager"),
-            false => found.retain(|member| !selected.contains(member)),
-        }
-        selected.extend(found);
     }
-    Ok(if references.is_empty() { members } else { selected })
+    Ok(selected)
+}
+
+/// Returns the nodes that one reference names. Nodes that share a hostname are all returned.
+fn find_members<'a>(members: &'a [Member], reference: &str) -> Result<Vec<&'a Member>> {
+    ensure!(!reference.is_empty(), "invalid node: expected a hostname or an ID");
+
+    // A worker chooses its hostname and could take another node's ID, so IDs take precedence.
+    let mut found: Vec<_> = members.iter().filter(|member| member.id == reference).collect();
+    if found.is_empty() {
+        found = members.iter().filter(|member| member.hostname == reference).collect();
+    }
+    if found.is_empty() {
+        found = members.iter().filter(|member| member.id.starts_with(reference)).collect();
+        ensure!(found.len() <= 1, "node {reference:?} is ambiguous: use a longer ID");
+    }
+    Ok(found)
 }

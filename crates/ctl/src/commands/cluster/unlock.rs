@@ -20,6 +20,7 @@ impl UnlockFlags {
             LocalState::Locked => {}
             _ => bail!("swarm is not locked"),
         }
+
         let key = terminal::prompt_password("Enter unlock key: ")?;
         into_local_response(client.node().unlock(UnlockRequest { key }).await).map(drop)
     }

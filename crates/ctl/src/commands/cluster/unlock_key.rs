@@ -27,6 +27,7 @@ impl UnlockKeyFlags {
                 output::line("Successfully rotated manager unlock key.\n")?;
             }
         }
+
         if self.quiet {
             Ok(output::line(fetch_key(client).await?)?)
         } else {

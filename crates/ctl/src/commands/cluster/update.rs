@@ -9,7 +9,6 @@ use swarm_api::{
     AutoSnapshots, ClusterSpec, DockerSocket, PlacementStrategy, Userns, docker_socket, duration,
     userns,
 };
-use swarm_rpc::UpdateClusterRequest;
 
 use super::edit::update_cluster;
 use super::http_flags::HttpFlags;
@@ -126,15 +125,20 @@ impl SpecFlags {
     pub fn validate(&self) -> Result<()> {
         reject_unsupported("--max-snapshots", self.max_snapshots.is_some())?;
         reject_unsupported("--external-ca", !self.external_ca.is_empty())?;
+
         if self.default_userns == Some(Userns::Default) {
             bail!("invalid --default-userns \"default\": expected host, private or auto");
         }
         if self.default_docker_socket == Some(DockerSocket::Default) {
             bail!("invalid --default-docker-socket \"default\": expected full, read-only or off");
         }
+
         self.logs.validate()?;
         self.http.validate(false)?;
-        self.cert_expiry.map_or(Ok(()), validate_cert_expiry)
+        if let Some(expiry) = self.cert_expiry {
+            validate_cert_expiry(expiry)?;
+        }
+        Ok(())
     }
 
     /// Returns options that change only the certificate validity period.
@@ -166,6 +170,7 @@ impl SpecFlags {
     fn apply_to_spec(&self, spec: &mut ClusterSpec) {
         self.logs.apply(spec);
         self.http.apply(spec);
+
         if let Some(limit) = self.task_history_limit {
             spec.task_history_limit = limit;
         }
@@ -208,6 +213,7 @@ impl SpecFlags {
         if let Some(access) = self.default_docker_socket {
             spec.set_default_docker_socket(access);
         }
+
         if self.auto_snapshot_interval.is_none() && self.auto_snapshot_keep.is_none() {
             return;
         }
@@ -226,13 +232,13 @@ impl SpecFlags {
     /// Updates the cluster spec. Returns whether the update enabled autolock.
     pub async fn apply_to_cluster(&self, client: &Client) -> Result<bool> {
         let mut autolock_enabled = false;
-        let edit = |request: &mut UpdateClusterRequest| {
+        update_cluster(client, |request| {
             let spec = request.spec.get_or_insert_default();
             let was_enabled = spec.autolock;
             self.apply_to_spec(spec);
             autolock_enabled = spec.autolock && !was_enabled;
-        };
-        update_cluster(client, edit).await?;
+        })
+        .await?;
         Ok(autolock_enabled)
     }
 }
@@ -268,11 +274,13 @@ impl UpdateFlags {
                 "no changes specified: at least one flag is required (see 'swarmctl update --help')"
             );
         }
+
         let autolock_enabled =
             self.spec.has_changes() && self.spec.apply_to_cluster(client).await?;
         if self.rotate_data_keys {
             update_cluster(client, |request| request.rotate_data_key = true).await?;
         }
+
         output::line("Swarm updated.")?;
         if autolock_enabled { unlock_key::print_key(client).await } else { Ok(()) }
     }

@@ -22,11 +22,12 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints the configs.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let find = async |name: &str| {
+        let (configs, errors) = batch::find_all(&self.configs, async |name| {
             let request = GetConfigRequest { config: name.to_owned() };
             Ok(call!(client, get_config, request)?.config.unwrap_or_default())
-        };
-        let (configs, errors) = batch::find_all(&self.configs, find).await;
+        })
+        .await;
+
         self.pretty.print(&configs, errors, swarm_docker_types::config::config, format_config)
     }
 }

@@ -17,7 +17,10 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the configs.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = |name: &str| RemoveConfigRequest { config: name.to_owned() };
-        batch::apply(&self.configs, async |name| call!(client, remove_config, request(name))).await
+        batch::apply(&self.configs, async |name| {
+            let request = RemoveConfigRequest { config: name.to_owned() };
+            call!(client, remove_config, request)
+        })
+        .await
     }
 }

@@ -7,6 +7,7 @@ use clap::Args;
 use swarm_client::engine::PendingWait;
 use swarm_spec::detach_keys::DetachKeys;
 
+use super::bool_param;
 use super::resolve::{NodeFlag, ResolvedContainer};
 use super::signals::SignalHandlers;
 use super::streams::{RemoteTty, StreamEnd, StreamOptions};
@@ -40,10 +41,11 @@ impl AttachFlags {
         if !container.is_running() {
             bail!("container {} is not running: start it first", container.name());
         }
+
         let session = AttachSession {
             detach_keys: self.detach_keys,
             attach_stdin: !self.no_stdin && container.inspect.config.open_stdin,
-            signals: self.sig_proxy.then(SignalHandlers::install).transpose()?,
+            signals: if self.sig_proxy { Some(SignalHandlers::install()?) } else { None },
             exit_waiter: container.engine.wait_container(&container.id, "not-running").await?,
         };
         session.attach(&container, async { Ok(()) }).await
@@ -69,7 +71,8 @@ impl AttachSession {
         container: &ResolvedContainer,
         start_container: impl Future<Output = Result<()>>,
     ) -> Result<()> {
-        let signals = self.signals.filter(|_| !container.has_tty());
+        // With a TTY, keys such as Ctrl-C reach the container as input.
+        let signals = if container.has_tty() { None } else { self.signals };
         let streams = StreamOptions {
             attach_stdin: self.attach_stdin,
             tty: container.has_tty(),
@@ -77,16 +80,18 @@ impl AttachSession {
             proxy_signals: signals.is_some(),
         };
         streams.validate()?;
-        let stdin_param = if self.attach_stdin { "1" } else { "0" };
+
+        // Attach before the container starts, so that no output is missed.
         let query = [
             ("stream", "1"),
-            ("stdin", stdin_param),
+            ("stdin", bool_param(self.attach_stdin)),
             ("stdout", "1"),
             ("stderr", "1"),
             ("detachKeys", self.detach_keys.as_str()),
         ];
         let connection =
             container.engine.upgrade(container.api_path("attach", &query), &()).await?;
+
         start_container.await?;
         let signal_proxy =
             signals.map(|signals| signals.forward_to(&container.engine, &container.id));
@@ -97,10 +102,12 @@ impl AttachSession {
                 None => pending().await,
             }
         };
+
         let outcome = tokio::select! {
             outcome = streams.relay(connection, terminal) => outcome?,
             error = aborted => return Err(error),
         };
+
         if outcome == StreamEnd::Detached {
             return Ok(());
         }

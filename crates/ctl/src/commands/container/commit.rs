@@ -39,6 +39,7 @@ impl CommitFlags {
     /// Creates the image on the container's node and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find_container(client, &self.container).await?;
+
         let mut query = vec![
             ("container", container.id.as_str()),
             ("repo", &self.image),
@@ -47,6 +48,7 @@ impl CommitFlags {
             ("pause", if self.no_pause { "0" } else { "1" }),
         ];
         query.extend(self.change.iter().map(|change| ("changes", change.as_str())));
+
         let image: IdResponse = container.engine.post(api_path(&["commit"], &query), &()).await?;
         Ok(output::line(image.id)?)
     }

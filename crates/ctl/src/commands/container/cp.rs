@@ -62,39 +62,51 @@ pub struct CpFlags {
 impl CpFlags {
     /// Copies the files. Produces no output on success.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let open_container_fs = async |name: &str| {
-            let container = self.node.find_container(client, name).await?;
-            Ok::<_, anyhow::Error>(ContainerFs { container, keep_owners: self.archive })
-        };
         match (Location::parse(&self.source), Location::parse(&self.dest)) {
-            (Location::Local(path), Location::Container(name, dir)) => {
-                let path = if self.follow_link { resolve_symlink(path)? } else { path.into() };
-                open_container_fs(name)
-                    .await?
-                    .copy_from_local(&path, base_name(&self.source), dir)
-                    .await
+            (Location::Local(source), Location::Container(name, dest)) => {
+                let source =
+                    if self.follow_link { resolve_symlink(source)? } else { source.into() };
+                let container = self.open(client, name).await?;
+                container.copy_from_local(&source, base_name(&self.source), dest).await
             }
-            (Location::Container(name, path), Location::Local(dir)) => {
-                let container = open_container_fs(name).await?;
-                let source = container.resolve_source(path, self.follow_link).await?;
-                container.copy_to_local(&source, path, dir).await
+            (Location::Container(name, source_arg), Location::Local(dest)) => {
+                let container = self.open(client, name).await?;
+                let source = container.resolve_source(source_arg, self.follow_link).await?;
+                container.copy_to_local(&source, source_arg, dest).await
+            }
+            (Location::Container(from, source_arg), Location::Container(to, dest)) => {
+                let from = self.open(client, from).await?;
+                let to = self.open(client, to).await?;
+                self.copy_between(&from, source_arg, &to, dest).await
             }
             (Location::Local(_), Location::Local(_)) => {
                 bail!("must specify at least one container path, such as web.1:/etc/hosts")
             }
-            (Location::Container(from, source_arg), Location::Container(to, dir)) => {
-                let (from, to) = (open_container_fs(from).await?, open_container_fs(to).await?);
-                let path = from.resolve_source(source_arg, self.follow_link).await?;
-                let target = CopyTarget::resolve(source_arg, dir, to.is_dir(dir).await?)?;
-                if from.container.id == to.container.id && target.is_within(&path) {
-                    bail!("cannot copy {} into itself", self.source);
-                }
-                let CopyTarget { dir, name } = target;
-                let archive =
-                    from.download_archive(&path, &name).await?.into_body().into_data_stream();
-                to.upload_archive(&dir, stream_body(archive.map_err(io::Error::other))).await
-            }
         }
+    }
+
+    async fn open(&self, client: &Client, name: &str) -> Result<ContainerFs> {
+        let container = self.node.find_container(client, name).await?;
+        Ok(ContainerFs { container, keep_owners: self.archive })
+    }
+
+    /// Streams an archive from one container to another, without storing it locally.
+    async fn copy_between(
+        &self,
+        from: &ContainerFs,
+        source_arg: &str,
+        to: &ContainerFs,
+        dest: &str,
+    ) -> Result<()> {
+        let source = from.resolve_source(source_arg, self.follow_link).await?;
+        let target = CopyTarget::resolve(source_arg, dest, to.is_dir(dest).await?)?;
+        if from.container.id == to.container.id && target.is_within(&source) {
+            bail!("cannot copy {} into itself", self.source);
+        }
+
+        let response = from.download_archive(&source, &target.name).await?;
+        let archive = response.into_body().into_data_stream().map_err(io::Error::other);
+        to.upload_archive(&target.dir, stream_body(archive)).await
     }
 }
 
@@ -117,21 +129,25 @@ impl ContainerFs {
     /// Copies a local path into the container. The copy is named `source_name` if `dest` is an existing directory.
     async fn copy_from_local(&self, path: &str, source_name: String, dest: &str) -> Result<()> {
         if path == STDIO_PATH {
-            let (writer, body) = upload_channel();
-            let read_task = tokio::task::spawn_blocking(move || {
-                io::copy(&mut io::stdin().lock(), &mut { writer })
-            });
+            let (mut writer, body) = upload_channel();
+            let read_task =
+                tokio::task::spawn_blocking(move || io::copy(&mut io::stdin().lock(), &mut writer));
             self.upload_archive(dest, body).await?;
             return read_task.await?.map(drop).context("failed to read archive");
         }
+
         fs::symlink_metadata(path).with_context(|| path.to_owned())?;
+
+        // `DIR/.` selects the contents of the directory, but its base name is `DIR`.
         let name_source = if path.ends_with("/.") || path == "." { path } else { &source_name };
         let CopyTarget { dir, name } =
             CopyTarget::resolve(name_source, dest, self.is_dir(dest).await?)?;
+
         let (writer, body) = upload_channel();
         let source = path.to_owned();
         let pack_task =
             tokio::task::spawn_blocking(move || archive::pack(Path::new(&source), &name, writer));
+
         // Check the upload result first: if the node aborts the upload, packing also fails, but with a less useful error.
         self.upload_archive(&dir, body).await?;
         pack_task.await?.with_context(|| path.to_owned())
@@ -144,21 +160,20 @@ impl ContainerFs {
     /// the destination.
     async fn copy_to_local(&self, path: &str, source_arg: &str, dest: &str) -> Result<()> {
         if dest == STDIO_PATH {
-            let mut archive = self
-                .download_archive(path, &base_name(source_arg))
-                .await?
-                .into_body()
-                .into_data_stream();
+            let response = self.download_archive(path, &base_name(source_arg)).await?;
+            let mut archive = response.into_body().into_data_stream();
             while let Some(chunk) = archive.next().await {
                 output::write_bytes(&chunk.context("lost connection to the container")?)?;
             }
             return Ok(());
         }
+
         let is_dir = fs::metadata(dest).ok().map(|metadata| metadata.is_dir());
         let target = CopyTarget::resolve(source_arg, dest, is_dir)?;
         if !Path::new(&target.dir).is_dir() {
             bail!("no such directory: {}", target.dir);
         }
+
         let mut archive =
             self.download_archive(path, &target.name).await?.into_body().into_data_stream();
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
@@ -166,13 +181,15 @@ impl ContainerFs {
         let unpack_task = tokio::task::spawn_blocking(move || {
             archive::unpack(ChannelReader::new(receiver), &target, keep_owners)
         });
+
         while let Some(chunk) = archive.next().await {
-            let chunk = chunk.context("lost connection to the container");
-            if sender.send(chunk?).await.is_err() {
+            let chunk = chunk.context("lost connection to the container")?;
+            if sender.send(chunk).await.is_err() {
                 // Unpacking failed; the error is returned below.
                 break;
             }
         }
+
         drop(sender);
         unpack_task.await?
     }
@@ -180,14 +197,18 @@ impl ContainerFs {
     /// Returns the source path, resolving symlinks if `follow` is set.
     async fn resolve_source(&self, path: &str, follow: bool) -> Result<String> {
         let mut path = path.to_owned();
+        if !follow {
+            return Ok(path);
+        }
+
         for _ in 0..MAX_SYMLINKS {
-            let stat = if follow { self.stat(&path).await? } else { None };
-            let Some(link) = stat.map(|stat| stat.link_target).filter(|link| !link.is_empty())
-            else {
+            let Some(stat) = self.stat(&path).await? else { return Ok(path) };
+            if stat.link_target.is_empty() {
                 return Ok(path);
-            };
+            }
+
             let dir = Path::new(&path).parent().unwrap_or(Path::new("/"));
-            path = dir.join(link).to_string_lossy().into_owned();
+            path = dir.join(stat.link_target).to_string_lossy().into_owned();
         }
         bail!("{}:{path}: too many levels of symbolic links", self.container.name())
     }
@@ -208,6 +229,7 @@ impl ContainerFs {
             }
             Err(error) => return Err(error.into()),
         };
+
         let header = response
             .headers()
             .get(STAT_HEADER)
@@ -229,7 +251,7 @@ impl ContainerFs {
 
     /// Extracts an archive into a container directory.
     async fn upload_archive(&self, dir: &str, archive: Body) -> Result<()> {
-        let copy_uid_gid = if self.keep_owners { "1" } else { "0" };
+        let copy_uid_gid = super::bool_param(self.keep_owners);
         let path =
             self.container.api_path("archive", &[("path", dir), ("copyUIDGID", copy_uid_gid)]);
         let request = Request::put(path).header(CONTENT_TYPE, "application/x-tar").body(archive)?;

@@ -115,23 +115,17 @@ impl CreateFlags {
         if image_name.starts_with('-') {
             bail!("unknown flag: {image_name} (see 'swarmctl run --help')");
         }
+
         let request = self.to_request(will_attach)?;
         let query = [("name", self.name.as_str()), ("platform", self.platform.as_str())];
         let query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+
         if self.pull == PullPolicy::Always {
             self.pull(&engine, image_name).await?;
         }
         let response = match engine.create_container(&query, &request).await {
             Err(error) if self.pull == PullPolicy::Missing && error.is_not_found() => {
-                // As for services, try other nodes first: a locally built image exists only on the node that built it.
-                let is_copied = self.platform.is_empty()
-                    && match image::find_image_source(client, image_name).await {
-                        Some(source) => {
-                            image::copy_image(&source, &engine, image_name, true).await?
-                        }
-                        None => false,
-                    };
-                if !is_copied {
+                if !self.copy_from_other_node(client, &engine, image_name).await? {
                     output::diagnostic(format_args!("{error}; pulling from registry"));
                     self.pull(&engine, image_name).await?;
                 }
@@ -139,10 +133,27 @@ impl CreateFlags {
             }
             response => response?,
         };
+
         for warning in response.warnings {
             output::diagnostic(format_args!("WARNING: {warning}"));
         }
         Ok(response.id)
+    }
+
+    /// Copies the image from a node that has it, and returns whether it did. As for services, this
+    /// precedes a pull, because a locally built image exists only on the node that built it.
+    async fn copy_from_other_node(
+        &self,
+        client: &Client,
+        engine: &Engine,
+        image: &str,
+    ) -> Result<bool> {
+        if !self.platform.is_empty() {
+            return Ok(false);
+        }
+        let Some(source) = image::find_image_source(client, image).await else { return Ok(false) };
+
+        Ok(image::copy_image(&source, engine, image, true).await?)
     }
 
     async fn pull(&self, engine: &Engine, image: &str) -> Result<()> {
@@ -159,6 +170,7 @@ impl CreateFlags {
         request.config.cmd = non_empty(command.to_vec());
         request.host_config.auto_remove = self.rm;
         request.host_config.restart_policy = parse_restart_policy(&self.restart)?;
+
         self.process.apply(will_attach, &mut request)?;
         self.network.apply(&mut request)?;
         self.storage.apply(&mut request.host_config)?;
@@ -171,9 +183,9 @@ impl CreateFlags {
 /// Parses a restart policy such as `on-failure:3` into its Docker API form. Fails if the retry count is not an integer.
 pub fn parse_restart_policy(text: &str) -> Result<RestartPolicy> {
     let (name, max_retries) = text.split_once(':').unwrap_or((text, "0"));
-    let max_retries: u32 = max_retries.parse().ok().with_context(|| {
-        format!("invalid restart policy \"{text}\": maximum retry count must be an integer")
-    })?;
+    let Ok(max_retries) = max_retries.parse::<u32>() else {
+        bail!("invalid restart policy \"{text}\": maximum retry count must be an integer");
+    };
     Ok(RestartPolicy { name: name.to_owned(), maximum_retry_count: max_retries })
 }
 

@@ -62,14 +62,17 @@ impl ExecFlags {
             proxy_signals: false,
         };
         streams.validate()?;
+
         let container = self.node.find_container(client, &self.container).await?;
         if !container.is_running() {
             bail!("container {} is not running", container.name());
         }
+
         let id = &container.engine.create_exec(&container.id, &self.to_request()?).await?;
         if self.detach {
             return Ok(container.engine.start_exec_detached(id).await?);
         }
+
         let connection =
             container.engine.start_exec(id, self.tty).await.map_err(report_start_failure)?;
         let terminal = RemoteTty::for_exec(&container.engine, id);
@@ -85,6 +88,7 @@ impl ExecFlags {
             env.extend(read_env_file(file)?);
         }
         env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
+
         Ok(CreateRequest {
             cmd: self.command.clone(),
             env,

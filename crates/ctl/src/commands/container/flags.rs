@@ -15,10 +15,10 @@ use anyhow::{Result, bail};
 fn parse_pairs(flag: &str, values: &[String]) -> Result<BTreeMap<String, String>> {
     let mut map = BTreeMap::new();
     for value in values {
-        let Some((key, value)) = value.split_once('=').filter(|(key, _)| !key.is_empty()) else {
-            bail!("invalid {flag} \"{value}\": expected KEY=VALUE");
+        match value.split_once('=') {
+            Some((key, value)) if !key.is_empty() => map.insert(key.to_owned(), value.to_owned()),
+            _ => bail!("invalid {flag} \"{value}\": expected KEY=VALUE"),
         };
-        map.insert(key.to_owned(), value.to_owned());
     }
     Ok(map)
 }

@@ -22,10 +22,11 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints detailed information on the containers.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let find = async |name: &str| {
+        let (containers, errors) = batch::find_all(&self.containers, async |name| {
             Ok(self.node.find_container(client, name).await?.inspect.into_json())
-        };
-        let (containers, errors) = batch::find_all(&self.containers, find).await;
+        })
+        .await;
+
         print(&containers, errors, &self.format)
     }
 }

@@ -32,15 +32,19 @@ impl ContainersFlags {
     ) -> Result<()> {
         let node = &self.node;
         let calls = self.containers.iter().map(|name| async move {
-            let request = async {
-                let container = node.find_container(client, name).await?;
-                anyhow::Ok(
-                    container.engine.container_action(&container.id, action, parameters).await?,
-                )
+            let result = match node.find_container(client, name).await {
+                Ok(container) => container
+                    .engine
+                    .container_action(&container.id, action, parameters)
+                    .await
+                    .map_err(anyhow::Error::from),
+                Err(error) => Err(error),
             };
-            (name, request.await)
+            (name, result)
         });
-        let (mut results, mut errors) = (stream::iter(calls).buffered(MAX_CONCURRENCY), Vec::new());
+        let mut results = stream::iter(calls).buffered(MAX_CONCURRENCY);
+
+        let mut errors = Vec::new();
         while let Some((name, result)) = results.next().await {
             match result {
                 Ok(()) => output::line(name)?,

@@ -10,6 +10,7 @@ use hyper::{Method, StatusCode};
 use swarm_api::NodeRole;
 use tokio_util::io::StreamReader;
 
+use super::bool_param;
 use super::resolve::{NodeFlag, ResolvedContainer};
 use super::streams::{copy_multiplexed, copy_raw};
 use crate::client::Client;
@@ -34,21 +35,28 @@ pub struct ContainerLogsFlags {
 impl ContainerLogsFlags {
     /// Prints the logs of the named container, falling back to a service or task.
     pub async fn run(mut self, client: &Client) -> Result<()> {
-        let common = &self.common;
-        let container = match self.node.find_container(client, &common.reference).await {
-            Ok(container) if self.uses_engine(client, &container).await? => container,
-            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Err(error),
-            // The reference is a task or a service.
-            _ if self.until.is_some() => bail!("--until is not supported for services and tasks"),
-            result => {
-                let task =
-                    result.ok().and_then(|container| container.task_id(&self.common.reference));
-                self.common.reference = task.unwrap_or(self.common.reference);
-                return self.common.run(client).await;
+        let task_id = match self.node.find_container(client, &self.common.reference).await {
+            Ok(container) if self.uses_engine(client, &container).await? => {
+                return self.print_from_engine(&container).await;
             }
+            Ok(container) => container.task_id(&self.common.reference),
+            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Err(error),
+            // The reference may still name a service, such as one with several tasks.
+            Err(_) => None,
         };
+
+        if self.until.is_some() {
+            bail!("--until is not supported for services and tasks");
+        }
+        if let Some(task_id) = task_id {
+            self.common.reference = task_id;
+        }
+        self.common.run(client).await
+    }
+
+    async fn print_from_engine(&self, container: &ResolvedContainer) -> Result<()> {
+        let common = &self.common;
         let now = SystemTime::now();
-        let bool_param = |flag: bool| if flag { "1" } else { "0" };
         let since = to_docker_timestamp(common.read.since.as_deref(), now)?;
         let until = to_docker_timestamp(self.until.as_deref(), now)?;
         let query = [
@@ -61,13 +69,15 @@ impl ContainerLogsFlags {
             ("since", &since),
             ("until", &until),
         ];
+
         let response =
             container.engine.request(Method::GET, container.api_path("logs", &query)).await?;
         let body = response.into_body().into_data_stream().map_err(std::io::Error::other);
         let mut reader = StreamReader::new(body);
-        match container.has_tty() {
-            true => copy_raw(&mut reader).await?,
-            false => copy_multiplexed(&mut reader).await?,
+        if container.has_tty() {
+            copy_raw(&mut reader).await?;
+        } else {
+            copy_multiplexed(&mut reader).await?;
         }
         Ok(())
     }

@@ -13,11 +13,13 @@ use swarm_docker_types::display::container_ports;
 use swarm_docker_types::time::{human_duration, rfc3339};
 use swarm_spec::filter::{BOOL_VALUES, Filter, FilterSet};
 
+use super::bool_param;
 use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::client::fan_out::query_all_nodes;
 use crate::input::filter::FilterKeys;
 use crate::input::labels;
+use crate::output::ellipsize;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
@@ -132,24 +134,32 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = self.resolve_filters(client).await?.to_string();
         let limit = self.limit().map(|max| max.to_string()).unwrap_or_default();
-        let bool_param = |flag| if flag { "1" } else { "0" };
-        let (all, size) = (bool_param(self.all), bool_param(self.size));
-        let query = [("all", all), ("size", size), ("limit", &limit), ("filters", &filters)];
+        let query = [
+            ("all", bool_param(self.all)),
+            ("size", bool_param(self.size)),
+            ("limit", &limit),
+            ("filters", &filters),
+        ];
+
         let responses = if self.nodes {
             query_all_nodes(client, async |engine| engine.list_containers(&query).await).await?
         } else {
             let name = self.node.node.clone().unwrap_or_default();
             vec![(name, self.node.engine(client).list_containers(&query).await?)]
         };
+
         let mut entries: Vec<(&ContainerSummary, &String)> = responses
             .iter()
             .flat_map(|(host, containers)| containers.iter().map(move |entry| (entry, host)))
             .collect();
-        if let Some(max) = self.limit().filter(|_| self.nodes) {
+        if self.nodes
+            && let Some(max) = self.limit()
+        {
             // Each node applied the limit separately, so apply it again to the merged list.
             entries.sort_by_key(|(container, _)| Reverse(container.created));
             entries.truncate(max);
         }
+
         let rows = entries
             .into_iter()
             .map(|(container, host)| container_row(container, host, self.no_trunc))
@@ -174,8 +184,10 @@ impl LsFlags {
     async fn resolve_filters(&self, client: &Client) -> Result<Value> {
         let mut filters = FilterSet::from(self.filter.as_slice()).to_json();
         for key in ["before", "since"] {
-            let references = filters.get_mut(key).and_then(Value::as_array_mut);
-            for reference in references.into_iter().flatten() {
+            let Some(references) = filters.get_mut(key).and_then(Value::as_array_mut) else {
+                continue;
+            };
+            for reference in references {
                 let name = reference.as_str().unwrap_or_default();
                 let container = self.node.find_container(client, name).await?;
                 *reference = container.inspect.created.as_str().into();
@@ -187,19 +199,15 @@ impl LsFlags {
 
 /// Converts an entry of the API's container list to a table row. `no_trunc` disables truncation of IDs and commands.
 pub fn container_row(container: &ContainerSummary, host: &str, no_trunc: bool) -> Record {
-    let truncate = |text: &str, max: usize| -> String {
-        match text.char_indices().nth(max - 1) {
-            Some((end, _)) if text.chars().count() > max => format!("{}…", &text[..end]),
-            _ => text.to_owned(),
-        }
-    };
     let ContainerSummary { id, image, command, created, .. } = container;
-    let command = if no_trunc { command.clone() } else { truncate(command, MAX_COMMAND_LEN) };
+    let command = if no_trunc { command.clone() } else { ellipsize(command, MAX_COMMAND_LEN) };
     let networks: Vec<&str> =
         container.network_settings.networks.keys().map(String::as_str).collect();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let age = now.saturating_sub(Duration::from_secs(*created));
-    let [size, total_size] = [container.size_rw, container.size_root_fs].map(format_decimal);
+    let size = format_decimal(container.size_rw);
+    let total_size = format_decimal(container.size_root_fs);
+
     Record::new()
         .set("ID", if no_trunc { id.as_str() } else { swarm_api::id::short(id) })
         .set("Image", if no_trunc { image.as_str() } else { without_digest(image) })
@@ -225,7 +233,9 @@ fn without_digest(image: &str) -> &str {
 
 /// Formats mounts as a list of volume names and bind source paths.
 fn format_mounts(mounts: &[MountPoint]) -> String {
-    let names = mounts.iter().map(|m| if m.name.is_empty() { &*m.source } else { &*m.name });
+    let names = mounts
+        .iter()
+        .map(|mount| if mount.name.is_empty() { &*mount.source } else { &*mount.name });
     names.collect::<Vec<_>>().join(",")
 }
 

@@ -28,6 +28,7 @@ impl PortFlags {
             .port
             .as_ref()
             .map(|port| if port.contains('/') { port.clone() } else { format!("{port}/tcp") });
+
         let mut count = 0;
         for (target, bindings) in &container.inspect.network_settings.ports {
             if requested.as_ref().is_some_and(|requested| requested != target) {
@@ -41,6 +42,7 @@ impl PortFlags {
                 count += 1;
             }
         }
+
         match requested {
             Some(requested) if count == 0 => {
                 bail!("no public port '{requested}' published for {}", container.name())

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use swarm_api::{Service, Task, TaskState};
+use swarm_api::{Service, TaskState};
 use swarm_rpc::ListTasksRequest;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -52,11 +52,11 @@ struct PortMapping {
 }
 
 impl PortMapping {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self> {
         let (local, remote) = text.split_once(':').unwrap_or((text, text));
         match (local.parse::<u16>(), remote.parse::<u16>()) {
             (Ok(local), Ok(remote @ 1..)) => Ok(Self { local, remote }),
-            _ => Err("expected a port such as 80 or a mapping such as 8080:80".into()),
+            _ => bail!("expected a port such as 80 or a mapping such as 8080:80"),
         }
     }
 }
@@ -67,18 +67,23 @@ impl PortForwardFlags {
         let target = ForwardTarget { client: client.clone(), node: self.node, name: self.target };
         let container = Mutex::new(Arc::new(target.find_container().await?));
         let forwarder = Forwarder { target, container };
+
         let mut listeners = Vec::new();
         for mapping in &self.ports {
             let bind_addr = SocketAddr::new(self.address, mapping.local);
-            let listener = TcpListener::bind(bind_addr).await;
-            let listener = listener.with_context(|| format!("failed to listen on {bind_addr}"))?;
-            let (address, name) = (listener.local_addr()?, &forwarder.target.name);
+            let listener = TcpListener::bind(bind_addr)
+                .await
+                .with_context(|| format!("failed to listen on {bind_addr}"))?;
+
+            let address = listener.local_addr()?;
+            let name = &forwarder.target.name;
             output::line(format_args!(
                 "Forwarding {address} to port {} of {name}",
                 mapping.remote
             ))?;
             listeners.push((listener, mapping.remote));
         }
+
         join_all(listeners.iter().map(|(listener, port)| forwarder.serve(listener, *port))).await;
         Ok(())
     }
@@ -99,6 +104,7 @@ impl ForwardTarget {
             Ok(container) => anyhow!("container {} is not running", container.name()),
             Err(error) => error,
         };
+
         if self.node.node.is_some() {
             return Err(error);
         }
@@ -113,8 +119,12 @@ impl ForwardTarget {
         let request =
             ListTasksRequest { service_ids: vec![service.id], ..ListTasksRequest::default() };
         let tasks = call!(&self.client, list_tasks, request)?.tasks;
-        let is_running = |task: &&Task| task.should_run() && task.state() == TaskState::Running;
-        match tasks.iter().filter(is_running).min_by_key(|task| (task.slot, task.node_id.clone())) {
+
+        let first_running = tasks
+            .iter()
+            .filter(|task| task.should_run() && task.state() == TaskState::Running)
+            .min_by_key(|task| (task.slot, &task.node_id));
+        match first_running {
             Some(task) => self.node.find_container(&self.client, &task.id).await,
             None => bail!(
                 "service {name} has no running tasks: see 'swarmctl service ps {name}'",
@@ -170,6 +180,7 @@ impl Forwarder {
             Ok(connection) => return Ok(connection),
             Err(error) => error,
         };
+
         let replacement = Arc::new(self.target.find_container().await?);
         if replacement.id == current.id {
             return Err(error);
@@ -190,10 +201,10 @@ mod tests {
 
     #[test]
     fn parses_port_mappings() {
-        let ports = |local, remote| Ok(PortMapping { local, remote });
-        assert_eq!(PortMapping::parse("80"), ports(80, 80));
-        assert_eq!(PortMapping::parse("8080:80"), ports(8080, 80));
-        assert_eq!(PortMapping::parse("0:80"), ports(0, 80));
+        let ports = |local, remote| PortMapping { local, remote };
+        assert_eq!(PortMapping::parse("80").unwrap(), ports(80, 80));
+        assert_eq!(PortMapping::parse("8080:80").unwrap(), ports(8080, 80));
+        assert_eq!(PortMapping::parse("0:80").unwrap(), ports(0, 80));
         for invalid in ["", "0", "80:", ":80", "80:0", "1:2:3", "http", "70000"] {
             assert!(PortMapping::parse(invalid).is_err(), "{invalid}");
         }

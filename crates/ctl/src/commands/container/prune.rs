@@ -30,9 +30,13 @@ impl PruneFlags {
         if !self.force && !input::confirm(PRUNE_WARNING).await? {
             return Ok(());
         }
+
         let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
         let report = self.node.engine(client).prune_containers(&filters).await?;
-        report.containers_deleted.iter().flatten().try_for_each(output::line)?;
+
+        for id in report.containers_deleted.iter().flatten() {
+            output::line(id)?;
+        }
         let reclaimed = report.space_reclaimed;
         Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
     }

@@ -58,8 +58,11 @@ impl ResolvedContainer {
     pub fn task_id(&self, reference: &str) -> Option<String> {
         // Task containers are named `SERVICE.SLOT_OR_NODE.TASK_ID`.
         let service = self.name().rsplitn(3, '.').last();
-        let task = self.inspect.config.labels.get(TASK_LABEL);
-        task.filter(|_| service != Some(reference)).cloned()
+        if service == Some(reference) {
+            return None;
+        }
+
+        self.inspect.config.labels.get(TASK_LABEL).cloned()
     }
 
     /// Returns whether the container belongs to a service task.
@@ -116,44 +119,47 @@ async fn search_cluster(
         }
         Err(status) => status,
     };
-    let daemon: &swarm_client::Client = client;
-    if status.code() != Code::NotFound {
-        return match daemon.classify_error(status.clone()).await {
-            // A node outside a cluster has no other nodes to search.
-            CallError::NotManager(info) if info.state() == LocalState::Inactive => {
-                Err(EngineError::not_found(not_found.to_string()).into())
-            }
-            CallError::NotManager(_) => match find_local_task(client, reference).await? {
-                Some(id) => inspect_container(Engine::new(client, None), &id).await,
-                None => {
-                    let cause = client.status_to_error(status).await;
-                    Err(EngineError::not_found(format!("{not_found} on this node, and {cause}"))
-                        .into())
-                }
-            },
-            _ => Err(client.status_to_error(status).await),
-        };
+
+    if status.code() == Code::NotFound {
+        return search_all_nodes(client, reference).await;
     }
-    search_all_nodes(client, reference).await
+
+    let CallError::NotManager(info) = client.classify_error(status.clone()).await else {
+        return Err(client.status_to_error(status).await);
+    };
+    // A node outside a cluster has no other nodes to search.
+    if info.state() == LocalState::Inactive {
+        return Err(EngineError::not_found(not_found.to_string()).into());
+    }
+
+    // A worker cannot search the cluster, but it may run the task itself.
+    if let Some(id) = find_local_task(client, reference).await? {
+        return inspect_container(Engine::new(client, None), &id).await;
+    }
+    let cause = client.status_to_error(status).await;
+    Err(EngineError::not_found(format!("{not_found} on this node, and {cause}")).into())
 }
 
 /// Returns the ID of the running local container for a task name (`web.1`) or task ID.
 async fn find_local_task(client: &Client, reference: &str) -> Result<Option<String>> {
     let query = [("filters", r#"{"is-task":["true"]}"#)];
     let containers = Engine::new(client, None).list_containers(&query).await?;
-    let is_match = |container: &ContainerSummary| {
-        let rest = container.name().strip_prefix(reference);
-        rest.is_some_and(|rest| rest.starts_with('.') && rest.len() > 1)
-            || container.labels.get(TASK_LABEL).is_some_and(|id| id == reference)
-    };
-    let mut matches = containers.into_iter().filter(is_match);
-    match (matches.next(), matches.next()) {
-        (Some(container), None) => Ok(Some(container.id)),
-        (Some(_), Some(_)) => {
-            bail!("multiple tasks of {reference} are running on this node: specify a task")
-        }
-        (None, _) => Ok(None),
+
+    let mut matches =
+        containers.into_iter().filter(|container| is_task_named(container, reference));
+    let first = matches.next();
+    if matches.next().is_some() {
+        bail!("multiple tasks of {reference} are running on this node: specify a task");
     }
+    Ok(first.map(|container| container.id))
+}
+
+/// Returns whether `reference` is the container's task ID, or its name up to one of the dots.
+fn is_task_named(container: &ContainerSummary, reference: &str) -> bool {
+    let rest = container.name().strip_prefix(reference);
+    let is_name_prefix = rest.is_some_and(|rest| rest.starts_with('.') && rest.len() > 1);
+
+    is_name_prefix || container.labels.get(TASK_LABEL).is_some_and(|id| id == reference)
 }
 
 /// Looks up a standalone container on all nodes.
@@ -163,9 +169,11 @@ async fn search_all_nodes(client: &Client, reference: &str) -> Result<ResolvedCo
         let lookup = inspect_container(Engine::new(client, Some(&node.id)), reference);
         (node.hostname(), timeout(LOOKUP_TIMEOUT, lookup).await)
     });
-    let down = nodes.iter().filter(|node| !node.is_ready()).map(|node| node.hostname());
-    let (mut matches, mut unreachable) = (Vec::new(), down.collect::<Vec<_>>());
     let mut results = stream::iter(lookups).buffer_unordered(MAX_CONCURRENCY);
+
+    let mut matches = Vec::new();
+    let mut unreachable: Vec<_> =
+        nodes.iter().filter(|node| !node.is_ready()).map(|node| node.hostname()).collect();
     while let Some((host, result)) = results.next().await {
         match result {
             Ok(Ok(container)) => matches.push((host, container)),
@@ -173,6 +181,7 @@ async fn search_all_nodes(client: &Client, reference: &str) -> Result<ResolvedCo
             _ => unreachable.push(host),
         }
     }
+
     unreachable.sort_unstable();
     match matches.len() {
         1 => Ok(matches.remove(0).1),

@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use hyper::StatusCode;
 
+use super::bool_param;
 use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::error::{has_status, join_errors};
@@ -27,20 +28,20 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the containers.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let bool_param = |flag: bool| if flag { "1" } else { "0" };
-        let query = [("force", bool_param(self.force)), ("v", bool_param(self.volumes))];
         let mut errors = Vec::new();
         for name in &self.containers {
-            let remove = async {
-                let container = self.node.find_container(client, name).await?;
-                anyhow::Ok(container.engine.remove_container(&container.id, &query).await?)
-            };
-            match remove.await {
+            match self.remove(client, name).await {
                 Ok(()) => output::line(name)?,
                 Err(error) if self.force && has_status(&error, StatusCode::NOT_FOUND) => {}
                 Err(error) => errors.push(error),
             }
         }
         join_errors(errors)
+    }
+
+    async fn remove(&self, client: &Client, name: &str) -> Result<()> {
+        let container = self.node.find_container(client, name).await?;
+        let query = [("force", bool_param(self.force)), ("v", bool_param(self.volumes))];
+        Ok(container.engine.remove_container(&container.id, &query).await?)
     }
 }

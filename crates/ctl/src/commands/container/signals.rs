@@ -33,17 +33,25 @@ pub struct SignalHandlers(Vec<(&'static str, Signal)>);
 impl SignalHandlers {
     /// Installs the handlers, so that a signal cannot terminate `swarmctl` before it is forwarded.
     pub fn install() -> Result<Self> {
-        let handlers = FORWARDED_SIGNALS.iter().map(|(name, kind)| Ok((*name, signal(kind())?)));
-        handlers.collect::<Result<_>>().map(Self)
+        let mut handlers = Vec::new();
+        for (name, kind) in FORWARDED_SIGNALS {
+            handlers.push((*name, signal(kind())?));
+        }
+        Ok(Self(handlers))
     }
 
     /// Forwards signals to a container until the returned proxy is dropped.
     pub fn forward_to(self, engine: &Engine, container: &str) -> SignalProxy {
-        let (mut tasks, abort) = (JoinSet::new(), CancellationToken::new());
+        let mut tasks = JoinSet::new();
+        let abort = CancellationToken::new();
         let interrupts = Arc::new(AtomicUsize::new(0));
+
         for (name, mut handler) in self.0 {
-            let (engine, interrupts, abort) = (engine.clone(), interrupts.clone(), abort.clone());
+            let engine = engine.clone();
+            let interrupts = interrupts.clone();
+            let abort = abort.clone();
             let id = container.to_owned();
+
             tasks.spawn(async move {
                 while handler.recv().await.is_some() {
                     if TERMINATION_SIGNALS.contains(&name)
@@ -56,6 +64,7 @@ impl SignalHandlers {
                 }
             });
         }
+
         SignalProxy { _tasks: tasks, abort }
     }
 }

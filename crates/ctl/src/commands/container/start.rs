@@ -34,6 +34,7 @@ impl StartFlags {
             let targets = ContainersFlags { node: self.node, containers: self.containers };
             return targets.run(client, "start", &[]).await;
         }
+
         let [name] = &self.containers[..] else {
             bail!("cannot start and attach to multiple containers");
         };
@@ -41,6 +42,7 @@ impl StartFlags {
         if container.is_running() {
             bail!("container {} is already running: use 'swarmctl attach'", container.name());
         }
+
         let session = AttachSession {
             detach_keys: self.detach_keys,
             attach_stdin: self.interactive && container.inspect.config.open_stdin,

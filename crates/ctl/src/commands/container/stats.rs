@@ -62,21 +62,21 @@ impl StatsFlags {
         if !self.no_stream && self.list.table.output.is_some() {
             bail!("--output requires --no-stream");
         }
+
         let prefix =
             if !self.no_stream && output::stdout_is_terminal() { CLEAR_SCREEN } else { "" };
         let mut previous = self.collect_samples(client).await?;
         loop {
             sleep(SAMPLE_INTERVAL).await;
             let current = self.collect_samples(client).await?;
-            let row = |(id, sample): (&String, &Stats)| {
+
+            let mut rows = Vec::new();
+            for (id, sample) in &current {
                 let baseline = previous.get(id).map(|stats| stats.cpu_stats.clone());
-                self.row(id, sample, &baseline.unwrap_or_default())
-            };
-            let listing = Listing {
-                columns: COLUMNS,
-                rows: current.iter().map(row).collect(),
-                quiet_field: "ID",
-            };
+                rows.push(self.row(id, sample, &baseline.unwrap_or_default()));
+            }
+            let listing = Listing { columns: COLUMNS, rows, quiet_field: "ID" };
+
             output::write_bytes(format!("{prefix}{}", listing.render(&self.list)?).as_bytes())?;
             if self.no_stream {
                 return Ok(());
@@ -89,7 +89,7 @@ impl StatsFlags {
         let mut targets = Vec::new();
         if self.containers.is_empty() {
             let engine = self.node.engine(client);
-            let all = if self.all { "1" } else { "0" };
+            let all = super::bool_param(self.all);
             let containers = engine.list_containers(&[("all", all)]).await?;
             targets.extend(containers.into_iter().map(|container| (engine.clone(), container.id)));
         }
@@ -97,6 +97,7 @@ impl StatsFlags {
             let container = self.node.find_container(client, name).await?;
             targets.push((container.engine, container.id));
         }
+
         let requests = targets.into_iter().map(|(engine, id)| async move {
             // Skip containers that have been removed since they were listed.
             let sample = engine.container_stats(&id).await.ok()?;
@@ -108,16 +109,22 @@ impl StatsFlags {
 
     fn row(&self, id: &str, current: &Stats, baseline: &CpuStats) -> Record {
         let name = current.name.trim_start_matches('/');
+
+        // The inactive page cache does not count as used. Its key depends on the cgroup version.
         let memory = &current.memory_stats;
-        let cache = ["inactive_file", "total_inactive_file"].map(|key| memory.stats.get(key));
-        let cache = cache.into_iter().flatten().copied().max().unwrap_or(0);
-        let (used, limit) = (memory.usage.saturating_sub(cache), memory.limit);
+        let cache = ["inactive_file", "total_inactive_file"]
+            .iter()
+            .filter_map(|key| memory.stats.get(*key).copied())
+            .max()
+            .unwrap_or(0);
+        let used = memory.usage.saturating_sub(cache);
+        let limit = memory.limit;
+
         let received = current.networks.values().map(|network| network.rx_bytes).sum();
         let sent = current.networks.values().map(|network| network.tx_bytes).sum();
-        let format_io_bytes = |op: &str| {
-            let entries = current.blkio_stats.io_service_bytes_recursive.iter().flatten();
-            format_decimal(entries.filter(|entry| entry.op == op).map(|entry| entry.value).sum())
-        };
+        let read = block_io_bytes(current, "read");
+        let written = block_io_bytes(current, "write");
+
         Record::new()
             .set("ID", if self.no_trunc { id } else { swarm_api::id::short(id) })
             .set("Container", id)
@@ -126,9 +133,15 @@ impl StatsFlags {
             .set("MemUsage", format!("{} / {}", format_binary(used), format_binary(limit)))
             .set("MemPerc", format!("{:.2}%", percent(used, limit)))
             .set("NetIO", format!("{} / {}", format_decimal(received), format_decimal(sent)))
-            .set("BlockIO", format!("{} / {}", format_io_bytes("read"), format_io_bytes("write")))
+            .set("BlockIO", format!("{} / {}", format_decimal(read), format_decimal(written)))
             .set("PIDs", current.pids_stats.current)
     }
+}
+
+/// Returns the total of one operation, `read` or `write`, over all devices.
+fn block_io_bytes(stats: &Stats, op: &str) -> u64 {
+    let entries = stats.blkio_stats.io_service_bytes_recursive.iter().flatten();
+    entries.filter(|entry| entry.op == op).map(|entry| entry.value).sum()
 }
 
 fn percent(part: u64, total: u64) -> f64 {

@@ -64,15 +64,17 @@ impl StreamOptions {
         terminal: RemoteTty,
     ) -> Result<StreamEnd> {
         let is_raw = self.attach_stdin && self.tty;
-        let _raw_mode = is_raw.then(RawMode::enable).transpose()?;
+        let _raw_mode = if is_raw { Some(RawMode::enable()?) } else { None };
         let _resize_task =
             self.tty.then(|| AbortOnDropHandle::new(tokio::spawn(terminal.sync_size())));
+
         let (mut reader, writer) = split(connection);
         let detached = CancellationToken::new();
         let keys = is_raw.then_some(self.detach_keys);
         let input_task =
             tokio::spawn(send_input(writer, self.attach_stdin, keys, detached.clone()));
         let _input_task = AbortOnDropHandle::new(input_task);
+
         let mut sigterm = signal(SignalKind::terminate())?;
         let output = async {
             if self.tty { copy_raw(&mut reader).await } else { copy_multiplexed(&mut reader).await }
@@ -81,6 +83,7 @@ impl StreamOptions {
             result = output => result?,
             _ = sigterm.recv(), if !self.proxy_signals => return Err(terminated_by_signal()),
         }
+
         if !detached.is_cancelled() {
             return Ok(StreamEnd::Closed);
         }
@@ -96,17 +99,21 @@ async fn copy_up_to(
     writer: &mut (impl AsyncWrite + Unpin),
     count: u64,
 ) -> std::io::Result<u64> {
-    let (mut buffer, mut remaining) = (vec![0; BUFFER_SIZE], count);
+    let mut buffer = vec![0; BUFFER_SIZE];
+    let mut remaining = count;
+
     while remaining > 0 {
         let limit = usize::try_from(remaining).unwrap_or(BUFFER_SIZE).min(BUFFER_SIZE);
         let bytes_read = reader.read(&mut buffer[..limit]).await?;
         if bytes_read == 0 {
             break;
         }
+
         writer.write_all(&buffer[..bytes_read]).await?;
         writer.flush().await?;
         remaining -= bytes_read as u64;
     }
+
     Ok(count - remaining)
 }
 
@@ -117,12 +124,17 @@ pub async fn copy_raw(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<
 
 /// Demultiplexes frames to stdout and stderr until EOF.
 pub async fn copy_multiplexed(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
-    let (mut out, mut err) = (stdout(), stderr());
+    let mut out = stdout();
+    let mut err = stderr();
     let mut header = [0; HEADER_LEN];
+
+    // The first byte is read separately, because EOF is only valid between frames.
     while reader.read(&mut header[..1]).await? > 0 {
         reader.read_exact(&mut header[1..]).await?;
-        let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]).into();
-        let copied = if header[0] == STDERR_STREAM_ID {
+        let [stream_id, _, _, _, length @ ..] = header;
+        let length = u32::from_be_bytes(length).into();
+
+        let copied = if stream_id == STDERR_STREAM_ID {
             copy_up_to(reader, &mut err, length).await?
         } else {
             copy_up_to(reader, &mut out, length).await?
@@ -142,16 +154,22 @@ async fn send_input(
     mut keys: Option<DetachKeys>,
     detached: CancellationToken,
 ) {
-    let (mut stdin, mut buffer) = (stdin(), vec![0; BUFFER_SIZE]);
+    let mut stdin = stdin();
+    let mut buffer = vec![0; BUFFER_SIZE];
+
     while attach_stdin && let Ok(count @ 1..) = stdin.read(&mut buffer).await {
         let input = &buffer[..count];
-        if keys.as_mut().is_some_and(|keys| keys.filter(input).is_none()) {
+        // `filter` returns `None` when the input completes the key sequence.
+        if let Some(keys) = &mut keys
+            && keys.filter(input).is_none()
+        {
             detached.cancel();
         }
         if writer.write_all(input).await.is_err() || writer.flush().await.is_err() {
             return;
         }
     }
+
     // Half-close the connection, so that output continues after stdin EOF.
     let _ = writer.shutdown().await;
 }

@@ -31,14 +31,16 @@ impl TopFlags {
             }
             return dashboard::run(client).await;
         };
+
         let container = self.node.find_container(client, container).await?;
         let options = self.options.join(" ");
         let list = container.engine.container_processes(&container.id, &options).await?;
-        let format_row = |cells: &Vec<String>| {
-            cells.iter().map(|cell| escape_single_line(cell)).collect::<Vec<_>>().join("\t")
-        };
-        let lines: Vec<String> =
-            std::iter::once(&list.titles).chain(&list.processes).map(format_row).collect();
+
+        let mut lines = Vec::new();
+        for row in std::iter::once(&list.titles).chain(&list.processes) {
+            let cells: Vec<_> = row.iter().map(|cell| escape_single_line(cell)).collect();
+            lines.push(cells.join("\t"));
+        }
         Ok(output::write_bytes(align(&lines).as_bytes())?)
     }
 }

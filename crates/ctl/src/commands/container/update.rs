@@ -31,6 +31,7 @@ impl UpdateFlags {
         if self.restart.is_none() && self.limits == ResourceFlags::default() {
             bail!("you must provide one or more flags when using this command");
         }
+
         let restart_policy = self.restart.as_deref().map(parse_restart_policy).transpose()?;
         let changes = UpdateRequest { resources: self.limits.to_resources(), restart_policy };
         batch::apply(&self.containers, async |name| self.update(client, name, &changes).await).await

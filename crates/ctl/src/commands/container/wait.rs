@@ -20,11 +20,11 @@ pub struct WaitFlags {
 impl WaitFlags {
     /// Waits for each container to exit and prints its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let wait = async |name: &str| {
+        batch::print_each(&self.containers, async |name| {
             let container = self.node.find_container(client, name).await?;
             exit_code(container.engine.wait_container(&container.id, "not-running").await?).await
-        };
-        batch::print_each(&self.containers, wait).await
+        })
+        .await
     }
 }
 

@@ -33,6 +33,7 @@ impl CreateFlags {
             hosts,
             tls_files,
         })?;
+
         output::line(&name)?;
         output::diagnostic(format_args!("Successfully created context \"{name}\""));
         Ok(())
@@ -41,31 +42,38 @@ impl CreateFlags {
 
 /// Parses the `--docker` value into the daemon endpoints and the TLS credentials.
 fn parse_endpoint(text: &str) -> Result<(Vec<String>, Option<TlsFiles>)> {
-    let (mut hosts, mut files) = (Vec::new(), [const { None }; 3]);
-    let read_file = |path: &str| {
-        input::read_text(path).map(Some).with_context(|| format!("failed to read {path}"))
-    };
+    let mut hosts = Vec::new();
+    let mut ca = None;
+    let mut certificate = None;
+    let mut key = None;
+
     for pair in text.split(',') {
         match pair.split_once('=') {
             Some(("host", host)) => hosts.push(host.parse::<Endpoint>()?.to_string()),
-            Some(("ca", path)) => files[0] = read_file(path)?,
-            Some(("cert", path)) => files[1] = read_file(path)?,
-            Some(("key", path)) => files[2] = read_file(path)?,
+            Some(("ca", path)) => ca = Some(read_file(path)?),
+            Some(("cert", path)) => certificate = Some(read_file(path)?),
+            Some(("key", path)) => key = Some(read_file(path)?),
             _ => bail!("invalid endpoint option \"{pair}\": expected host, ca, cert or key"),
         }
     }
+
     if hosts.is_empty() {
         bail!("endpoint requires a host: specify host=tcp://HOST or host=ssh://HOST");
     }
-    let files = match files {
-        [Some(ca), Some(certificate), Some(key)] => Some(TlsFiles { ca, certificate, key }),
-        [None, None, None] => None,
+
+    let files = match (ca, certificate, key) {
+        (Some(ca), Some(certificate), Some(key)) => Some(TlsFiles { ca, certificate, key }),
+        (None, None, None) => None,
         _ => bail!("ca, cert and key must be specified together"),
     };
     if files.is_none() && hosts.iter().any(|host| host.starts_with("tcp:")) {
         bail!("tcp:// requires client certificates: specify ca, cert and key");
     }
     Ok((hosts, files))
+}
+
+fn read_file(path: &str) -> Result<String> {
+    input::read_text(path).with_context(|| format!("failed to read {path}"))
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ impl ExportFlags {
     pub fn run(self) -> Result<()> {
         let data = ContextStore::open()?.get(&self.name)?.to_archive()?;
         let file = self.file.unwrap_or_else(|| format!("{}.dockercontext", self.name).into());
+
         if file == Path::new("-") {
             if std::io::stdout().is_terminal() {
                 bail!(
@@ -34,6 +35,7 @@ impl ExportFlags {
             }
             return Ok(output::write_bytes(&data)?);
         }
+
         write_private_file(&file, &data)?;
         output::diagnostic(format_args!("Written file \"{}\"", file.display()));
         Ok(())

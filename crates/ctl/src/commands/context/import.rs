@@ -26,6 +26,7 @@ impl ImportFlags {
         if context.hosts.is_empty() {
             bail!("{} contains no endpoints", self.file);
         }
+
         ContextStore::open()?.add(&context)?;
         output::line(&self.name)?;
         output::diagnostic(format_args!("Successfully imported context \"{}\"", self.name));

@@ -22,7 +22,9 @@ impl InspectFlags {
     pub fn run(self) -> Result<()> {
         let store = ContextStore::open()?;
         let names = if self.names.is_empty() { vec![store.effective_name()?] } else { self.names };
-        let (mut objects, mut errors) = (Vec::new(), Vec::new());
+
+        let mut objects = Vec::new();
+        let mut errors = Vec::new();
         for name in names {
             match store.get(&name) {
                 Ok(context) => {
@@ -36,6 +38,7 @@ impl InspectFlags {
                 Err(error) => errors.push(error.into()),
             }
         }
+
         inspect::print(&objects, errors, &self.format)
     }
 }

@@ -26,6 +26,7 @@ impl LsFlags {
         let mut entries = store.list()?;
         entries.push(store.get(DEFAULT_CONTEXT)?);
         entries.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+
         let rows = entries.iter().map(|context| row(context, &current)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
     }

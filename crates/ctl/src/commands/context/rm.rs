@@ -20,7 +20,8 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the contexts.
     pub fn run(self) -> Result<()> {
-        let (store, mut errors) = (ContextStore::open()?, Vec::new());
+        let store = ContextStore::open()?;
+        let mut errors = Vec::new();
         for name in self.names {
             match remove(&store, &name, self.force) {
                 Ok(()) => output::line(name)?,

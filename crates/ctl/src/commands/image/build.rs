@@ -95,18 +95,23 @@ impl BuildFlags {
                 bail!("--push requires an image name: specify one with --tag");
             }
         }
-        let extra_tags = push_refs.iter().filter(|reference| !self.tag.contains(reference));
-        let extra_tags: Vec<String> = extra_tags.cloned().collect();
+
+        // A name without a registry host is pushed under another name, which the image also needs.
+        let extra_tags: Vec<String> =
+            push_refs.iter().filter(|reference| !self.tag.contains(reference)).cloned().collect();
         self.tag.extend(extra_tags);
-        let is_stdin = |path: &Path| path == Path::new(STDIN_PATH);
-        if is_stdin(&self.context_dir) || self.file.as_deref().is_some_and(is_stdin) {
+
+        let stdin = Path::new(STDIN_PATH);
+        if self.context_dir == stdin || self.file.as_deref() == Some(stdin) {
             self.stdin_dockerfile = Some(read_stdin_dockerfile().await?);
         }
+
         let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
         let id = self.build(client, progress).await?;
         if self.push {
             self.push_and_sign(client, &push_refs, progress).await?;
         }
+
         if self.quiet {
             output::line(&id)?;
         }
@@ -123,10 +128,12 @@ impl BuildFlags {
         references: &[String],
         progress: ProgressOutput,
     ) -> Result<()> {
-        let signer = match self.no_sign {
-            true => AutoSigner::disabled(client),
-            false => AutoSigner::new(client).await.map_err(|error| client.convert_error(error))?,
+        let signer = if self.no_sign {
+            AutoSigner::disabled(client)
+        } else {
+            AutoSigner::new(client).await.map_err(|error| client.convert_error(error))?
         };
+
         for name in references {
             let digest = push(&self.node.engine(client), name, progress).await?;
             signer.sign(&Terminal::new(progress), name, &digest).await.map_err(from_image_error)?;
@@ -192,11 +199,12 @@ fn parse_pairs(
     args: &[String],
     default: impl Fn(&str) -> Option<String>,
 ) -> BTreeMap<String, Option<String>> {
-    let pair = |text: &String| match text.split_once('=') {
-        Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-        None => (text.clone(), default(text)),
-    };
-    args.iter().map(pair).collect()
+    args.iter()
+        .map(|text| match text.split_once('=') {
+            Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+            None => (text.clone(), default(text)),
+        })
+        .collect()
 }
 
 #[cfg(test)]

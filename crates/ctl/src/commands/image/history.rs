@@ -12,6 +12,7 @@ use swarm_docker_types::time::rfc3339;
 
 use super::NodeFlag;
 use crate::client::Client;
+use crate::output::ellipsize;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
@@ -50,24 +51,20 @@ impl HistoryFlags {
 }
 
 fn row(step: &HistoryEntry, no_trunc: bool, now: SystemTime) -> Record {
-    let command = step.created_by.as_str();
-    let truncated_command = match command.char_indices().nth(MAX_COMMAND_LEN - 1) {
-        Some((end, _)) if command.chars().count() > MAX_COMMAND_LEN => {
-            format!("{}…", &command[..end])
-        }
-        _ => command.to_owned(),
-    };
-    let id = step.id.as_str();
-    let seconds = Some(step.created).filter(|seconds| *seconds > 0);
-    let created = seconds.map(|seconds| Timestamp { seconds, nanos: 0 });
+    let mut id = step.id.as_str();
+    let mut command = step.created_by.clone();
+    if !no_trunc {
+        id = swarm_api::id::short(id.trim_start_matches("sha256:"));
+        command = ellipsize(&command, MAX_COMMAND_LEN);
+    }
+
+    let created = (step.created > 0).then_some(Timestamp { seconds: step.created, nanos: 0 });
+
     Record::new()
-        .set(
-            "ID",
-            if no_trunc { id } else { swarm_api::id::short(id.trim_start_matches("sha256:")) },
-        )
+        .set("ID", id)
         .set("CreatedSince", created.as_ref().map_or("N/A".into(), |at| format_ago(Some(at), now)))
         .set("CreatedAt", rfc3339(created.as_ref()))
-        .set("CreatedBy", if no_trunc { command } else { &truncated_command })
+        .set("CreatedBy", command)
         .set("Size", format_decimal(step.size))
         .set("Comment", &step.comment)
 }

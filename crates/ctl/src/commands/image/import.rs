@@ -41,8 +41,11 @@ impl ImportFlags {
         if !self.reference.is_empty() {
             ImageRef::parse(&self.reference)?;
         }
-        let is_url = |text: &&str| text.starts_with("http://") || text.starts_with("https://");
-        let url = self.file.to_str().filter(is_url);
+
+        let url = self
+            .file
+            .to_str()
+            .filter(|text| text.starts_with("http://") || text.starts_with("https://"));
         let mut query = vec![
             ("fromSrc", url.unwrap_or("-")),
             ("repo", self.reference.as_str()),
@@ -51,14 +54,17 @@ impl ImportFlags {
         ];
         query.extend(self.change.iter().map(|change| ("changes", change.as_str())));
         let path = api_path(&["images", "create"], &query);
+
         if url.is_some() {
             let response = self.node.engine(client).request(Method::POST, path).await?;
             return display_progress(response, ProgressOutput::Stdout).await.map(drop);
         }
+
         let request = Request::post(path).header(CONTENT_TYPE, "application/x-tar");
         let (body, read_result) =
             upload_body((self.file.as_os_str() != "-").then_some(&self.file))?;
         let response = self.node.engine(client).send(request.body(body)?).await;
+
         // Report a read error first, because it also causes the request to fail.
         if let Ok(result) = read_result.await {
             result.context("failed to read archive")?;

@@ -23,8 +23,10 @@ impl InspectFlags {
     /// Prints detailed information on the images.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
-        let find = async |name: &str| Ok(engine.inspect_image(name).await?.into_json());
-        let (images, errors) = batch::find_all(&self.images, find).await;
+        let (images, errors) = batch::find_all(&self.images, async |name| {
+            Ok(engine.inspect_image(name).await?.into_json())
+        })
+        .await;
         print(&images, errors, &self.format)
     }
 }

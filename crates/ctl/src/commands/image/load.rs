@@ -53,8 +53,10 @@ async fn load_platform(
     let query = [("quiet", quiet), ("platform", platform)];
     let request = Request::post(api_path(&["images", "load"], &query))
         .header(CONTENT_TYPE, "application/x-tar");
+
     let (body, read_result) = upload_body(file)?;
     let response = engine.send(request.body(body)?).await;
+
     // Report a read error first, because it also causes the request to fail.
     if let Ok(result) = read_result.await {
         result.context("failed to read archive")?;

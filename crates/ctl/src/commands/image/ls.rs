@@ -78,20 +78,23 @@ impl LsFlags {
             }
             filters = filters.with("reference", repository);
         }
+
         let filters = filters.to_json().to_string();
         let responses = if self.nodes {
             query_all_nodes(client, async |engine| engine.list_images(&filters).await).await?
         } else {
             vec![(String::new(), self.node.engine(client).list_images(&filters).await?)]
         };
+
         let mut rows = Vec::new();
         for (host, mut images) in responses {
             images.sort_by_key(|image| -image.created);
             let now = SystemTime::now();
-            rows.extend(
-                images.iter().flat_map(|image| image_rows(image, &host, now, self.no_trunc)),
-            );
+            for image in &images {
+                rows.extend(image_rows(image, &host, now, self.no_trunc));
+            }
         }
+
         let columns = match (self.nodes, self.digests) {
             (false, false) => COLUMNS,
             (false, true) => COLUMNS_WITH_DIGEST,
@@ -109,41 +112,60 @@ pub fn image_rows(
     now: SystemTime,
     no_trunc: bool,
 ) -> Vec<Record> {
-    let digests = &image.repo_digests;
-    let find_digest = |repository: &str| {
-        let mut pairs = digests.iter().filter_map(|name| name.split_once('@'));
-        pairs.find(|(name, _)| *name == repository).map_or(NONE_PLACEHOLDER, |(_, digest)| digest)
-    };
-    let id = image.id.as_str();
+    let mut id = image.id.as_str();
+    if !no_trunc {
+        id = swarm_api::id::short(id.trim_start_matches("sha256:"));
+    }
     let created = Timestamp { seconds: image.created, nanos: 0 };
-    let short_id = swarm_api::id::short(id.trim_start_matches("sha256:"));
-    let row = |repository: &str, tag: &str, digest: &str| {
-        Record::new()
+
+    let mut rows = Vec::new();
+    for ImageName { repository, tag, digest } in image_names(image) {
+        let row = Record::new()
             .set("Repository", repository)
             .set("Tag", tag)
             .set("Digest", digest)
-            .set("ID", if no_trunc { id } else { short_id })
+            .set("ID", id)
             .set("CreatedSince", format_ago(Some(&created), now))
             .set("CreatedAt", rfc3339(Some(&created)))
             .set("Size", format_decimal(image.size))
-            .set("Node", host)
-    };
-    let names = &image.repo_tags;
-    if names.is_empty() {
-        let (repository, digest) = digests
-            .first()
-            .and_then(|name| name.split_once('@'))
-            .unwrap_or((NONE_PLACEHOLDER, NONE_PLACEHOLDER));
-        return vec![row(repository, NONE_PLACEHOLDER, digest)];
+            .set("Node", host);
+        rows.push(row);
     }
-    let row_for_name = |name: &String| match name.rsplit_once(':') {
-        // A colon before a slash separates the registry's port, not a tag.
-        Some((repository, tag)) if !tag.contains('/') => {
-            row(repository, tag, find_digest(repository))
-        }
-        _ => row(name, NONE_PLACEHOLDER, find_digest(name)),
-    };
-    names.iter().map(row_for_name).collect()
+    rows
+}
+
+/// One name of an image. Missing parts are [`NONE_PLACEHOLDER`].
+struct ImageName<'a> {
+    repository: &'a str,
+    tag: &'a str,
+    digest: &'a str,
+}
+
+/// Returns a name for each tag of the image, or a single name if it has no tags.
+fn image_names(image: &ImageSummary) -> Vec<ImageName<'_>> {
+    if image.repo_tags.is_empty() {
+        let pinned = image.repo_digests.first().and_then(|name| name.split_once('@'));
+        let (repository, digest) = pinned.unwrap_or((NONE_PLACEHOLDER, NONE_PLACEHOLDER));
+        return vec![ImageName { repository, tag: NONE_PLACEHOLDER, digest }];
+    }
+
+    let mut names = Vec::new();
+    for name in &image.repo_tags {
+        let (repository, tag) = match name.rsplit_once(':') {
+            // A colon before a slash separates the registry's port, not a tag.
+            Some((repository, tag)) if !tag.contains('/') => (repository, tag),
+            _ => (name.as_str(), NONE_PLACEHOLDER),
+        };
+        let digest = digest_in(image, repository).unwrap_or(NONE_PLACEHOLDER);
+        names.push(ImageName { repository, tag, digest });
+    }
+    names
+}
+
+fn digest_in<'a>(image: &'a ImageSummary, repository: &str) -> Option<&'a str> {
+    let mut pinned = image.repo_digests.iter().filter_map(|name| name.split_once('@'));
+    let (_, digest) = pinned.find(|(name, _)| *name == repository)?;
+    Some(digest)
 }
 
 #[cfg(test)]

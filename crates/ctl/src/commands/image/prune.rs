@@ -38,6 +38,7 @@ impl PruneFlags {
         if !self.force && !input::confirm(warning).await? {
             return Ok(());
         }
+
         let reclaimed = prune(&self.node.engine(client), self.all, &filters).await?;
         Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
     }

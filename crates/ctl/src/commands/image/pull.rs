@@ -50,6 +50,7 @@ impl PullFlags {
         if self.all_tags && strip_tag(&self.reference) != self.reference {
             bail!("--all-tags cannot be used with the tagged reference \"{}\"", self.reference);
         }
+
         let reference = if self.all_tags { image.familiar_name() } else { image.to_string() };
         let auth = if self.username.is_empty() {
             registry_auth::try_auth_for(&reference).await
@@ -61,6 +62,7 @@ impl PullFlags {
                 ..RegistryAuth::default()
             })
         };
+
         let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
         pull_with_auth(&self.node.engine(client), &reference, &self.platform, auth, progress)
             .await?;

@@ -29,12 +29,14 @@ impl PushFlags {
     /// Pushes the image from the node and displays progress.
     pub async fn run(self, client: &Client) -> Result<()> {
         let image = ImageRef::parse(&self.reference)?;
-        // The normalized reference always has a tag, so check the original argument.
         let reference = image.to_string();
+
+        // The normalized reference always has a tag, so check the original argument.
         let has_tag = self.reference.rsplit('/').next().is_some_and(|last| last.contains(':'));
         if self.all_tags && has_tag {
             bail!("--all-tags cannot be used with the tagged reference \"{}\"", self.reference);
         }
+
         let name = if self.all_tags { &self.reference } else { &reference };
         let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
         push(&self.node.engine(client), name, progress).await?;

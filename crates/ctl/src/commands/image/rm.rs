@@ -33,9 +33,12 @@ impl RmFlags {
                 Err(error) => errors.push(error.into()),
             }
         }
+
         if self.force && errors.iter().all(|error| has_status(error, StatusCode::NOT_FOUND)) {
             // With `--force`, missing images do not fail the command.
-            errors.iter().for_each(|error| output::diagnostic(format_args!("error: {error}")));
+            for error in &errors {
+                output::diagnostic(format_args!("error: {error}"));
+            }
             return Ok(());
         }
         join_errors(errors)

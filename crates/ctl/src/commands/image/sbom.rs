@@ -38,6 +38,7 @@ impl SbomFlags {
             SbomFormat::Cyclonedx => ScanOutput::CyclonedxJson,
         };
         let sbom = request_scan(client, self.image, format).await?.sbom;
+
         match self.output.as_ref().filter(|path| path.as_os_str() != "-") {
             Some(path) => tokio::fs::write(path, sbom)
                 .await

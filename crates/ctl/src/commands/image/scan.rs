@@ -46,18 +46,25 @@ impl ScanFlags {
         let outdated =
             report.database.clone().unwrap_or_default().outdated_warning(SystemTime::now());
         self.print(&response.image, &report, outdated.as_ref())?;
-        let is_strict = self.fail_on.is_some() && !self.allow_outdated_db;
-        let failing = self.fail_on.map_or(0, |limit| count_from(&report.findings, limit));
-        let fatal = outdated.as_ref().filter(|_| is_strict && failing == 0);
-        for warning in report.warnings.iter().chain(outdated.iter().filter(|_| fatal.is_none())) {
+
+        for warning in &report.warnings {
             output::diagnostic(format_args!("warning: {warning}"));
         }
-        if let Some(outdated) = fatal {
-            bail!("{outdated}, or pass --allow-outdated-db");
+
+        let failing = self.fail_on.map_or(0, |limit| count_from(&report.findings, limit));
+        if let Some(outdated) = outdated {
+            // An outdated database may miss vulnerabilities, so it cannot prove their absence.
+            if self.fail_on.is_some() && failing == 0 && !self.allow_outdated_db {
+                bail!("{outdated}, or pass --allow-outdated-db");
+            }
+            output::diagnostic(format_args!("warning: {outdated}"));
         }
-        if let Some(limit) = self.fail_on.filter(|_| failing > 0) {
-            let (found, limit) = (count_text(failing), limit.as_str());
-            bail!("image {} has {found} of severity {limit} or higher", self.image);
+
+        if let Some(limit) = self.fail_on
+            && failing > 0
+        {
+            let found = count_text(failing);
+            bail!("image {} has {found} of severity {} or higher", self.image, limit.as_str());
         }
         Ok(())
     }
@@ -66,12 +73,13 @@ impl ScanFlags {
         let rows =
             report.findings.iter().map(|finding| with_finding(Record::new(), finding)).collect();
         let listing = Listing { columns: COLUMNS, rows, quiet_field: "ID" };
+
         let ListFlags { quiet, table } = &self.list;
         let is_json = table.format.as_deref() == Some("json");
+        let document_format = table.output.or(is_json.then_some(OutputFormat::Json));
+
         // A document has the warnings, which a list without rows could not carry.
-        if let Some(format) =
-            table.output.or(is_json.then_some(OutputFormat::Json)).filter(|_| !quiet)
-        {
+        if !quiet && let Some(format) = document_format {
             let built_at = report.database.as_ref().and_then(|database| database.built_at.as_ref());
             let document = Record::new()
                 .set("Image", image)
@@ -82,9 +90,11 @@ impl ScanFlags {
                 .set("Vulnerabilities", listing.public_rows());
             return Ok(output::write_bytes(format.render(&document)?.as_bytes())?);
         }
+
         listing.print(&self.list)?;
         if table.is_default_table() && !quiet {
-            let (found, packages) = (count_text(report.findings.len()), report.package_count);
+            let found = count_text(report.findings.len());
+            let packages = report.package_count;
             output::diagnostic(format_args!(
                 "{image}: {found} found, packages checked: {packages}"
             ));

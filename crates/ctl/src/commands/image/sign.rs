@@ -37,6 +37,7 @@ impl SignFlags {
                 template.key = key.unwrap_or_default();
             }
         }
+
         batch::print_each(&self.images, async |image| {
             let auth = registry_auth::try_auth_for(image).await;
             let request = SignImageRequest { reference: image.into(), auth, ..template.clone() };

@@ -57,26 +57,25 @@ pub async fn push(engine: &Engine, name: &str, progress: ProgressOutput) -> Resu
 /// Returns an engine that has the image: the connected node's, or else a manager's. Workers are not queried, because a worker
 /// could return any image under this name.
 pub async fn find_image_source(client: &Client, image: &str) -> Option<Engine> {
-    let probe = |engine: Engine| async move {
-        let result = engine.inspect_image(image).await;
-        result.ok().map(|_| engine)
-    };
-    if let Some(local) = probe(Engine::new(client, None)).await {
+    if let Some(local) = with_image(Engine::new(client, None), image).await {
         return Some(local);
     }
+
     // Only managers can list nodes.
     let request = ListNodesRequest { roles: vec![NodeRole::Manager.into()], ..Default::default() };
     let nodes = call!(client, list_nodes, request).ok()?.nodes;
-    let ready = nodes.iter().filter(|node| node.is_ready());
-    let probes = ready.map(|node| probe(Engine::new(client, Some(&node.id))));
-    let mut results = stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
-    let first = async {
-        while let Some(engine) = results.next().await {
-            if engine.is_some() {
-                return engine;
-            }
-        }
-        None
-    };
-    timeout(LOOKUP_TIMEOUT, first).await.ok().flatten()
+
+    let probes = nodes
+        .iter()
+        .filter(|node| node.is_ready())
+        .map(|node| with_image(Engine::new(client, Some(&node.id)), image));
+    let mut sources =
+        stream::iter(probes).buffer_unordered(MAX_CONCURRENCY).filter_map(std::future::ready);
+    timeout(LOOKUP_TIMEOUT, sources.next()).await.ok()?
+}
+
+/// Returns `engine` if it has the image.
+async fn with_image(engine: Engine, image: &str) -> Option<Engine> {
+    engine.inspect_image(image).await.ok()?;
+    Some(engine)
 }

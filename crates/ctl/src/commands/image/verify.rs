@@ -50,6 +50,7 @@ impl VerifyFlags {
             }
         })
         .await;
+
         if !rows.is_empty() {
             Listing { columns: COLUMNS, rows, quiet_field: "Image" }.print(&self.list)?;
         }
@@ -69,8 +70,13 @@ impl VerifyFlags {
                 request.keys.push(key.clone());
             }
         }
-        if let Some((subject, issuer)) = self.identity.clone().zip(self.issuer.clone()) {
-            request.identities.push(KeylessIdentity { issuer, subject });
+
+        if let Some(subject) = &self.identity
+            && let Some(issuer) = &self.issuer
+        {
+            request
+                .identities
+                .push(KeylessIdentity { issuer: issuer.clone(), subject: subject.clone() });
         }
         if let Some(file) = &self.trusted_root {
             request.trusted_root = input::read(file).await?;
@@ -86,10 +92,14 @@ fn to_row(response: &VerifyImageResponse) -> Result<Record> {
             if problems.is_empty() { "it is not signed".into() } else { problems.join("; ") };
         bail!("image {pinned} has no valid signature: {reasons}");
     }
+
     let names: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
-    let identities = identities.iter().map(|i| format!("{} ({})", i.subject, i.issuer));
-    let identities: Vec<String> = identities.collect();
+    let identities: Vec<String> = identities
+        .iter()
+        .map(|identity| format!("{} ({})", identity.subject, identity.issuer))
+        .collect();
     let signers = names.iter().copied().chain(identities.iter().map(String::as_str));
+
     Ok(Record::new()
         .set("Image", pinned)
         .set("Digest", pinned.split_once('@').map_or("", |(_, digest)| digest))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use futures::future::try_join_all;
-use swarm_api::{Node, NodeRole, NodeState, Reachability};
+use swarm_api::{Cluster, Node, NodeRole, NodeState, Reachability};
 use swarm_rpc::{ErrorReason, InitRequest, JoinRequest, ListNodesRequest, LocalState};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
@@ -42,33 +42,27 @@ pub async fn form_cluster(members: &[Member]) -> Result<()> {
             Client::connect(&DaemonTarget::from_host(&member.socket)).await?.with_leader_wait(None),
         );
     }
+
     let manager_index = match find_manager(&clients).await? {
         Some(index) => index,
         None => init_cluster(members, &clients).await?,
     };
+
     let manager_client = clients.get(manager_index).context("no manager available")?;
     let cluster = get_cluster(manager_client).await?;
     let addr = manager_client.info().await?.addr;
-    let join_request = |member: &'_ Member| -> Result<JoinRequest> {
-        let role = if member.is_manager { Role::Manager } else { Role::Worker };
-        Ok(JoinRequest {
-            advertise_addr: member.address.clone(),
-            remote_addrs: vec![addr.clone()],
-            token: join_token(&cluster, role)?.to_owned(),
-            ..JoinRequest::default()
-        })
-    };
-    let pairs = || members.iter().zip(&clients);
+
     // Managers join sequentially, because each join changes the quorum.
-    for (member, client) in pairs().filter(|(m, _)| m.is_manager) {
-        join_member(member, client, join_request(member)?).await?;
+    let (managers, workers): (Vec<_>, Vec<_>) =
+        members.iter().zip(&clients).partition(|(member, _)| member.is_manager);
+    for (member, client) in managers {
+        join_member(member, client, &cluster, &addr).await?;
     }
-    let workers = pairs().filter(|(m, _)| !m.is_manager);
-    try_join_all(workers.map(|(member, client)| async {
-        let request = join_request(member)?;
-        join_member(member, client, request).await
-    }))
+    try_join_all(
+        workers.iter().map(|(member, client)| join_member(member, client, &cluster, &addr)),
+    )
     .await?;
+
     wait_until_ready(manager_client, members).await
 }
 
@@ -78,13 +72,14 @@ async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         let mut has_manager = false;
-        for (i, client) in clients.iter().enumerate() {
+        for (index, client) in clients.iter().enumerate() {
             let info = client.info().await?;
             if info.control_available {
-                return Ok(Some(i));
+                return Ok(Some(index));
             }
             has_manager |= info.state() != LocalState::Inactive && info.role() == NodeRole::Manager;
         }
+
         if !has_manager {
             return Ok(None);
         }
@@ -97,10 +92,14 @@ async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
 
 /// Initializes the cluster on the first manager and returns the index of that member.
 async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
-    let index = members.iter().position(|m| m.is_manager).context("the lab has no manager")?;
-    let (member, client) = (&members[index], &clients[index]);
+    let index =
+        members.iter().position(|member| member.is_manager).context("the lab has no manager")?;
+    let member = &members[index];
+    let client = &clients[index];
+
     let request = InitRequest { advertise_addr: member.address.clone(), ..InitRequest::default() };
     into_local_response(client.node().init(request).await).with_context(|| member.name.clone())?;
+
     let deadline = Instant::now() + READY_TIMEOUT;
     while !client.info().await?.control_available {
         if Instant::now() >= deadline {
@@ -108,18 +107,33 @@ async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
         }
         sleep(POLL_INTERVAL).await;
     }
+
     output::diagnostic(format_args!("{} initialized the cluster", member.name));
     Ok(index)
 }
 
 /// Joins the member unless it has already joined. Retries while the cluster is unavailable, which happens on a busy machine.
-async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> Result<()> {
+async fn join_member(
+    member: &Member,
+    client: &Client,
+    cluster: &Cluster,
+    manager_addr: &str,
+) -> Result<()> {
+    let role = if member.is_manager { Role::Manager } else { Role::Worker };
+    let request = JoinRequest {
+        advertise_addr: member.address.clone(),
+        remote_addrs: vec![manager_addr.to_owned()],
+        token: join_token(cluster, role)?.to_owned(),
+        ..JoinRequest::default()
+    };
+
     let deadline = Instant::now() + JOIN_TIMEOUT;
     while client.info().await?.state() == LocalState::Inactive {
         let mut node = client.node();
         let Ok(result) = timeout_at(deadline, node.join(request.clone())).await else {
             bail!("{} did not join within {} s", member.name, JOIN_TIMEOUT.as_secs());
         };
+
         let is_unavailable = result.as_ref().is_err_and(|status| {
             status.code() == Code::Unavailable
                 || ErrorReason::from_status(status) == ErrorReason::NoLeader
@@ -128,11 +142,13 @@ async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> 
             sleep(POLL_INTERVAL).await;
             continue;
         }
+
         // An admitted node finishes joining in the background; `wait_until_ready` waits for it.
         if result.is_err() && client.info().await?.state() != LocalState::Inactive {
             output::diagnostic(format_args!("{} is joining", member.name));
             break;
         }
+
         let response = into_local_response(result).with_context(|| member.name.clone())?;
         let role = match response.role() {
             NodeRole::Manager => "manager",
@@ -147,16 +163,18 @@ async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> 
 async fn wait_until_ready(manager_client: &Client, members: &[Member]) -> Result<()> {
     let start = Instant::now();
     let mut reported = false;
+
     loop {
         let nodes = call!(manager_client, list_nodes, ListNodesRequest::default())?.nodes;
         let not_ready: Vec<&str> = members
             .iter()
-            .filter(|m| !nodes.iter().any(|n| n.hostname() == m.name && is_ready(n, m.is_manager)))
-            .map(|m| m.name.as_str())
+            .filter(|member| !nodes.iter().any(|node| is_ready_member(node, member)))
+            .map(|member| member.name.as_str())
             .collect();
         if not_ready.is_empty() {
             return Ok(());
         }
+
         if start.elapsed() >= READY_TIMEOUT {
             bail!("not ready after {} s: {}", READY_TIMEOUT.as_secs(), not_ready.join(", "));
         }
@@ -167,13 +185,18 @@ async fn wait_until_ready(manager_client: &Client, members: &[Member]) -> Result
             ));
             reported = true;
         }
+
         sleep(POLL_INTERVAL).await;
     }
 }
 
-fn is_ready(node: &Node, is_manager: bool) -> bool {
-    let ready = node.status.as_ref().is_some_and(|s| s.state() == NodeState::NodeReady);
-    let reachable =
-        node.manager_status.as_ref().is_some_and(|s| s.reachability() == Reachability::Reachable);
-    ready && (reachable || !is_manager)
+fn is_ready_member(node: &Node, member: &Member) -> bool {
+    let is_ready =
+        node.status.as_ref().is_some_and(|status| status.state() == NodeState::NodeReady);
+    let is_reachable = node
+        .manager_status
+        .as_ref()
+        .is_some_and(|status| status.reachability() == Reachability::Reachable);
+
+    node.hostname() == member.name && is_ready && (is_reachable || !member.is_manager)
 }

@@ -20,9 +20,12 @@ impl EnvFlags {
     pub async fn run(self) -> Result<()> {
         let node = self.node;
         let sockets = self.lab.with_lab(move |lab| {
-            let (control, docker) = (lab.socket_path(&node)?, lab.docker_socket_path(&node)?);
-            Ok([("SWARM_HOST", control), ("DOCKER_HOST", docker)])
+            Ok([
+                ("SWARM_HOST", lab.socket_path(&node)?),
+                ("DOCKER_HOST", lab.docker_socket_path(&node)?),
+            ])
         });
+
         for (variable, socket) in sockets.await? {
             let url = format!("unix://{}", socket.display());
             output::line(format_args!("export {variable}={}", shlex::try_quote(&url)?))?;

@@ -26,17 +26,18 @@ pub struct ExecFlags {
 impl ExecFlags {
     /// Runs the command on the host and propagates its exit code.
     pub async fn run(self) -> Result<()> {
-        let (node, command) = (self.node, self.command);
-        let status = self
-            .lab
+        let Self { lab, node, command } = self;
+        let status = lab
             .with_lab(move |lab| {
                 let (executable, arguments) =
                     command.split_first().context("a command is required")?;
-                let mut child = lab.command(&node, executable)?;
-                let context = || format!("failed to run {executable} on {node}");
-                child.args(arguments).status().with_context(context)
+                lab.command(&node, executable)?
+                    .args(arguments)
+                    .status()
+                    .with_context(|| format!("failed to run {executable} on {node}"))
             })
             .await?;
+
         let signal_code = status.signal().map(|signal| SIGNAL_EXIT_BASE + signal);
         match status.code().or(signal_code).unwrap_or(1) {
             0 => Ok(()),

@@ -31,29 +31,28 @@ impl LsFlags {
     /// Lists the hosts of all labs or of the specified lab.
     pub async fn run(self) -> Result<()> {
         let selected = self.name;
-        let rows = spawn_blocking(move || -> Result<_> {
-            let labs = Labs::default();
-            let names = match selected {
-                Some(name) => vec![name],
-                None => labs.list()?,
-            };
-            let has_multiple = names.len() > 1;
-            let mut rows = Vec::new();
-            for name in names {
-                match labs.open(&name).and_then(|lab| lab.status()) {
-                    Ok(hosts) => rows.extend(hosts.iter().map(|host| row(&name, host))),
-                    // A broken lab must not prevent listing the remaining labs.
-                    Err(error) if has_multiple => {
-                        output::diagnostic(format_args!("{name}: {error}"))
-                    }
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            Ok(rows)
-        })
-        .await??;
+        let rows = spawn_blocking(move || host_rows(selected)).await??;
         Listing { columns: COLUMNS, rows, quiet_field: "Node" }.print(&self.list)
     }
+}
+
+fn host_rows(selected_lab: Option<String>) -> Result<Vec<Record>> {
+    let labs = Labs::default();
+    let names = match selected_lab {
+        Some(name) => vec![name],
+        None => labs.list()?,
+    };
+
+    let mut rows = Vec::new();
+    for name in &names {
+        match labs.open(name).and_then(|lab| lab.status()) {
+            Ok(hosts) => rows.extend(hosts.iter().map(|host| row(name, host))),
+            // A broken lab must not prevent listing the remaining labs.
+            Err(error) if names.len() > 1 => output::diagnostic(format_args!("{name}: {error}")),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(rows)
 }
 
 fn row(lab: &str, status: &HostStatus) -> Record {

@@ -39,6 +39,7 @@ impl UpFlags {
         if self.managers == 0 && !self.no_cluster {
             bail!("--managers must be at least 1 to form a cluster");
         }
+
         let options = LabOptions {
             name: self.lab.name.clone(),
             managers: self.managers,
@@ -47,9 +48,12 @@ impl UpFlags {
             arguments: Vec::new(),
         };
         let lab = spawn_blocking(move || Labs::default().create(&options, &print_step)).await??;
+
+        // Hold the lock until the command returns, so that two commands cannot form the same
+        // cluster concurrently.
         let lock_lab = lab.clone();
-        // Hold the lock until the command returns, so that two commands cannot form the same cluster concurrently.
         let _lock = spawn_blocking(move || lock_lab.lock_cluster_setup(&print_step)).await??;
+
         let wait_lab = lab.clone();
         spawn_blocking(move || -> Result<_> {
             for host in wait_lab.hosts() {
@@ -58,6 +62,7 @@ impl UpFlags {
             Ok(())
         })
         .await??;
+
         if !self.no_cluster {
             let mut members = Vec::new();
             for host in lab.hosts() {
@@ -70,13 +75,15 @@ impl UpFlags {
             }
             cluster::form_cluster(&members).await?;
         }
+
         self.print_next_steps(lab.name())
     }
 
     fn print_next_steps(&self, lab: &str) -> Result<()> {
         let name_flag = if lab == "lab" { String::new() } else { format!(" --name {lab}") };
         let first_host = if self.managers > 0 { "m1" } else { "w1" };
-        let (managers, workers) = (self.managers, self.workers);
+        let Self { managers, workers, .. } = self;
+
         output::line(format_args!("lab {lab} is up: {managers} managers, {workers} workers"))?;
         output::line(format_args!(
             "  connect:    eval \"$(swarmctl lab env{name_flag} {first_host})\""
@@ -92,6 +99,7 @@ fn daemon_path(explicit: Option<&Path>) -> Result<PathBuf> {
         Some(path) => path.to_owned(),
         None => std::env::current_exe()?.with_file_name("swarmd"),
     };
+
     if !path.is_file() {
         bail!("swarmd not found at {}: build it or specify its path with --swarmd", path.display());
     }

@@ -32,6 +32,7 @@ impl AnnotateFlags {
         if [&os, &architecture, &variant].iter().all(|value| value.is_empty()) {
             bail!("no annotations specified for {image}: use --os, --arch or --variant");
         }
+
         let images = vec![ManifestListEntry { image, os, architecture, variant }];
         let request = CreateManifestListRequest { name: list, images, amend: true };
         into_local_response(client.images().create_manifest_list(request).await).map(drop)

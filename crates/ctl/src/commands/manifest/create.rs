@@ -36,8 +36,12 @@ impl CreateFlags {
                 result => drop(result?),
             }
         }
-        let to_entry = |image| ManifestListEntry { image, ..ManifestListEntry::default() };
-        let images = self.images.into_iter().map(to_entry).collect();
+
+        let images = self
+            .images
+            .into_iter()
+            .map(|image| ManifestListEntry { image, ..ManifestListEntry::default() })
+            .collect();
         let name = ImageRef::parse(&self.list)?.to_string();
         let request = CreateManifestListRequest { name: self.list, images, amend: self.amend };
         into_local_response(client.images().create_manifest_list(request).await)?;

@@ -25,6 +25,7 @@ impl InspectFlags {
         let auth = registry_auth::try_auth_for(&self.name).await;
         let request = GetManifestRequest { reference: self.name, auth };
         let document = into_local_response(client.images().get_manifest(request).await)?.document;
+
         let document: Value =
             serde_json::from_slice(&document).context("invalid JSON in manifest")?;
         let format = self.format.parse()?.unwrap_or(InspectFormat::Document(OutputFormat::Json));

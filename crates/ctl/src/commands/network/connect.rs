@@ -73,6 +73,7 @@ impl ConnectFlags {
             ipv6_address: self.ip6.unwrap_or_default(),
             link_local_ips: self.link_local_ip,
         };
+
         let endpoint_config = EndpointSettings {
             ipam_config: (ipam != EndpointIpamConfig::default()).then_some(ipam),
             aliases: non_empty(self.aliases),
@@ -81,6 +82,7 @@ impl ConnectFlags {
             gw_priority: self.gw_priority,
             ..EndpointSettings::default()
         };
+
         let request = NetworkConnect { container, endpoint_config };
         Ok(engine.connect_network(&self.endpoint.network, &request).await?)
     }

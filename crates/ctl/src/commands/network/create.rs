@@ -82,16 +82,18 @@ impl CreateFlags {
         reject_unsupported("--ipv4=false", self.ipv4 == Some(false))?;
         reject_unsupported(
             "--ipam-driver",
-            self.ipam_driver.as_deref().is_some_and(|d| d != "default"),
+            self.ipam_driver.as_deref().is_some_and(|driver| driver != "default"),
         )
     }
 
     /// Builds the request from the flags.
     fn to_request(&self) -> Result<NetworkCreate> {
         self.validate()?;
+
         // Docker's default for these drivers is local scope, which services cannot use.
         let is_lan = [MACVLAN, IPVLAN].contains(&self.driver.as_str());
         let default_scope = if is_lan && !self.config_only { "swarm" } else { "" };
+
         Ok(NetworkCreate {
             name: self.name.clone(),
             driver: self.driver.clone(),
@@ -119,6 +121,7 @@ impl CreateFlags {
         if subnet_option_count > 0 && self.subnet.is_empty() {
             bail!("every ip-range or gateway must have a corresponding subnet");
         }
+
         let mut subnets = Vec::new();
         for subnet in &self.subnet {
             let net: IpNet = subnet
@@ -126,18 +129,20 @@ impl CreateFlags {
                 .map_err(|_| anyhow!("invalid subnet \"{subnet}\": expected CIDR notation"))?;
             subnets.push((net, IpamConfig { subnet: subnet.clone(), ..IpamConfig::default() }));
         }
+
         for range in &self.ip_range {
-            let config = find_subnet(&mut subnets, "range", range, parse_net(range))?;
+            let config = find_subnet(&mut subnets, "range", range)?;
             set_once("ranges", &mut config.ip_range, range, &config.subnet)?;
         }
         for gateway in &self.gateway {
-            let config = find_subnet(&mut subnets, "gateway", gateway, parse_net(gateway))?;
+            let config = find_subnet(&mut subnets, "gateway", gateway)?;
             set_once("gateways", &mut config.gateway, gateway, &config.subnet)?;
         }
         for (name, address) in labels::parse(&self.aux_address)? {
-            let config = find_subnet(&mut subnets, "aux-address", &address, parse_net(&address))?;
+            let config = find_subnet(&mut subnets, "aux-address", &address)?;
             config.auxiliary_addresses.insert(name, address);
         }
+
         Ok(subnets.into_iter().map(|(_, config)| config).collect())
     }
 
@@ -156,18 +161,19 @@ fn parse_net(text: &str) -> Option<IpNet> {
     text.parse().ok().or_else(|| text.parse::<std::net::IpAddr>().ok().map(IpNet::from))
 }
 
-/// Returns the configuration of the subnet that contains `range`. `kind` and `text` describe the range in the error message.
+/// Returns the configuration of the subnet that contains `text`, a range or an address. `kind`
+/// describes it in the error message.
 fn find_subnet<'p>(
     subnets: &'p mut [(IpNet, IpamConfig)],
     kind: &str,
     text: &str,
-    range: Option<IpNet>,
 ) -> Result<&'p mut IpamConfig> {
-    let mut entries = subnets.iter_mut();
-    let entry = entries.find(|(net, _)| range.is_some_and(|range| net.contains(&range)));
-    entry
-        .map(|(_, config)| config)
-        .ok_or_else(|| anyhow!("no matching subnet for {kind} \"{text}\""))
+    if let Some(range) = parse_net(text)
+        && let Some((_, config)) = subnets.iter_mut().find(|(net, _)| net.contains(&range))
+    {
+        return Ok(config);
+    }
+    bail!("no matching subnet for {kind} \"{text}\"")
 }
 
 fn set_once(kind: &str, field: &mut String, value: &str, subnet: &str) -> Result<()> {

@@ -40,12 +40,14 @@ impl DfFlags {
         let Some(scale) = &self.scale else {
             return Ok(GetAddressUsageRequest { networks, ..Default::default() });
         };
-        let invalid = || format!("invalid --scale \"{scale}\": expected SERVICE=REPLICAS");
-        let (service, replicas) = scale.split_once('=').with_context(invalid)?;
-        let replicas = replicas.parse().with_context(invalid)?;
+
+        let invalid = format!("invalid --scale \"{scale}\": expected SERVICE=REPLICAS");
+        let Some((service, replicas)) = scale.split_once('=') else { bail!(invalid) };
+        let replicas = replicas.parse().with_context(|| invalid.clone())?;
         if service.is_empty() {
-            bail!(invalid());
+            bail!(invalid);
         }
+
         Ok(GetAddressUsageRequest { networks, service: service.to_owned(), replicas })
     }
 
@@ -54,6 +56,7 @@ impl DfFlags {
         let usage = call!(client, get_address_usage, self.build_request()?)?;
         let rows = usage.networks.iter().map(row).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.table.clone().into())?;
+
         if self.table.is_default_table() {
             output::multiline(&format_pools(&usage.pools))?;
             if let Some(scale) = &self.scale {
@@ -82,17 +85,22 @@ fn row(usage: &NetworkUsage) -> Record {
 
 fn format_pools(pools: &[PoolUsage]) -> String {
     let mut lines = vec!["\nPOOL\tPREFIX\tSUBNETS\tUSED\tFREE".to_owned()];
-    lines.extend(pools.iter().map(|p| {
-        let used = p.subnets.saturating_sub(p.free);
-        format!("{}\t/{}\t{}\t{used}\t{}", p.pool, p.prefix_length, p.subnets, p.free)
-    }));
+    for PoolUsage { pool, prefix_length, subnets, free, .. } in pools {
+        let used = subnets.saturating_sub(*free);
+        lines.push(format!("{pool}\t/{prefix_length}\t{subnets}\t{used}\t{free}"));
+    }
     table::align(&lines)
 }
 
 /// Formats the `--scale` estimate, with one line per affected network.
 fn format_estimate(scale: &str, usage: &GetAddressUsageResponse) -> String {
-    let affected = usage.networks.iter().filter(|n| n.additional_tasks > 0);
-    let lines: Vec<String> = affected.map(|n| network_estimate(scale, n)).collect();
+    let lines: Vec<String> = usage
+        .networks
+        .iter()
+        .filter(|network| network.additional_tasks > 0)
+        .map(|network| network_estimate(scale, network))
+        .collect();
+
     if lines.is_empty() {
         format!("{scale} requires no additional addresses")
     } else {
@@ -113,6 +121,7 @@ fn network_estimate(scale: &str, network: &NetworkUsage) -> String {
              {name}'"
         ),
     };
+
     format!(
         "{scale} requires up to {required} addresses in network {name} ({additional_tasks} for \
          tasks, up to {additional_nodes} for nodes): {free} free, {outcome}"

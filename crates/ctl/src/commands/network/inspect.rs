@@ -27,9 +27,11 @@ impl InspectFlags {
     /// Prints the networks.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
-        let find =
-            async |name: &str| Ok(engine.inspect_network(name, self.verbose).await?.into_json());
-        let (networks, errors) = batch::find_all(&self.networks, find).await;
+        let (networks, errors) = batch::find_all(&self.networks, async |name| {
+            Ok(engine.inspect_network(name, self.verbose).await?.into_json())
+        })
+        .await;
+
         inspect::print(&networks, errors, &self.format)
     }
 }

@@ -30,8 +30,10 @@ impl PruneFlags {
         if !self.force && !input::confirm(WARNING).await? {
             return Ok(());
         }
+
         let filters = FilterSet::from(self.filter.as_slice()).to_json().to_string();
         let pruned = self.node.engine(client).prune_networks(&filters).await?;
+
         let mut removed = pruned.networks_deleted.unwrap_or_default();
         removed.sort_by(|a, b| natural_cmp(a, b));
         if !removed.is_empty() {

@@ -29,13 +29,13 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the networks.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (engine, mut errors) = (self.node.engine(client), Vec::new());
+        let engine = self.node.engine(client);
+        let mut errors = Vec::new();
         for network in &self.networks {
             match self.remove(&engine, network).await {
-                Err(error) if !(self.force && has_status(&error, StatusCode::NOT_FOUND)) => {
-                    errors.push(error);
-                }
-                _ => {}
+                Ok(()) => {}
+                Err(error) if self.force && has_status(&error, StatusCode::NOT_FOUND) => {}
+                Err(error) => errors.push(error),
             }
         }
         join_errors(errors)
@@ -47,6 +47,7 @@ impl RmFlags {
         if needs_confirmation && !input::confirm(INGRESS_WARNING).await? {
             return Ok(());
         }
+
         engine.remove_network(reference).await?;
         Ok(output::line(reference)?)
     }

@@ -44,18 +44,18 @@ impl UpdateFlags {
             }
         }
         annotations.labels.extend(labels::parse(&self.label_add)?);
+
         if self.subnet.is_empty() && self.add_subnet.is_empty() {
             return Ok(spec);
         }
+
         spec.ipam = current_ipam(network, spec.ipam);
         for subnet in &self.subnet {
             expand_subnet(&mut spec.ipam, *subnet)?;
         }
-        let extra = self
-            .add_subnet
-            .iter()
-            .map(|subnet| IpamConfig { subnet: subnet.to_string(), ..IpamConfig::default() });
-        spec.ipam.extend(extra);
+        for subnet in &self.add_subnet {
+            spec.ipam.push(IpamConfig { subnet: subnet.to_string(), ..IpamConfig::default() });
+        }
         Ok(spec)
     }
 
@@ -67,6 +67,7 @@ impl UpdateFlags {
                  update --help')"
             );
         }
+
         let update = client.update_network(&self.network, |network| self.updated_spec(network));
         for warning in update.await.map_err(|error| client.convert_error(error))? {
             output::diagnostic(format_args!("warning: {warning}"));
@@ -80,27 +81,36 @@ fn current_ipam(network: &Network, configured: Vec<IpamConfig>) -> Vec<IpamConfi
     if !network.configured_subnets().is_empty() || network.subnet.is_empty() {
         return configured;
     }
-    let (subnet, gateway) = (network.subnet.clone(), network.gateway.clone());
-    let first = IpamConfig { subnet, gateway, ..IpamConfig::default() };
-    let extra = network.extra_subnets.iter().cloned();
-    let extra = extra.map(|subnet| IpamConfig { subnet, ..IpamConfig::default() });
-    std::iter::once(first).chain(extra).chain(configured).collect()
+
+    let mut ipam = vec![IpamConfig {
+        subnet: network.subnet.clone(),
+        gateway: network.gateway.clone(),
+        ..IpamConfig::default()
+    }];
+    for subnet in &network.extra_subnets {
+        ipam.push(IpamConfig { subnet: subnet.clone(), ..IpamConfig::default() });
+    }
+    ipam.extend(configured);
+    ipam
 }
 
 /// Replaces the existing subnet that `larger` contains.
 fn expand_subnet(ipam: &mut [IpamConfig], larger: Ipv4Net) -> Result<()> {
-    let is_contained = |config: &&mut IpamConfig| {
-        config.subnet.parse::<Ipv4Net>().is_ok_and(|subnet| larger.contains(&subnet))
-    };
-    if let Some(config) = ipam.iter_mut().find(is_contained) {
-        config.subnet = larger.to_string();
-        return Ok(());
+    for config in ipam.iter_mut() {
+        if config.subnet.parse::<Ipv4Net>().is_ok_and(|subnet| larger.contains(&subnet)) {
+            config.subnet = larger.to_string();
+            return Ok(());
+        }
     }
-    let existing: Vec<&str> = ipam.iter().map(|c| c.subnet.as_str()).collect();
-    let existing = existing.iter().filter(|text| matches!(text.parse(), Ok(IpNet::V4(_))));
+
+    let existing: Vec<&str> = ipam
+        .iter()
+        .map(|config| config.subnet.as_str())
+        .filter(|subnet| matches!(subnet.parse(), Ok(IpNet::V4(_))))
+        .collect();
     bail!(
         "subnet {larger} contains none of the network's subnets ({}): use --add-subnet to add it",
-        existing.copied().collect::<Vec<_>>().join(", ")
+        existing.join(", ")
     )
 }
 

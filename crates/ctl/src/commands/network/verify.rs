@@ -7,7 +7,7 @@ use anyhow::{Error, Result, anyhow};
 use clap::Args;
 use swarm_api::object::Stored;
 use swarm_api::time::to_std;
-use swarm_api::{Network, NetworkDiagnosis, NetworkProbeResult, Node, PeerPath};
+use swarm_api::{Network, NetworkDiagnosis, NetworkProbeResult, PeerPath};
 use swarm_rpc::{
     DiagnoseNetworksRequest, DiagnoseNetworksResponse, ListNetworksRequest, ListNodesRequest,
 };
@@ -42,19 +42,22 @@ impl VerifyFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let response = diagnose_networks(client, self.networks).await?;
         let names = NameLookup::fetch(client).await?;
-        let (mut rows, mut errors) = (Vec::new(), Vec::new());
+
+        let mut rows = Vec::new();
+        let mut errors = Vec::new();
         for diagnosis in &response.diagnoses {
             evaluate_diagnosis(diagnosis, &names, &mut rows, &mut errors);
         }
+
         if rows.is_empty() && errors.is_empty() {
             diagnostic(
                 "no networks to verify: none of the selected networks has tasks on two or more \
                  nodes",
             );
         }
+
         // Results are ordered by node ID; sort by name for readability.
-        let sort_key = |row: &Record| ["Network", "From", "To"].map(|key| row[key].to_string());
-        rows.sort_by_cached_key(sort_key);
+        rows.sort_by_cached_key(|row| ["Network", "From", "To"].map(|key| row[key].to_string()));
         Listing { columns: COLUMNS, rows, quiet_field: "Network" }.print(&self.table.into())?;
         join_errors(errors)
     }
@@ -82,10 +85,13 @@ impl NameLookup {
     async fn fetch(client: &Client) -> Result<Self> {
         let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
         let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
-        let host = |node: &Node| (node.id.clone(), node.hostname().to_owned());
+
         Ok(Self {
             networks: networks.into_iter().map(|network| (network.id.clone(), network)).collect(),
-            hostnames: nodes.iter().map(host).collect(),
+            hostnames: nodes
+                .iter()
+                .map(|node| (node.id.clone(), node.hostname().to_owned()))
+                .collect(),
         })
     }
 
@@ -105,27 +111,22 @@ fn evaluate_diagnosis(
     let name = network.map_or(diagnosis.network_id.as_str(), Network::name);
     let encrypted = network.is_none_or(Network::is_encrypted);
     let from = names.hostname(&diagnosis.node_id);
+
     let Some(probe) = &diagnosis.probe_result else {
-        return errors.push(anyhow!("network {name}: {from} ran no probes: {}", diagnosis.error));
+        errors.push(anyhow!("network {name}: {from} ran no probes: {}", diagnosis.error));
+        return;
     };
+
     for path in &probe.paths {
         let to = names.hostname(&path.node_id);
-        rows.push(row(name, (from, to), probe, path));
-        let violations = find_violations(encrypted, probe, path);
-        errors.extend(
-            violations
-                .iter()
-                .map(|violation| anyhow!("network {name}: from {from} to {to}: {violation}")),
-        );
+        rows.push(row(name, from, to, probe, path));
+        for violation in find_violations(encrypted, probe, path) {
+            errors.push(anyhow!("network {name}: from {from} to {to}: {violation}"));
+        }
     }
 }
 
-fn row(
-    name: &str,
-    (from, to): (&str, &str),
-    probe: &NetworkProbeResult,
-    path: &PeerPath,
-) -> Record {
+fn row(name: &str, from: &str, to: &str, probe: &NetworkProbeResult, path: &PeerPath) -> Record {
     let probe_status = match path.rtt.as_ref().map(to_std) {
         Some(time) => format!("arrived in {}", format_millis(time)),
         None => "lost".to_owned(),
@@ -140,6 +141,7 @@ fn row(
     } else {
         format!("{} of {}", path.path_mtu, probe.mtu)
     };
+
     Record::new()
         .set("Network", name)
         .set("From", from)
@@ -195,7 +197,7 @@ mod tests {
             ["frames from outside the network are accepted"]
         );
         assert_eq!(find_violations(true, &probe, &path).len(), 2);
-        let actual = row("app", ("a", "b"), &probe, &path);
+        let actual = row("app", "a", "b", &probe, &path);
         assert_eq!(actual["Probe"], "arrived in 0.4 ms");
         assert_eq!(
             (&actual["Payload"], &actual["SpoofedFrame"]),
@@ -213,7 +215,7 @@ mod tests {
             message.contains("larger than 1280 bytes") && message.ends_with("--opt mtu=1280"),
             "{message}"
         );
-        assert_eq!(row("app", ("a", "b"), &probe, &path)["PathMTU"], "1280 of 1390");
+        assert_eq!(row("app", "a", "b", &probe, &path)["PathMTU"], "1280 of 1390");
         let (probe, path) = probe_result(PeerPath::default(), 0);
         assert_eq!(find_violations(true, &probe, &path), ["no packets are delivered"]);
     }

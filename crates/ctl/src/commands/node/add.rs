@@ -56,16 +56,22 @@ impl AddFlags {
             advertise_addr: self.advertise_addr,
             data_path_addr: self.data_path_addr,
         };
+
         let installer = Installer::new(client, packages, options).await?;
         let logins = Login::new(&self.login).await?.connect_all(&self.hosts).await;
+
         let cancel = crate::provision::cancel_on_interrupt();
-        let (installer, cancel) = (&installer, &cancel);
-        let additions = self.hosts.iter().zip(logins).map(|(destination, login)| async move {
-            let result = async { installer.add(login?, cancel).await }.await;
-            result.err().map(|error| error.context(destination.to_string()))
+        let additions = self.hosts.iter().zip(logins).map(async |(destination, login)| {
+            let result = match login {
+                Ok(host) => installer.add(host, &cancel).await,
+                Err(error) => Err(error),
+            };
+            result.map_err(|error| error.context(destination.to_string()))
         });
-        let results = stream::iter(additions).buffer_unordered(MAX_CONCURRENCY);
-        join_errors(results.filter_map(std::future::ready).collect().await)
+        let results: Vec<_> =
+            stream::iter(additions).buffer_unordered(MAX_CONCURRENCY).collect().await;
+
+        join_errors(results.into_iter().filter_map(Result::err).collect())
     }
 
     fn validate(&self) -> Result<()> {
@@ -74,6 +80,7 @@ impl AddFlags {
                 bail!("host {host} is specified more than once");
             }
         }
+
         for address in self.advertise_addr.iter().chain(&self.data_path_addr) {
             if self.hosts.len() > 1 && address.parse::<std::net::IpAddr>().is_ok() {
                 bail!("several hosts cannot share the address {address}: specify an interface");

@@ -39,27 +39,38 @@ pub async fn wait(client: &Client, node: &str, timeout: Duration) -> Result<()> 
 async fn poll_until_drained(client: &Client, node: &str, timeout: Duration) -> Result<()> {
     let client = &client.with_leader_wait((!timeout.is_zero()).then_some(timeout));
     let id = find(client, node).await?.id;
+
     let started = Instant::now();
-    let (mut last_status, mut last_progress_at) = (DrainStatus::default(), started);
-    let (mut volumes, mut display) = (NodeVolumes::default(), StatusLines::new());
+    let mut last_status = DrainStatus::default();
+    let mut last_progress_at = started;
+    let mut volumes = NodeVolumes::default();
+    let mut display = StatusLines::new();
+
     loop {
-        // Tasks are read first: a task that stopped for a move is then never seen without the move.
+        // Read the tasks before the volumes. In the other order, a move could start and stop its
+        // task between the two reads, and the node would look drained.
         let mut current = fetch_status(client, &id).await?;
         volumes.refresh(client, &id).await?;
         if let Some(failure) = volumes.check_failure() {
             bail!("draining node {node} is blocked (continuing in the background): {failure}");
         }
         current.add_waiting(&volumes.waiting_tasks(client).await?);
+
         let moves = volumes.operation_lines(display.is_terminal(), !current.remaining.is_empty());
         if current.remaining.is_empty() && moves.is_empty() {
             return Ok(display.update(&[format!("node {node} is drained")], Vec::new())?);
         }
+
         if current != last_status || !moves.is_empty() {
             last_progress_at = Instant::now();
         }
-        let is_new = current != last_status && !current.remaining.is_empty();
-        display.update(is_new.then(|| current.to_string()).as_slice(), moves)?;
+        let mut messages = Vec::new();
+        if current != last_status && !current.remaining.is_empty() {
+            messages.push(current.to_string());
+        }
+        display.update(&messages, moves)?;
         last_status = current;
+
         if !last_status.blockers.is_empty() && last_progress_at.elapsed() >= STALL_TIMEOUT {
             bail!("draining node {node} is blocked (continuing in the background): {last_status}");
         }
@@ -70,6 +81,7 @@ async fn poll_until_drained(client: &Client, node: &str, timeout: Duration) -> R
                  {last_status}"
             );
         }
+
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -81,7 +93,8 @@ async fn fetch_status(client: &Client, node_id: &str) -> Result<DrainStatus> {
     if remaining.is_empty() {
         return Ok(DrainStatus::default());
     }
-    let services: BTreeSet<String> = remaining.iter().map(|t| t.service_id.clone()).collect();
+
+    let services: BTreeSet<String> = remaining.iter().map(|task| task.service_id.clone()).collect();
     let request =
         ListTasksRequest { service_ids: services.into_iter().collect(), ..Default::default() };
     Ok(DrainStatus::new(&remaining, &call!(client, list_tasks, request)?.tasks))
@@ -104,28 +117,11 @@ struct DrainStatus {
 impl DrainStatus {
     /// Builds the status for the `remaining` tasks. `service_tasks` contains every task of their services.
     fn new(remaining: &[Task], service_tasks: &[Task]) -> DrainStatus {
-        let is_pending = |t: &&Task| t.should_run() && t.state() < TaskState::Running;
-        let held_for_replacement = |task: &Task| {
-            let siblings =
-                service_tasks.iter().filter(|t| t.service_id == task.service_id && t.id != task.id);
-            let (running, not_running): (Vec<_>, Vec<_>) =
-                siblings.partition(|t| t.state() == TaskState::Running);
-            let pending_task =
-                not_running.into_iter().filter(is_pending).find(|t| t.slot != task.slot)?;
-            let is_held = task.desired_state() <= TaskState::Running && running.is_empty();
-            is_held.then(|| {
-                format!(
-                    "{} is kept until {} is running",
-                    task.slot_name(),
-                    pending_task.slot_name()
-                )
-            })
-        };
-        let blockers = service_tasks.iter().filter(is_pending).filter_map(blocker);
-        DrainStatus {
-            remaining: remaining.iter().map(Task::slot_name).collect(),
-            blockers: blockers.chain(remaining.iter().filter_map(held_for_replacement)).collect(),
-        }
+        let mut blockers: BTreeSet<String> =
+            service_tasks.iter().filter(|task| is_starting(task)).filter_map(blocker).collect();
+        blockers.extend(remaining.iter().filter_map(|task| reason_to_keep(task, service_tasks)));
+
+        DrainStatus { remaining: remaining.iter().map(Task::slot_name).collect(), blockers }
     }
 
     /// Adds tasks that are not running yet and whose volumes are still on the node.
@@ -133,6 +129,27 @@ impl DrainStatus {
         self.remaining.extend(tasks.iter().map(Task::slot_name));
         self.blockers.extend(tasks.iter().filter_map(blocker));
     }
+}
+
+/// Returns whether the task should run but is not running yet.
+fn is_starting(task: &Task) -> bool {
+    task.should_run() && task.state() < TaskState::Running
+}
+
+/// Explains why `task` is still on the node, if no other task of its service is running and one
+/// in another slot is starting.
+fn reason_to_keep(task: &Task, service_tasks: &[Task]) -> Option<String> {
+    let siblings: Vec<&Task> = service_tasks
+        .iter()
+        .filter(|other| other.service_id == task.service_id && other.id != task.id)
+        .collect();
+    let has_running_sibling = siblings.iter().any(|other| other.state() == TaskState::Running);
+    if has_running_sibling || task.desired_state() > TaskState::Running {
+        return None;
+    }
+
+    let starting = siblings.iter().find(|other| is_starting(other) && other.slot != task.slot)?;
+    Some(format!("{} is kept until {} is running", task.slot_name(), starting.slot_name()))
 }
 
 /// Returns the reason why a replacement task is not running, if there is one.
@@ -146,8 +163,6 @@ fn blocker(task: &Task) -> Option<String> {
 
 impl std::fmt::Display for DrainStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let join_names =
-            |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
         let tasks = if self.remaining.len() == 1 { "task" } else { "tasks" };
         write!(f, "{} {tasks} remaining: {}", self.remaining.len(), join_names(&self.remaining))?;
         if self.blockers.is_empty() {
@@ -156,6 +171,10 @@ impl std::fmt::Display for DrainStatus {
             write!(f, " ({})", join_names(&self.blockers))
         }
     }
+}
+
+fn join_names(names: &BTreeSet<String>) -> String {
+    names.iter().cloned().collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -36,11 +36,13 @@ fn format_node(node: &Node) -> String {
     let platform = description.platform.unwrap_or_default();
     let resources = description.resources.unwrap_or_default();
     let memory = swarm_api::size::format_binary(u64::try_from(resources.memory_bytes).unwrap_or(0));
+
     let mut lines =
         vec![format!("ID:\t\t\t{}", node.id), format!("Hostname:\t\t{}", node.hostname())];
-    for (key, value) in spec.annotations.iter().flat_map(|a| &a.labels) {
+    for (key, value) in spec.annotations.iter().flat_map(|annotations| &annotations.labels) {
         lines.push(format!("Label:\t\t\t{key}={value}"));
     }
+
     lines.extend([
         format!("Role:\t\t\t{}", capitalize(role(node.role()))),
         "Status:".into(),
@@ -53,6 +55,7 @@ fn format_node(node: &Node) -> String {
         format!(" Availability:\t\t{}", capitalize(availability(spec.availability()))),
         format!(" Address:\t\t{}", status.addr),
     ]);
+
     if let Some(manager) = &node.manager_status {
         lines.extend([
             "Manager Status:".into(),
@@ -61,6 +64,7 @@ fn format_node(node: &Node) -> String {
             format!(" Leader:\t\t{}", if manager.leader { "Yes" } else { "No" }),
         ]);
     }
+
     lines.extend([
         "Platform:".into(),
         format!(" Operating System:\t{}", platform.os),
@@ -69,15 +73,15 @@ fn format_node(node: &Node) -> String {
         format!(" CPUs:\t\t\t{}", resources.nano_cpus / 1_000_000_000),
         format!(" Memory:\t\t{memory}"),
     ]);
-    lines.extend(resources.generic.iter().map(|resource| {
-        let (kind, names) = (&resource.kind, resource.names.join(", "));
-        if resource.names.is_empty() {
-            format!(" {kind}:\t\t\t{}", resource.count)
+    for resource in &resources.generic {
+        let value = if resource.names.is_empty() {
+            resource.count.to_string()
         } else {
-            format!(" {kind}:\t\t\t{names}")
-        }
-    }));
-    lines
-        .extend([format!("Engine Version:\t\t{}", description.engine.unwrap_or_default().version)]);
+            resource.names.join(", ")
+        };
+        lines.push(format!(" {}:\t\t\t{value}", resource.kind));
+    }
+
+    lines.push(format!("Engine Version:\t\t{}", description.engine.unwrap_or_default().version));
     lines.join("\n") + "\n"
 }

@@ -54,17 +54,18 @@ impl LsFlags {
         let mut nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
         nodes.retain(|node| matches_filters(node, &filters));
         nodes.sort_by(|a, b| natural_cmp(a.hostname(), b.hostname()));
+
         let root_ca = get_cluster(client).await?.root_ca.unwrap_or_default();
         let root_digest = root_ca.rotation.map_or(root_ca.digest, |rotation| rotation.digest);
         let rows = nodes.iter().map(|node| row(node, &self_id, &root_digest)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)?;
+
         for node in &nodes {
+            let name = node.trusted_name();
             for block in node.firewall_blocks() {
-                let (name, warning) = (node.trusted_name(), block.warning());
-                output::diagnostic(format_args!("warning: node {name}: {warning}"));
+                output::diagnostic(format_args!("warning: node {name}: {}", block.warning()));
             }
             if let Some(error) = node.http_proxy_error() {
-                let name = node.trusted_name();
                 output::diagnostic(format_args!("warning: node {name}: HTTP proxy: {error}"));
             }
         }
@@ -73,12 +74,14 @@ impl LsFlags {
 }
 
 fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
-    let node_labels = node.spec.as_ref().and_then(|s| s.annotations.as_ref()).map(|a| &a.labels);
-    let engine_labels =
-        node.description.as_ref().and_then(|d| d.engine.as_ref()).map(|e| &e.labels);
+    let annotations = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    let node_labels = annotations.map(|annotations| &annotations.labels);
+    let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
+    let engine_labels = engine.map(|engine| &engine.labels);
+
     filters.match_any("id", |id| node.id.starts_with(id))
         && filters.match_any("name", |name| node.hostname().starts_with(name))
-        && filters.match_any("role", |r| r == role(node.role()))
+&& filters.match_any("role", |name| name == role(node.role()))
         // Nodes are accepted automatically when they join.
         && filters.match_any("membership", |membership| membership == "accepted")
         && filters.match_labels("label", engine_labels)
@@ -88,18 +91,17 @@ fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
 /// Formats a clock skew, e.g. `+3m2s` if the node is ahead of the leader. Returns an empty string for less than one second.
 fn format_skew(milliseconds: i64) -> String {
     let seconds = Duration::from_millis(milliseconds.unsigned_abs()).as_secs();
-    match (seconds, milliseconds > 0) {
-        (0, _) => String::new(),
-        (_, ahead) => {
-            let sign = if ahead { '+' } else { '-' };
-            format!("{sign}{}", swarm_api::duration::format(Duration::from_secs(seconds)))
-        }
+    if seconds == 0 {
+        return String::new();
     }
+
+    let sign = if milliseconds > 0 { '+' } else { '-' };
+    format!("{sign}{}", swarm_api::duration::format(Duration::from_secs(seconds)))
 }
 
 /// Returns the TLS status of the node: `Ready` if its certificate was issued by the root CA with digest `root_digest`.
 fn tls_status(node: &Node, root_digest: &str) -> &'static str {
-    match node.description.as_ref().and_then(|d| d.tls.as_ref()) {
+    match node.description.as_ref().and_then(|description| description.tls.as_ref()) {
         None => "Unknown",
         Some(tls) if tls.issuer == root_digest => "Ready",
         Some(_) => "Needs Rotation",
@@ -109,25 +111,33 @@ fn tls_status(node: &Node, root_digest: &str) -> &'static str {
 fn row(node: &Node, self_id: &str, root_digest: &str) -> Record {
     let spec = node.spec.clone().unwrap_or_default();
     let status = node.status.clone().unwrap_or_default();
-    let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
+    let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
     let is_self = node.id == self_id;
     let state = capitalize(state(status.state()));
     let skew = format_skew(status.clock_skew_ms);
-    let disk_available =
-        status.disk.map(|disk_available| disk_available.available).unwrap_or_default();
-    let clock_remark = if skew.is_empty() { skew.clone() } else { format!("clock {skew}") };
+    let disk_available = status.disk.map(|disk| disk.available).unwrap_or_default();
     let firewall: Vec<String> = node.firewall_blocks().iter().map(FirewallBlock::summary).collect();
     let firewall = firewall.join(", ");
-    let proxy = node.http_proxy_error().map_or("", |_| "HTTP proxy failing");
-    let remarks: Vec<&str> = [clock_remark.as_str(), &disk_available, &firewall, proxy]
-        .into_iter()
-        .filter(|n| !n.is_empty())
-        .collect();
+
+    let mut remarks = Vec::new();
+    if !skew.is_empty() {
+        remarks.push(format!("clock {skew}"));
+    }
+    if !disk_available.is_empty() {
+        remarks.push(disk_available.clone());
+    }
+    if !firewall.is_empty() {
+        remarks.push(firewall.clone());
+    }
+    if node.http_proxy_error().is_some() {
+        remarks.push("HTTP proxy failing".to_owned());
+    }
     let annotated_state = match remarks.as_slice() {
         [] => state.clone(),
         remarks => format!("{state} ({})", remarks.join(", ")),
     };
     let conflict_suffix = if status.hostname_conflict { " (taken)" } else { "" };
+
     Record::new()
         .set("ID", &node.id)
         .set("_ID", format!("{} {}", node.id, if is_self { "*" } else { " " }))
@@ -143,8 +153,11 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Record {
         .set("Availability", capitalize(availability(spec.availability())))
         .set("ManagerStatus", manager_status(node))
         .set("TLSStatus", tls_status(node, root_digest))
-        .set("EngineVersion", engine.map_or("", |e| e.version.as_str()))
-        .set("Labels", labels::join(spec.annotations.as_ref().map(|a| &a.labels)))
+        .set("EngineVersion", engine.map_or("", |engine| engine.version.as_str()))
+        .set(
+            "Labels",
+            labels::join(spec.annotations.as_ref().map(|annotations| &annotations.labels)),
+        )
 }
 
 #[cfg(test)]

@@ -22,13 +22,15 @@ impl PsFlags {
     /// Lists the tasks assigned to the nodes.
     pub async fn run(self, client: &Client) -> Result<()> {
         let references = if self.nodes.is_empty() { vec!["self".to_owned()] } else { self.nodes };
-        let (mut node_ids, mut errors) = (Vec::new(), Vec::new());
+        let mut node_ids = Vec::new();
+        let mut errors = Vec::new();
         for reference in &references {
             match find(client, reference).await {
                 Ok(node) => node_ids.push(node.id),
                 Err(error) => errors.push(error),
             }
         }
+
         if !node_ids.is_empty() {
             let request = ListTasksRequest { node_ids, ..ListTasksRequest::default() };
             task_list::print_tasks(client, &self.tasks, request).await?;

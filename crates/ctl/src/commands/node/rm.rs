@@ -34,9 +34,14 @@ impl RmFlags {
             let uninstaller = Uninstaller { client, login, force: self.force };
             return batch::apply(&self.nodes, async |name| uninstaller.remove(name).await).await;
         }
+
         let has_password = self.login.sudo_password_file.is_some();
         ensure!(!has_password, "--sudo-password-file requires --uninstall");
-        let request = |name: &str| RemoveNodeRequest { node: name.to_owned(), force: self.force };
-        batch::apply(&self.nodes, async |name| call!(client, remove_node, request(name))).await
+
+        batch::apply(&self.nodes, async |name| {
+            let request = RemoveNodeRequest { node: name.to_owned(), force: self.force };
+            call!(client, remove_node, request)
+        })
+        .await
     }
 }

@@ -53,11 +53,13 @@ async fn set_role(client: &Client, reference: &str, new_role: NodeRole) -> Resul
     if node.desired_role() == new_role {
         return Ok(format!("Node {reference} is already a {}.", role(new_role)));
     }
+
     update_spec(client, reference, |spec| {
         spec.desired_role = new_role.into();
         Ok(())
     })
     .await?;
+
     Ok(match new_role {
         NodeRole::Manager => format!("Node {reference} promoted to a manager in the swarm."),
         NodeRole::Worker => format!("Manager {reference} demoted in the swarm."),
@@ -68,6 +70,7 @@ async fn set_role(client: &Client, reference: &str, new_role: NodeRole) -> Resul
 pub(super) async fn change_and_wait(client: &Client, id: &str, new_role: NodeRole) -> Result<()> {
     let client = &client.with_leader_wait(None);
     set_role(client, id, new_role).await?;
+
     let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
     loop {
         let node = find(client, id).await?;
@@ -80,6 +83,7 @@ pub(super) async fn change_and_wait(client: &Client, id: &str, new_role: NodeRol
         if node.role() == new_role && is_raft_updated {
             return Ok(());
         }
+
         ensure!(
             Instant::now() < deadline,
             "node {} did not become a {} within {} s; the change continues in the background",

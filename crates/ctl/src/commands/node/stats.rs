@@ -46,9 +46,11 @@ impl StatsFlags {
         for reference in &self.nodes {
             selected_ids.insert(find(client, reference).await?.id);
         }
+
         let mut nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
         nodes.retain(|node| selected_ids.is_empty() || selected_ids.contains(&node.id));
         nodes.sort_by(|a, b| natural_cmp(a.hostname(), b.hostname()));
+
         let usage = self.usage.fetch(client).await?;
         let rows = nodes.iter().map(|node| {
             let cells = usage.cells(&usage.data.nodes, &node.id);

@@ -55,6 +55,7 @@ impl UpdateFlags {
         if self.wait && self.availability != Some(Availability::Drain) {
             bail!("--wait requires --availability drain");
         }
+
         update_spec(client, &self.node, |spec| self.apply_to(spec)).await?;
         output::line(&self.node)?;
         if self.wait { drain::wait(client, &self.node, self.timeout).await } else { Ok(()) }
@@ -67,15 +68,18 @@ impl UpdateFlags {
         if let Some(availability) = self.availability {
             spec.availability = NodeAvailability::from(availability).into();
         }
+
         let node_labels = &mut spec.annotations.get_or_insert_default().labels;
         for key in &self.label_rm {
             if node_labels.remove(key).is_none() {
                 bail!("key {key} doesn't exist in node's labels");
             }
         }
+
         let added = labels::parse(&self.label_add)?;
-        let mut new_keys = added.keys().filter(|key| !node_labels.contains_key(*key));
-        new_keys.try_for_each(|key| check_label_prefix(key))?;
+        for key in added.keys().filter(|key| !node_labels.contains_key(*key)) {
+            check_label_prefix(key)?;
+        }
         node_labels.extend(added);
         Ok(())
     }

@@ -41,6 +41,7 @@ impl CreateFlags {
             Some(file) => read_utf8(file).await?,
             None => String::new(),
         };
+
         let request = CreateNotificationTargetRequest {
             name: self.name.clone(),
             endpoint: Some(WebhookEndpoint { url, signing_secret, ca_pem }),
@@ -54,12 +55,14 @@ impl CreateFlags {
 
 fn parse_event(text: &str) -> Result<EventType> {
     let all = EventType::SELECTABLE;
-    let expected = || format!("expected one of {}", all.map(EventType::name).join(", "));
-    all.into_iter().find(|event| event.name() == text).with_context(expected)
+    all.into_iter()
+        .find(|event| event.name() == text)
+        .with_context(|| format!("expected one of {}", all.map(EventType::name).join(", ")))
 }
 
 fn parse_payload(text: &str) -> Result<NotificationFormat> {
     let all = NotificationFormat::ALL;
-    let expected = || format!("expected one of {}", all.map(NotificationFormat::name).join(", "));
-    all.into_iter().find(|format| format.name() == text).with_context(expected)
+    all.into_iter().find(|format| format.name() == text).with_context(|| {
+        format!("expected one of {}", all.map(NotificationFormat::name).join(", "))
+    })
 }

@@ -36,16 +36,18 @@ impl CreateFlags {
     }
 
     async fn upload(&self, engine: &Engine) -> Result<String> {
-        let (name, context) = (&self.name, BuildContext::unfiltered(&self.dir));
+        let name = &self.name;
         let read_error = Arc::new(OnceLock::new());
         let recorded = read_error.clone();
-        let chunks = context.into_chunks().inspect_err(move |error| {
+        let chunks = BuildContext::unfiltered(&self.dir).into_chunks().inspect_err(move |error| {
             recorded.get_or_init(|| error.to_string());
         });
+
         let request = Request::post(api_path(&["plugins", "create"], &[("name", name)]))
             .header(CONTENT_TYPE, "application/x-tar")
             .body(stream_body(chunks))?;
         let result = engine.send(request).await.map(drop);
+
         // Report a read error first, because it also causes the request to fail.
         if let Some(error) = read_error.get() {
             bail!("failed to read {}: {error}", self.dir.display());

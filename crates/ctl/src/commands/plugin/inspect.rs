@@ -24,8 +24,10 @@ impl InspectFlags {
     /// Prints detailed information on each plugin.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
-        let find = async |name: &str| Ok(engine.inspect_plugin(name).await?.into_json());
-        let (plugins, errors) = batch::find_all(&self.names, find).await;
+        let (plugins, errors) = batch::find_all(&self.names, async |name| {
+            Ok(engine.inspect_plugin(name).await?.into_json())
+        })
+        .await;
         print(&plugins, errors, &self.format)
     }
 }

@@ -32,11 +32,15 @@ pub struct InstallFlags {
 impl InstallFlags {
     /// Prompts for the privileges once, and installs the plugin on the selected nodes.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (engine, grant_all) = (self.nodes.node.engine(client), self.grant_all_permissions);
-        let remote = Remote::authorize(&engine, &self.reference, grant_all, &self.nodes).await?;
+        let engine = self.nodes.node.engine(client);
+        let remote =
+            Remote::authorize(&engine, &self.reference, self.grant_all_permissions, &self.nodes)
+                .await?;
+
         let summary = format!("Installed plugin {}", self.reference);
-        let install = async |engine: &Engine| self.install(engine, &remote).await;
-        self.nodes.apply(client, Some(&summary), install).await
+        self.nodes
+            .apply(client, Some(&summary), async |engine| self.install(engine, &remote).await)
+            .await
     }
 
     fn name(&self) -> &str {
@@ -57,6 +61,7 @@ impl InstallFlags {
             Err(error) if !error.is_not_found() => return Err(error.into()),
             _ => remote.pull(engine, &["plugins", "pull"], &[("name", name)]).await?,
         }
+
         if let Err(error) = self.configure(engine, false).await {
             if let Err(removal) = engine.remove_plugin(name, true).await {
                 bail!("{error:#}\nfailed to remove plugin {name}: {removal}");

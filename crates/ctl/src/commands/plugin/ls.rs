@@ -49,23 +49,27 @@ impl LsFlags {
             let rows = plugins.iter().map(|plugin| self.row(plugin)).collect();
             return Listing { columns: &COLUMNS[1..], rows, quiet_field: "ID" }.print(&self.list);
         }
+
         let mut nodes =
             query_all_nodes(client, async |engine| engine.list_plugins(&filters).await).await?;
         nodes.sort_by(|(a, _), (b, _)| natural_cmp(a, b));
-        let rows = nodes.iter().flat_map(|(host, plugins)| {
-            plugins.iter().map(|plugin| self.row(plugin).set("Node", host.as_str()))
-        });
-        Listing { columns: COLUMNS, rows: rows.collect(), quiet_field: "ID" }.print(&self.list)
+
+        let mut rows = Vec::new();
+        for (host, plugins) in &nodes {
+            rows.extend(plugins.iter().map(|plugin| self.row(plugin).set("Node", host)));
+        }
+        Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
+    }
+
+    fn truncate(&self, text: &str, length: usize) -> String {
+        if self.no_trunc { text.to_owned() } else { text.chars().take(length).collect() }
     }
 
     fn row(&self, plugin: &Plugin) -> Record {
-        let truncate = |text: &str, length| -> String {
-            text.chars().take(if self.no_trunc { usize::MAX } else { length }).collect()
-        };
         Record::new()
-            .set("ID", truncate(&plugin.id, SHORT_ID_LEN))
+            .set("ID", self.truncate(&plugin.id, SHORT_ID_LEN))
             .set("Name", &plugin.name)
-            .set("Description", truncate(&plugin.config.description, SHORT_DESCRIPTION_LEN))
+            .set("Description", self.truncate(&plugin.config.description, SHORT_DESCRIPTION_LEN))
             .set("Enabled", plugin.enabled)
             .set("PluginReference", &plugin.plugin_reference)
     }

@@ -35,9 +35,11 @@ impl Remote {
         let request = Request::get(api_path(&["plugins", "privileges"], &[("remote", &reference)]));
         let request = with_auth(request, auth.clone())?.body(empty_body())?;
         let privileges: Vec<PluginPrivilege> = read_json(engine.send(request).await?).await?;
+
         if !grant_all && !privileges.is_empty() {
             confirm(&reference, &privileges).await?;
         }
+
         let progress = if nodes.all_nodes { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
         Ok(Self { reference, auth, privileges, progress })
     }
@@ -58,9 +60,12 @@ async fn confirm(reference: &str, privileges: &[PluginPrivilege]) -> Result<()> 
     for PluginPrivilege { name, value, .. } in privileges {
         output::diagnostic(escape_single_line(&format!(" - {name}: [{}]", value.join(" "))));
     }
+
     output::diagnostic("Do you grant the above permissions? [y/N]");
-    let reply = tokio::task::spawn_blocking(input::terminal::read_line);
-    if !input::is_yes(&reply.await?.context("failed to read confirmation from stdin")?) {
+    let reply = tokio::task::spawn_blocking(input::terminal::read_line)
+        .await?
+        .context("failed to read confirmation from stdin")?;
+    if !input::is_yes(&reply) {
         bail!("privileges were not granted: confirm the prompt or use --grant-all-permissions");
     }
     Ok(())

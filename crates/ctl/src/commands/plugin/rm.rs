@@ -32,7 +32,9 @@ impl RmFlags {
                 let unchanged = (StatusCode::NOT_FOUND, format!("{name} is not installed"));
                 self.nodes.outcome(result, format!("removed {name}"), unchanged)
             };
-            errors.extend(self.nodes.apply(client, Some(name), remove).await.err());
+            if let Err(error) = self.nodes.apply(client, Some(name), remove).await {
+                errors.push(error);
+            }
         }
         join_errors(errors)
     }

@@ -33,6 +33,7 @@ impl UpgradeFlags {
             None => engine.inspect_plugin(&name).await?.plugin_reference.clone(),
         };
         ensure!(!reference.is_empty(), "plugin {name} was created locally: specify a REMOTE");
+
         let remote = Remote::authorize(&engine, &reference, grant_all_permissions, &nodes).await?;
         let upgrade = async |engine: &Engine| {
             remote.pull(engine, &["plugins", &name, "upgrade"], &[]).await?;

@@ -25,8 +25,11 @@ pub async fn build_image(client: &Client) -> Result<&'static str> {
     output::diagnostic("Building registry image from the Debian docker-registry package");
     let dir = tempfile::tempdir()?;
     let archive = dir.path().join("registry.tar");
-    let (script_dir, archive_path) = (dir.path().to_owned(), archive.clone());
+
+    let script_dir = dir.path().to_owned();
+    let archive_path = archive.clone();
     spawn_blocking(move || run_build_script(&script_dir, &archive_path)).await??;
+
     image::load(&Engine::new(client, None), Some(&archive), ProgressOutput::Quiet).await?;
     Ok(IMAGE)
 }
@@ -35,11 +38,16 @@ fn run_build_script(dir: &Path, archive_path: &Path) -> Result<()> {
     for (name, text) in SCRIPTS {
         std::fs::write(dir.join(name), text)?;
     }
-    let result = Command::new("sh").arg(dir.join("registry.sh")).arg(archive_path).output();
-    let result = result.context("failed to run sh")?;
+
+    let result = Command::new("sh")
+        .arg(dir.join("registry.sh"))
+        .arg(archive_path)
+        .output()
+        .context("failed to run sh")?;
     if result.status.success() {
         return Ok(());
     }
+
     let stderr = String::from_utf8_lossy(&result.stderr);
     let last_line = stderr.trim().lines().last().unwrap_or("unknown error").to_owned();
     bail!(

@@ -82,30 +82,34 @@ pub struct CreateFlags {
 impl CreateFlags {
     async fn run(self, client: &Client) -> Result<()> {
         let upstream = parse_host(&self.registry)?;
-        let is_plain_http = self.registry.starts_with("http://");
-        let url = self.url.or_else(|| is_plain_http.then(|| format!("http://{upstream}")));
-        let read = |path: &PathBuf| {
-            std::fs::read_to_string(path)
-                .with_context(|| format!("failed to read {}", path.display()))
+        let url = match self.url {
+            Some(url) => url,
+            None if self.registry.starts_with("http://") => format!("http://{upstream}"),
+            None => String::new(),
         };
-        let upstream_ca_pem = self.ca_file.as_ref().map(read).transpose()?.unwrap_or_default();
+        let upstream_ca_pem = match &self.ca_file {
+            Some(path) => std::fs::read_to_string(path)
+                .with_context(|| format!("failed to read {}", path.display()))?,
+            None => String::new(),
+        };
+
         let caches = caches(client).await?;
-        let is_free = |port: &u16| caches.iter().all(|cache| cache.port != u32::from(*port));
-        let port = self.port.or_else(|| (FIRST_PORT..=u16::MAX).find(is_free));
+        let port = self.port.unwrap_or_else(|| first_free_port(&caches));
+
         // An existing image may have no CA certificates, or outdated ones.
         let image = match &self.service.image {
             Some(image) => image.as_str(),
             None => build_image(client).await?,
         };
+
         let request = CreateRegistryCacheRequest {
-            options: Some(
-                self.service.to_options(client, image, port.unwrap_or(FIRST_PORT)).await?,
-            ),
+            options: Some(self.service.to_options(client, image, port).await?),
             upstream: upstream.clone(),
-            url: url.unwrap_or_default(),
+            url,
             upstream_ca_pem,
         };
         let service_id = call!(client, create_registry_cache, request)?.service_id;
+
         let created = service::find(client, &service_id).await?;
         let name = created.spec_name();
         self.service.wait(client, &service_id, name).await.with_context(|| {
@@ -116,6 +120,12 @@ impl CreateFlags {
         })?;
         Ok(output::line(upstream)?)
     }
+}
+
+fn first_free_port(caches: &[RegistryCache]) -> u16 {
+    (FIRST_PORT..=u16::MAX)
+        .find(|port| caches.iter().all(|cache| cache.port != u32::from(*port)))
+        .unwrap_or(FIRST_PORT)
 }
 
 async fn caches(client: &Client) -> Result<Vec<RegistryCache>> {
@@ -133,6 +143,7 @@ async fn list(client: &Client, flags: &ListFlags) -> Result<()> {
             Err(error) if is_not_found(&error) => ServiceCounts::default(),
             Err(error) => return Err(error),
         };
+
         rows.push(
             Record::new()
                 .set("Registry", &cache.upstream)

@@ -44,16 +44,19 @@ impl CreateFlags {
             "--replicas requires shared storage: use --volume to specify a volume shared by all \
              nodes"
         );
+
         let image = match &self.service.image {
             Some(image) => image.as_str(),
             None if resolve_local(client, IMAGE).await.is_some() => IMAGE,
             None => build_image(client).await?,
         };
+
         let options = self.service.to_options(client, image, self.port).await?;
         let options = Some(RegistryServiceOptions { replicas: self.replicas, ..options });
         let request = CreateRegistryRequest { options, names: self.host };
         let service_id = call!(client, create_registry, request)?.service_id;
         self.service.wait(client, &service_id, REGISTRY_SERVICE).await?;
+
         let auth = cluster_registry(client).await?.auth.unwrap_or_default();
         wait_until_ready(client, &auth).await?;
         Ok(output::line(format_args!("{}/", auth.registry))?)

@@ -21,6 +21,7 @@ impl GcFlags {
         let request = CollectRegistryGarbageRequest { dry_run: self.dry_run };
         let client = client.with_registry_timeout();
         let garbage = call!(client, collect_registry_garbage, request)?.garbage.unwrap_or_default();
+
         let (action, space) =
             if self.dry_run { ("Would remove", "reclaimable") } else { ("Removed", "reclaimed") };
         for image in &garbage.removed {
@@ -29,6 +30,7 @@ impl GcFlags {
         for repository in &garbage.busy_repositories {
             output::diagnostic(format_args!("Skipped {repository}: a push is in progress"));
         }
+
         let freed = format_decimal(garbage.freed_bytes);
         Ok(output::line(format_args!("Total {space} space: {freed}"))?)
     }

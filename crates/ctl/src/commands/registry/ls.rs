@@ -48,17 +48,23 @@ impl LsFlags {
         let cluster = call!(client, get_cluster, GetClusterRequest {})?.cluster;
         let hosts = cluster.and_then(|cluster| cluster.registry).unwrap_or_default().hosts;
         let prefix = normalize_prefix(self.repository.as_deref().unwrap_or(ANY_REPOSITORY), &hosts);
-        let is_selected = |image: &&RegistryImage| {
-            image.name.iter().any(|name| matches(&name.repository, &name.tag, &name.digest, prefix))
-        };
         let host = hosts.first().map_or("", String::as_str);
-        let rows = images.iter().filter(is_selected).map(|image| self.row(host, image)).collect();
+
+        let mut rows = Vec::new();
+        for image in &images {
+            if let Some(name) = &image.name
+                && matches(&name.repository, &name.tag, &name.digest, prefix)
+            {
+                rows.push(self.row(host, image));
+            }
+        }
         Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)
     }
 
     fn row(&self, host: &str, image: &RegistryImage) -> Record {
         let name = image.name.clone().unwrap_or_default();
-        let short_digest = name.digest.get(..SHORT_DIGEST_LEN).filter(|_| !self.no_trunc);
+        let short_digest = if self.no_trunc { None } else { name.digest.get(..SHORT_DIGEST_LEN) };
+
         Record::new()
             .set("Name", format!("{host}/{}", name.short()))
             .set("Repository", &name.repository)

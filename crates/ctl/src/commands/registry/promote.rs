@@ -33,12 +33,15 @@ impl PromoteFlags {
             "invalid destination {}: expected REPOSITORY[:TAG] without a digest",
             self.destination
         );
+
         let CopyImageResponse { digest, artifacts } =
             source.copy_to(client, &destination, "").await?;
-        let (source, destination) = (source.pinned(&digest), destination.pinned(&digest));
+        let source = source.pinned(&digest);
+        let destination = destination.pinned(&digest);
         if artifacts > 0 {
             renew_signatures(client, &source, &destination).await?;
         }
+
         let tag = destination.image.tag.as_deref().unwrap_or_default();
         source.copy_to(client, &destination, tag).await?;
         Ok(output::line(destination.image.familiar())?)
@@ -53,11 +56,12 @@ struct Location {
 
 impl Location {
     async fn resolve(client: &Client, name: &str) -> Result<Self> {
-        let (written, qualified) =
-            (ImageRef::parse(name)?, RegistryRef::resolve(client, name).await?);
-        let (tag, digest) = (written.tag, written.digest);
-        let image = ImageRef { tag, digest, ..ImageRef::parse(&qualified.0)? };
-        Ok(Self { image, auth: try_auth_for(&qualified.0).await })
+        let written = ImageRef::parse(name)?;
+        let qualified = RegistryRef::resolve(client, name).await?.0;
+
+        let image =
+            ImageRef { tag: written.tag, digest: written.digest, ..ImageRef::parse(&qualified)? };
+        Ok(Self { image, auth: try_auth_for(&qualified).await })
     }
 
     fn pinned(self, digest: &str) -> Self {
@@ -66,14 +70,21 @@ impl Location {
 
     /// Returns the signers that the cluster knows.
     async fn verify(&self, client: &Client) -> Result<Response<VerifyImageResponse>, Status> {
-        let (reference, auth) = (self.image.familiar(), self.auth.clone());
-        let request = VerifyImageRequest { reference, auth, ..VerifyImageRequest::default() };
+        let request = VerifyImageRequest {
+            reference: self.image.familiar(),
+            auth: self.auth.clone(),
+            ..VerifyImageRequest::default()
+        };
         client.signatures().verify_image(request).await
     }
 
     async fn sign(&self, client: &Client, key: &str) -> Result<()> {
-        let (reference, auth) = (self.image.familiar(), self.auth.clone());
-        let request = SignImageRequest { reference, auth, key: key.to_owned(), key_file: None };
+        let request = SignImageRequest {
+            reference: self.image.familiar(),
+            auth: self.auth.clone(),
+            key: key.to_owned(),
+            key_file: None,
+        };
         into_local_response(client.signatures().sign_image(request).await)
             .with_context(|| format!("failed to sign the copy with key {key}"))?;
         Ok(())
@@ -110,9 +121,11 @@ async fn renew_signatures(client: &Client, source: &Location, copy: &Location) -
         }
         result => into_local_response(result)?,
     };
+
     for key in signers.keys.iter().filter(|key| key.has_private_key) {
         copy.sign(client, &key.name).await?;
     }
+
     warn_about_lost_signers(&signers, &into_local_response(copy.verify(client).await)?);
     Ok(())
 }

@@ -97,6 +97,7 @@ impl AddFlags {
             keep_within: self.keep_within.map(to_proto),
             keep_tags: self.keep_tag,
         };
+
         let response =
             call!(client, set_retention_rule, SetRetentionRuleRequest { rule: Some(rule) })?;
         let schedule = describe_schedule(&response.retention.unwrap_or_default());
@@ -131,11 +132,11 @@ fn row(rule: &RetentionRule) -> Record {
         .set("_KeepTags", rule.keep_tags.join(", "))
 }
 
-fn parse_schedule(text: &str) -> Result<SetRetentionScheduleRequest, String> {
+fn parse_schedule(text: &str) -> Result<SetRetentionScheduleRequest> {
     let interval = match text {
         "default" => None,
         "off" => Some(Duration::ZERO),
-        _ => Some(parse_with_days(text)?),
+        _ => Some(parse_with_days(text).map_err(anyhow::Error::msg)?),
     };
     Ok(SetRetentionScheduleRequest { interval: interval.map(to_proto) })
 }

@@ -22,8 +22,10 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each image, and continues after an error.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (client, mut errors) = (client.with_registry_timeout(), Vec::new());
+        let client = client.with_registry_timeout();
+        let mut errors = Vec::new();
         let mut has_deleted = false;
+
         for image in self.images {
             match remove(&client, image).await {
                 Ok(response) => {
@@ -38,6 +40,7 @@ impl RmFlags {
                 Err(error) => errors.push(error),
             }
         }
+
         if has_deleted {
             output::diagnostic("Run 'swarmctl registry gc' to free the disk space.");
         }
@@ -56,9 +59,11 @@ async fn expand_digest(client: &Client, image: String) -> Result<String> {
     if start.len() < SHORT_DIGEST_LEN || ImageRef::parse(&image).is_ok() {
         return Ok(image);
     }
+
     let images = call!(client, list_registry_images, ListRegistryImagesRequest {})?.images;
     let digests = images.into_iter().filter_map(|image| Some(image.name?.digest));
     let mut matching = digests.filter(|digest| digest.starts_with(start));
+
     let Some(digest) = matching.next() else {
         bail!("image {image} not found in the cluster registry");
     };

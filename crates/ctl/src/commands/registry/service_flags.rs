@@ -42,6 +42,7 @@ impl ServiceFlags {
     ) -> Result<RegistryServiceOptions> {
         let mut spec = self.parse(image)?;
         service::image::pin(client, &mut spec).await?;
+
         let task = spec.task.unwrap_or_default();
         let mut container = task.container.unwrap_or_default();
         Ok(RegistryServiceOptions {
@@ -63,15 +64,16 @@ impl ServiceFlags {
 
     /// Parses the image and the storage as `service create` does.
     fn parse(&self, image: &str) -> Result<ServiceSpec> {
-        let mount = self.volume.as_deref().map(|volume| match volume {
-            spec if spec.contains('=') => format!("--mount={spec},target={MOUNT_TARGET}"),
-            path if path.starts_with('/') => {
-                format!("--mount=type=bind,source={path},target={MOUNT_TARGET}")
-            }
-            name => format!("--mount=type=volume,source={name},target={MOUNT_TARGET}"),
-        });
-        let args: Vec<&str> = mount.as_deref().into_iter().chain([image]).collect();
-        service::spec_from_args(&args)
+        let Some(volume) = &self.volume else { return service::spec_from_args(&[image]) };
+
+        let mount = if volume.contains('=') {
+            format!("--mount={volume},target={MOUNT_TARGET}")
+        } else if volume.starts_with('/') {
+            format!("--mount=type=bind,source={volume},target={MOUNT_TARGET}")
+        } else {
+            format!("--mount=type=volume,source={volume},target={MOUNT_TARGET}")
+        };
+        service::spec_from_args(&[&mount, image])
     }
 }
 

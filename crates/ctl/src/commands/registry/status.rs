@@ -31,6 +31,7 @@ impl StatusFlags {
                 Err(error) if is_not_found(&error) => swarm_api::ServiceCounts::default(),
                 Err(error) => return Err(error),
             };
+
             rows.push(
                 Record::new()
                     .set("Registry", registry.hosts.first())

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use swarm_api::{CertificateStatus, RouteEndpoint, RouteStatus};
+use swarm_api::{CertificateStatus, HttpRoute, RouteEndpoint, RouteStatus};
 use swarm_docker_types::spec::route::Route;
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::wire::Mirror;
@@ -28,7 +28,9 @@ impl InspectFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = ListRoutesRequest { include_endpoints: true, ..Default::default() };
         let response = call!(client, list_routes, request)?;
-        let (mut selected, mut errors) = (Vec::new(), Vec::new());
+
+        let mut selected = Vec::new();
+        let mut errors = Vec::new();
         for reference in &self.routes {
             let found = select(&response.routes, reference);
             if found.is_empty() {
@@ -36,24 +38,40 @@ impl InspectFlags {
             }
             selected.extend(found);
         }
-        let to_json = |status: &&RouteStatus| to_record(status, &response);
-        self.pretty.print(&selected, errors, to_json, |status| format_route(status, &response))
+
+        self.pretty.print(
+            &selected,
+            errors,
+            |status| to_record(status, &response),
+            |status| format_route(status, &response),
+        )
     }
 }
 
 /// Returns the routes with the host `reference`, or else those that it selects, or else those of the service with this name.
 fn select<'a>(routes: &'a [RouteStatus], reference: &str) -> Vec<&'a RouteStatus> {
-    let host = route::canonical_host(reference).ok().filter(|_| !reference.is_empty());
-    let selector = route::parse_selector(reference).ok();
-    let criteria: [&dyn Fn(&RouteStatus) -> bool; 3] = [
-        &|status| status.route.iter().any(|route| host.as_ref() == Some(&route.host)),
-        &|status| status.route.iter().any(|route| selector.as_ref().is_some_and(|s| s(route))),
-        &|status| status.service_name == reference || status.service_id == reference,
-    ];
-    let mut matches = criteria.iter().map(|is_match| {
-        routes.iter().filter(|status| is_match(status)).collect::<Vec<&RouteStatus>>()
-    });
-    matches.find(|found| !found.is_empty()).unwrap_or_default()
+    let mut found = Vec::new();
+    if !reference.is_empty()
+        && let Ok(host) = route::canonical_host(reference)
+    {
+        found = with_route(routes, |route| route.host == host);
+    }
+    if found.is_empty()
+        && let Ok(selector) = route::parse_selector(reference)
+    {
+        found = with_route(routes, selector);
+    }
+    if found.is_empty() {
+        found = routes
+            .iter()
+            .filter(|status| status.service_name == reference || status.service_id == reference)
+            .collect();
+    }
+    found
+}
+
+fn with_route(routes: &[RouteStatus], predicate: impl Fn(&HttpRoute) -> bool) -> Vec<&RouteStatus> {
+    routes.iter().filter(|status| status.route.as_ref().is_some_and(&predicate)).collect()
 }
 
 fn url(status: &RouteStatus, response: &ListRoutesResponse) -> String {
@@ -63,21 +81,9 @@ fn url(status: &RouteStatus, response: &ListRoutesResponse) -> String {
 
 fn to_record(status: &RouteStatus, response: &ListRoutesResponse) -> Record {
     let route = status.route.clone().unwrap_or_default();
-    let endpoint = |endpoint: &RouteEndpoint| {
-        Record::new()
-            .set("TaskID", &endpoint.task_id)
-            .set("Task", &endpoint.task_name)
-            .set("Node", &endpoint.node_name)
-            .set("Address", format!("{}:{}", endpoint.address, route.port))
-            .set("Canary", endpoint.canary)
-    };
-    let certificate = |certificate: &CertificateStatus| {
-        Record::new()
-            .set("State", certificate.state().label())
-            .set("Issuer", certificate.issuer().label())
-            .set("NotAfter", rfc3339(certificate.not_after.as_ref()))
-            .set("Error", &certificate.error)
-    };
+    let endpoints: Vec<Record> =
+        status.endpoints.iter().map(|endpoint| endpoint_record(endpoint, &route)).collect();
+
     Record::new()
         .set("Name", route.name())
         .set("URL", url(status, response))
@@ -87,15 +93,32 @@ fn to_record(status: &RouteStatus, response: &ListRoutesResponse) -> Record {
         .set("Source", if status.from_labels { "labels" } else { "spec" })
         .set("Spec", Route::from_api(&route))
         .set("State", status.state().label())
-        .set("Endpoints", status.endpoints.iter().map(endpoint).collect::<Vec<_>>())
-        .set("Certificate", status.certificate.as_ref().map(certificate))
+        .set("Endpoints", endpoints)
+        .set("Certificate", status.certificate.as_ref().map(certificate_record))
         .set("Warnings", status.warnings.clone())
+}
+
+fn endpoint_record(endpoint: &RouteEndpoint, route: &HttpRoute) -> Record {
+    Record::new()
+        .set("TaskID", &endpoint.task_id)
+        .set("Task", &endpoint.task_name)
+        .set("Node", &endpoint.node_name)
+        .set("Address", format!("{}:{}", endpoint.address, route.port))
+        .set("Canary", endpoint.canary)
+}
+
+fn certificate_record(certificate: &CertificateStatus) -> Record {
+    Record::new()
+        .set("State", certificate.state().label())
+        .set("Issuer", certificate.issuer().label())
+        .set("NotAfter", rfc3339(certificate.not_after.as_ref()))
+        .set("Error", &certificate.error)
 }
 
 fn format_route(status: &RouteStatus, response: &ListRoutesResponse) -> String {
     let route = status.route.clone().unwrap_or_default();
     let source = if status.from_labels { " (Traefik labels)" } else { "" };
-    let expiry = status.certificate.as_ref().and_then(|c| c.not_after.as_ref());
+    let expiry = status.certificate.as_ref().and_then(|certificate| certificate.not_after.as_ref());
     let mut fields = vec![
         ("Route", route.to_string()),
         ("URL", url(status, response)),
@@ -104,15 +127,16 @@ fn format_route(status: &RouteStatus, response: &ListRoutesResponse) -> String {
         ("Certificate", describe_certificate(status)),
         (" Expires", rfc3339(expiry)),
     ];
+
     let options = route.middleware.iter().flat_map(middleware::describe);
     fields.extend(options.map(|option| ("Middleware", option)));
-    fields.extend(status.endpoints.iter().map(|e| {
-        let canary = if e.canary { ", canary" } else { "" };
-        let task = format!("{} on {}{canary}", e.task_name, e.node_name);
-        ("Endpoint", format!("{}:{} ({task})", e.address, route.port))
-    }));
+    for endpoint in &status.endpoints {
+        let canary = if endpoint.canary { ", canary" } else { "" };
+        let task = format!("{} on {}{canary}", endpoint.task_name, endpoint.node_name);
+        fields.push(("Endpoint", format!("{}:{} ({task})", endpoint.address, route.port)));
+    }
     fields.extend(status.warnings.iter().map(|warning| ("Warning", warning.clone())));
+
     fields.retain(|(_, value)| !value.is_empty());
-    let line = |(label, value): &(&str, String)| format!("{:<16}{value}\n", format!("{label}:"));
-    fields.iter().map(line).collect()
+    fields.iter().map(|(label, value)| format!("{:<16}{value}\n", format!("{label}:"))).collect()
 }

@@ -31,9 +31,12 @@ impl LogsFlags {
     /// Prints the logs. Read errors are reported on stderr.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut read = ReadFlags::default();
-        (read.follow, read.since) = (self.follow, self.since);
-        (read.tail, read.raw) = (self.tail, self.raw);
+        read.follow = self.follow;
+        read.since = self.since;
+        read.tail = self.tail;
+        read.raw = self.raw;
         let options = LogOptions { access_log: true, ..read.to_log_options()? };
+
         let mut selector = LogSelector::default();
         for reference in &self.services {
             selector.service_ids.push(find(client, reference).await?.id);

@@ -33,6 +33,7 @@ impl LsFlags {
         let response = call!(client, list_routes, ListRoutesRequest::default())?;
         let rows = response.routes.iter().map(row).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)?;
+
         if self.list.table.is_default_table() && !self.list.quiet {
             print_warnings(&response.warnings);
         }

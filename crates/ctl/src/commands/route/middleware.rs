@@ -43,52 +43,55 @@ impl Options {
     }
 
     /// Adds the steps that can respond to a request instead of a task.
-    fn add_access(&mut self, m: &HttpMiddleware) {
-        self.add_all("allow", &m.allow);
-        if let Some(limit) = &m.rate_limit {
+    fn add_access(&mut self, middleware: &HttpMiddleware) {
+        self.add_all("allow", &middleware.allow);
+        if let Some(limit) = &middleware.rate_limit {
             let period = limit.period.as_ref().map(time::to_std).unwrap_or_default();
             self.add("rate-limit", &format!("{}/{}", limit.requests, duration::format(period)));
             if limit.burst > 0 {
                 self.add("rate-limit-burst", &limit.burst.to_string());
             }
         }
-        self.add_flag("maintenance", m.maintenance.is_some());
-        for redirect in &m.redirects {
+
+        self.add_flag("maintenance", middleware.maintenance.is_some());
+        for redirect in &middleware.redirects {
             self.add("redirect", &redirect.location);
             self.add("redirect-pattern", &redirect.pattern);
             self.add_flag("redirect-permanent", redirect.permanent);
         }
-        if let Some(auth) = &m.basic_auth {
+
+        if let Some(auth) = &middleware.basic_auth {
             self.add_basic_auth(auth);
         }
-        if let Some(auth) = &m.forward_auth {
+        if let Some(auth) = &middleware.forward_auth {
             self.add("forward-auth", auth.address.split('?').next().unwrap_or_default());
             self.add_all("forward-auth-header", &auth.response_headers);
         }
     }
 
     /// Adds the steps that apply to a forwarded request.
-    fn add_forwarding(&mut self, m: &HttpMiddleware) {
-        self.add_all("strip-prefix", &m.strip_prefixes);
-        self.add("add-prefix", &m.add_prefix);
-        for (name, value) in &m.request_headers {
+    fn add_forwarding(&mut self, middleware: &HttpMiddleware) {
+        self.add_all("strip-prefix", &middleware.strip_prefixes);
+        self.add("add-prefix", &middleware.add_prefix);
+        for (name, value) in &middleware.request_headers {
             self.add_header("request-header", name, value, true);
         }
-        for (name, value) in &m.response_headers {
+        for (name, value) in &middleware.response_headers {
             let is_cookie = name.eq_ignore_ascii_case("set-cookie");
             self.add_header("response-header", name, value, is_cookie);
         }
-        self.add_flag("compress", m.compress);
-        if m.max_body_bytes > 0 {
-            self.add("max-body", &size::format_binary(m.max_body_bytes));
+
+        self.add_flag("compress", middleware.compress);
+        if middleware.max_body_bytes > 0 {
+            self.add("max-body", &size::format_binary(middleware.max_body_bytes));
         }
-        if let Some(timeout) = &m.response_timeout {
+        if let Some(timeout) = &middleware.response_timeout {
             self.add("response-timeout", &duration::format(time::to_std(timeout)));
         }
-        if let Some(timeout) = &m.idle_timeout {
+        if let Some(timeout) = &middleware.idle_timeout {
             self.add("idle-timeout", &duration::format(time::to_std(timeout)));
         }
-        self.add("sticky-cookie", &m.sticky_cookie);
+        self.add("sticky-cookie", &middleware.sticky_cookie);
     }
 }
 

@@ -42,6 +42,7 @@ impl DbCommand {
 async fn import(client: &Client, path: &Path) -> Result<()> {
     let upload = Upload::open(path).await?;
     status::fetch_config(client).await?;
+
     let request = ImportScanDatabaseRequest { file: Some(upload.send(client).await?) };
     let response = client.scanner().import_scan_database(request).await;
     print_result("Imported the", &into_response(client, response).await?)

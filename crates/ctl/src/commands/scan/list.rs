@@ -61,19 +61,20 @@ impl ScanListFlags {
         };
         let response = client.list_vulnerabilities(&request).await;
         let mut response = response.map_err(|error| client.convert_error(error))?;
+
         if self.list.quiet {
             response.scans.retain(|scan| !lists_findings || !scan.findings.is_empty());
             response.scans.dedup_by(|a, b| a.service == b.service);
         }
-        let (scans, now) = (response.scans.iter(), SystemTime::now());
+
+        let now = SystemTime::now();
         let (columns, rows) = if lists_findings && !self.list.quiet {
-            let rows =
-                scans.flat_map(|s| s.findings.iter().map(move |f| with_finding(image_row(s), f)));
-            (FINDING_COLUMNS, rows.collect())
+            (FINDING_COLUMNS, response.scans.iter().flat_map(finding_rows).collect())
         } else {
-            (SUMMARY_COLUMNS, scans.map(|scan| summary_row(scan, now)).collect())
+            (SUMMARY_COLUMNS, response.scans.iter().map(|scan| summary_row(scan, now)).collect())
         };
         Listing { columns, rows, quiet_field: "Service" }.print(&self.list)?;
+
         for warning in &response.warnings {
             output::diagnostic(format_args!("warning: {warning}"));
         }
@@ -100,19 +101,25 @@ fn image_row(scan: &ServiceImageScan) -> Record {
         .set("State", scan.state())
 }
 
-/// The counts of an image that was not scanned are null, not zero.
+fn finding_rows(scan: &ServiceImageScan) -> impl Iterator<Item = Record> {
+    scan.findings.iter().map(move |finding| with_finding(image_row(scan), finding))
+}
+
+/// Returns the number of findings with these severities. An image that was not scanned has no
+/// count, so that it does not look clean.
+fn count(scan: &ServiceImageScan, severities: &[VulnerabilitySeverity]) -> Option<u32> {
+    scan.is_scanned().then(|| severities.iter().map(|severity| scan.count(*severity)).sum())
+}
+
 fn summary_row(scan: &ServiceImageScan, now: SystemTime) -> Record {
     use VulnerabilitySeverity::{Critical, High, Low, Medium, Negligible, Unknown};
-    let count = |severities: &[VulnerabilitySeverity]| {
-        let counts = severities.iter().map(|severity| scan.count(*severity));
-        scan.is_scanned().then_some(counts.sum::<u32>())
-    };
+
     image_row(scan)
-        .set("Critical", count(&[Critical]))
-        .set("High", count(&[High]))
-        .set("Medium", count(&[Medium]))
-        .set("Low", count(&[Low]))
-        .set("Other", count(&[Negligible, Unknown]))
+        .set("Critical", count(scan, &[Critical]))
+        .set("High", count(scan, &[High]))
+        .set("Medium", count(scan, &[Medium]))
+        .set("Low", count(scan, &[Low]))
+        .set("Other", count(scan, &[Negligible, Unknown]))
         .set("ScannedAt", scan.matched_at.as_ref().map(|time| rfc3339(Some(time))))
         .set("_ScannedAt", format_ago(scan.matched_at.as_ref(), now))
         .set("Error", &scan.error)

@@ -47,6 +47,7 @@ impl SetupFlags {
         let grype = open(self.grype.as_deref()).await?;
         let database = open(self.db.as_deref()).await?;
         status::fetch(client).await?;
+
         let request = SetupScannerRequest {
             syft: to_source(client, syft, self.syft_image).await?,
             grype: to_source(client, grype, self.grype_image).await?,
@@ -54,14 +55,18 @@ impl SetupFlags {
                 Some(upload) => Some(upload.send(client).await?),
                 None => None,
             },
+            // An empty URL disables downloads.
             database_url: self.db_url.or(self.offline.then(String::new)),
         };
         let config = into_response(client, client.scanner().setup_scanner(request).await).await?;
+
         output::line(format_args!("Syft {}", status::describe_tool(config.syft.as_ref())))?;
         output::line(format_args!("Grype {}", status::describe_tool(config.grype.as_ref())))?;
+
         if let Some(database) = &config.database {
             return db::print_result("Using the", database);
         }
+
         if !config.database_url.is_empty() {
             output::diagnostic(format_args!(
                 "downloading the database from {}",
@@ -72,6 +77,7 @@ impl SetupFlags {
                 Err(error) => output::diagnostic(format_args!("warning: {error:#}")),
             }
         }
+
         output::diagnostic(format_args!("warning: {NO_DATABASE}"));
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use swarm_api::sanitize::escape_single_line;
 use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
 use swarm_api::{ScanDatabase, ScannerConfig, ScannerTool};
 use swarm_docker_types::display::format_ago;
@@ -25,15 +26,21 @@ impl StatusFlags {
     /// Prints the status, and a warning if the database is missing or outdated.
     pub async fn run(self, client: &Client) -> Result<()> {
         let GetScannerStatusResponse { config, managers } = fetch(client).await?;
-        let (config, now) = (config.context(NOT_SET_UP)?, SystemTime::now());
+        let config = config.context(NOT_SET_UP)?;
+        let now = SystemTime::now();
+
         if self.table.is_default_table() {
             output::write_bytes(table::align(&to_lines(&config, &managers, now)).as_bytes())?;
         } else {
             let rows = vec![to_record(&config, &managers, now)];
             Listing { columns: &[], rows, quiet_field: "Syft" }.print(&self.table.into())?;
         }
-        let outdated = |database: &ScanDatabase| database.outdated_warning(now);
-        if let Some(warning) = config.database.as_ref().map_or(Some(NO_DATABASE.into()), outdated) {
+
+        let warning = match &config.database {
+            Some(database) => database.outdated_warning(now),
+            None => Some(NO_DATABASE.into()),
+        };
+        if let Some(warning) = warning {
             output::diagnostic(format_args!("warning: {warning}"));
         }
         Ok(())
@@ -42,11 +49,13 @@ impl StatusFlags {
 
 /// Returns the status. Waits for a leader, so other commands call it before a request that is not retried.
 pub async fn fetch(client: &Client) -> Result<GetScannerStatusResponse> {
-    let attempt = |_| {
-        let mut scanner = client.scanner();
-        async move { scanner.get_scanner_status(GetScannerStatusRequest {}).await }
-    };
-    client.call("get_scanner_status", attempt).await
+    // The method belongs to another gRPC service, so the control client is not used.
+    client
+        .call("get_scanner_status", |_control| {
+            let mut scanner = client.scanner();
+            async move { scanner.get_scanner_status(GetScannerStatusRequest {}).await }
+        })
+        .await
 }
 
 /// Like [`fetch`], but fails if the scanners are not set up.
@@ -83,11 +92,13 @@ fn to_lines(
     now: SystemTime,
 ) -> Vec<String> {
     let database = config.database.as_ref().map(|database| describe_database(database, now));
-    let managers = managers.iter().map(|m| format!("{} ({})", m.hostname, manager_state(m)));
+    let managers =
+        managers.iter().map(|manager| format!("{} ({})", manager.hostname, manager_state(manager)));
     let updates = match config.database_url.as_str() {
         "" => "disabled".to_owned(),
         url => format!("daily from {url}"),
     };
+
     let mut fields = vec![
         ("Syft", describe_tool(config.syft.as_ref())),
         ("Grype", describe_tool(config.grype.as_ref())),
@@ -100,33 +111,34 @@ fn to_lines(
         fields.push(("Last update", format!("{}: {result}", format_ago(Some(time), now))));
     }
     fields.push(("Managers", managers.collect::<Vec<_>>().join(", ")));
-    let line = |(name, value): (&str, String)| {
-        format!("{name}:\t{}", swarm_api::sanitize::escape_single_line(&value))
-    };
-    fields.into_iter().map(line).collect()
+
+    fields.iter().map(|(name, value)| format!("{name}:\t{}", escape_single_line(value))).collect()
 }
 
 fn to_record(config: &ScannerConfig, managers: &[ScannerReplicaStatus], now: SystemTime) -> Record {
-    let tool = |tool: &ScannerTool| {
-        let digest = tool.file.as_ref().map(|file| &file.digest);
-        Record::new().set("Version", &tool.version).set("Image", &tool.image).set("Digest", digest)
-    };
-    let database = |database: &ScanDatabase| {
-        Record::new()
-            .set("BuiltAt", rfc3339(database.built_at.as_ref()))
-            .set("Schema", &database.schema_version)
-            .set("Digest", database.digest())
-            .set("Outdated", database.outdated_warning(now).is_some())
-    };
-    let manager = |manager: &ScannerReplicaStatus| {
-        Record::new().set("Hostname", &manager.hostname).set("State", manager_state(manager))
-    };
     Record::new()
-        .set("Syft", config.syft.as_ref().map(tool))
-        .set("Grype", config.grype.as_ref().map(tool))
-        .set("Database", config.database.as_ref().map(database))
+        .set("Syft", config.syft.as_ref().map(tool_record))
+        .set("Grype", config.grype.as_ref().map(tool_record))
+        .set("Database", config.database.as_ref().map(|database| database_record(database, now)))
         .set("UpdateURL", &config.database_url)
         .set("UpdateCheckedAt", config.update_checked_at.as_ref().map(|time| rfc3339(Some(time))))
         .set("UpdateError", &config.update_error)
-        .set("Managers", managers.iter().map(manager).collect::<Vec<_>>())
+        .set("Managers", managers.iter().map(manager_record).collect::<Vec<_>>())
+}
+
+fn tool_record(tool: &ScannerTool) -> Record {
+    let digest = tool.file.as_ref().map(|file| &file.digest);
+    Record::new().set("Version", &tool.version).set("Image", &tool.image).set("Digest", digest)
+}
+
+fn database_record(database: &ScanDatabase, now: SystemTime) -> Record {
+    Record::new()
+        .set("BuiltAt", rfc3339(database.built_at.as_ref()))
+        .set("Schema", &database.schema_version)
+        .set("Digest", database.digest())
+        .set("Outdated", database.outdated_warning(now).is_some())
+}
+
+fn manager_record(manager: &ScannerReplicaStatus) -> Record {
+    Record::new().set("Hostname", &manager.hostname).set("State", manager_state(manager))
 }

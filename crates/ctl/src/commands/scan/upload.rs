@@ -33,11 +33,12 @@ impl<'a> Upload<'a> {
     /// Sends the file.
     pub async fn send(self, client: &Client) -> Result<ScannerFile> {
         // A read error ends the stream, and is detected by the size.
-        let chunks = ReaderStream::with_capacity(self.file, CHUNK_SIZE);
-        let chunks = chunks.filter_map(|data| std::future::ready(data.ok()));
-        let response =
-            client.scanner().upload_scanner_file(chunks.map(|data| ScannerChunk { data })).await;
+        let chunks = ReaderStream::with_capacity(self.file, CHUNK_SIZE)
+            .filter_map(|data| std::future::ready(data.ok()))
+            .map(|data| ScannerChunk { data });
+        let response = client.scanner().upload_scanner_file(chunks).await;
         let file = into_response(client, response).await?;
+
         let path = self.path.display();
         ensure!(
             file.size_bytes == self.size_bytes,

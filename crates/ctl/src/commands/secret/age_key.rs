@@ -31,9 +31,12 @@ impl AgeKeyFlags {
         let request =
             EnsureAgeKeyRequest { stack: stack.unwrap_or_default(), rotate, remove_previous };
         let response = call!(client, ensure_age_key, request)?;
+
         output::line(response.recipient)?;
-        for recipient in response.previous_recipients.into_iter().rev().filter(|_| all) {
-            output::line(recipient)?;
+        if all {
+            for recipient in response.previous_recipients.into_iter().rev() {
+                output::line(recipient)?;
+            }
         }
         Ok(())
     }

@@ -39,6 +39,7 @@ impl CreateFlags {
         reject_unsupported("--driver", self.driver.is_some())?;
         let data = read_data::<Secret>(&self.name, self.file.as_deref(), SECRET_SIZE_LIMIT).await?;
         let annotations = Annotations { name: self.name, labels: labels::parse(&self.label)? };
+
         let request = CreateSecretRequest {
             spec: Some(SecretSpec {
                 annotations: Some(annotations),

@@ -21,11 +21,12 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints detailed information on each secret.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let find = async |name: &str| {
+        let (secrets, errors) = batch::find_all(&self.secrets, async |name| {
             let request = GetSecretRequest { secret: name.to_owned() };
             Ok(call!(client, get_secret, request)?.secret.unwrap_or_default())
-        };
-        let (secrets, errors) = batch::find_all(&self.secrets, find).await;
+        })
+        .await;
+
         self.pretty.print(&secrets, errors, swarm_docker_types::secret::secret, format_metadata)
     }
 }

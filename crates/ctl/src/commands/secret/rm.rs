@@ -17,7 +17,10 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each secret.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = |name: &str| RemoveSecretRequest { secret: name.to_owned() };
-        batch::apply(&self.secrets, async |name| call!(client, remove_secret, request(name))).await
+        batch::apply(&self.secrets, async |name| {
+            let request = RemoveSecretRequest { secret: name.to_owned() };
+            call!(client, remove_secret, request)
+        })
+        .await
     }
 }

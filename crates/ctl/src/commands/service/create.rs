@@ -119,6 +119,7 @@ impl CreateFlags {
             None => swarm_api::name::random(),
         };
         swarm_api::name::validate_service(&name)?;
+
         let mode = match self.mode {
             Mode::Replicated => service_spec::Mode::Replicated(ReplicatedMode { replicas: 1 }),
             Mode::Global => service_spec::Mode::Global(GlobalMode {}),
@@ -128,6 +129,7 @@ impl CreateFlags {
             }),
             Mode::GlobalJob => service_spec::Mode::GlobalJob(GlobalJobMode {}),
         };
+
         let mut spec = ServiceSpec {
             annotations: Some(Annotations { name, labels: labels::parse(&self.label)? }),
             task: Some(self.task_spec()?),
@@ -135,10 +137,12 @@ impl CreateFlags {
             routes: parse_routes("--route", &self.route)?,
             ..ServiceSpec::default()
         };
+
         let ports = lists::parse_ports(&self.publish)?;
         if !ports.is_empty() {
             spec.endpoint.get_or_insert_default().ports = ports;
         }
+
         self.shared.apply(&mut spec)?;
         self.shared.apply_default_order(&ServiceSpec::default(), &mut spec);
         Ok(spec)
@@ -159,6 +163,7 @@ impl CreateFlags {
             networks: lists::parse_all(&self.network, lists::parse_network)?,
             ..TaskSpec::default()
         };
+
         for flag in &self.generic_resource {
             let reservations =
                 task.resources.get_or_insert_default().reservations.get_or_insert_default();
@@ -173,17 +178,19 @@ impl CreateFlags {
             bail!("unknown flag: {image} (see 'swarmctl service create --help')");
         }
         swarm_reference::ImageRef::parse(image)?;
+
         let mut env = Vec::new();
         for file in &self.env_file {
             lists::add_env(&mut env, lists::read_env_file(file)?);
         }
-        let lookup_env = |name: &str| std::env::var(name).ok();
-        lists::add_env(&mut env, lists::parse_env(&self.env, lookup_env)?);
+        lists::add_env(&mut env, lists::parse_env(&self.env, |name| std::env::var(name).ok())?);
+
         let dns = DnsConfig {
             nameservers: self.dns.clone(),
             search: self.dns_search.clone(),
             options: self.dns_option.clone(),
         };
+
         let container = ContainerSpec {
             image: image.clone(),
             args: args.to_vec(),
@@ -199,6 +206,7 @@ impl CreateFlags {
             ulimits: lists::parse_all(&self.ulimit, lists::parse_ulimit)?,
             ..ContainerSpec::default()
         };
+
         check_unique_targets(&container)?;
         Ok(container)
     }
@@ -208,10 +216,12 @@ impl CreateFlags {
         if !self.shared.no_resolve_image {
             image::pin_mounts(client, &mut self.mount).await?;
         }
+
         let mut spec = self.to_spec()?;
         let image = image::image_mut(&mut spec).clone();
         let pinned = self.shared.no_resolve_image || image::pin(client, &mut spec).await?;
         let name = spec.annotations.clone().unwrap_or_default().name;
+
         let registry_auth = if self.shared.with_registry_auth {
             registry_auth::auth_for_service(&spec).await?
         } else {
@@ -219,6 +229,7 @@ impl CreateFlags {
         };
         let request =
             CreateServiceRequest { spec: Some(spec), registry_auth, ..Default::default() };
+
         if self.shared.dry_run {
             dry_run::simulate_and_print(client, Change::CreateService(request)).await?;
             if !pinned {
@@ -226,6 +237,7 @@ impl CreateFlags {
             }
             return Ok(());
         }
+
         let response = call!(client, create_service, request)?;
         // Warn only after the manager has accepted the service.
         if !pinned {
@@ -234,6 +246,7 @@ impl CreateFlags {
         print_warnings(&response.warnings);
         let service = response.service.unwrap_or_default();
         output::line(&service.id)?;
+
         if self.shared.is_detached() || is_cron_job(&service) {
             return Ok(());
         }
@@ -244,14 +257,22 @@ impl CreateFlags {
 
 /// Fails if two secrets, configs or mounts have the same target path.
 pub fn check_unique_targets(container: &ContainerSpec) -> Result<()> {
-    let secrets = container.secrets.iter().filter(|s| s.env.is_none());
-    let secrets = secrets.map(|s| (s.secret_name.as_str(), s.file.as_ref()));
+    let secrets = container
+        .secrets
+        .iter()
+        .filter(|secret| secret.env.is_none())
+        .map(|secret| (secret.secret_name.as_str(), secret.file.as_ref()));
     lists::ensure_unique_targets("secret", secrets)?;
-    let configs = container.configs.iter().map(|c| (c.config_name.as_str(), c.file.as_ref()));
+
+    let configs =
+        container.configs.iter().map(|config| (config.config_name.as_str(), config.file.as_ref()));
     lists::ensure_unique_targets("config", configs)?;
+
     let mut seen = std::collections::BTreeSet::new();
-    match container.mounts.iter().find(|mount| !seen.insert(&mount.target)) {
-        Some(mount) => bail!("duplicate mount target: {}", mount.target),
-        None => Ok(()),
+    for mount in &container.mounts {
+        if !seen.insert(&mount.target) {
+            bail!("duplicate mount target: {}", mount.target);
+        }
     }
+    Ok(())
 }

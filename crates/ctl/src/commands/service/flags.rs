@@ -1,5 +1,5 @@
 //! Options shared by `service create` and `service update`. Each specified option replaces the corresponding part of the
-//! spec. List options differ between the two commands; see [`lists`].
+//! spec. List options differ between the two commands; see `lists`.
 
 mod auto_update;
 mod autoscale;
@@ -140,6 +140,7 @@ impl SharedFlags {
     /// Applies the specified options to `spec`.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         self.unsupported.check()?;
+
         if let Some(rule) = &self.autoscale {
             spec.autoscale = rule.0;
         }
@@ -149,23 +150,28 @@ impl SharedFlags {
         self.auto_update.apply(spec)?;
         self.canary.apply(spec)?;
         spec.priority = self.priority.unwrap_or(spec.priority);
+
         let task = task_mut(spec);
         self.resources.apply(task);
         self.cgroup.apply(task);
         self.restart.apply(task);
         task.singleton = self.singleton.unwrap_or(task.singleton);
+
         if let Some(driver) = &self.log_driver {
             let options = labels::parse(&self.log_opt)?;
             task.log_driver = Some(LogDriver { name: driver.clone(), options });
         } else if !self.log_opt.is_empty() {
             bail!("--log-opt requires --log-driver");
         }
+
         let container = container_mut(task);
         self.container.apply(container)?;
         self.runtime.apply(container)?;
         self.health.apply(container)?;
+
         self.update.apply(&mut spec.update);
         self.rollback.apply(&mut spec.rollback);
+
         if let Some(mode) = self.endpoint_mode {
             let mode = match mode {
                 EndpointModeFlag::Vip => EndpointMode::Vip,
@@ -177,7 +183,7 @@ impl SharedFlags {
             spec.endpoint.get_or_insert_default().lb_policy = policy.into();
         }
         if let Some(idle) = self.idle_timeout {
-            let idle = Some(idle).filter(|idle| !idle.is_zero()).map(swarm_api::time::to_proto);
+            let idle = if idle.is_zero() { None } else { Some(swarm_api::time::to_proto(idle)) };
             spec.endpoint.get_or_insert_default().idle_timeout = idle;
         }
         Ok(())
@@ -185,8 +191,9 @@ impl SharedFlags {
 
     /// Sets the update and rollback orders that the routes of `spec` imply, unless an option sets them.
     pub fn apply_default_order(&self, before: &ServiceSpec, spec: &mut ServiceSpec) {
-        let is_explicit = [self.update.update_order, self.rollback.rollback_order];
-        route::apply_default_order(before, spec, is_explicit.map(|order| order.is_some()));
+        let is_explicit =
+            [self.update.update_order.is_some(), self.rollback.rollback_order.is_some()];
+        route::apply_default_order(before, spec, is_explicit);
     }
 
     /// Returns whether `--replicas` is specified.
@@ -195,13 +202,15 @@ impl SharedFlags {
     }
 
     fn apply_mode(&self, spec: &mut ServiceSpec) -> Result<()> {
+        use service_spec::Mode::{Replicated, ReplicatedJob};
+
         if let Some(replicas) = self.replicas
             && !spec.set_replicas(replicas)
         {
             bail!("replicas can only be used with replicated or replicated-job mode");
         }
+
         let Some(max_per_node) = self.replicas_max_per_node else { return Ok(()) };
-        use service_spec::Mode::{Replicated, ReplicatedJob};
         if !matches!(spec.mode, Some(Replicated(_) | ReplicatedJob(_))) {
             bail!("replicas-max-per-node can only be used with replicated or replicated-job mode");
         }

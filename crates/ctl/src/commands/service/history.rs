@@ -11,7 +11,7 @@ use super::find;
 use crate::client::Client;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
-use swarm_docker_types::history::{Version, versions};
+use swarm_docker_types::history::versions;
 
 const COLUMNS: &[Column] =
     &[("VERSION", "Version"), ("SINCE", "Since"), ("IMAGE", "Image"), ("CHANGED", "Changed")];
@@ -35,15 +35,17 @@ impl HistoryFlags {
 }
 
 fn rows(service: &Service, now: SystemTime) -> Vec<Record> {
-    let to_row = |version: &Version<'_>| {
+    let mut rows = Vec::new();
+    for version in versions(service) {
         let image = version.spec.container().map_or("", |container| &container.image);
-        Record::new()
+        let row = Record::new()
             .set("Version", version.number)
             .set("Since", format_ago(version.active_since.as_ref(), now))
             .set("Image", without_digest(image))
-            .set("Changed", version.changed.join(", "))
-    };
-    versions(service).iter().map(to_row).collect()
+            .set("Changed", version.changed.join(", "));
+        rows.push(row);
+    }
+    rows
 }
 
 #[cfg(test)]

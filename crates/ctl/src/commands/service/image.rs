@@ -29,15 +29,16 @@ pub async fn resolve_for_update(
         Err(denied) => denied,
         result => return result,
     };
+
     let requested = ImageRef::parse(image)?;
-    let is_same = |current: &PinnedImage| {
-        ImageRef::parse(&current.reference).is_ok_and(|current| {
-            current == requested || ImageRef { digest: None, ..current } == requested
-        })
-    };
-    let current =
-        super::find(client, service).await?.spec.as_ref().and_then(PinnedImage::from_spec);
-    current.filter(is_same).map(Some).ok_or(denied)
+    let spec = super::find(client, service).await?.spec;
+    if let Some(current) = spec.as_ref().and_then(PinnedImage::from_spec)
+        && let Ok(running) = ImageRef::parse(&current.reference)
+        && (running == requested || ImageRef { digest: None, ..running } == requested)
+    {
+        return Ok(Some(current));
+    }
+    Err(denied)
 }
 
 /// Prints Docker's warning for an image that could not be pinned.

@@ -35,7 +35,8 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints detailed information on each service.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut services, mut errors) = (Vec::new(), Vec::new());
+        let mut services = Vec::new();
+        let mut errors = Vec::new();
         for reference in &self.services {
             match find(client, reference).await {
                 Ok(service) => services.push(service),
@@ -45,16 +46,24 @@ impl InspectFlags {
                 Err(error) => errors.push(error),
             }
         }
+
         let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
         let networks = swarm_docker_types::attachment::Networks::new(&networks);
-        let to_json = |service: &Service| swarm_docker_types::service::service(service, &networks);
+
         let mut canaries = HashMap::new();
         for service in services.iter().filter(|service| service.canary.is_some()) {
             let request = GetCanaryRequest { service: service.id.clone() };
-            canaries.extend(call!(client, get_canary, request)?.status.map(|s| (&service.id, s)));
+            if let Some(status) = call!(client, get_canary, request)?.status {
+                canaries.insert(&service.id, status);
+            }
         }
-        let to_pretty = |service: &Service| format_service(service, canaries.get(&service.id));
-        self.pretty.print(&services, errors, to_json, to_pretty)
+
+        self.pretty.print(
+            &services,
+            errors,
+            |service| swarm_docker_types::service::service(service, &networks),
+            |service| format_service(service, canaries.get(&service.id)),
+        )
     }
 }
 
@@ -83,13 +92,16 @@ fn format_service(service: &Service, canary: Option<&CanaryStatus>) -> String {
     for (key, value) in service.labels().into_iter().flatten() {
         out.0.push(format!(" {key}={value}"));
     }
+
     out.line("Service Mode", capitalize(&mode(service)));
     if let Some(swarm_api::service_spec::Mode::Replicated(replicated)) = &spec.mode {
         out.line(" Replicas", replicated.replicas);
     }
+
     write_job(&mut out, service);
     write_autoscale(&mut out, service);
     write_auto_update(&mut out, service);
+
     if let Some(status) = &service.update_status
         && status.state() != UpdateState::UpdateNone
     {
@@ -97,26 +109,33 @@ fn format_service(service: &Service, canary: Option<&CanaryStatus>) -> String {
         out.line(" State", update_state(status.state()));
         out.line_if_set(" Message", &status.message);
     }
+
     for (label, value) in canary.into_iter().flat_map(crate::view::canary::describe) {
         out.line(label, value);
     }
-    for d in &spec.depends_on {
-        let condition =
-            if d.ordering_only { "startup order" } else { dependency_condition(d.condition()) };
-        let restart = if d.restart { ", restart" } else { "" };
-        out.line("Depends On", format!("{} ({condition}{restart})", d.service));
+
+    for dependency in &spec.depends_on {
+        let condition = if dependency.ordering_only {
+            "startup order"
+        } else {
+            dependency_condition(dependency.condition())
+        };
+        let restart = if dependency.restart { ", restart" } else { "" };
+        out.line("Depends On", format!("{} ({condition}{restart})", dependency.service));
     }
+
     let task = spec.task.clone().unwrap_or_default();
     write_placement(&mut out, &task);
     write_update_config(&mut out, "UpdateConfig", spec.update.as_ref());
     if let Some(config) = &spec.canary {
         out.0.push("CanaryConfig:".into());
-        out.0.extend(
-            config.describe().map(|(label, value)| format!(" {:<22}{value}", format!("{label}:"))),
-        );
+        for (label, value) in config.describe() {
+            out.0.push(format!(" {:<22}{value}", format!("{label}:")));
+        }
     }
     write_update_config(&mut out, "RollbackConfig", spec.rollback.as_ref());
     write_container(&mut out, &task.container.clone().unwrap_or_default());
+
     let resources = task.resources.clone().unwrap_or_default();
     out.0.push("Resources:".into());
     write_resources(&mut out, "Reservations", resources.reservations.as_ref());
@@ -127,6 +146,7 @@ fn format_service(service: &Service, canary: Option<&CanaryStatus>) -> String {
     for address in task.networks.iter().flat_map(|network| network.static_addresses()) {
         out.line("Static Address", address);
     }
+
     write_endpoint(&mut out, service);
     write_routes(&mut out, service);
     out.0.join("\n") + "\n"
@@ -142,31 +162,28 @@ fn write_routes(out: &mut PrettyOutput, service: &Service) {
         out.line_if_set("  Middleware", &route.middleware_names().join(", "));
         out.line_if_set("  Disabled", route.disabled_reason().unwrap_or_default());
     }
-    let warnings = service.label_routes.iter().flat_map(|labels| &labels.warnings);
-    warnings.for_each(|warning| out.line("Label Warning", warning));
+
+    for warning in service.label_routes.iter().flat_map(|labels| &labels.warnings) {
+        out.line("Label Warning", warning);
+    }
 }
 
 fn write_auto_update(out: &mut PrettyOutput, service: &Service) {
     let Some(policy) = service.auto_update() else { return };
     out.line("Auto-update", policy.describe());
+
     let status = swarm_docker_types::service::auto_update_status(service);
-    for (label, value) in [
-        (" Declared", status.declared_image),
-        (" Updated", status.updated_at),
-        (" Rolled back", status.rolled_back_image),
-        (" Error", status.error),
-    ] {
-        if !value.is_empty() {
-            out.line(label, value);
-        }
-    }
+    out.line_if_set(" Declared", &status.declared_image);
+    out.line_if_set(" Updated", &status.updated_at);
+    out.line_if_set(" Rolled back", &status.rolled_back_image);
+    out.line_if_set(" Error", &status.error);
 }
 
 fn write_autoscale(out: &mut PrettyOutput, service: &Service) {
-    let rule = service.spec.as_ref().and_then(|s| s.autoscale);
-    if let Some(rule) = rule {
+    if let Some(rule) = service.spec.as_ref().and_then(|spec| spec.autoscale) {
         out.line("Autoscale", rule);
     }
+
     for event in service.scale_events.iter().rev() {
         let timestamp = rfc3339(event.timestamp.as_ref());
         out.0.push(format!(" {} -> {} at {timestamp}: {}", event.from, event.to, event.reason));
@@ -179,16 +196,19 @@ fn write_job(out: &mut PrettyOutput, service: &Service) {
         out.line(" Concurrent", job.max_concurrent);
         out.line(" Completions", job.total_completions);
     }
+
     if let Some(schedule) = &spec.schedule {
         let zone = if schedule.timezone.is_empty() { "UTC" } else { &schedule.timezone };
         let policy = concurrency(schedule.concurrency());
         out.line("Schedule", format!("{} {zone} (concurrency: {policy})", schedule.cron));
     }
+
     let Some(status) = &service.job_status else { return };
     out.line_if_set("Next Run", &rfc3339(status.next_run_at.as_ref()));
     if !status.runs.is_empty() {
         out.0.push("Runs:".into());
     }
+
     for run in status.runs.iter().rev() {
         let started_at = rfc3339(run.started_at.as_ref());
         let mut text = format!(" {}: {} since {started_at}", run.iteration, run_state(run.state()));
@@ -208,7 +228,8 @@ fn write_placement(out: &mut PrettyOutput, task: &TaskSpec) {
     if !placement.constraints.is_empty() {
         out.line(" Constraints", placement.constraints.join(", "));
     }
-    let spread: Vec<String> = placement.preferences.into_iter().map(|p| p.spread).collect();
+    let spread: Vec<String> =
+        placement.preferences.into_iter().map(|preference| preference.spread).collect();
     if !spread.is_empty() {
         out.line(" Preferences", spread.join(", "));
     }
@@ -219,9 +240,7 @@ fn write_placement(out: &mut PrettyOutput, task: &TaskSpec) {
 
 fn write_update_config(out: &mut PrettyOutput, title: &str, config: Option<&UpdateConfig>) {
     let Some(config) = config else { return };
-    let format_duration = |d: Option<&prost_types::Duration>| {
-        swarm_api::duration::format(d.map(swarm_api::time::to_std).unwrap_or_default())
-    };
+
     out.0.push(format!("{title}:"));
     out.line(" Parallelism", config.parallelism);
     out.line(" Delay", format_duration(config.delay.as_ref()));
@@ -233,6 +252,10 @@ fn write_update_config(out: &mut PrettyOutput, title: &str, config: Option<&Upda
     out.line(" Order", update_order(config.order()));
 }
 
+fn format_duration(duration: Option<&prost_types::Duration>) -> String {
+    swarm_api::duration::format(duration.map(swarm_api::time::to_std).unwrap_or_default())
+}
+
 fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {
     out.0.push("ContainerSpec:".into());
     out.line(" Image", &container.image);
@@ -241,41 +264,37 @@ fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {
     out.line_if_set(" Env", &container.env.join(" "));
     out.line_if_set(" Dir", &container.dir);
     out.line_if_set(" User", &container.user);
-    for (title, hooks) in
-        [(" Post-start", &container.post_start), (" Pre-stop", &container.pre_stop)]
-    {
-        hooks.iter().for_each(|hook| out.line(title, hook.command.join(" ")));
+    for hook in &container.post_start {
+        out.line(" Post-start", hook.command.join(" "));
     }
+    for hook in &container.pre_stop {
+        out.line(" Pre-stop", hook.command.join(" "));
+    }
+
     if !container.mounts.is_empty() {
         out.0.push("Mounts:".into());
     }
-    for m in &container.mounts {
-        let kind = m.r#type().as_str();
-        let access = if m.read_only || m.r#type() == swarm_api::mount::Type::Image {
-            " (read-only)"
-        } else {
-            ""
-        };
-        out.0.push(format!(" {} -> {} ({kind}){access}", m.source, m.target));
+    for mount in &container.mounts {
+        let kind = mount.r#type().as_str();
+        let is_read_only = mount.read_only || mount.r#type() == swarm_api::mount::Type::Image;
+        let access = if is_read_only { " (read-only)" } else { "" };
+        out.0.push(format!(" {} -> {} ({kind}){access}", mount.source, mount.target));
     }
-    for (title, names) in [
-        (
-            "Secrets",
-            container
-                .secrets
-                .iter()
-                .map(|s| (&s.secret_name, s.encoded_target()))
-                .collect::<Vec<_>>(),
-        ),
-        ("Configs", container.configs.iter().map(|s| (&s.config_name, s.file.clone())).collect()),
-    ] {
-        if !names.is_empty() {
-            out.0.push(format!("{title}:"));
-        }
-        for (name, file) in names {
-            let target = file.as_ref().map_or("", |f| f.name.as_str());
-            out.0.push(format!(" Target: {target}  Source: {name}"));
-        }
+
+    if !container.secrets.is_empty() {
+        out.0.push("Secrets:".into());
+    }
+    for secret in &container.secrets {
+        let target = secret.encoded_target().unwrap_or_default().name;
+        out.0.push(format!(" Target: {target}  Source: {}", secret.secret_name));
+    }
+
+    if !container.configs.is_empty() {
+        out.0.push("Configs:".into());
+    }
+    for config in &container.configs {
+        let target = config.file.as_ref().map_or("", |file| &file.name);
+        out.0.push(format!(" Target: {target}  Source: {}", config.config_name));
     }
 }
 
@@ -295,27 +314,30 @@ fn write_resources(out: &mut PrettyOutput, title: &str, resources: Option<&Resou
 
 fn write_endpoint(out: &mut PrettyOutput, service: &Service) {
     let endpoint = service.endpoint.clone().unwrap_or_default();
-    let endpoint_spec = service.spec.as_ref().and_then(|s| s.endpoint.as_ref());
-    out.line("Endpoint Mode", endpoint_spec.map_or("vip", |e| endpoint_mode(e.mode())));
-    if let Some(endpoint_spec) = endpoint_spec.filter(|e| e.lb_policy() != LbPolicy::RoundRobin) {
-        out.line("LB Policy", lb_policy(endpoint_spec.lb_policy()));
+    let spec = service.spec.as_ref().and_then(|spec| spec.endpoint.clone()).unwrap_or_default();
+    out.line("Endpoint Mode", endpoint_mode(spec.mode()));
+    if spec.lb_policy() != LbPolicy::RoundRobin {
+        out.line("LB Policy", lb_policy(spec.lb_policy()));
     }
-    if let Some(idle) = endpoint_spec.and_then(|e| e.idle_timeout.as_ref()) {
+    if let Some(idle) = &spec.idle_timeout {
         out.line("Idle Timeout", format!("{}s", idle.seconds));
     }
+
     // Host-mode ports appear only in the spec because nodes bind them directly.
-    let host_ports = endpoint_spec.into_iter().flat_map(|e| &e.ports);
-    let host_ports = host_ports.filter(|p| p.mode() == PublishMode::Host);
-    let allocated = endpoint.ports.iter().filter(|p| p.mode() == PublishMode::Ingress);
+    let host_ports = spec.ports.iter().filter(|port| port.mode() == PublishMode::Host);
+    let allocated = endpoint.ports.iter().filter(|port| port.mode() == PublishMode::Ingress);
     let ports: Vec<_> = allocated.chain(host_ports).collect();
+
     if !ports.is_empty() {
         out.0.push("Ports:".into());
     }
-    for p in ports {
-        let protocol = swarm_api::port::protocol_name(p.protocol());
-        let mode = swarm_api::port::mode_name(p);
-        let address = if p.host_ip.is_empty() { String::new() } else { format!("{}:", p.host_ip) };
-        let proxy = if p.proxy { ", PROXY v2" } else { "" };
-        out.0.push(format!(" {address}{} -> {}/{protocol} ({mode}{proxy})", p.published, p.target));
+    for port in ports {
+        let protocol = swarm_api::port::protocol_name(port.protocol());
+        let mode = swarm_api::port::mode_name(port);
+        let address =
+            if port.host_ip.is_empty() { String::new() } else { format!("{}:", port.host_ip) };
+        let proxy = if port.proxy { ", PROXY v2" } else { "" };
+        let mapping = format!("{address}{} -> {}/{protocol}", port.published, port.target);
+        out.0.push(format!(" {mapping} ({mode}{proxy})"));
     }
 }

@@ -1,7 +1,7 @@
 //! `swarmctl service logs`: prints the logs of a service or task from all nodes, as complete lines in timestamp order.
 //!
-//! [`reader`] streams and prints the logs (also for `stack logs`), [`prefix`] formats the task and node names, and
-//! [`buffer`] reorders the lines.
+//! `reader` streams and prints the logs (also for `stack logs`), `prefix` formats the task and node
+//! names, and `buffer` reorders the lines.
 
 mod buffer;
 mod prefix;
@@ -75,10 +75,18 @@ impl ReadFlags {
                 Err(_) => bail!("invalid --tail \"{number}\": expected a number or \"all\""),
             },
         };
+
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
-        let (follow, include_replaced, details) = (self.follow, self.all, self.details);
-        Ok(LogOptions { follow, tail, since, include_replaced, details, ..LogOptions::default() })
+
+        Ok(LogOptions {
+            follow: self.follow,
+            tail,
+            since,
+            include_replaced: self.all,
+            details: self.details,
+            ..LogOptions::default()
+        })
     }
 }
 
@@ -115,6 +123,7 @@ async fn resolve_selector(client: &Client, reference: &str) -> Result<(LogSelect
         Err(error) if is_not_found(&error) => {}
         Err(error) => return Err(error),
     }
+
     match call!(client, get_task, GetTaskRequest { task: reference.to_owned() }) {
         Ok(response) => {
             let task = response.task.unwrap_or_default();

@@ -62,18 +62,22 @@ pub async fn print(
         omit_history: true,
         ..ListServicesRequest::default()
     };
+
     let response = call!(client, list_services, request)?;
     let mut services = response.services;
-    services.retain(|s| {
-        predicate(s)
-            && filters.match_any("mode", |mode_name| mode_name == s.mode_name())
+
+    services.retain(|service| {
+        predicate(service)
+&& filters.match_any("mode", |mode_name| mode_name == service.mode_name())
             // Plugin services are not supported.
             && filters.match_any("runtime", |runtime| runtime == "container")
-            && filters.match_labels("label", s.labels())
+&& filters.match_labels("label", service.labels())
     });
+
     services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
-    let to_row = |s: &Service| row(s, response.counts.get(&s.id));
-    let rows: Vec<Record> = services.iter().map(to_row).collect();
+
+    let rows: Vec<Record> =
+        services.iter().map(|service| row(service, response.counts.get(&service.id))).collect();
     let count = rows.len();
     Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(list)?;
     Ok(count)
@@ -88,7 +92,7 @@ fn row(service: &Service, counts: Option<&ServiceCounts>) -> Record {
         .set("Mode", mode(service))
         .set("Replicas", format_replicas(service, counts))
         .set("Image", without_digest(image))
-        .set("Ports", ports(service.endpoint.as_ref().map_or(&[], |e| &e.ports)))
+        .set("Ports", ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)))
         .set("Labels", labels::join(service.labels()))
 }
 
@@ -96,8 +100,10 @@ fn row(service: &Service, counts: Option<&ServiceCounts>) -> Record {
 pub fn format_replicas(service: &Service, counts: Option<&ServiceCounts>) -> String {
     let counts = counts.cloned().unwrap_or_default();
     let placement = service.task_spec().and_then(|task| task.placement.as_ref());
-    let max_per_node = placement.map_or(0, |p| p.max_replicas);
+    let max_per_node = placement.map_or(0, |placement| placement.max_replicas);
+
     let mut text = format!("{}/{}", counts.running, counts.desired);
+
     if max_per_node > 0 {
         text += &format!(" (max {max_per_node} per node)");
     }

@@ -34,6 +34,7 @@ impl PromoteFlags {
         let request = PromoteServiceRequest { service: service.id.clone(), spec_version };
         call!(client, promote_service, request)?;
         output::line(&self.service)?;
+
         if self.detach.unwrap_or(false) {
             return Ok(());
         }

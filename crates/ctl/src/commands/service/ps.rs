@@ -21,7 +21,8 @@ pub struct PsFlags {
 impl PsFlags {
     /// Lists the tasks of the services.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut service_ids, mut errors) = (Vec::new(), Vec::new());
+        let mut service_ids = Vec::new();
+        let mut errors = Vec::new();
         for reference in &self.services {
             match find(client, reference).await {
                 Ok(service) => service_ids.push(service.id),
@@ -31,6 +32,7 @@ impl PsFlags {
                 Err(error) => errors.push(error),
             }
         }
+
         if !service_ids.is_empty() {
             let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
             task_list::print_tasks(client, &self.tasks, request).await?;

@@ -17,8 +17,10 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each service.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = |name: &str| RemoveServiceRequest { service: name.to_owned() };
-        batch::apply(&self.services, async |name| call!(client, remove_service, request(name)))
-            .await
+        batch::apply(&self.services, async |name| {
+            let request = RemoveServiceRequest { service: name.to_owned() };
+            call!(client, remove_service, request)
+        })
+        .await
     }
 }

@@ -37,7 +37,9 @@ impl RollbackFlags {
     /// Rolls back the service and waits for it to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
         let options = self.timeout.to_wait_options(self.quiet);
-        let (to_version, detached) = (self.to.unwrap_or(0), self.detach.unwrap_or(false));
+        let to_version = self.to.unwrap_or(0);
+        let detached = self.detach.unwrap_or(false);
+
         if self.dry_run {
             let request = rollback_request(&find(client, &self.service).await?, to_version)?;
             return dry_run::simulate_and_print(client, Change::UpdateService(request)).await;
@@ -59,6 +61,7 @@ pub async fn roll_back(
         result.map_err(|error| client.convert_error(error))?;
     print_warnings(&warnings);
     output::line(reference)?;
+
     if detached || is_cron_job(&service) {
         return Ok(());
     }

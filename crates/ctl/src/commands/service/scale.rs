@@ -1,6 +1,6 @@
 //! `swarmctl service scale`.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use swarm_client::operation::{ServiceUpdate, scale, update_request};
 use swarm_client::rollout::WaitTarget;
@@ -28,12 +28,14 @@ pub struct ScaleFlags {
     services: Vec<(String, u64)>,
 }
 
-fn parse_scale_arg(text: &str) -> std::result::Result<(String, u64), String> {
-    let parsed = text.split_once('=').and_then(|(name, n)| Some((name, n.parse().ok()?)));
-    match parsed {
-        Some((name, replicas)) if !name.is_empty() => Ok((name.to_owned(), replicas)),
-        _ => Err("expected SERVICE=NUMBER".into()),
+fn parse_scale_arg(text: &str) -> Result<(String, u64)> {
+    if let Some((name, replicas)) = text.split_once('=')
+        && !name.is_empty()
+        && let Ok(replicas) = replicas.parse()
+    {
+        return Ok((name.to_owned(), replicas));
     }
+    bail!("expected SERVICE=NUMBER")
 }
 
 impl ScaleFlags {
@@ -48,7 +50,9 @@ impl ScaleFlags {
             }
             return dry_run::simulate_and_print(client, dry_run::batch(changes)).await;
         }
-        let (mut targets, mut errors) = (Vec::new(), Vec::new());
+
+        let mut targets = Vec::new();
+        let mut errors = Vec::new();
         for (reference, replicas) in &self.services {
             match client.scale_service(reference, *replicas).await {
                 Ok(ServiceUpdate { service, warnings }) => {
@@ -61,6 +65,7 @@ impl ScaleFlags {
                 Err(error) => errors.push(client.convert_error(error).context(reference.clone())),
             }
         }
+
         if !self.detach.unwrap_or(false)
             && !targets.is_empty()
             && let Err(error) =
@@ -68,11 +73,12 @@ impl ScaleFlags {
         {
             errors.push(error);
         }
-        match errors.len() {
-            // Preserve the exit code of a single error.
-            1 => errors.pop().map_or(Ok(()), Err),
-            _ => join_errors(errors),
+
+        // Preserve the exit code of a single error.
+        if errors.len() == 1 {
+            return Err(errors.remove(0));
         }
+        join_errors(errors)
     }
 }
 
@@ -82,7 +88,7 @@ mod tests {
 
     #[test]
     fn parses_service_and_replica_count() {
-        assert_eq!(parse_scale_arg("web=3"), Ok(("web".into(), 3)));
+        assert_eq!(parse_scale_arg("web=3").unwrap(), ("web".into(), 3));
         for invalid in ["web", "web=", "=3", "web=-1", "web=x"] {
             assert!(parse_scale_arg(invalid).is_err(), "{invalid}");
         }

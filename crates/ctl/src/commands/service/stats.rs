@@ -47,11 +47,13 @@ impl StatsFlags {
         for reference in &self.services {
             selected_ids.insert(find(client, reference).await?.id);
         }
+
         let request = ListServicesRequest { omit_history: true, ..Default::default() };
         let response = call!(client, list_services, request)?;
         let mut services = response.services;
         services.retain(|service| selected_ids.is_empty() || selected_ids.contains(&service.id));
         services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
+
         let usage = self.usage.fetch(client).await?;
         let rows = services.iter().map(|service| {
             usage

@@ -3,15 +3,17 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::constraint::Constraint;
-use swarm_api::{ContainerSpec, DnsConfig, Mount, Placement, RegistryAuth, ServiceSpec, TaskSpec};
+use swarm_api::{
+    ContainerSpec, DnsConfig, Mount, Placement, RegistryAuth, Service, ServiceSpec, TaskSpec,
+};
 use swarm_client::operation::{ServiceUpdate, rollback_request, update_request};
 use swarm_client::rollout::WaitTarget;
-use swarm_rpc::GetNetworkRequest;
+use swarm_rpc::{GetNetworkRequest, UpdateServiceRequest};
 
 use super::create::check_unique_targets;
 use super::flags::route::RouteFlags;
 use super::flags::{SharedFlags, container_mut, lists, task_mut};
-use super::image::{self, image_mut};
+use super::image::{self, PinnedImage, image_mut};
 use super::{find, is_cron_job, print_warnings, rollback};
 use crate::client::{Client, call};
 use crate::view::dry_run::{self, Change};
@@ -168,10 +170,12 @@ impl CommonListFlags {
     fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         let service_labels = &mut spec.annotations.get_or_insert_default().labels;
         lists::update_map(service_labels, &self.label_add, &self.label_rm)?;
+
         if !self.publish_add.is_empty() || !self.publish_rm.is_empty() {
             let ports = &mut spec.endpoint.get_or_insert_default().ports;
             lists::update_ports(ports, &self.publish_add, &self.publish_rm)?;
         }
+
         let task = task_mut(spec);
         if !self.constraint_add.is_empty() || !self.constraint_rm.is_empty() {
             for constraint in &self.constraint_add {
@@ -190,21 +194,29 @@ impl CommonListFlags {
     fn apply_container(&self, container: &mut ContainerSpec) -> Result<()> {
         let labels = &mut container.labels;
         lists::update_map(labels, &self.container_label_add, &self.container_label_rm)?;
+
         lists::remove_env(&mut container.env, &self.env_rm);
-        let lookup_env = |name: &str| std::env::var(name).ok();
-        let added = lists::parse_env(&self.env_add, lookup_env)?;
+        let added = lists::parse_env(&self.env_add, |name| std::env::var(name).ok())?;
         lists::add_env(&mut container.env, added);
-        container.mounts.retain(|m| {
-            !self.mount_rm.contains(&m.target)
-                && !self.mount_add.iter().any(|new| new.target == m.target)
+
+        container.mounts.retain(|old| {
+            !self.mount_rm.contains(&old.target)
+                && !self.mount_add.iter().any(|new| new.target == old.target)
         });
         container.mounts.extend(self.mount_add.iter().cloned());
-        let is_removed =
-            |name: &str, id: &str, rm: &[String]| rm.iter().any(|r| r == name || r == id);
-        container.secrets.retain(|s| !is_removed(&s.secret_name, &s.secret_id, &self.secret_rm));
+
+        container.secrets.retain(|secret| {
+            !self.secret_rm.contains(&secret.secret_name)
+                && !self.secret_rm.contains(&secret.secret_id)
+        });
         container.secrets.extend(lists::parse_all(&self.secret_add, lists::parse_secret)?);
-        container.configs.retain(|c| !is_removed(&c.config_name, &c.config_id, &self.config_rm));
+
+        container.configs.retain(|config| {
+            !self.config_rm.contains(&config.config_name)
+                && !self.config_rm.contains(&config.config_id)
+        });
         container.configs.extend(lists::parse_all(&self.config_add, lists::parse_config)?);
+
         check_unique_targets(container)
     }
 }
@@ -218,17 +230,18 @@ impl AdvancedListFlags {
             lists::update_list(&mut placement.preferences, &added, &removed);
         }
         self.apply_generic_resources(task)?;
+
         let container = container_mut(task);
         lists::update_list(&mut container.groups, &self.group_add, &self.group_rm);
+
+        let hosts = lists::parse_all(&self.host_add, lists::parse_host)?;
         lists::remove_hosts(&mut container.hosts, &self.host_rm);
-        lists::update_list(
-            &mut container.hosts,
-            &lists::parse_all(&self.host_add, lists::parse_host)?,
-            &[],
-        );
+        lists::update_list(&mut container.hosts, &hosts, &[]);
+
         lists::update_map(&mut container.sysctls, &self.sysctl_add, &self.sysctl_rm)?;
         let ulimits = lists::parse_all(&self.ulimit_add, lists::parse_ulimit)?;
         lists::update_ulimits(&mut container.ulimits, ulimits, &self.ulimit_rm);
+
         let mut dns: DnsConfig = container.dns.take().unwrap_or_default();
         lists::update_list(&mut dns.nameservers, &self.dns_add, &self.dns_rm);
         lists::update_list(&mut dns.options, &self.dns_option_add, &self.dns_option_rm);
@@ -241,6 +254,7 @@ impl AdvancedListFlags {
         if self.generic_resource_add.is_empty() && self.generic_resource_rm.is_empty() {
             return Ok(());
         }
+
         let reservations =
             task.resources.get_or_insert_default().reservations.get_or_insert_default();
         for flag in &self.generic_resource_add {
@@ -259,6 +273,7 @@ impl UpdateFlags {
         let before = spec.clone();
         self.lists.apply(spec)?;
         self.routes.apply(spec)?;
+
         let task = task_mut(spec);
         self.advanced.apply(task)?;
         if self.force {
@@ -271,6 +286,7 @@ impl UpdateFlags {
             swarm_reference::ImageRef::parse(image)?;
             image_mut(spec).clone_from(image);
         }
+
         self.shared.apply(spec)?;
         self.shared.apply_default_order(&before, spec);
         Ok(())
@@ -299,21 +315,14 @@ impl UpdateFlags {
 
     /// Updates the service and waits for it to converge.
     pub async fn run(mut self, client: &Client) -> Result<()> {
-        let options = self.shared.wait_options();
         if self.rollback {
-            if !self.is_only_rollback() {
-                bail!("other flags may not be combined with --rollback");
-            }
-            if self.shared.dry_run {
-                let request = rollback_request(&find(client, &self.service).await?, 0)?;
-                return dry_run::simulate_and_print(client, Change::UpdateService(request)).await;
-            }
-            let detached = self.shared.is_detached();
-            return rollback::roll_back(client, &self.service, 0, detached, options).await;
+            return self.roll_back(client).await;
         }
+
         if !self.shared.no_resolve_image {
             image::pin_mounts(client, &mut self.lists.mount_add).await?;
         }
+
         let networks = NetworkChanges::resolve(client, &self.lists).await?;
         let pinned = match &self.image {
             Some(image) if !self.shared.no_resolve_image => {
@@ -321,49 +330,77 @@ impl UpdateFlags {
             }
             _ => None,
         };
-        let change = |spec: &mut ServiceSpec| {
-            self.apply(spec)?;
-            match &pinned {
-                Some(pinned) => pinned.apply(spec),
-                None if self.image.is_some() => image::add_default_tag(spec),
-                None => {}
-            }
-            networks.apply(task_mut(spec))
-        };
-        let build_request = |service: &swarm_api::Service, registry_auth| {
-            let mut request = update_request(service, change)?;
-            request.registry_auth = registry_auth;
-            request.explicit_replicas = self.shared.has_replicas();
-            anyhow::Ok(request)
-        };
-        // Warn only after the manager has accepted the update.
-        let warn_if_unpinned = || {
-            if let (Some(image), None, false) = (&self.image, &pinned, self.shared.no_resolve_image)
-            {
-                image::warn_unpinned(image);
-            }
-        };
+
         if self.shared.dry_run {
-            let request = build_request(&find(client, &self.service).await?, None)?;
+            let service = find(client, &self.service).await?;
+            let request = self.build_request(&service, pinned.as_ref(), &networks)?;
             dry_run::simulate_and_print(client, Change::UpdateService(request)).await?;
-            warn_if_unpinned();
+            self.warn_if_unpinned(pinned.as_ref());
             return Ok(());
         }
+
         let auth = self.registry_auth(client).await?;
-        let result = client
-            .update_service_with(&self.service, |service| build_request(service, auth.clone()))
-            .await;
+        let update = client.update_service_with(&self.service, |service| {
+            let request = self.build_request(service, pinned.as_ref(), &networks)?;
+            anyhow::Ok(UpdateServiceRequest { registry_auth: auth.clone(), ..request })
+        });
         let ServiceUpdate { service, warnings } =
-            result.map_err(|error| client.convert_error(error))?;
-        warn_if_unpinned();
+            update.await.map_err(|error| client.convert_error(error))?;
+
+        // Warn only after the manager has accepted the update.
+        self.warn_if_unpinned(pinned.as_ref());
         print_warnings(&warnings);
         output::line(&self.service)?;
+
         // An update to a scheduled job takes effect on its next run.
         if self.shared.is_detached() || (is_cron_job(&service) && !self.force) {
             return Ok(());
         }
         let target = WaitTarget::converge(&service.id, service.spec_name());
-        progress::wait(client, vec![target], options).await
+        progress::wait(client, vec![target], self.shared.wait_options()).await
+    }
+
+    async fn roll_back(&self, client: &Client) -> Result<()> {
+        if !self.is_only_rollback() {
+            bail!("other flags may not be combined with --rollback");
+        }
+
+        if self.shared.dry_run {
+            let request = rollback_request(&find(client, &self.service).await?, 0)?;
+            return dry_run::simulate_and_print(client, Change::UpdateService(request)).await;
+        }
+
+        let detached = self.shared.is_detached();
+        rollback::roll_back(client, &self.service, 0, detached, self.shared.wait_options()).await
+    }
+
+    /// Builds the request that applies the options to `service`. `pinned` is `--image` resolved.
+    fn build_request(
+        &self,
+        service: &Service,
+        pinned: Option<&PinnedImage>,
+        networks: &NetworkChanges,
+    ) -> Result<UpdateServiceRequest> {
+        let request = update_request(service, |spec| {
+            self.apply(spec)?;
+            match pinned {
+                Some(pinned) => pinned.apply(spec),
+                None if self.image.is_some() => image::add_default_tag(spec),
+                None => {}
+            }
+            networks.apply(task_mut(spec))
+        })?;
+
+        Ok(UpdateServiceRequest { explicit_replicas: self.shared.has_replicas(), ..request })
+    }
+
+    fn warn_if_unpinned(&self, pinned: Option<&PinnedImage>) {
+        if let Some(image) = &self.image
+            && pinned.is_none()
+            && !self.shared.no_resolve_image
+        {
+            image::warn_unpinned(image);
+        }
     }
 }
 
@@ -387,9 +424,9 @@ impl NetworkChanges {
     }
 
     fn apply(&self, task: &mut TaskSpec) -> Result<()> {
-        task.networks.retain(|n| !self.removed.contains(&n.target));
+        task.networks.retain(|attached| !self.removed.contains(&attached.target));
         for network in &self.added {
-            if task.networks.iter().any(|n| n.target == network.target) {
+            if task.networks.iter().any(|attached| attached.target == network.target) {
                 bail!("service is already attached to network {}", network.target);
             }
             task.networks.push(network.clone());

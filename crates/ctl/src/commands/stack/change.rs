@@ -37,15 +37,20 @@ impl ChangeFlags {
         let (text, result) = submit(client, change, self.dry_run).await?;
         output::multiline(&text)?;
         print_warnings(&result.warnings);
+
         if self.dry_run || self.detach.unwrap_or(false) || result.services.is_empty() {
             return Ok(());
         }
-        let to_target = |service: &AppliedService| match service.action {
-            Some(_) => WaitTarget::converge(&service.id, &service.name),
-            None => WaitTarget::already_running(&service.id, &service.name),
-        };
-        let targets = result.services.iter().map(to_target).collect();
+
+        let targets = result.services.iter().map(wait_target).collect();
         progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
+    }
+}
+
+fn wait_target(service: &AppliedService) -> WaitTarget {
+    match service.action {
+        Some(_) => WaitTarget::converge(&service.id, &service.name),
+        None => WaitTarget::already_running(&service.id, &service.name),
     }
 }
 
@@ -56,11 +61,13 @@ async fn submit(
     is_dry_run: bool,
 ) -> Result<(String, StackResult)> {
     if is_dry_run {
-        let mut response = change.simulate(client).await.map_err(|e| client.convert_error(e))?;
+        let mut response =
+            change.simulate(client).await.map_err(|error| client.convert_error(error))?;
         let result = response.stack.take().unwrap_or_default();
         let text = format_changes(&result.changes) + "\n" + &dry_run::format_result(response);
         return Ok((text, result));
     }
+
     let result = change.commit(client).await.map_err(|error| client.convert_error(error))?;
     Ok((format_result(&result), result))
 }
@@ -76,18 +83,26 @@ pub fn format_action(change: &ObjectChange) -> String {
 }
 
 fn format_result(result: &StackResult) -> String {
-    let is_undeclared = |change: &&ObjectChange| {
-        change.kind() != Kind::Service || change.action() == ChangeAction::Removed
-    };
-    let services = result.services.iter().map(|service| {
-        let AppliedService { id, name, action } = service;
-        match action.map(|_| service.action()) {
-            None => format!("Service {name} is unchanged"),
-            Some(ChangeAction::Created) => format!("Creating service {name}"),
-            Some(_) => format!("Updating service {name} (id: {id})"),
+    let mut lines = Vec::new();
+
+    // The declared services are listed below, whether or not they changed.
+    for change in &result.changes {
+        if change.kind() != Kind::Service || change.action() == ChangeAction::Removed {
+            lines.push(format_action(change));
         }
-    });
-    let lines = result.changes.iter().filter(is_undeclared).map(format_action).chain(services);
-    let revision = format!("The stack is at revision {}", result.revision);
-    lines.chain([revision]).map(|line| line + "\n").collect()
+    }
+
+    for service in &result.services {
+        let AppliedService { id, name, action } = service;
+        lines.push(if action.is_none() {
+            format!("Service {name} is unchanged")
+        } else if service.action() == ChangeAction::Created {
+            format!("Creating service {name}")
+        } else {
+            format!("Updating service {name} (id: {id})")
+        });
+    }
+
+    lines.push(format!("The stack is at revision {}", result.revision));
+    lines.join("\n") + "\n"
 }

@@ -43,15 +43,17 @@ impl ConfigFlags {
         let options = self.project.load_options(self.stack).await?;
         let rendered = swarm_compose::render(&options, !self.skip_interpolation)?;
         report_warnings(&rendered.warnings, self.strict)?;
-        let lines = |names: &[String]| {
-            names.iter().flat_map(|name| [name.as_str(), "\n"]).collect::<String>()
-        };
+
         let text = match self.format {
-            _ if self.profiles => lines(&rendered.profiles),
-            _ if self.services => lines(&rendered.services),
+            _ if self.profiles => one_per_line(&rendered.profiles),
+            _ if self.services => one_per_line(&rendered.services),
             DocumentFormat::Yaml => rendered.text,
             DocumentFormat::Json => format!("{:#}\n", rendered.json),
         };
         Ok(output::write_bytes(text.as_bytes())?)
     }
+}
+
+fn one_per_line(names: &[String]) -> String {
+    names.iter().flat_map(|name| [name.as_str(), "\n"]).collect()
 }

@@ -83,13 +83,19 @@ impl DeployFlags {
                  {second}"
             );
         }
-        self.stack.as_deref().map(validate_name).transpose()?;
-        let options = match self.isolated {
-            true => self.project.isolated_load_options(self.stack.clone()).await?,
-            false => self.project.load_options(self.stack.clone()).await?,
+        if let Some(stack) = &self.stack {
+            validate_name(stack)?;
+        }
+
+        let options = if self.isolated {
+            self.project.isolated_load_options(self.stack.clone()).await?
+        } else {
+            self.project.load_options(self.stack.clone()).await?
         };
+
         let ConvertedStack { spec, builds, warnings } = from_stack(&swarm_compose::load(&options)?);
         report_warnings(&warnings, self.strict)?;
+
         let request =
             ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };
         let request = self.prepare(client, request, &builds).await?;
@@ -104,6 +110,7 @@ impl DeployFlags {
         services: &[ServiceBuild],
     ) -> Result<ApplyStackRequest> {
         let output = if self.change.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
+
         let builds = StackBuilds {
             client,
             services,
@@ -117,13 +124,17 @@ impl DeployFlags {
             resolve_image: self.resolve_image.into(),
             builds: (!self.no_build && !self.change.dry_run).then_some(builds),
         };
+
         let Prepared { mut request, unpinned, warnings } =
             pipeline.prepare(request).await.map_err(|error| match error {
                 DeployError::Call(error) => client.convert_error(error),
                 other => other.into(),
             })?;
         print_warnings(&warnings);
-        unpinned.iter().for_each(|image| warn_unpinned(image));
+        for image in &unpinned {
+            warn_unpinned(image);
+        }
+
         if self.with_registry_auth {
             for service in &mut request.spec.get_or_insert_default().services {
                 let spec = service.spec.get_or_insert_default();

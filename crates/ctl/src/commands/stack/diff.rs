@@ -26,9 +26,11 @@ pub struct DiffFlags {
 impl DiffFlags {
     /// Prints the fields that differ between two states of the stack.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (from, to) = (base_revision(self.from, self.to)?, self.to.unwrap_or(0));
-        let request = DiffStackRequest { stack: self.stack, from, to };
-        Ok(output::multiline(&format_changes(&call!(client, diff_stack, request)?.changes))?)
+        let from = base_revision(self.from, self.to)?;
+        let request = DiffStackRequest { stack: self.stack, from, to: self.to.unwrap_or(0) };
+        let changes = call!(client, diff_stack, request)?.changes;
+
+        Ok(output::multiline(&format_changes(&changes))?)
     }
 }
 
@@ -46,6 +48,7 @@ pub fn format_changes(changes: &[ObjectChange]) -> String {
     if changes.is_empty() {
         return "No differences.\n".to_owned();
     }
+
     let mut text = String::new();
     for change in changes {
         let sign = match change.action() {
@@ -54,18 +57,23 @@ pub fn format_changes(changes: &[ObjectChange]) -> String {
             ChangeAction::Removed => '-',
         };
         text += &format!("{sign} {} {}\n", change.noun(), change.name);
+
         for field in &change.fields {
-            let [before, after] =
-                [&field.before, &field.after].map(|value| match value.as_deref() {
-                    None => "(unset)",
-                    Some("") => "\"\"",
-                    Some(value) => value,
-                });
+            let before = format_value(field.before.as_deref());
+            let after = format_value(field.after.as_deref());
             let line = format!("{}: {before} -> {after}", field.path);
             text += &format!("    {}\n", escape_single_line(&line));
         }
     }
     text
+}
+
+fn format_value(value: Option<&str>) -> &str {
+    match value {
+        None => "(unset)",
+        Some("") => "\"\"",
+        Some(value) => value,
+    }
 }
 
 #[cfg(test)]

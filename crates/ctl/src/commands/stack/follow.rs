@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use swarm_api::{FollowSpec, GrantKind, time};
@@ -92,6 +92,7 @@ impl FollowFlags {
             grants: self.allow.into_iter().map(Into::into).collect(),
             images: self.allow_image,
         };
+
         // A URL with a password is not sent to the daemon.
         spec.validate()?;
         let request = FollowStackRequest { stack: self.stack.clone(), spec: Some(spec) };
@@ -100,20 +101,23 @@ impl FollowFlags {
 }
 
 fn parse_variables(flags: &[String]) -> Result<BTreeMap<String, String>> {
-    let parse = |flag: &String| -> Result<(String, String)> {
+    let mut variables = BTreeMap::new();
+    for flag in flags {
         if let Some((name, value)) = flag.split_once('=') {
-            return Ok((name.to_owned(), value.to_owned()));
+            variables.insert(name.to_owned(), value.to_owned());
+        } else if let Ok(value) = std::env::var(flag) {
+            variables.insert(flag.clone(), value);
+        } else {
+            bail!("--env {flag}: the variable is not set: specify {flag}=VALUE");
         }
-        let value = std::env::var(flag).ok().with_context(|| {
-            format!("--env {flag}: the variable is not set: specify {flag}=VALUE")
-        })?;
-        Ok((flag.clone(), value))
-    };
-    flags.iter().map(parse).collect()
+    }
+    Ok(variables)
 }
 
 async fn read_text(file: Option<String>) -> Result<String> {
     let Some(file) = file else { return Ok(String::new()) };
-    let text = String::from_utf8(input::read(&file).await?).ok().filter(|text| !text.is_empty());
-    text.with_context(|| format!("{file} is empty or not a text file"))
+    match String::from_utf8(input::read(&file).await?) {
+        Ok(text) if !text.is_empty() => Ok(text),
+        _ => bail!("{file} is empty or not a text file"),
+    }
 }

@@ -36,20 +36,15 @@ impl HistoryFlags {
     /// Lists the revisions of the stack, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = GetStackRequest { stack: self.stack.clone(), revision: 0 };
-        let (stack, now) = (call!(client, get_stack, request)?, SystemTime::now());
-        let to_row = |revision: &StackRevision| {
-            Record::new()
-                .set("Revision", revision.number)
-                .set("Created", format_ago(revision.created_at.as_ref(), now))
-                .set("Author", &revision.author)
-                .set("Action", &revision.action)
-                .set("Commit", &revision.commit)
-                .set("_Commit", short_commit(&revision.commit))
-                .set("Changed", &revision.changed)
-        };
-        let rows = stack.revisions.iter().rev().map(to_row).collect();
+        let stack = call!(client, get_stack, request)?;
+
+        let now = SystemTime::now();
+        let rows = stack.revisions.iter().rev().map(|revision| row(revision, now)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Revision" }.print(&self.list)?;
-        if let Some(latest) = stack.revisions.last().filter(|_| stack.modified) {
+
+        if stack.modified
+            && let Some(latest) = stack.revisions.last()
+        {
             output::diagnostic(format_args!(
                 "The stack was modified after revision {number}: see 'swarmctl stack diff --from \
                  {number} {}'",
@@ -59,4 +54,15 @@ impl HistoryFlags {
         }
         Ok(())
     }
+}
+
+fn row(revision: &StackRevision, now: SystemTime) -> Record {
+    Record::new()
+        .set("Revision", revision.number)
+        .set("Created", format_ago(revision.created_at.as_ref(), now))
+        .set("Author", &revision.author)
+        .set("Action", &revision.action)
+        .set("Commit", &revision.commit)
+        .set("_Commit", short_commit(&revision.commit))
+        .set("Changed", &revision.changed)
 }

@@ -57,10 +57,17 @@ struct SourceDetails {
     referenced: bool,
 }
 
+impl From<ComposeFile> for SourceDetails {
+    fn from(ComposeFile { name, text, referenced }: ComposeFile) -> Self {
+        Self { name, text, referenced }
+    }
+}
+
 impl InspectFlags {
     /// Prints the objects and Compose files of each stack.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let (mut objects, mut errors) = (Vec::new(), Vec::new());
+        let mut objects = Vec::new();
+        let mut errors = Vec::new();
         for name in self.stacks {
             let request =
                 GetStackRequest { stack: name.clone(), revision: self.revision.unwrap_or(0) };
@@ -76,10 +83,13 @@ impl InspectFlags {
 }
 
 fn details(name: String, stack: GetStackResponse, number: Option<u64>) -> StackDetails {
-    let revision = stack.revisions.into_iter().rfind(|r| number.is_none_or(|n| n == r.number));
+    let mut revisions = stack.revisions.into_iter();
+    let revision = match number {
+        Some(number) => revisions.rfind(|revision| revision.number == number),
+        None => revisions.next_back(),
+    };
     let revision = revision.unwrap_or_default();
-    let to_source =
-        |ComposeFile { name, text, referenced }| SourceDetails { name, text, referenced };
+
     StackDetails {
         follow: stack.follow.map(|follow| FollowDetails::new(&name, follow, stack.drifted)),
         commit: revision.commit,
@@ -93,7 +103,7 @@ fn details(name: String, stack: GetStackResponse, number: Option<u64>) -> StackD
         networks: stack.networks,
         secrets: stack.secrets,
         configs: stack.configs,
-        sources: stack.sources.into_iter().map(to_source).collect(),
+        sources: stack.sources.into_iter().map(SourceDetails::from).collect(),
         profiles: stack.profiles,
     }
 }

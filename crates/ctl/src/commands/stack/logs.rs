@@ -38,6 +38,7 @@ impl LogsFlags {
         if services.is_empty() {
             bail!("nothing found in stack: {}", self.stack);
         }
+
         // Sort so that each service is assigned a stable color.
         services.sort_by(|a, b| a.spec_name().cmp(b.spec_name()));
         let seen_ids: BTreeSet<String> =
@@ -46,11 +47,13 @@ impl LogsFlags {
         if services.is_empty() {
             bail!("all services in stack {} have a TTY: use --raw to read their logs", self.stack);
         }
+
         let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         let watcher = ServiceWatcher { stack: self.stack, seen_ids, include_tty: self.read.raw };
         let connection = Connection::from(swarm_client::Client::clone(client));
         let watch_task = self.read.follow.then(|| tokio::spawn(watcher.run(connection, sender)));
         let _watch_guard = watch_task.map(AbortOnDropHandle::new);
+
         let service_ids = services.into_iter().map(|service| service.id).collect();
         let selector = LogSelector { service_ids, ..LogSelector::default() };
         let source = LogSource { selector, new_services: Some(receiver), colorize: true };
@@ -87,13 +90,19 @@ impl ServiceWatcher {
             if !cache.apply(updates.next().await, Instant::now()) {
                 continue;
             }
+
             for service in cache.services.values() {
                 let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
-                if stack::namespace(annotations) == self.stack
-                    && self.seen_ids.insert(service.id.clone())
-                    && should_read_logs(service, self.include_tty)
-                    && sender.send(service.id.clone()).await.is_err()
-                {
+                if stack::namespace(annotations) != self.stack {
+                    continue;
+                }
+
+                let is_new = self.seen_ids.insert(service.id.clone());
+                if !is_new || !should_read_logs(service, self.include_tty) {
+                    continue;
+                }
+
+                if sender.send(service.id.clone()).await.is_err() {
                     return;
                 }
             }

@@ -31,29 +31,34 @@ impl LsFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut stacks = call!(client, list_stacks, ListStacksRequest {})?.stacks;
         stacks.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+
         let is_any_followed = stacks.iter().any(|stack| stack.follow.is_some());
         let columns = if is_any_followed { SYNC_COLUMNS } else { COLUMNS };
-        let row = |stack| {
-            let StackSummary { name, services, revision, follow, drifted } = stack;
-            let state = follow.as_ref().map_or("", |follow| follow.state().as_str());
-            let status = follow.and_then(|follow| follow.status).unwrap_or_default();
-            let drift = match drifted {
-                _ if status.applied_commit.is_empty() => "",
-                true => "yes",
-                false => "no",
-            };
-            Record::new()
-                .set("Name", name)
-                .set("Services", services.to_string())
-                .set("Revision", revision)
-                .set("Sync", state)
-                .set("Commit", &status.applied_commit)
-                .set("Drifted", drifted)
-                .set("Error", status.problem().unwrap_or_default())
-                .set("_Commit", short_commit(&status.applied_commit))
-                .set("_Drift", drift)
-        };
         let rows = stacks.into_iter().map(row).collect();
         Listing { columns, rows, quiet_field: "Name" }.print(&self.list)
     }
+}
+
+fn row(stack: StackSummary) -> Record {
+    let StackSummary { name, services, revision, follow, drifted } = stack;
+    let state = follow.as_ref().map_or("", |follow| follow.state().as_str());
+    let status = follow.and_then(|follow| follow.status).unwrap_or_default();
+    let drift = if status.applied_commit.is_empty() {
+        ""
+    } else if drifted {
+        "yes"
+    } else {
+        "no"
+    };
+
+    Record::new()
+        .set("Name", name)
+        .set("Services", services.to_string())
+        .set("Revision", revision)
+        .set("Sync", state)
+        .set("Commit", &status.applied_commit)
+        .set("Drifted", drifted)
+        .set("Error", status.problem().unwrap_or_default())
+        .set("_Commit", short_commit(&status.applied_commit))
+        .set("_Drift", drift)
 }

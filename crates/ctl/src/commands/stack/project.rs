@@ -31,9 +31,10 @@ impl ProjectFlags {
     /// Returns options with access to local files and to the environment.
     pub async fn load_options(&self, name: Option<String>) -> Result<LoadOptions> {
         if let Some(dir) = &self.project_directory {
-            let error = || format!("invalid project directory {}", dir.display());
-            std::fs::read_dir(dir).with_context(error)?;
+            std::fs::read_dir(dir)
+                .with_context(|| format!("invalid project directory {}", dir.display()))?;
         }
+
         Ok(LoadOptions {
             name,
             files: read_sources(&self.compose_file).await?,

@@ -25,7 +25,8 @@ impl PsFlags {
         if services.is_empty() {
             bail!("nothing found in stack: {}", self.stack);
         }
-        let service_ids = services.into_iter().map(|s| s.id).collect();
+
+        let service_ids = services.into_iter().map(|service| service.id).collect();
         let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
         task_list::print_tasks(client, &self.tasks, request).await
     }

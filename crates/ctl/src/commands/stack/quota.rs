@@ -80,16 +80,18 @@ impl QuotaCommand {
                 Listing { columns: COLUMNS, rows, quiet_field: "Stack" }.print(&flags)
             }
             Self::Rm(target) => {
-                call!(
-                    client,
-                    remove_stack_quota,
-                    RemoveStackQuotaRequest { stack: target.stack_name()? }
-                )?;
+                let request = RemoveStackQuotaRequest { stack: target.stack_name()? };
+                call!(client, remove_stack_quota, request)?;
                 target.print_name()
             }
             Self::Set(SetFlags { replicas, cpus, memory, objects, size, target }) => {
-                let (nano_cpus, memory_bytes, size_bytes) = (cpus, memory, size);
-                let quota = StackQuota { replicas, nano_cpus, memory_bytes, objects, size_bytes };
+                let quota = StackQuota {
+                    replicas,
+                    nano_cpus: cpus,
+                    memory_bytes: memory,
+                    objects,
+                    size_bytes: size,
+                };
                 let request =
                     SetStackQuotaRequest { stack: target.stack_name()?, quota: Some(quota) };
                 call!(client, set_stack_quota, request)?;
@@ -102,8 +104,9 @@ impl QuotaCommand {
 impl QuotaTarget {
     /// Returns the stack name for requests, which is empty for the default quota.
     fn stack_name(&self) -> Result<String> {
-        self.stack.as_deref().map_or(Ok(()), validate_name)?;
-        Ok(self.stack.clone().unwrap_or_default())
+        let Some(stack) = &self.stack else { return Ok(String::new()) };
+        validate_name(stack)?;
+        Ok(stack.clone())
     }
 
     fn print_name(&self) -> Result<()> {
@@ -111,15 +114,19 @@ impl QuotaTarget {
     }
 }
 
+/// Formats the usage and the limit of a resource, such as `3/10`.
+fn cell(quota: &StackQuotaStatus, resource: Resource) -> String {
+    format!("{}/{}", resource.format(quota.usage(resource)), resource.format(quota.limit(resource)))
+}
+
 fn row(quota: &StackQuotaStatus) -> Record {
-    let cell = |r: Resource| format!("{}/{}", r.format(quota.usage(r)), r.format(quota.limit(r)));
     Record::new()
         .set("Stack", if quota.stack.is_empty() { "(shared)" } else { &quota.stack })
-        .set("Replicas", cell(Resource::Replicas))
-        .set("CPUs", cell(Resource::Cpu))
-        .set("Memory", cell(Resource::Memory))
-        .set("Objects", cell(Resource::Objects))
-        .set("Size", cell(Resource::SpecBytes))
+        .set("Replicas", cell(quota, Resource::Replicas))
+        .set("CPUs", cell(quota, Resource::Cpu))
+        .set("Memory", cell(quota, Resource::Memory))
+        .set("Objects", cell(quota, Resource::Objects))
+        .set("Size", cell(quota, Resource::SpecBytes))
 }
 
 fn parse_limit(text: &str, parse: impl Fn(&str) -> Result<i64>) -> Result<u64> {

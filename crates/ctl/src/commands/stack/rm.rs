@@ -44,6 +44,7 @@ impl RmFlags {
         for stack in &self.stacks {
             validate_name(stack)?;
         }
+
         let mut errors = Vec::new();
         for stack in &self.stacks {
             if let Err(error) = self.remove_stack(client, stack).await {
@@ -63,13 +64,17 @@ impl RmFlags {
             }
             response => response?,
         };
-        response.changes.iter().try_for_each(|change| output::line(format_action(change)))?;
+
+        for change in &response.changes {
+            output::line(format_action(change))?;
+        }
         if !response.errors.is_empty() {
             let summary = anyhow!("failed to remove some resources from stack: {stack}");
             let errors = response.errors.into_iter().map(Error::msg);
             return join_errors(std::iter::once(summary).chain(errors).collect());
         }
-        let ids: Vec<String> = services.into_iter().map(|s| s.id).collect();
+
+        let ids: Vec<String> = services.into_iter().map(|service| service.id).collect();
         if ids.is_empty() || self.detach.unwrap_or(false) {
             Ok(())
         } else {
@@ -79,7 +84,9 @@ impl RmFlags {
 
     async fn wait_for_tasks(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
         let started = Instant::now();
-        let (mut last_count, mut timeout) = (usize::MAX, self.timeout);
+        let mut last_count = usize::MAX;
+        let mut timeout = self.timeout;
+
         loop {
             let request =
                 ListTasksRequest { service_ids: service_ids.clone(), ..Default::default() };
@@ -87,19 +94,21 @@ impl RmFlags {
             if remaining.is_empty() {
                 return Ok(());
             }
+
             let timeout =
                 *timeout.get_or_insert_with(|| max_grace_period(&remaining) + STOP_MARGIN);
             if !timeout.is_zero() && started.elapsed() >= timeout {
+                let tasks = match remaining.len() {
+                    1 => "1 task has not stopped".to_owned(),
+                    count => format!("{count} tasks have not stopped"),
+                };
                 bail!(
-                    "stack was removed, but {} after {}: check that these nodes are up: {}",
-                    match remaining.len() {
-                        1 => "1 task has not stopped".to_owned(),
-                        count => format!("{count} tasks have not stopped"),
-                    },
+                    "stack was removed, but {tasks} after {}: check that these nodes are up: {}",
                     swarm_api::duration::format(timeout),
                     node_names(client, &remaining).await?
                 );
             }
+
             if remaining.len() < last_count
                 && (output::stdout_is_terminal() || started.elapsed() >= PROGRESS_DELAY)
             {
@@ -112,8 +121,8 @@ impl RmFlags {
 }
 
 fn grace_period(task: &Task) -> Duration {
-    let container = task.container();
-    container.and_then(|c| c.stop_grace_period.as_ref()).map_or(Duration::ZERO, time::to_std)
+    let period = task.container().and_then(|container| container.stop_grace_period.as_ref());
+    period.map_or(Duration::ZERO, time::to_std)
 }
 
 fn max_grace_period(tasks: &[Task]) -> Duration {
@@ -128,6 +137,7 @@ fn waiting_message(tasks: &[Task]) -> String {
         let max_grace = services.entry(name).or_default();
         *max_grace = grace_period(task).max(*max_grace);
     }
+
     let labels = services.into_iter().map(|(name, grace)| {
         format!("{name} (stop grace period {})", swarm_api::duration::format(grace))
     });

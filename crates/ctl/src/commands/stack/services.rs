@@ -30,8 +30,11 @@ impl ServicesFlags {
             output::diagnostic(format_args!("Nothing found in stack: {}", self.stack));
             return Ok(());
         }
-        let stack = self.stack.as_str();
-        let in_stack = |s: &swarm_api::Service| stack_name(s) == Some(stack);
-        service::list(client, &self.filter, &self.list, in_stack).await.map(drop)
+
+        service::list(client, &self.filter, &self.list, |service| {
+            stack_name(service) == Some(&self.stack)
+        })
+        .await
+        .map(drop)
     }
 }

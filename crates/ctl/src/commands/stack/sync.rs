@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::gitops::short_commit;
-use swarm_api::{FollowStatus, Kind, Service, SyncState};
+use swarm_api::{FollowStatus, Kind, Service, StackFollow, SyncState};
 use swarm_client::rollout::WaitTarget;
 use swarm_client::watch::{Watch, select_all};
 use swarm_rpc::{
@@ -97,21 +97,17 @@ impl WaitFlags {
         if self.detach.unwrap_or(false) {
             return Ok(output::line(stack)?);
         }
+
         let number = response.follow.map_or(0, |follow| follow.requests);
         let limit = self.timeout.limit().unwrap_or(Duration::MAX);
-        let status = timeout(limit, self.wait_for_sync(client, stack, number)).await.ok();
-        let status = status.context("timed out: the sync continues in the background")??;
-        report(stack, &status)?;
-        let to_target = |service: &Service| {
-            let is_unchanged =
-                before.iter().any(|old| old.id == service.id && old.spec == service.spec);
-            match is_unchanged {
-                true => WaitTarget::already_running(&service.id, service.spec_name()),
-                false => WaitTarget::converge(&service.id, service.spec_name()),
-            }
+        let Ok(result) = timeout(limit, self.wait_for_sync(client, stack, number)).await else {
+            bail!("timed out: the sync continues in the background");
         };
+        report(stack, &result?)?;
+
         let services = list_stack_services(client, stack).await?;
-        let targets: Vec<WaitTarget> = services.iter().map(to_target).collect();
+        let targets: Vec<WaitTarget> =
+            services.iter().map(|service| wait_target(service, &before)).collect();
         if targets.is_empty() {
             return Ok(());
         }
@@ -129,12 +125,17 @@ impl WaitFlags {
         let selectors = vec![select_all(Kind::Stack)];
         let mut watch = Watch::new(WatchRequest { selectors, ..WatchRequest::default() });
         let mut shown_commit = String::new();
+
         loop {
             let request = GetStackRequest { stack: stack.to_owned(), revision: 0 };
             let follow = call!(client, get_stack, request)?.follow;
-            let follow = follow.filter(|follow| follow.requests >= number);
-            let status = follow.and_then(|follow| follow.status);
-            let status = status.with_context(|| format!("stack {stack} is no longer followed"))?;
+            let status = match follow {
+                Some(StackFollow { requests, status: Some(status), .. }) if requests >= number => {
+                    status
+                }
+                _ => bail!("stack {stack} is no longer followed"),
+            };
+
             match status.state() {
                 SyncState::Suspended => {
                     bail!("stack {stack} was suspended: {}", status.suspend_reason)
@@ -147,10 +148,22 @@ impl WaitFlags {
                 _ if status.completed_requests >= number => return Ok(status),
                 _ => {}
             }
+
+            // The watch only ends the wait early. If it fails at once, sleep to avoid a busy loop.
             if let Ok(Err(_)) = timeout(REFRESH_INTERVAL, watch.next(client)).await {
                 sleep(REFRESH_INTERVAL).await;
             }
         }
+    }
+}
+
+/// Returns what to wait for. `before` has the services of the stack before the sync.
+fn wait_target(service: &Service, before: &[Service]) -> WaitTarget {
+    let is_unchanged = before.iter().any(|old| old.id == service.id && old.spec == service.spec);
+    if is_unchanged {
+        WaitTarget::already_running(&service.id, service.spec_name())
+    } else {
+        WaitTarget::converge(&service.id, service.spec_name())
     }
 }
 
@@ -166,7 +179,9 @@ fn report(stack: &str, status: &FollowStatus) -> Result<()> {
              stop, run 'swarmctl stack unfollow {stack}'"
         );
     }
+
     print_warnings(&status.warnings);
-    let (commit, revision) = (short_commit(&status.applied_commit), status.applied_revision);
+    let commit = short_commit(&status.applied_commit);
+    let revision = status.applied_revision;
     Ok(output::line(format_args!("The stack is at commit {commit}, revision {revision}"))?)
 }

@@ -64,11 +64,15 @@ impl UsageSummary {
     ) -> Self {
         let mut summary = Self::default();
         for object in objects.unwrap_or_default() {
-            let (size, is_used) = (size(object), is_used(object));
+            let size = size(object);
             summary.total_count += 1;
-            summary.active_count += usize::from(is_used);
             summary.size_bytes += size;
-            summary.reclaimable_bytes += if is_used { 0 } else { size };
+
+            if is_used(object) {
+                summary.active_count += 1;
+            } else {
+                summary.reclaimable_bytes += size;
+            }
         }
         summary
     }
@@ -98,10 +102,12 @@ fn known_or_zero(value: i64) -> u64 {
 fn rows(usage: &DiskUsage) -> Vec<Record> {
     let mut images =
         UsageSummary::new(usage.images.as_deref(), unique_size, |image| image.containers > 0);
+
     // Shared layers are counted once and are freed only with the last image that uses them.
     let in_use = images.size_bytes - images.reclaimable_bytes;
     images.size_bytes = usage.layers_size;
     images.reclaimable_bytes = images.size_bytes.saturating_sub(in_use);
+
     let containers = UsageSummary::new(
         usage.containers.as_deref(),
         |container| container.size_rw,
@@ -117,6 +123,7 @@ fn rows(usage: &DiskUsage) -> Vec<Record> {
         |record| record.size,
         |record| record.in_use,
     );
+
     vec![
         images.row("Images"),
         containers.row("Containers"),

@@ -24,6 +24,7 @@ impl DialStdioFlags {
             reexec_with_sudo(&path);
         }
         let daemon = daemon.with_context(|| format!("failed to connect to {}", path.display()))?;
+
         let (mut reader, mut writer) = daemon.into_split();
         let upstream = async {
             let result = copy(&mut stdin(), &mut writer).await;
@@ -31,6 +32,8 @@ impl DialStdioFlags {
         };
         let downstream = async { copy(&mut reader, &mut stdout()).await };
         tokio::pin!(downstream);
+
+        // After the end of stdin, the remaining responses of the daemon are still forwarded.
         tokio::select! {
             result = &mut downstream => drop(result?),
             upstream = upstream => {

@@ -39,11 +39,13 @@ impl PruneFlags {
         if !self.force && !input::confirm(&self.confirmation_prompt()).await? {
             return Ok(());
         }
+
         let engine = self.node.engine(client);
         let filter = filters.to_json().to_string();
         let containers = engine.prune_containers(&filter).await?;
         print_deleted("container", &containers.containers_deleted.unwrap_or_default())?;
         let mut reclaimed = containers.space_reclaimed;
+
         let networks = engine.prune_networks(&filter).await?.networks_deleted;
         print_deleted("network", &networks.unwrap_or_default())?;
         if self.volumes {
@@ -51,6 +53,7 @@ impl PruneFlags {
             print_deleted("volume", &volumes.volumes_deleted)?;
             reclaimed += volumes.space_reclaimed;
         }
+
         reclaimed += image::prune(&engine, self.all, &filters).await?;
         reclaimed += engine.prune_build_cache().await?.space_reclaimed;
         Ok(output::line(format_args!("Total reclaimed space: {}", format_decimal(reclaimed)))?)
@@ -67,5 +70,8 @@ impl PruneFlags {
 }
 
 fn print_deleted(kind: &str, names: &[String]) -> Result<()> {
-    Ok(names.iter().try_for_each(|name| output::line(format_args!("Deleted {kind}: {name}")))?)
+    for name in names {
+        output::line(format_args!("Deleted {kind}: {name}"))?;
+    }
+    Ok(())
 }

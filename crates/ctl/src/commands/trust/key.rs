@@ -58,9 +58,11 @@ impl KeyCommand {
             Self::Export { name } => export(client, &name).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Update(UpdateFlags { auto_sign, names }) => {
-                let request = |name: &str| UpdateTrustKeyRequest { name: name.into(), auto_sign };
-                batch::apply(&names, async |name| call!(client, update_trust_key, request(name)))
-                    .await
+                batch::apply(&names, async |name| {
+                    let request = UpdateTrustKeyRequest { name: name.into(), auto_sign };
+                    call!(client, update_trust_key, request)
+                })
+                .await
             }
             Self::Rm { names } => {
                 batch::apply(&names, async |name| remove(client, name).await).await

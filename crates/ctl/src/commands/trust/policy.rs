@@ -55,5 +55,7 @@ async fn remove(client: &Client, prefix: &str) -> Result<()> {
 }
 
 pub(super) fn print_warnings(warnings: &[String]) {
-    warnings.iter().for_each(|warning| output::diagnostic(format!("warning: {warning}")));
+    for warning in warnings {
+        output::diagnostic(format_args!("warning: {warning}"));
+    }
 }

@@ -32,16 +32,19 @@ impl AbandonFlags {
         let name = &self.volume;
         let summary = find_managed(client, name).await?;
         let summary = summary.with_context(|| format!("managed volume {name} not found"))?;
+
         // Without a prompt, the managers make this decision.
         let is_available = summary.unavailable_reason.is_empty() && !summary.node_id.is_empty();
         if is_available && !self.force && !self.yes {
             let host = &summary.hostname;
             bail!("volume {name} is available on node {host}: use --force to discard its data");
         }
+
         let warning = describe_loss(&summary, SystemTime::now());
         if !self.yes && !input::confirm_with_hint(&warning, "--yes").await? {
             return Ok(());
         }
+
         let request = AbandonVolumeRequest { volume: name.clone(), force: self.force };
         call!(client, abandon_volume, request)?;
         if self.yes {
@@ -60,6 +63,7 @@ fn describe_loss(summary: &VolumeSummary, now: SystemTime) -> String {
     if !services.is_empty() {
         text += &format!(", and {} will start with an empty volume", services.join(", "));
     }
+
     match summary.volume.as_ref().and_then(|volume| volume.backup.as_ref()?.last.as_ref()) {
         Some(backup) => {
             let age = format_ago(backup.created_at.as_ref(), now).to_lowercase();

@@ -40,7 +40,10 @@ impl BackupFlags {
 }
 
 fn describe(Outcome { backup, .. }: &Outcome) -> String {
-    let [size, added] = [backup.size_bytes, backup.added_bytes].map(format_decimal);
-    let (id, consistency) = (id::short(&backup.id), backup.consistency().name());
+    let id = id::short(&backup.id);
+    let size = format_decimal(backup.size_bytes);
+    let added = format_decimal(backup.added_bytes);
+    let consistency = backup.consistency().name();
+
     format!("created backup {id} (size: {size}, added: {added}, consistency: {consistency})")
 }

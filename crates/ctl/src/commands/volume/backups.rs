@@ -50,12 +50,14 @@ impl BackupsFlags {
         };
         let reader = client.with_repository_timeout();
         let response = call!(reader, list_backups, request)?;
+
         if response.backups.is_empty() {
-            let (target, volume) = (&response.target, &self.volume);
             output::diagnostic(format_args!(
-                "backup target {target} has no backups of volume {volume}"
+                "backup target {} has no backups of volume {}",
+                response.target, self.volume
             ));
         }
+
         let rows = response.backups.iter().map(|backup| row(backup, self.no_trunc)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }

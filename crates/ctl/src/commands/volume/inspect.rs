@@ -32,8 +32,8 @@ pub struct InspectFlags {
 impl InspectFlags {
     /// Prints detailed information on each volume.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let find = async |name: &str| self.find(client, name).await;
-        let (volumes, errors) = batch::find_all(&self.volumes, find).await;
+        let (volumes, errors) =
+            batch::find_all(&self.volumes, async |name| self.find(client, name).await).await;
         print(&volumes, errors, &self.format)
     }
 
@@ -45,25 +45,32 @@ impl InspectFlags {
             None => ClusterVolumes::fetch(client, name, OnWorker::Silent).await?,
         };
         let Some(cluster) = cluster else { return Ok(get(&engine, name).await?) };
-        let (document, summary) = match cluster.managed() {
-            Some(summary) => {
-                (get_managed(&cluster.engine(client, summary), summary).await?, Some(summary))
+
+        if let Some(summary) = cluster.managed() {
+            let document = get_managed(&cluster.engine(client, summary), summary).await?;
+            return Ok(with_cluster_state(document, summary));
+        }
+
+        match get(&engine, name).await {
+            Ok(document) => {
+                let node_id = &cluster.current_node.node_id;
+                match cluster.summaries.iter().find(|summary| summary.node_id == *node_id) {
+                    Some(summary) => Ok(with_cluster_state(document, summary)),
+                    None => Ok(document),
+                }
             }
-            None => match (get(&engine, name).await, cluster.summaries.first()) {
-                (Err(error), Some(summary)) if error.is_not_found() => {
-                    (get(&cluster.engine(client, summary), name).await?, Some(summary))
-                }
-                (result, _) => {
-                    let node_id = &cluster.current_node.node_id;
-                    (result?, cluster.summaries.iter().find(|s| s.node_id == *node_id))
-                }
-            },
-        };
-        Ok(match summary {
-            Some(summary) => Record::new().merge(document).set("Cluster", state(summary)).into(),
-            None => document,
-        })
+            Err(error) if error.is_not_found() => {
+                let summary = cluster.summaries.first().ok_or(error)?;
+                let document = get(&cluster.engine(client, summary), name).await?;
+                Ok(with_cluster_state(document, summary))
+            }
+            Err(error) => Err(error.into()),
+        }
     }
+}
+
+fn with_cluster_state(document: Value, summary: &VolumeSummary) -> Value {
+    Record::new().merge(document).set("Cluster", state(summary)).into()
 }
 
 async fn get(engine: &Engine, name: &str) -> Result<Value, EngineError> {
@@ -93,6 +100,7 @@ fn state(summary: &VolumeSummary) -> Record {
         .set("NodeID", &summary.node_id)
         .set("SizeBytes", summary.size_bytes)
         .set("Services", &summary.services);
+
     let Some(volume) = &summary.volume else { return record };
     let Volume { operation, history, retained, backup, .. } = volume;
     record

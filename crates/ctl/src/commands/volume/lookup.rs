@@ -38,6 +38,7 @@ impl ClusterVolumes {
         if current_node.state() == LocalState::Inactive {
             return Ok(None);
         }
+
         let daemon = swarm_client::Client::clone(client).with_retry_timeout(LEADER_TIMEOUT);
         match call!(daemon, list_volumes, ListVolumesRequest { name: name.to_owned() }) {
             Ok(response) => return Ok(Some(Self { current_node, summaries: response.volumes })),

@@ -45,16 +45,19 @@ impl LsFlags {
         let filters = FilterSet::from(self.filter.as_slice());
         let json = filters.to_json().to_string();
         let local = Engine::new(client, self.node.as_deref()).list_volumes(&json).await?;
-        let cluster = match self.local || self.node.is_some() {
-            true => None,
-            false => ClusterVolumes::fetch(client, "", OnWorker::Warn).await?,
+        let cluster = if self.local || self.node.is_some() {
+            None
+        } else {
+            ClusterVolumes::fetch(client, "", OnWorker::Warn).await?
         };
+
         let Some(ClusterVolumes { current_node, summaries }) = cluster else {
             let mut volumes = print_warnings(local, "");
             volumes.sort_by(|a, b| natural_cmp(&a.name, &b.name));
             let rows = volumes.iter().map(row).collect();
             return Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list);
         };
+
         // The managers do not know the labels and containers of unmanaged volumes.
         let nodes = if ["dangling", "label"].iter().any(|key| !filters.values(key).is_empty()) {
             query_all_nodes(client, async |engine| engine.list_volumes(&json).await).await?
@@ -65,10 +68,12 @@ impl LsFlags {
             let volumes = print_warnings(list, &format!("{hostname}: "));
             (hostname, volumes)
         });
+
         let mut entries = cluster::merge(nodes.collect(), summaries, &filters)?;
         if self.list.quiet {
             entries.dedup_by(|a, b| a.volume.name == b.volume.name);
         }
+
         let now = SystemTime::now();
         let rows = entries.iter().map(|entry| entry.extend_row(row(&entry.volume), now)).collect();
         Listing { columns: cluster::COLUMNS, rows, quiet_field: "Name" }.print(&self.list)

@@ -61,9 +61,12 @@ impl DetachFlag {
         if self.detach {
             return Ok(output::line(&started.operation_id)?);
         }
-        let names: Vec<String> = started.volumes.iter().map(|v| v.name().to_owned()).collect();
+
+        let names: Vec<String> =
+            started.volumes.iter().map(|volume| volume.name().to_owned()).collect();
         let name = names.first().context("manager response contains no volume")?;
         let client = &client.with_leader_wait(None);
+
         let outcome = tokio::select! {
             outcome = poll_until_ended(client, &names, &started.operation_id) => outcome?,
             _ = tokio::signal::ctrl_c() => {
@@ -74,6 +77,7 @@ impl DetachFlag {
                 return Err(interrupted());
             }
         };
+
         output::line(describe(&outcome))?;
         if !outcome.retention_error.is_empty() {
             output::diagnostic(format_args!("warning: {}", outcome.retention_error));
@@ -86,7 +90,9 @@ impl DetachFlag {
 async fn poll_until_ended(client: &Client, names: &[String], id: &str) -> Result<Outcome> {
     let mut display = StatusLines::new();
     loop {
-        let (mut outcome, mut lines) = (Outcome::default(), Vec::new());
+        let mut outcome = Outcome::default();
+        let mut lines = Vec::new();
+
         for name in names {
             let context = "failed to track progress (the operation continues in the background)";
             let summary = find_managed(client, name).await.context(context)?;
@@ -95,6 +101,7 @@ async fn poll_until_ended(client: &Client, names: &[String], id: &str) -> Result
             let operation = operation.with_context(|| {
                 format!("operation {id} is no longer in the history of volume {name}")
             })?;
+
             match operation.phase() {
                 VolumePhase::Preparing | VolumePhase::Finalizing => {
                     lines.push(volume_progress::line(name, operation, display.is_terminal()));
@@ -107,6 +114,7 @@ async fn poll_until_ended(client: &Client, names: &[String], id: &str) -> Result
                 }
             }
         }
+
         let has_ended = lines.is_empty();
         display.update(&[], lines)?;
         if has_ended {
@@ -120,11 +128,14 @@ impl Outcome {
     fn add(&mut self, name: &str, hostname: &str, services: &[String], ended: &VolumeOperation) {
         self.volumes.push(name.to_owned());
         hostname.clone_into(&mut self.hostname);
-        self.backup = ended.progress.as_ref().and_then(|p| p.backup.clone()).unwrap_or_default();
+
+        let progress = ended.progress.as_ref();
+        self.backup = progress.and_then(|progress| progress.backup.clone()).unwrap_or_default();
         let is_backup = ended.kind() == VolumeOperationKind::Backup;
-        if let Some(progress) = ended.progress.as_ref().filter(|_| is_backup) {
+        if is_backup && let Some(progress) = progress {
             self.retention_error.clone_from(&progress.error);
         }
+
         let is_stop_backup = is_backup && self.backup.consistency() == BackupConsistency::Stop;
         if ended.kind().creates_generation() || is_stop_backup {
             self.stopped_services.extend(services.iter().cloned());
@@ -138,6 +149,7 @@ async fn wait_for_services(client: &Client, names: Vec<String>) -> Result<()> {
     if targets.is_empty() {
         return Ok(());
     }
+
     let names = targets.iter().map(|target| target.name.as_str()).collect::<Vec<_>>().join(", ");
     output::diagnostic(format_args!("waiting for the tasks of {names} to start"));
     let result = progress::wait(client, targets, TimeoutFlag::default().to_wait_options(true));
@@ -146,12 +158,15 @@ async fn wait_for_services(client: &Client, names: Vec<String>) -> Result<()> {
 
 /// Returns the condition under which the service is running again. Jobs and paused updates may never converge.
 fn wait_target(service: &Service) -> Option<WaitTarget> {
-    let target = match service.update_state() {
-        _ if service.is_job() || service.is_update_paused() => return None,
-        UpdateState::RollbackCompleted => WaitTarget::roll_back,
-        _ => WaitTarget::already_running,
-    };
-    Some(target(&service.id, service.name()))
+    if service.is_job() || service.is_update_paused() {
+        return None;
+    }
+
+    if service.update_state() == UpdateState::RollbackCompleted {
+        Some(WaitTarget::roll_back(&service.id, service.name()))
+    } else {
+        Some(WaitTarget::already_running(&service.id, service.name()))
+    }
 }
 
 #[cfg(test)]

@@ -39,9 +39,13 @@ impl PruneFlags {
         if !self.force && !input::confirm(prompt).await? {
             return Ok(());
         }
+
         let filters = FilterSet::from(self.filter.as_slice()).with("all", &self.all.to_string());
         let pruned = self.node.engine(client).prune_volumes(&filters.to_json().to_string()).await?;
-        pruned.volumes_deleted.iter().try_for_each(output::line)?;
+
+        for name in &pruned.volumes_deleted {
+            output::line(name)?;
+        }
         let reclaimed = format_decimal(pruned.space_reclaimed);
         Ok(output::line(format_args!("Total reclaimed space: {reclaimed}"))?)
     }

@@ -52,6 +52,7 @@ impl RestoreFlags {
             backup_id: self.backup.unwrap_or_default(),
             node: self.node.unwrap_or_default(),
         };
+
         let reader = client.with_repository_timeout();
         let started = call!(reader, restore_volume, request)?;
         self.detach.wait(client, started, describe).await
@@ -65,6 +66,8 @@ fn describe(Outcome { volumes, hostname, backup, .. }: &Outcome) -> String {
         }
         _ => "",
     };
-    let (id, volumes) = (id::short(&backup.id), volumes.join(", "));
+
+    let id = id::short(&backup.id);
+    let volumes = volumes.join(", ");
     format!("restored backup {id} to {volumes} on {hostname}{note}")
 }

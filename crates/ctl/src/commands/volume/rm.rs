@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_client::engine::{Engine, api_path};
+use swarm_client::engine::{Engine, EngineError, api_path};
 use swarm_docker_types::volume::Volume;
 use swarm_rpc::RemoveVolumeRequest;
 use tokio::time::{sleep, timeout};
@@ -42,6 +42,7 @@ impl RmFlags {
             Some(_) => None,
             None => ClusterVolumes::fetch(client, name, OnWorker::Silent).await?,
         };
+
         if let Some(cluster) = &cluster
             && let Some(summary) = cluster.managed()
         {
@@ -51,18 +52,20 @@ impl RmFlags {
             }
             return Ok(());
         }
+
         let result =
             Engine::new(client, self.node.as_deref()).remove_volume(name, self.force).await;
-        let remote = cluster.as_ref().and_then(|cluster| {
-            cluster.summaries.iter().find(|s| s.node_id != cluster.current_node.node_id)
-        });
-        match (result, remote) {
-            (Err(error), Some(summary)) if error.is_not_found() => bail!(
+        if result.as_ref().is_err_and(EngineError::is_not_found)
+            && let Some(ClusterVolumes { current_node, summaries }) = &cluster
+            && let Some(remote) =
+                summaries.iter().find(|summary| summary.node_id != current_node.node_id)
+        {
+            bail!(
                 "volume {name} not found on this node: use --node {} to remove it there",
-                summary.hostname
-            ),
-            (result, _) => Ok(result?),
+                remote.hostname
+            );
         }
+        Ok(result?)
     }
 }
 

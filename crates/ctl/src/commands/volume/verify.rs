@@ -27,8 +27,10 @@ impl VerifyFlags {
         let request = VerifyVolumeRequest { volume: self.volume, target: self.target.into_name() };
         let reader = client.with_repository_timeout();
         let started = call!(reader, verify_volume, request)?;
-        let describe =
-            |outcome: &Outcome| format!("verified backup {}", id::short(&outcome.backup.id));
         self.detach.wait(client, started, describe).await
     }
+}
+
+fn describe(outcome: &Outcome) -> String {
+    format!("verified backup {}", id::short(&outcome.backup.id))
 }

@@ -64,18 +64,24 @@ pub fn lookup(object: &Value, parent: &str, name: &str, kind: DataKind) -> Resul
     if let Some(value) = object.get(name) {
         return Ok(value.clone());
     }
+
     let message = match object {
         // User-defined keys must match exactly.
         Value::Map(_) if MAP_FIELDS.contains(&parent) => return Ok(Value::Nil),
         Value::Map(fields) => {
             // Go field names and JSON keys differ only in case, e.g. ID and Id, APIVersion and ApiVersion.
-            let mut similar = fields.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
-            if let Some((_, value)) = similar.next().filter(|_| starts_with_uppercase(name)) {
+            if starts_with_uppercase(name)
+                && let Some((_, value)) =
+                    fields.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))
+            {
                 return Ok(value.clone());
             }
-            if let Some(empty) = zero_value(name).filter(|_| kind == DataKind::Object) {
+            if kind == DataKind::Object
+                && let Some(empty) = zero_value(name)
+            {
                 return Ok(empty);
             }
+
             let available: Vec<&str> = fields.keys().map(String::as_str).collect();
             format!("no field \"{name}\" (available fields: {})", available.join(", "))
         }
@@ -95,14 +101,18 @@ fn starts_with_uppercase(name: &str) -> bool {
 
 /// Returns the zero value of a field that is omitted when empty.
 fn zero_value(name: &str) -> Option<Value> {
-    let is_in = |names: &str| names.split(' ').any(|field| field == name);
-    Some(match name {
-        _ if is_in(NIL_FIELDS) => Value::Nil,
-        _ if is_in(STRING_FIELDS) => "".into(),
-        _ if is_in(NUMBER_FIELDS) => Value::Int(0),
-        _ if is_in(BOOL_FIELDS) => Value::Bool(false),
-        _ if is_in(LIST_FIELDS) => Value::List(Arc::from([])),
-        _ if MAP_FIELDS.contains(&name) => Value::Map(Arc::default()),
-        _ => return None,
-    })
+    let zero_values = [
+        (NIL_FIELDS, Value::Nil),
+        (STRING_FIELDS, "".into()),
+        (NUMBER_FIELDS, Value::Int(0)),
+        (BOOL_FIELDS, Value::Bool(false)),
+        (LIST_FIELDS, Value::List(Arc::from([]))),
+    ];
+    for (fields, zero) in zero_values {
+        if fields.split(' ').any(|field| field == name) {
+            return Some(zero);
+        }
+    }
+
+    MAP_FIELDS.contains(&name).then(|| Value::Map(Arc::default()))
 }

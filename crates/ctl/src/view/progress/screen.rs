@@ -53,18 +53,24 @@ impl Screen {
         if self.quiet {
             return Ok(());
         }
+
         let messages = self.new_messages(services);
         let is_terminal = self.lines.is_terminal();
         let mut lines: Vec<(String, String)> = match (self.is_single_service, services) {
             (true, [service]) => detail_lines(service.progress, is_terminal),
-            _ => services.iter().map(|s| (s.name.to_owned(), summary_line(s))).collect(),
+            _ => services
+                .iter()
+                .map(|service| (service.name.to_owned(), summary_line(service)))
+                .collect(),
         };
         lines.extend(services.iter().flat_map(|service| self.canary_lines(service, is_terminal)));
+
         // Services that share a volume report the same operation.
         let operations = services.iter().flat_map(|service| &service.progress.volume_operations);
         let operations: BTreeMap<_, _> =
             operations.map(|(name, op)| volume_progress::line(name, op, is_terminal)).collect();
         lines.extend(operations.into_iter().take(MAX_BARS));
+
         Ok(self.lines.update(&messages, lines)?)
     }
 
@@ -83,24 +89,28 @@ impl Screen {
         if !(is_terminal || (has_changed && has_requests)) {
             return Vec::new();
         }
+
         let prefix =
             if self.is_single_service { String::new() } else { format!("{}: ", service.name) };
-        let line = |(label, value): (&str, String)| {
+        let mut lines = Vec::new();
+        for (label, value) in canary::describe(status) {
             let label = format!("{}:", label.to_lowercase());
-            (format!("{prefix}{label}{state:?}"), format!("{prefix}{label:<10}{value}"))
-        };
-        canary::describe(status).map(line).into()
+            // With the state in the key, all lines are printed again, even if they are unchanged.
+            let key = format!("{prefix}{label}{state:?}");
+            lines.push((key, format!("{prefix}{label:<10}{value}")));
+        }
+        lines
     }
 
     /// Returns the messages that have not been printed yet. A finished service retains its final messages, which are
     /// printed only once.
     fn new_messages(&mut self, services: &[ServiceView<'_>]) -> Vec<String> {
         let mut messages = Vec::new();
-        for s in services {
-            let printed = self.printed_messages.entry(s.name.to_owned()).or_default();
-            if *printed != s.progress.messages {
-                messages.extend(s.progress.messages.iter().cloned());
-                printed.clone_from(&s.progress.messages);
+        for ServiceView { name, progress } in services {
+            let printed = self.printed_messages.entry((*name).to_owned()).or_default();
+            if *printed != progress.messages {
+                messages.extend(progress.messages.iter().cloned());
+                printed.clone_from(&progress.messages);
             }
         }
         messages
@@ -118,6 +128,7 @@ fn detail_lines(progress: &Progress, is_terminal: bool) -> Vec<(String, String)>
         _ => format!("overall progress: {done} out of {desired} tasks"),
     };
     let mut lines = vec![("overall".to_owned(), overall)];
+
     if progress.slots.len() <= MAX_BARS {
         for slot in &progress.slots {
             lines.push((slot.label.clone(), slot_line(slot, desired, is_terminal)));
@@ -125,6 +136,7 @@ fn detail_lines(progress: &Progress, is_terminal: bool) -> Vec<(String, String)>
     } else if !progress.reasons_suffix().is_empty() {
         lines.push(("reasons".into(), format!("not running{}", progress.reasons_suffix())));
     }
+
     if let Status::Stabilizing { remaining, total } = &progress.status {
         // Without a terminal, a countdown would print a new line every second.
         let seconds = ceil_seconds(if is_terminal { *remaining } else { *total });
@@ -139,12 +151,14 @@ fn ceil_seconds(time: Duration) -> u64 {
 }
 
 fn slot_line(slot: &Slot, desired: u64, is_terminal: bool) -> String {
+    // A label is a slot number or a short node ID, which may consist of digits too.
     let numbered = slot.label.parse::<u64>().is_ok();
     let label = if numbered && slot.label.len() < swarm_api::id::SHORT_ID_LEN {
         format!("{}/{desired}", slot.label)
     } else {
         slot.label.clone()
     };
+
     let name = state(slot.state);
     // Without a terminal, earlier failures were already printed on separate lines.
     let reason =
@@ -152,6 +166,7 @@ fn slot_line(slot: &Slot, desired: u64, is_terminal: bool) -> String {
     if !reason.is_empty() {
         return format!("{label}: {name}: {}", reason.replace('\n', " "));
     }
+
     if is_terminal {
         format!("{label}: {name:<9} {}", progress_bar(slot.state))
     } else {
@@ -175,7 +190,9 @@ fn progress_bar(task_state: TaskState) -> String {
         TaskState::Starting,
         TaskState::Running,
     ];
-    let Some(index) = steps.iter().position(|s| *s == task_state) else { return String::new() };
+    let Some(index) = steps.iter().position(|step| *step == task_state) else {
+        return String::new();
+    };
     bar(BAR_WIDTH, index + 1, steps.len())
 }
 

@@ -28,25 +28,38 @@ pub struct RotationProgress {
 impl RotationProgress {
     /// Computes the progress from the TLS state that the nodes report.
     pub fn new(root: &RootCa, nodes: &[Node]) -> Self {
-        let desired_digest = root.rotation.as_ref().map_or(&root.digest, |r| &r.digest).clone();
-        let tls = |node: &Node| node.description.as_ref().and_then(|d| d.tls.clone());
-        let has_new_certificate = |n: &Node| tls(n).is_some_and(|t| t.issuer == desired_digest);
-        let trusts_only_new_root = |n: &Node| {
-            tls(n).is_some_and(|t| t.trust_roots == std::slice::from_ref(&desired_digest))
+        let desired_digest = match &root.rotation {
+            Some(rotation) => &rotation.digest,
+            None => &root.digest,
         };
-        let unavailable = nodes.iter().filter(|n| !n.is_ready());
-        let unavailable =
-            unavailable.filter(|n| !(has_new_certificate(n) && trusts_only_new_root(n)));
-        Self {
+        let mut progress = Self {
+            desired_digest: desired_digest.clone(),
             node_count: nodes.len(),
-            reissued_count: nodes.iter().filter(|n| has_new_certificate(n)).count(),
-            trusting_count: nodes.iter().filter(|n| trusts_only_new_root(n)).count(),
+            reissued_count: 0,
+            trusting_count: 0,
             is_root_replaced: root.rotation.is_none(),
-            blocking_nodes: unavailable
-                .map(|n| format!("{} ({})", n.hostname(), state(n.state())))
-                .collect(),
-            desired_digest,
+            blocking_nodes: Vec::new(),
+        };
+
+        for node in nodes {
+            let tls = node.description.as_ref().and_then(|description| description.tls.as_ref());
+            let is_reissued = tls.is_some_and(|tls| tls.issuer == *desired_digest);
+            let trusts_only_new_root =
+                tls.is_some_and(|tls| tls.trust_roots == std::slice::from_ref(desired_digest));
+            progress.reissued_count += usize::from(is_reissued);
+            progress.trusting_count += usize::from(trusts_only_new_root);
+
+            let is_rotated = is_reissued && trusts_only_new_root;
+            if !is_rotated && !node.is_ready() {
+                progress.blocking_nodes.push(format!(
+                    "{} ({})",
+                    node.hostname(),
+                    state(node.state())
+                ));
+            }
         }
+
+        progress
     }
 
     /// Returns whether the rotation is complete on all nodes.
@@ -58,25 +71,31 @@ impl RotationProgress {
 
     /// Formats the unavailable nodes that block the rotation, if any.
     pub fn format_blocking_nodes(&self) -> Option<String> {
-        let unavailable = &self.blocking_nodes;
-        let mut names =
-            unavailable.iter().take(MAX_LISTED_NODES).cloned().collect::<Vec<_>>().join(", ");
-        if unavailable.len() > MAX_LISTED_NODES {
-            names.push_str(&format!(" and {} more", unavailable.len() - MAX_LISTED_NODES));
+        if self.blocking_nodes.is_empty() {
+            return None;
         }
-        Some(names).filter(|names| !names.is_empty())
+
+        let listed = self.blocking_nodes.len().min(MAX_LISTED_NODES);
+        let names = self.blocking_nodes[..listed].join(", ");
+        match self.blocking_nodes.len() - listed {
+            0 => Some(names),
+            omitted => Some(format!("{names} and {omitted} more")),
+        }
     }
 
     fn lines(&self) -> Vec<String> {
         let Self { desired_digest, node_count, reissued_count, trusting_count, .. } = self;
         // Nodes drop the old root CA only after the managers have switched to the new one, so report 0 until then.
         let trusting = if self.is_root_replaced { *trusting_count } else { 0 };
+
         let mut lines = vec![
             format!("desired root digest: {desired_digest}"),
             format!("  rotated TLS certificates:  {reissued_count}/{node_count} nodes"),
             format!("  rotated CA certificates:   {trusting}/{node_count} nodes"),
         ];
-        lines.extend(self.format_blocking_nodes().map(|names| format!("  waiting for: {names}")));
+        if let Some(names) = self.format_blocking_nodes() {
+            lines.push(format!("  waiting for: {names}"));
+        }
         lines
     }
 }
@@ -100,6 +119,7 @@ impl ProgressPrinter {
         if self.quiet || lines == self.last_lines {
             return Ok(());
         }
+
         if self.is_terminal {
             redraw(self.last_lines.len(), &[], &lines)?;
         } else {
@@ -107,6 +127,7 @@ impl ProgressPrinter {
                 output::line(line)?;
             }
         }
+
         self.last_lines = lines;
         Ok(())
     }

@@ -57,10 +57,17 @@ struct Prepared {
 /// Creates the cluster on `destination` and makes its context the current one.
 pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
     flags.build_request()?;
-    let (packages, store) = (flags.remote.package.find()?, ContextStore::open()?);
-    let login = Login::new(&flags.remote.login).await?.connect(destination).await;
-    let mut host = login.with_context(|| destination.to_string())?;
-    let (cancel, progress) = (cancel_on_interrupt(), Progress::new());
+    let packages = flags.remote.package.find()?;
+    let store = ContextStore::open()?;
+
+    let mut host = Login::new(&flags.remote.login)
+        .await?
+        .connect(destination)
+        .await
+        .with_context(|| destination.to_string())?;
+
+    let cancel = cancel_on_interrupt();
+    let progress = Progress::new();
     let status = progress.status(destination);
     let steps = prepare(flags, &mut host, &packages, &store, &status);
     let result = cancel.run_until_cancelled(steps).await;
@@ -68,9 +75,11 @@ pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
         Ok(prepared) => prepared,
         Err(error) => return Err(revert(host, error).await.context(destination.to_string())),
     };
+
     host.commit().await.with_context(|| destination.to_string())?;
     status.warn_without_systemd(&prepared.facts);
     drop(status);
+
     match store.add(&prepared.context) {
         Ok(()) | Err(ConfigError::AlreadyExists(_)) => store.set_current(&prepared.context.name)?,
         Err(error) => return Err(error.into()),
@@ -78,6 +87,8 @@ pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
     print_summary(&prepared).await
 }
 
+/// Installs swarmd and creates the cluster, unless the host is already a manager. The caller
+/// commits or reverts the changes to the host.
 async fn prepare(
     flags: &InitFlags,
     host: &mut Host,
@@ -87,12 +98,14 @@ async fn prepare(
 ) -> Result<Prepared> {
     let facts = host.inspect(|event| status.report(event)).await?;
     let context = new_context(&flags.remote, &facts, &host.destination, store)?;
+
     if host.needs_password && !flags.remote.grant_access {
         bail!(
             "a context cannot enter a sudo password: log in as root, or use --grant-access to let \
              this user connect to swarmd without a password"
         );
     }
+
     match &facts.membership {
         Some(membership) if membership.is_manager => host.begin().await?,
         Some(_) => bail!("the host is a worker of a cluster: run 'swarmctl leave' on it first"),
@@ -104,10 +117,12 @@ async fn prepare(
     if flags.remote.grant_access && facts.uses_sudo {
         host.grant_access().await?;
     }
+
     // ssh may prompt again, which would garble a status line.
     status.clear();
     let endpoint = host.destination.to_endpoint().to_string();
     let client = Client::connect(&DaemonTarget::from_host(&endpoint)).await?;
+
     let (node_id, is_autolock_new) = match &facts.membership {
         Some(membership) => (membership.node_id.clone(), false),
         None => {
@@ -115,6 +130,7 @@ async fn prepare(
             flags.create_cluster(&client).await?
         }
     };
+
     let update = client.update_node(&node_id, |spec| -> Result<()> {
         let labels = &mut spec.annotations.get_or_insert_default().labels;
         labels.insert(DESTINATION_LABEL.to_owned(), host.destination.to_string());
@@ -157,9 +173,11 @@ async fn print_summary(prepared: &Prepared) -> Result<()> {
         Some(_) => format!("{hostname} is already a manager; its cluster was not changed."),
         None => format!("Swarm initialized: {hostname} is now a manager."),
     })?;
+
     output::line(format_args!("Current context is now \"{}\".\n", prepared.context.name))?;
     output::line("To add nodes to this swarm, run the following command:\n")?;
     output::line("    swarmctl node add USER@HOST...")?;
+
     if prepared.is_autolock_new {
         output::line("")?;
         unlock_key::print_key(&prepared.client).await?;

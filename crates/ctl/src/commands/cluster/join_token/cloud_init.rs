@@ -1,6 +1,6 @@
 //! Generates cloud-init user data that installs swarmd and joins the cluster.
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use swarm_provision::Format;
 use swarm_provision::script::{self, command_line};
@@ -27,11 +27,16 @@ impl CloudInitFlags {
         let (Some(url), Some(checksum)) = (&self.package_url, &self.package_sha256) else {
             return Ok(vec!["has swarmd || fail 'swarmd is not installed' || exit".into()]);
         };
+
         let path = url.split(['?', '#']).next().unwrap_or_default();
         let is_http = path.starts_with("https://") || path.starts_with("http://");
-        let format = Format::from_name(path).filter(|_| is_http).with_context(|| {
-            format!("invalid --package-url {url}: expected an HTTP(S) URL of a deb, rpm or tar.gz")
-        })?;
+        let format = match Format::from_name(path) {
+            Some(format) if is_http => format,
+            _ => bail!(
+                "invalid --package-url {url}: expected an HTTP(S) URL of a deb, rpm or tar.gz"
+            ),
+        };
+
         let url = command_line(&[url])?;
         Ok(vec![
             "create_staging || exit".into(),
@@ -46,14 +51,18 @@ impl CloudInitFlags {
 pub fn user_data(install_commands: &[String], token: &str, managers: &[String]) -> Result<String> {
     let mut join = vec!["join_cluster", token];
     join.extend(managers.iter().map(String::as_str));
-    let (cleanup, join) =
-        (format!("trap 'rm -rf {SCRIPT_PATH} \"$staging\"' EXIT"), command_line(&join)?);
-    // Providers limit the size of user data, some to 16 KiB.
-    let is_code = |line: &&str| !line.is_empty() && !line.trim_start().starts_with('#');
-    let mut lines: Vec<&str> = script::INSTALL.lines().filter(is_code).collect();
+    let join = command_line(&join)?;
+    let cleanup = format!("trap 'rm -rf {SCRIPT_PATH} \"$staging\"' EXIT");
+
+    // Omit comments and blank lines, because providers limit the size of user data, some to 16 KiB.
+    let mut lines: Vec<&str> = script::INSTALL
+        .lines()
+        .filter(|line| !line.is_empty() && !line.trim_start().starts_with('#'))
+        .collect();
     lines.push(&cleanup);
     lines.extend(install_commands.iter().map(String::as_str));
     lines.extend(["start_daemon || exit", &join]);
+
     let content = lines.join("\n      ");
     Ok(format!(
         "#cloud-config\nwrite_files:\n  - path: {SCRIPT_PATH}\n    permissions: '0600'\n    \
@@ -61,9 +70,10 @@ pub fn user_data(install_commands: &[String], token: &str, managers: &[String]) 
     ))
 }
 
-fn parse_checksum(text: &str) -> Result<String, &'static str> {
+fn parse_checksum(text: &str) -> Result<String> {
     let is_valid = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_valid.then(|| text.to_ascii_lowercase()).ok_or("expected 64 hexadecimal digits")
+    ensure!(is_valid, "expected 64 hexadecimal digits");
+    Ok(text.to_ascii_lowercase())
 }
 
 #[cfg(test)]

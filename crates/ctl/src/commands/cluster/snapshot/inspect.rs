@@ -31,6 +31,7 @@ impl InspectFlags {
     /// Reads the snapshot using the `swarmd` binary. Does not require a running daemon.
     pub fn run(self) -> Result<()> {
         let format = self.format.parse()?;
+
         let mut args: Vec<OsString> = Vec::new();
         if let Some(dir) = self.state_dir {
             args.extend(["--state-dir".into(), dir.into_os_string()]);
@@ -43,6 +44,7 @@ impl InspectFlags {
             args.push("--json".into());
         }
         args.extend(["--".into(), self.file.into_os_string()]);
+
         let Some(format) = format else { return Err(exec_daemon(&args)) };
         let contents: Value = serde_json::from_slice(&daemon_output(&args)?)
             .context("failed to parse swarmd output")?;

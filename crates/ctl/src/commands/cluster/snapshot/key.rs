@@ -27,6 +27,7 @@ impl KeyFlags {
                 output::line("Successfully rotated recovery key.\n")?;
             }
         }
+
         if self.quiet {
             Ok(output::line(fetch_key(client).await?)?)
         } else {

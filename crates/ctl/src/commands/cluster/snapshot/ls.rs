@@ -24,9 +24,9 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists this manager's snapshots, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let files =
-            into_local_response(client.node().list_snapshots(ListSnapshotsRequest {}).await)?
-                .snapshots;
+        let response = client.node().list_snapshots(ListSnapshotsRequest {}).await;
+        let files = into_local_response(response)?.snapshots;
+
         let now = SystemTime::now();
         let rows = files.iter().map(|file| row(file, now)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "File" }.print(&self.list)

@@ -35,6 +35,7 @@ impl SaveFlags {
             Some(target) => upload(client, target).await?,
             None => save(client, &self.file.context("FILE is required")?, self.force).await?,
         }
+
         if self.quiet {
             return Ok(());
         }
@@ -49,7 +50,9 @@ async fn upload(client: &Client, target: String) -> Result<()> {
         Ok(response) => response.into_inner().backup.unwrap_or_default(),
         Err(status) => return Err(client.status_to_error(status).await),
     };
-    let (id, size) = (id::short(&backup.id), size::format_decimal(backup.size_bytes));
+
+    let id = id::short(&backup.id);
+    let size = size::format_decimal(backup.size_bytes);
     output::line(format_args!("Saved the cluster state (snapshot {id}, {size}) to {target}."))?;
     Ok(())
 }
@@ -59,9 +62,11 @@ async fn save(client: &Client, file: &Path, overwrite: bool) -> Result<()> {
     if file.exists() && !overwrite {
         bail!("{name} already exists: choose another name or use --force to overwrite it");
     }
+
     let mut partial = PartialFile::create(file)?;
     let info = download_snapshot(client, &mut partial).await?;
     partial.finish(overwrite).with_context(|| format!("failed to write {name}"))?;
+
     let position = format!("index {}, term {}", info.index, info.term);
     let size = size::format_decimal(info.size_bytes);
     output::line(format_args!("Saved the cluster state ({position}, {size}) to {name}."))?;
@@ -73,14 +78,17 @@ async fn download_snapshot(client: &Client, partial: &mut PartialFile) -> Result
         Ok(response) => response.into_inner(),
         Err(status) => return Err(client.status_to_error(status).await),
     };
+
     let mut received_bytes = 0;
     loop {
         let chunk = match chunks.message().await {
             Ok(chunk) => chunk.context("snapshot transfer was interrupted: try again")?,
             Err(status) => return Err(client.status_to_error(status).await),
         };
+
         partial.write(&chunk.data)?;
         received_bytes += chunk.data.len() as u64;
+        // Only the last chunk has the information, which confirms that nothing is missing.
         if let Some(info) = chunk.info {
             if info.size_bytes != received_bytes {
                 bail!(

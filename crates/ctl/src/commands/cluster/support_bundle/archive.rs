@@ -29,8 +29,10 @@ impl<W: Write> Archive<W> {
 
     /// Adds the files of a report that has passed [`validate`].
     pub fn add_report(&mut self, directory: &str, report: &Report) -> Result<()> {
-        let mut files = report.files.iter();
-        files.try_for_each(|(name, text)| self.add(&format!("{directory}/{name}"), text))
+        for (name, text) in &report.files {
+            self.add(&format!("{directory}/{name}"), text)?;
+        }
+        Ok(())
     }
 
     /// Adds a file.
@@ -42,9 +44,11 @@ impl<W: Write> Archive<W> {
         header.set_uid(0);
         header.set_gid(0);
         header.set_mtime(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+
         let path = format!("{}/{path}", self.root);
-        let result = self.builder.append_data(&mut header, path, text.as_bytes());
-        result.context("failed to write the archive")
+        self.builder
+            .append_data(&mut header, path, text.as_bytes())
+            .context("failed to write the archive")
     }
 
     /// Writes the end of the archive.
@@ -58,26 +62,32 @@ fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_')
 }
 
+fn is_plain_file_name(name: &str) -> bool {
+    name.len() <= MAX_NAME_LEN
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(is_name_char)
+}
+
+/// Truncates `text` and replaces the characters that are unsafe in a path.
+fn to_file_name(text: &str) -> String {
+    let text = text.trim_start_matches(['.', '-']);
+    text.chars().take(MAX_NAME_LEN).map(|c| if is_name_char(c) { c } else { '_' }).collect()
+}
+
 /// Rejects a report with too many files, or with a name that is not a plain file name.
 pub fn validate(report: &Report) -> Result<()> {
-    let is_valid = |name: &String| {
-        name.len() <= MAX_NAME_LEN
-            && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && name.chars().all(is_name_char)
-    };
     ensure!(report.files.len() <= MAX_FILES, "the node sent more than {MAX_FILES} files");
-    ensure!(report.files.keys().all(is_valid), "the node sent an invalid file name");
+    ensure!(
+        report.files.keys().all(|name| is_plain_file_name(name)),
+        "the node sent an invalid file name"
+    );
     Ok(())
 }
 
 /// Returns the directory for a node's files. It includes the ID, because hostnames are not unique.
 pub fn node_directory(member: &Member) -> String {
-    let clean = |text: &str| -> String {
-        let text = text.trim_start_matches(['.', '-']);
-        text.chars().take(MAX_NAME_LEN).map(|c| if is_name_char(c) { c } else { '_' }).collect()
-    };
     let id = if member.id.is_empty() { "local" } else { &member.id };
-    format!("nodes/{}_{}", clean(&member.hostname), clean(id))
+    format!("nodes/{}_{}", to_file_name(&member.hostname), to_file_name(id))
 }
 
 #[cfg(test)]

@@ -21,8 +21,10 @@ pub struct ChannelWriter(pub mpsc::Sender<Bytes>);
 impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = &bytes[..bytes.len().min(CHUNK_SIZE)];
-        let result = self.0.blocking_send(Bytes::copy_from_slice(bytes));
-        result.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        match self.0.blocking_send(Bytes::copy_from_slice(bytes)) {
+            Ok(()) => Ok(bytes.len()),
+            Err(_) => Err(io::ErrorKind::BrokenPipe.into()),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -68,12 +70,14 @@ impl Read for ChannelReader {
 pub fn pack(source: &Path, name: &str, writer: impl Write) -> Result<()> {
     let mut archive = Builder::new(BufWriter::with_capacity(CHUNK_SIZE, writer));
     archive.follow_symlinks(false);
+
     let is_link = source.is_symlink() && !name.is_empty();
     if source.is_dir() && !is_link {
         archive.append_dir_all(name, source)?;
     } else {
         archive.append_path_with_name(source, name)?;
     }
+
     archive.into_inner()?.flush()?;
     Ok(())
 }
@@ -84,6 +88,7 @@ pub fn unpack(reader: impl Read, target: &CopyTarget, keep_owners: bool) -> Resu
     let mut archive = Archive::new(reader);
     archive.set_preserve_ownerships(keep_owners);
     let root = Path::new(&target.dir);
+
     // Apply directory permissions last, because they may deny write access.
     let mut dirs = Vec::new();
     for entry in archive.entries()? {
@@ -92,11 +97,13 @@ pub fn unpack(reader: impl Read, target: &CopyTarget, keep_owners: bool) -> Resu
         if !path.starts_with(&target.name) {
             bail!("unexpected archive entry {}", path.display());
         }
+
         if entry.header().entry_type() == EntryType::Directory {
             create_dirs(root, &path)?;
             dirs.push(entry);
             continue;
         }
+
         create_dirs(root, path.parent().unwrap_or(Path::new("")))?;
         if root.join(&path).is_dir() && !root.join(&path).is_symlink() {
             bail!("cannot overwrite directory {} with a non-directory", root.join(&path).display());
@@ -108,6 +115,8 @@ pub fn unpack(reader: impl Read, target: &CopyTarget, keep_owners: bool) -> Resu
             bail!("archive entry {} escapes the destination", path.display());
         }
     }
+
+    // Children before their parents, whose permissions may deny access to them.
     dirs.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
     for mut dir in dirs {
         dir.unpack_in(root)?;
@@ -121,6 +130,7 @@ fn prepare_hard_link(target: &CopyTarget, path: &Path, source: &Path) -> Result<
     if !source.starts_with(&target.name) {
         bail!("hard link target {} is outside the destination", source.display());
     }
+
     let root = Path::new(&target.dir);
     // As a side effect, `create_dirs` rejects `..` and symlinks among the parent directories of `source`.
     create_dirs(root, source.parent().unwrap_or(Path::new("")))?;
@@ -141,12 +151,14 @@ fn create_dirs(root: &Path, path: &Path) -> Result<()> {
             Component::Normal(name) => current.push(name),
             _ => bail!("archive entry {} escapes the destination", path.display()),
         }
+
         match fs::symlink_metadata(&current) {
             Ok(metadata) if metadata.is_dir() => {}
             Ok(_) => bail!("cannot overwrite non-directory {} with a directory", current.display()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let result = DirBuilder::new().mode(0o700).create(&current);
-                result
+                DirBuilder::new()
+                    .mode(0o700)
+                    .create(&current)
                     .with_context(|| format!("failed to create directory {}", current.display()))?;
             }
             Err(error) => return Err(error).with_context(|| current.display().to_string()),

@@ -38,10 +38,12 @@ impl CopyTarget {
             let name = if only_contents { String::new() } else { base_name(source) };
             return Ok(Self { dir: dest.to_owned(), name });
         }
+
         let name = base_name(dest);
         if dest.ends_with('/') || name.is_empty() {
             bail!("no such directory: {dest}");
         }
+
         let dir = Path::new(dest).parent().map(Path::to_string_lossy).unwrap_or_default();
         let dir = if dir.is_empty() { ".".into() } else { dir };
         Ok(Self { dir: dir.into_owned(), name })

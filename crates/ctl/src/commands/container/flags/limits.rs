@@ -114,14 +114,15 @@ impl LimitFlags {
 }
 
 fn parse_ulimit(text: &str) -> Result<Ulimit> {
-    let parsed = text.split_once('=').and_then(|(name, limits)| {
+    if let Some((name, limits)) = text.split_once('=')
+        && !name.is_empty()
+    {
         let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-        Some((name, soft.parse::<i64>().ok()?, hard.parse::<i64>().ok()?))
-    });
-    match parsed {
-        Some((name, soft, hard)) if !name.is_empty() => {
-            Ok(Ulimit { name: name.to_owned(), soft, hard })
+        if let Ok(soft) = soft.parse()
+            && let Ok(hard) = hard.parse()
+        {
+            return Ok(Ulimit { name: name.to_owned(), soft, hard });
         }
-        _ => bail!("invalid ulimit \"{text}\": expected NAME=SOFT[:HARD]"),
     }
+    bail!("invalid ulimit \"{text}\": expected NAME=SOFT[:HARD]")
 }

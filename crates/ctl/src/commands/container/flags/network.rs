@@ -64,6 +64,7 @@ impl NetworkFlags {
     /// Adds the flags to the request. Fails if a port or network is invalid.
     pub fn apply(&self, request: &mut CreateRequest) -> Result<()> {
         let CreateRequest { config, host_config, networking_config } = request;
+
         for text in &self.publish {
             for (target, binding) in parse_publish(text)? {
                 config.exposed_ports.insert(target.clone(), Empty {});
@@ -73,6 +74,7 @@ impl NetworkFlags {
         for text in &self.expose {
             config.exposed_ports.extend(key_set(parse_container_ports(text, text)?));
         }
+
         let endpoints = self.network_endpoints()?;
         host_config.network_mode =
             endpoints.first().map(|(name, _)| name.clone()).unwrap_or_default();
@@ -80,6 +82,7 @@ impl NetworkFlags {
         if !matches!(&endpoints[..], [(_, only)] if *only == EndpointSettings::default()) {
             networking_config.endpoints_config = endpoints.into_iter().collect();
         }
+
         host_config.publish_all_ports = self.publish_all;
         host_config.links = non_empty(self.link.clone());
         host_config.extra_hosts = non_empty(self.add_host.clone());
@@ -95,6 +98,7 @@ impl NetworkFlags {
     fn network_endpoints(&self) -> Result<Vec<(String, EndpointSettings)>> {
         let mut endpoints =
             self.network.iter().map(|text| parse_network(text)).collect::<Result<Vec<_>>>()?;
+
         let has_settings = !self.network_alias.is_empty()
             || self.ip.is_some()
             || self.ip6.is_some()
@@ -102,6 +106,7 @@ impl NetworkFlags {
         if endpoints.is_empty() && has_settings {
             endpoints.push(("default".to_owned(), EndpointSettings::default()));
         }
+
         let Some((_, first)) = endpoints.first_mut() else { return Ok(endpoints) };
         if !self.network_alias.is_empty() {
             first.aliases = Some(self.network_alias.clone());
@@ -121,10 +126,12 @@ impl NetworkFlags {
 
 /// Parses a `--network` value: a name, or the long format `name=…,alias=…,ip=…`.
 fn parse_network(text: &str) -> Result<(String, EndpointSettings)> {
-    let (mut name, mut endpoint) = (String::new(), EndpointSettings::default());
     if !text.contains('=') {
-        return Ok((text.to_owned(), endpoint));
+        return Ok((text.to_owned(), EndpointSettings::default()));
     }
+
+    let mut name = String::new();
+    let mut endpoint = EndpointSettings::default();
     for field in text.split(',') {
         let (key, value) = field.split_once('=').unwrap_or((field, ""));
         let value = value.to_owned();
@@ -151,6 +158,7 @@ fn parse_network(text: &str) -> Result<(String, EndpointSettings)> {
             ),
         }
     }
+
     if name.is_empty() {
         bail!("invalid --network {text}: a network name is required");
     }
@@ -163,22 +171,30 @@ fn parse_publish(text: &str) -> Result<Vec<(String, PortBinding)>> {
     let (host_part, target) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (address, published) = host_part.rsplit_once(':').unwrap_or(("", host_part));
     let address = address.trim_matches(['[', ']']);
+
     let targets = parse_container_ports(text, &format!("{target}/{protocol}"))?;
-    let (first, last) =
-        if published.is_empty() { (0, 0) } else { parse_port_range(text, published)? };
-    let binding =
-        |port: &str| PortBinding { host_ip: address.to_owned(), host_port: port.to_owned() };
-    if first == 0 || targets.len() == 1 {
-        return Ok(targets.into_iter().map(|target| (target, binding(published))).collect());
-    }
-    if usize::from(last - first) + 1 != targets.len() {
+    let published_range =
+        if published.is_empty() { None } else { Some(parse_port_range(text, published)?) };
+
+    let host_ports: Vec<String> = match published_range {
+        // Two ranges are mapped port by port.
+        Some((first, last)) if targets.len() > 1 => {
+            (first..=last).map(|port| port.to_string()).collect()
+        }
+        // Otherwise, the node selects a free port, within the published range if there is one.
+        _ => vec![published.to_owned(); targets.len()],
+    };
+    if host_ports.len() != targets.len() {
         bail!(
             "invalid port ranges \"{text}\": expected ranges of equal length or a single target \
              port"
         );
     }
-    let pairs = (first..=last).zip(targets);
-    Ok(pairs.map(|(port, target)| (target, binding(&port.to_string()))).collect())
+
+    let bindings = host_ports
+        .into_iter()
+        .map(|host_port| PortBinding { host_ip: address.to_owned(), host_port });
+    Ok(targets.into_iter().zip(bindings).collect())
 }
 
 /// Expands `80`, `80-81` or `80/udp` into `PORT/PROTOCOL` entries. `flag_value` is only used in error messages.
@@ -188,19 +204,20 @@ fn parse_container_ports(flag_value: &str, ports: &str) -> Result<Vec<String>> {
     if !PROTOCOLS.contains(&protocol.as_str()) {
         bail!("invalid protocol \"{protocol}\" in \"{flag_value}\": must be tcp, udp or sctp");
     }
+
     let (first, last) = parse_port_range(flag_value, ports)?;
     Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
 
 fn parse_port_range(flag_value: &str, ports: &str) -> Result<(u16, u16)> {
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
-    let range = first.parse().ok().zip(last.parse().ok());
-    range.filter(|(first, last)| *first > 0 && first <= last).with_context(|| {
-        format!(
+    match (first.parse::<u16>(), last.parse::<u16>()) {
+        (Ok(first @ 1..), Ok(last)) if first <= last => Ok((first, last)),
+        _ => bail!(
             "invalid port \"{flag_value}\": expected a number from 1 to 65535 or a range such as \
              8080-8081"
-        )
-    })
+        ),
+    }
 }
 
 #[cfg(test)]

@@ -98,6 +98,7 @@ impl ProcessFlags {
             env.extend(read_env_file(file)?);
         }
         env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
+
         let CreateRequest { config, host_config, .. } = request;
         host_config.init = self.init.then_some(true);
         host_config.annotations = parse_pairs("--annotation", &self.annotation)?;
@@ -109,6 +110,7 @@ impl ProcessFlags {
         if self.tty {
             host_config.console_size = console_size();
         }
+
         *config = ContainerConfig {
             env,
             entrypoint: self.entrypoint.clone().map(|command| vec![command]),
@@ -132,19 +134,26 @@ impl ProcessFlags {
 
 impl HealthFlags {
     fn to_healthcheck(&self) -> Result<Option<Healthcheck>> {
-        let command = self.health_cmd.clone();
+        let test = match &self.health_cmd {
+            Some(command) => vec!["CMD-SHELL".into(), command.clone()],
+            None => Vec::new(),
+        };
         let check = Healthcheck {
-            test: command.map_or_else(Vec::new, |command| vec!["CMD-SHELL".into(), command]),
+            test,
             interval: nanos_or_zero(self.health_interval),
             timeout: nanos_or_zero(self.health_timeout),
             start_period: nanos_or_zero(self.health_start_period),
             start_interval: nanos_or_zero(self.health_start_interval),
             retries: self.health_retries.unwrap_or(0),
         };
-        match (self.no_healthcheck, check == Healthcheck::default()) {
-            (true, true) => Ok(Some(Healthcheck { test: vec!["NONE".into()], ..check })),
-            (true, false) => bail!("--no-healthcheck conflicts with --health-* options"),
-            (false, is_empty) => Ok((!is_empty).then_some(check)),
+        let has_options = check != Healthcheck::default();
+
+        if !self.no_healthcheck {
+            return Ok(has_options.then_some(check));
         }
+        if has_options {
+            bail!("--no-healthcheck conflicts with --health-* options");
+        }
+        Ok(Some(Healthcheck { test: vec!["NONE".into()], ..check }))
     }
 }

@@ -60,6 +60,7 @@ impl SecurityFlags {
             .iter()
             .cloned()
             .partition(|device| !device.starts_with('/') && device.contains('='));
+
         let mut device_requests = Vec::new();
         if !cdi_names.is_empty() {
             device_requests.push(DeviceRequest {
@@ -68,10 +69,14 @@ impl SecurityFlags {
                 ..DeviceRequest::default()
             });
         }
-        device_requests.extend(self.gpus.as_deref().map(parse_gpus).transpose()?);
+        if let Some(gpus) = &self.gpus {
+            device_requests.push(parse_gpus(gpus)?);
+        }
+
         let devices: Vec<_> = device_paths.iter().map(|path| parse_device(path)).collect();
         let options = self.security_opt.iter().map(|option| parse_security_opt(option));
         let options = options.collect::<Result<Vec<_>>>()?;
+
         host_config.privileged = self.privileged;
         host_config.cap_add = non_empty(self.cap_add.clone());
         host_config.cap_drop = non_empty(self.cap_drop.clone());
@@ -110,8 +115,9 @@ fn parse_device(text: &str) -> DeviceMapping {
 fn parse_security_opt(option: &str) -> Result<String> {
     match option.split_once('=') {
         Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin" | "default") => {
-            let profile = input::read_text(file);
-            Ok(format!("seccomp={}", profile.with_context(|| format!("failed to read {file}"))?))
+            let profile =
+                input::read_text(file).with_context(|| format!("failed to read {file}"))?;
+            Ok(format!("seccomp={profile}"))
         }
         _ => Ok(option.to_owned()),
     }
@@ -121,13 +127,15 @@ fn parse_gpus(text: &str) -> Result<DeviceRequest> {
     let text = text.trim_matches('"');
     let capabilities = Some(vec![vec!["gpu".to_owned()]]);
     let mut request = DeviceRequest { capabilities, ..DeviceRequest::default() };
-    match (text, text.parse::<u32>(), text.strip_prefix("device=")) {
-        ("all", ..) => request.count = -1,
-        (_, Ok(count), _) => request.count = count.into(),
-        (_, _, Some(names)) => {
-            request.device_ids = Some(names.split(',').map(String::from).collect())
-        }
-        _ => bail!("invalid --gpus \"{text}\": expected all, a number, or device=NAME"),
+
+    if text == "all" {
+        request.count = -1;
+    } else if let Ok(count) = text.parse::<u32>() {
+        request.count = count.into();
+    } else if let Some(names) = text.strip_prefix("device=") {
+        request.device_ids = Some(names.split(',').map(String::from).collect());
+    } else {
+        bail!("invalid --gpus \"{text}\": expected all, a number, or device=NAME");
     }
     Ok(request)
 }

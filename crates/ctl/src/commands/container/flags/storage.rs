@@ -37,14 +37,15 @@ impl StorageFlags {
             self.volume.iter().map(|volume| absolute_source(volume)).collect::<Result<Vec<_>>>()?;
         host_config.binds = non_empty(binds);
         for mount in &self.mount {
-            host_config
-                .mounts
-                .push(Mount { source: absolute_source(&mount.source)?, ..mount.clone() });
+            let source = absolute_source(&mount.source)?;
+            host_config.mounts.push(Mount { source, ..mount.clone() });
         }
+
         for text in &self.tmpfs {
             let (target, options) = text.split_once(':').unwrap_or((text, ""));
             host_config.tmpfs.insert(target.to_owned(), options.to_owned());
         }
+
         host_config.volumes_from = non_empty(self.volumes_from.clone());
         host_config.volume_driver = self.volume_driver.clone().unwrap_or_default();
         host_config.readonly_rootfs = self.read_only;
@@ -63,6 +64,7 @@ fn absolute_source(source: &str) -> Result<String> {
     if !matches!(path.split('/').next(), Some("." | "..")) {
         return Ok(source.to_owned());
     }
+
     let dir = std::fs::canonicalize(path)
         .with_context(|| format!("failed to resolve mount source {path}"))?;
     Ok(format!("{}{rest}", dir.display()))

@@ -9,37 +9,44 @@ use anyhow::{Context, Result, bail};
 pub fn read_secrets(args: &[String]) -> Result<BTreeMap<String, Vec<u8>>> {
     let mut secrets = BTreeMap::new();
     for text in args {
-        let (mut id, mut file, mut variable) = ("", None, None);
-        for field in text.split(',') {
-            match field.split_once('=') {
-                Some(("id", name)) => id = name,
-                Some(("src" | "source", path)) => file = Some(path),
-                Some(("env", name)) => variable = Some(name),
-                Some(("type", "file" | "env")) => {}
-                _ => bail!(
-                    "invalid --secret '{text}': expected id=NAME with src=FILE or env=VARIABLE"
-                ),
-            }
-        }
-        if id.is_empty() {
-            bail!("invalid --secret '{text}': id is required");
-        }
-        let value = match (variable, file) {
-            (Some(name), _) => std::env::var(name).ok().map(String::into_bytes),
-            (None, None) if std::env::var_os(id).is_some() => {
-                std::env::var(id).ok().map(String::into_bytes)
-            }
-            (None, file) => {
-                let file = file.unwrap_or(id);
-                Some(std::fs::read(file).with_context(|| format!("failed to read secret {file}"))?)
-            }
-        };
-        let value = value.with_context(|| {
-            format!("invalid --secret '{text}': environment variable is not set")
-        })?;
+        let (id, value) = read_secret(text)?;
         secrets.insert(id.to_owned(), value);
     }
     Ok(secrets)
+}
+
+/// Returns the ID and the value of the secret that one `--secret` option specifies.
+fn read_secret(text: &str) -> Result<(&str, Vec<u8>)> {
+    let mut id = "";
+    let mut file = None;
+    let mut variable = None;
+    for field in text.split(',') {
+        match field.split_once('=') {
+            Some(("id", name)) => id = name,
+            Some(("src" | "source", path)) => file = Some(path),
+            Some(("env", name)) => variable = Some(name),
+            Some(("type", "file" | "env")) => {}
+            _ => bail!("invalid --secret '{text}': expected id=NAME with src=FILE or env=VARIABLE"),
+        }
+    }
+    if id.is_empty() {
+        bail!("invalid --secret '{text}': id is required");
+    }
+
+    if variable.is_none() && file.is_none() && std::env::var_os(id).is_some() {
+        variable = Some(id);
+    }
+
+    if let Some(name) = variable {
+        let Ok(value) = std::env::var(name) else {
+            bail!("invalid --secret '{text}': environment variable is not set");
+        };
+        return Ok((id, value.into_bytes()));
+    }
+
+    let file = file.unwrap_or(id);
+    let value = std::fs::read(file).with_context(|| format!("failed to read secret {file}"))?;
+    Ok((id, value))
 }
 
 #[cfg(test)]

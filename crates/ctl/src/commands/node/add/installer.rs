@@ -49,18 +49,26 @@ impl Installer {
     /// Reads the cluster's settings. Fails if the client may not add nodes.
     pub async fn new(client: &Client, packages: Packages, options: NodeOptions) -> Result<Self> {
         let cluster = cluster::get_cluster(client).await?;
+        // Only admins receive the join tokens.
         cluster::join_token(&cluster, Role::Worker)?;
+
         let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
-        let managers = nodes.iter().filter_map(|node| node.manager_status.as_ref());
-        let reachable = managers.filter(|m| m.reachability() != Reachability::Unreachable);
+
+        let manager_addrs = nodes
+            .iter()
+            .filter_map(|node| node.manager_status.as_ref())
+            .filter(|manager| manager.reachability() != Reachability::Unreachable)
+            .map(|manager| manager.addr.clone())
+            .collect();
         let data_path = data_path::resolve_port(cluster.data_path_port)?;
+
         Ok(Self {
             client: client.clone(),
             packages,
             options,
             cluster_id: cluster.id,
             ports: Ports { management: MANAGEMENT_PORT, data_path },
-            manager_addrs: reachable.map(|manager| manager.addr.clone()).collect(),
+            manager_addrs,
             hostnames: Hostnames::new(&nodes),
             network: NetworkCheck::new(client, &nodes).await?,
             progress: Progress::new(),
@@ -84,14 +92,17 @@ impl Installer {
                 };
             }
         };
+
         host.commit().await?;
         status.warn_without_systemd(&facts);
+
         let is_promoted = self.options.role == Role::Manager && node.role() == NodeRole::Worker;
         if is_promoted {
             status.set("promoting the node");
             let promotion = role::change_and_wait(&self.client, &node.id, NodeRole::Manager);
             promotion.await.context("the host joined as a worker, but was not promoted")?;
         }
+
         let is_manager = is_promoted || node.role() == NodeRole::Manager;
         let role = if is_manager { Role::Manager } else { Role::Worker }.name();
         let verb = if token.is_some() || is_promoted { "now" } else { "already" };
@@ -113,9 +124,12 @@ impl Installer {
                 self.hostnames.reserve(&facts.hostname, &host.destination)?;
                 host.install(&facts, &self.packages, self.ports, |event| status.report(event))
                     .await?;
+
                 status.set("joining the cluster");
-                let created = cluster::create_token(&self.client, Role::Worker, TOKEN_TTL, true);
-                let node_id = self.join(host, token.insert(created.await?)).await?;
+                let created =
+                    cluster::create_token(&self.client, Role::Worker, TOKEN_TTL, true).await?;
+                let node_id = self.join(host, token.insert(created)).await?;
+
                 status.set("verifying the network");
                 for warning in self.network.verify(&node_id, self.options.role).await? {
                     status.print(format_args!("warning: {warning}"));
@@ -123,16 +137,20 @@ impl Installer {
                 node_id
             }
         };
-        let (destination, is_new) = (host.destination.to_string(), facts.membership.is_none());
-        let update = update_spec(&self.client, &node_id, |spec| {
+
+        let destination = host.destination.to_string();
+        let is_new = facts.membership.is_none();
+        let node = update_spec(&self.client, &node_id, |spec| {
             let labels = &mut spec.annotations.get_or_insert_default().labels;
             labels.insert(DESTINATION_LABEL.to_owned(), destination.clone());
             if is_new {
                 spec.set_availability(self.options.availability.into());
             }
             Ok(())
-        });
-        Ok((update.await?, facts))
+        })
+        .await?;
+
+        Ok((node, facts))
     }
 
     /// Returns the node ID of a host that is already a member of this cluster.
@@ -144,6 +162,7 @@ impl Installer {
                  it first"
             );
         }
+
         match find(&self.client, node_id).await {
             Err(error) if is_not_found(&error) => bail!(
                 "the host was removed from this cluster: run 'swarmctl leave --force' on it first"
@@ -162,8 +181,9 @@ impl Installer {
         };
         host.join(options).await?;
 
-        let (root_ca, digest) = (cluster::get_cluster(&self.client).await?.root_ca, token.digest());
-        let mut records = root_ca.into_iter().flat_map(|root| root.temporary_tokens);
+        let digest = token.digest();
+        let root_ca = cluster::get_cluster(&self.client).await?.root_ca.unwrap_or_default();
+        let mut records = root_ca.temporary_tokens.into_iter();
         let record = records.find(|record| record.digest == digest && !record.used_by.is_empty());
         Ok(record.context("the managers have no record that the host used its token")?.used_by)
     }

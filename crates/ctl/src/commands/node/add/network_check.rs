@@ -42,7 +42,8 @@ impl NetworkCheck {
     /// Prepares a check against `nodes`.
     pub async fn new(client: &Client, nodes: &[Node]) -> Result<Self> {
         let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
-        let network_id = networks.into_iter().find(|n| n.is_ingress()).map(|network| network.id);
+        let network_id =
+            networks.into_iter().find(|network| network.is_ingress()).map(|network| network.id);
         let ready = nodes.iter().filter(|node| node.is_ready());
         let peers = ready.map(|node| (node.id.clone(), node.hostname().to_owned())).collect();
         Ok(Self { client: client.clone(), network_id, peers, latest: Mutex::default() })
@@ -54,6 +55,7 @@ impl NetworkCheck {
         let Some(network_id) = &self.network_id else {
             return Ok(vec!["the network was not verified: there is no ingress network".into()]);
         };
+
         let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
         let Connectivity { probe_error, unreachable, drops_large_packets } = loop {
             let result = evaluate(&self.probe(network_id).await?, node_id, &self.peers);
@@ -62,6 +64,7 @@ impl NetworkCheck {
             }
             sleep(RETRY_DELAY).await;
         };
+
         let mut warnings = Vec::new();
         if !unreachable.is_empty() {
             let problem = format!(
@@ -74,6 +77,7 @@ impl NetworkCheck {
             }
             warnings.push(problem);
         }
+
         if let Some(error) = probe_error {
             let problem = format!("the managers cannot reach TCP port 2377 of this host: {error}");
             if role == Role::Manager {
@@ -81,6 +85,7 @@ impl NetworkCheck {
             }
             warnings.push(problem);
         }
+
         if drops_large_packets {
             warnings.push("large packets are dropped: run 'swarmctl network verify'".into());
         }
@@ -91,15 +96,19 @@ impl NetworkCheck {
     async fn probe(&self, network_id: &str) -> Result<Vec<NetworkDiagnosis>> {
         let requested_at = Instant::now();
         let mut latest = self.latest.lock().await;
-        if let Some((_, results)) = latest.as_ref().filter(|(start, _)| *start >= requested_at) {
+        if let Some((start, results)) = &*latest
+            && *start >= requested_at
+        {
             return Ok(results.clone());
         }
+
         let start = Instant::now();
         let request = DiagnoseNetworksRequest { networks: vec![network_id.into()], refresh: true };
         let results = match self.client.diagnostics().diagnose_networks(request).await {
             Ok(response) => response.into_inner().diagnoses,
             Err(status) => return Err(self.client.status_to_error(status).await),
         };
+
         *latest = Some((start, results.clone()));
         Ok(results)
     }
@@ -111,25 +120,43 @@ fn evaluate(
     node_id: &str,
     peers: &BTreeMap<String, String>,
 ) -> Connectivity {
-    let result_of = |id: &str| results.iter().find(|result| result.node_id == id);
-    // Returns whether the path carries packets of the full size, or `None` if it carries none.
-    let round_trip = |from: &str, to: &str| {
-        let probe = result_of(from)?.probe_result.as_ref()?;
-        let path = probe.paths.iter().find(|path| path.node_id == to && path.rtt.is_some())?;
-        Some(path.path_mtu >= probe.mtu)
-    };
-    let probe_error = match result_of(node_id) {
-        Some(result) => result.probe_result.is_none().then(|| result.error.clone()),
+    let probe_error = match results.iter().find(|result| result.node_id == node_id) {
+        Some(result) if result.probe_result.is_some() => None,
+        Some(result) => Some(result.error.clone()),
         None => Some("the node has no address in the ingress network".to_owned()),
     };
+
     let mut connectivity = Connectivity { probe_error, ..Connectivity::default() };
     for (peer, hostname) in peers {
-        match round_trip(node_id, peer).max(round_trip(peer, node_id)) {
-            Some(is_full_size) => connectivity.drops_large_packets |= !is_full_size,
-            None => connectivity.unreachable.push(hostname.clone()),
+        match round_trip(results, node_id, peer).max(round_trip(results, peer, node_id)) {
+            RoundTrip::Lost => connectivity.unreachable.push(hostname.clone()),
+            RoundTrip::SmallPacketsOnly => connectivity.drops_large_packets = true,
+            RoundTrip::FullSize => {}
         }
     }
     connectivity
+}
+
+/// What a path between two nodes carries, from worst to best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum RoundTrip {
+    Lost,
+    SmallPacketsOnly,
+    FullSize,
+}
+
+/// Returns what the node `from` measured on its path to the node `to`.
+fn round_trip(results: &[NetworkDiagnosis], from: &str, to: &str) -> RoundTrip {
+    let result = results.iter().find(|result| result.node_id == from);
+    let Some(probe) = result.and_then(|result| result.probe_result.as_ref()) else {
+        return RoundTrip::Lost;
+    };
+
+    match probe.paths.iter().find(|path| path.node_id == to && path.rtt.is_some()) {
+        Some(path) if path.path_mtu >= probe.mtu => RoundTrip::FullSize,
+        Some(_) => RoundTrip::SmallPacketsOnly,
+        None => RoundTrip::Lost,
+    }
 }
 
 #[cfg(test)]

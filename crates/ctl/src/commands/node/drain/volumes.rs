@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use swarm_api::object::Stored;
-use swarm_api::{Service, Task, TaskState, Volume, VolumeOperationKind};
+use swarm_api::{Service, Task, Volume, VolumeOperationKind};
 use swarm_client::volume::FailedMoves;
 use swarm_rpc::{ListTasksRequest, ListVolumesRequest};
 use swarm_spec::volume::claim::claims;
@@ -26,11 +26,15 @@ pub struct NodeVolumes {
 impl NodeVolumes {
     /// Fetches the volumes, unless none is left. No volume is placed on a draining node.
     pub async fn refresh(&mut self, client: &Client, node_id: &str) -> Result<()> {
-        if std::mem::replace(&mut self.is_listed, true) && self.volumes.is_empty() {
+        if self.is_listed && self.volumes.is_empty() {
             return Ok(());
         }
+        self.is_listed = true;
+
         let mut summaries = call!(client, list_volumes, ListVolumesRequest::default())?.volumes;
-        summaries.retain(|s| s.volume.as_ref().is_some_and(|volume| volume.node_id == node_id));
+        summaries.retain(|summary| {
+            summary.volume.as_ref().is_some_and(|volume| volume.node_id == node_id)
+        });
         self.services = summaries.iter().flat_map(|summary| summary.services.clone()).collect();
         self.volumes = summaries.into_iter().filter_map(|summary| summary.volume).collect();
         Ok(())
@@ -43,12 +47,14 @@ impl NodeVolumes {
 
     /// Returns a status line for each operation that the drain waits for: a move, or a backup that precedes it.
     pub fn operation_lines(&self, is_terminal: bool, has_tasks: bool) -> Vec<(String, String)> {
-        let line = |volume: &Volume| {
-            let operation = volume.operation.as_ref()?;
-            let is_awaited = has_tasks || operation.kind() == VolumeOperationKind::Move;
-            is_awaited.then(|| volume_progress::line(volume.name(), operation, is_terminal))
-        };
-        self.volumes.iter().filter_map(line).collect()
+        let mut lines = Vec::new();
+        for volume in &self.volumes {
+            let Some(operation) = &volume.operation else { continue };
+            if has_tasks || operation.kind() == VolumeOperationKind::Move {
+                lines.push(volume_progress::line(volume.name(), operation, is_terminal));
+            }
+        }
+        lines
     }
 
     /// Returns the tasks that have not started and need one of the volumes.
@@ -57,27 +63,36 @@ impl NodeVolumes {
         if services.is_empty() {
             return Ok(Vec::new());
         }
+
         let service_ids = services.iter().map(|service| service.id.clone()).collect();
         let request = ListTasksRequest { service_ids, ..Default::default() };
         let mut tasks = call!(client, list_tasks, request)?.tasks;
         tasks.retain(|task| {
-            services.iter().any(|s| s.id == task.service_id && self.is_waiting(s, task))
+            services
+                .iter()
+                .any(|service| service.id == task.service_id && self.is_waiting(service, task))
         });
         Ok(tasks)
     }
 
     fn is_waiting(&self, service: &Service, task: &Task) -> bool {
-        let is_starting = task.should_run() && task.state() < TaskState::Running;
-        let Some(spec) = task.spec.as_ref().filter(|_| is_starting) else { return false };
-        let is_on_node = |name: &str| self.volumes.iter().any(|volume| volume.name() == name);
-        claims(service, spec, task.slot).iter().any(|c| c.is_stateful() && is_on_node(&c.name))
+        let Some(spec) = &task.spec else { return false };
+
+        super::is_starting(task)
+            && claims(service, spec, task.slot)
+                .iter()
+                .any(|claim| claim.is_stateful() && self.contains(&claim.name))
+    }
+
+    fn contains(&self, name: &str) -> bool {
+        self.volumes.iter().any(|volume| volume.name() == name)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use swarm_api::{
-        Annotations, ContainerSpec, ServiceSpec, TaskSpec, TaskStatus, VolumeOperation,
+        Annotations, ContainerSpec, ServiceSpec, TaskSpec, TaskState, TaskStatus, VolumeOperation,
     };
     use swarm_spec::mount;
 

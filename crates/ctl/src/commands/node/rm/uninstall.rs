@@ -33,6 +33,7 @@ impl Uninstaller<'_> {
         let (destination, named) = self.resolve(reference).await?;
         let login = self.login.connect(&destination).await;
         let mut host = login.with_context(|| destination.to_string())?;
+
         if let Err(error) = self.remove_from(&mut host, named).await {
             // Stops and disables the daemon again if it was started only for this command.
             host.close().await;
@@ -45,6 +46,7 @@ impl Uninstaller<'_> {
         if reference.contains('@') || reference.starts_with("ssh://") {
             return Ok((reference.parse()?, None));
         }
+
         let node = find(self.client, reference).await?;
         let destination = recorded_destination(&node).with_context(|| {
             format!("node {reference} has no {DESTINATION_LABEL} label: specify it as USER@HOST")
@@ -52,16 +54,19 @@ impl Uninstaller<'_> {
         Ok((destination.parse()?, Some(node)))
     }
 
+    /// Takes the node of `host` out of the cluster. `named` is the node the user named, if any.
     async fn remove_from(&self, host: &mut Host, named: Option<Node>) -> Result<()> {
         let facts = inspect(host).await?;
         let nodes = call!(self.client, list_nodes, ListNodesRequest::default())?.nodes;
         let node = self.identify(&facts, &host.destination, named, &nodes).await?;
+
         if facts.is_installed {
             host.check_removable().await?;
             let has_containers = host.has_containers().await?;
             let message = "the host has standalone containers: remove them, or use --force";
             ensure!(self.force || !has_containers, message);
         }
+
         let is_last = nodes.len() == 1 && node.is_some();
         if let Some(node) = &node {
             self.release(host, node, is_last).await?;
@@ -69,7 +74,8 @@ impl Uninstaller<'_> {
         if let Some(notice) = host.uninstall(&facts).await? {
             output::diagnostic(format_args!("{}: {notice}", host.destination));
         }
-        if let Some(node) = node.filter(|_| !is_last) {
+        // The cluster no longer exists after its last node is uninstalled.
+        if !is_last && let Some(node) = node {
             call!(self.client, remove_node, RemoveNodeRequest { node: node.id, force: true })?;
         }
         Ok(())
@@ -83,31 +89,37 @@ impl Uninstaller<'_> {
         named: Option<Node>,
         nodes: &[Node],
     ) -> Result<Option<Node>> {
+        let destination = destination.to_string();
         let node = match &facts.membership {
             Some(membership) => {
                 let is_member = membership.cluster_id == get_cluster(self.client).await?.id;
                 ensure!(is_member, "the host is a member of another cluster");
                 nodes.iter().find(|node| node.id == membership.node_id)
             }
+            // The host has already left, for example during an interrupted run of this command.
             None => nodes.iter().find(|node| {
-                let is_at_destination =
-                    recorded_destination(node).is_some_and(|d| *d == destination.to_string());
                 let is_named = named.as_ref().is_none_or(|named| named.id == node.id);
-                is_at_destination && is_named && node.is_down() && node.hostname() == facts.hostname
+                is_named
+                    && has_destination(node, &destination)
+                    && node.is_down()
+                    && node.hostname() == facts.hostname
             }),
         };
-        if let Some(node) = node.filter(|_| named.is_none()) {
-            check_destination(node, &destination.to_string(), nodes)?;
-        }
-        if let Some(named) = named.filter(|named| node.is_none_or(|node| node.id != named.id)) {
-            bail!("this host does not run node {}: specify it as USER@HOST", named.hostname());
+
+        if let Some(named) = named {
+            if node.is_none_or(|node| node.id != named.id) {
+                bail!("this host does not run node {}: specify it as USER@HOST", named.hostname());
+            }
+        } else if let Some(node) = node {
+            check_destination(node, &destination, nodes)?;
         }
         Ok(node.cloned())
     }
 
     /// Moves the tasks and the manager role off the node.
     async fn release(&self, host: &mut Host, node: &Node, is_last: bool) -> Result<()> {
-        let (client, name) = (self.client, node.hostname());
+        let client = self.client;
+        let name = node.hostname();
         if is_last {
             ensure!(self.force, "{name} is the last node: use --force to delete the cluster");
             return Ok(());
@@ -115,15 +127,17 @@ impl Uninstaller<'_> {
         if client.info().await?.node_id == node.id {
             bail!("this command is connected to {name}: connect to another manager to remove it");
         }
+
         if !self.force {
-            let drain = update_spec(client, &node.id, |spec| {
+            update_spec(client, &node.id, |spec| {
                 spec.set_availability(NodeAvailability::Drain);
                 Ok(())
-            });
-            drain.await?;
+            })
+            .await?;
             drain::wait(client, &node.id, DRAIN_TIMEOUT).await?;
             self.check_volumes(node).await?;
         }
+
         if node.role() == NodeRole::Manager || node.desired_role() == NodeRole::Manager {
             // Restarts the idle timeout of the script, which is too short for both a drain and a demotion.
             host.keep_alive().await?;
@@ -136,7 +150,9 @@ impl Uninstaller<'_> {
     async fn check_volumes(&self, node: &Node) -> Result<()> {
         let summaries = call!(self.client, list_volumes, ListVolumesRequest::default())?.volumes;
         for summary in summaries.iter().filter(|summary| summary.node_id == node.id) {
-            if summary.volume.as_ref().is_some_and(|v| v.condition() != VolumeCondition::Missing) {
+            if let Some(volume) = &summary.volume
+                && volume.condition() != VolumeCondition::Missing
+            {
                 bail!(
                     "the drained node has the only current copy of volume {}: move it with \
                      'swarmctl volume move', or use --force",
@@ -156,6 +172,7 @@ async fn inspect(host: &mut Host) -> Result<Facts> {
     if !facts.is_installed || facts.is_running {
         return Ok(facts);
     }
+
     host.start_daemon().await?;
     Ok(host.facts().await?)
 }
@@ -163,10 +180,8 @@ async fn inspect(host: &mut Host) -> Result<Facts> {
 /// Fails if the host reports the ID of `node` although `destination` belongs to another node. A compromised host could
 /// otherwise have any node removed in its place.
 fn check_destination(node: &Node, destination: &str, nodes: &[Node]) -> Result<()> {
-    let has_destination =
-        |node: &Node| recorded_destination(node).is_some_and(|d| d == destination);
-    match nodes.iter().find(|other| has_destination(other)) {
-        Some(owner) if !has_destination(node) => bail!(
+    match nodes.iter().find(|other| has_destination(other, destination)) {
+        Some(owner) if !has_destination(node, destination) => bail!(
             "the host reports that it is node {} ({}), but this destination belongs to node {}: \
              remove that node with 'swarmctl node rm --force'",
             node.id,
@@ -175,6 +190,10 @@ fn check_destination(node: &Node, destination: &str, nodes: &[Node]) -> Result<(
         ),
         _ => Ok(()),
     }
+}
+
+fn has_destination(node: &Node, destination: &str) -> bool {
+    recorded_destination(node).is_some_and(|recorded| recorded == destination)
 }
 
 fn recorded_destination(node: &Node) -> Option<&String> {

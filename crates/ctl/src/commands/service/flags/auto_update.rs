@@ -31,9 +31,12 @@ impl AutoUpdateFlags {
                     Some(AutoUpdate { interval: interval.or(policy.interval), ..policy });
             }
         }
+
         if let Some(interval) = self.auto_update_interval {
-            let policy = spec.auto_update.as_mut();
-            let policy = policy.context("--auto-update-interval requires --auto-update")?;
+            let policy = spec
+                .auto_update
+                .as_mut()
+                .context("--auto-update-interval requires --auto-update")?;
             policy.interval = Some(time::to_proto(interval));
         }
         Ok(())

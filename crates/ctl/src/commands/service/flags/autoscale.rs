@@ -4,6 +4,9 @@ use anyhow::{Context, Result, anyhow, bail};
 use swarm_api::Autoscale;
 use swarm_api::time::to_proto;
 
+const EXPECTED_FORMAT: &str =
+    "expected min=2,max=10[,cpu=70%][,rps=100][,cooldown=1m][,idle=5m] or off";
+
 /// An autoscaling rule. `None` disables autoscaling.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AutoscaleRule(pub Option<Autoscale>);
@@ -13,33 +16,29 @@ pub fn parse(text: &str) -> Result<AutoscaleRule> {
     if text == "off" {
         return Ok(AutoscaleRule(None));
     }
+
     let mut rule = Autoscale { min: 1, ..Autoscale::default() };
     for part in text.split(',') {
         let (key, value) =
             part.split_once('=').with_context(|| format!("\"{part}\": {EXPECTED_FORMAT}"))?;
-        let number = || value.parse().with_context(|| format!("{key}: invalid number \"{value}\""));
-        let duration =
-            || swarm_api::duration::parse(value).map(to_proto).map_err(|e| anyhow!("{key}: {e}"));
+
         match key {
-            "min" => rule.min = number()?,
-            "max" => rule.max = number()?,
-            "cpu" => {
-                let percent = value.strip_suffix('%').and_then(|number| number.parse().ok());
-                rule.cpu_percent = percent.filter(|percent| *percent > 0).with_context(|| {
-                    format!("cpu: invalid value \"{value}\": expected a percentage such as 70%")
-                })?;
-            }
-            "rps" => {
-                let rate = value.parse().ok().filter(|rate| *rate > 0);
-                rule.requests_per_second = rate.with_context(|| {
-                    format!("rps: invalid value \"{value}\": expected a positive integer")
-                })?;
-            }
-            "cooldown" => rule.cooldown = Some(duration()?),
-            "idle" => rule.idle = Some(duration()?),
+            "min" => rule.min = parse_number(key, value)?,
+            "max" => rule.max = parse_number(key, value)?,
+            "cpu" => match value.strip_suffix('%').map(str::parse) {
+                Some(Ok(percent)) if percent > 0 => rule.cpu_percent = percent,
+                _ => bail!("cpu: invalid value \"{value}\": expected a percentage such as 70%"),
+            },
+            "rps" => match value.parse() {
+                Ok(rate) if rate > 0 => rule.requests_per_second = rate,
+                _ => bail!("rps: invalid value \"{value}\": expected a positive integer"),
+            },
+            "cooldown" => rule.cooldown = Some(parse_duration(key, value)?),
+            "idle" => rule.idle = Some(parse_duration(key, value)?),
             _ => bail!("unknown key \"{key}\": {EXPECTED_FORMAT}"),
         }
     }
+
     if rule.max == 0 {
         bail!("max is required and must be at least 1: {EXPECTED_FORMAT}");
     }
@@ -47,8 +46,13 @@ pub fn parse(text: &str) -> Result<AutoscaleRule> {
     Ok(AutoscaleRule(Some(rule)))
 }
 
-const EXPECTED_FORMAT: &str =
-    "expected min=2,max=10[,cpu=70%][,rps=100][,cooldown=1m][,idle=5m] or off";
+fn parse_number(key: &str, value: &str) -> Result<u64> {
+    value.parse().with_context(|| format!("{key}: invalid number \"{value}\""))
+}
+
+fn parse_duration(key: &str, value: &str) -> Result<prost_types::Duration> {
+    swarm_api::duration::parse(value).map(to_proto).map_err(|error| anyhow!("{key}: {error}"))
+}
 
 #[cfg(test)]
 mod tests {

@@ -64,6 +64,7 @@ impl CanaryFlags {
         if !self.canary_steps.is_empty() {
             config.steps.clone_from(&self.canary_steps);
         }
+
         config.interval = self.canary_interval.map(to_proto).or(config.interval);
         config.min_requests = self.canary_min_requests.or(config.min_requests);
         config.max_error_increase = self.canary_max_error_increase.or(config.max_error_increase);

@@ -68,10 +68,12 @@ impl CgroupFlags {
         let container = task.container.get_or_insert_default();
         container.edit_cgroup(|options| {
             options.swap_bytes = self.memory_swap.map_or(options.swap_bytes, |swap| swap.0);
+
             if let Some(swappiness) = self.memory_swappiness {
                 options.memory_swappiness = u32::try_from(swappiness).ok();
             }
             options.oom_kill_disable = self.oom_kill_disable.unwrap_or(options.oom_kill_disable);
+
             options.cpu_shares = self.cpu_shares.unwrap_or(options.cpu_shares);
             options.cpu_period = self.cpu_period.unwrap_or(options.cpu_period);
             options.cpu_rt_period = self.cpu_rt_period.unwrap_or(options.cpu_rt_period);
@@ -82,9 +84,11 @@ impl CgroupFlags {
             if let Some(nodes) = &self.cpuset_mems {
                 options.cpuset_mems.clone_from(nodes);
             }
+
             options.blkio_weight = self.blkio_weight.unwrap_or(options.blkio_weight);
             self.block_io.apply(options);
         });
+
         if let Some(quota) = self.cpu_quota {
             let period = container.cgroup.as_ref().map_or(0, |options| options.cpu_period);
             let limits = task.resources.get_or_insert_default().limits.get_or_insert_default();

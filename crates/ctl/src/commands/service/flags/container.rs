@@ -95,6 +95,7 @@ impl ContainerFlags {
                 field.clone_from(value);
             }
         }
+
         if let Some(command) = &self.entrypoint {
             container.command = match command.as_str() {
                 RESET => Vec::new(),
@@ -102,10 +103,12 @@ impl ContainerFlags {
                 command => crate::commands::service::split_command("--entrypoint", command)?,
             };
         }
+
         container.init = self.init.or(container.init);
         container.tty = self.tty.unwrap_or(container.tty);
         container.read_only = self.read_only.unwrap_or(container.read_only);
         container.oom_score_adj = self.oom_score_adj.unwrap_or(container.oom_score_adj);
+
         if let Some(userns) = self.userns {
             container.set_userns(userns);
         }
@@ -115,6 +118,7 @@ impl ContainerFlags {
         if let Some(grace) = self.stop_grace_period {
             container.stop_grace_period = Some(swarm_api::time::to_proto(grace));
         }
+
         self.apply_host_access(container)?;
         self.apply_capabilities(container);
         self.apply_privileges(container)
@@ -133,14 +137,16 @@ impl ContainerFlags {
         let added = self.device.iter().filter(|text| *text != NO_DEVICE);
         let added: Vec<Device> =
             added.map(|text| host_access::parse_device(text)).collect::<Result<_, _>>()?;
+
         container.edit_host_access(|access| {
             access.privileged = self.privileged.unwrap_or(access.privileged);
             if self.device.iter().any(|text| text == NO_DEVICE) {
                 access.devices.clear();
             }
+
             access
                 .devices
-                .retain(|old| added.iter().all(|new| !host_access::has_same_target(old, new)));
+                .retain(|old| !added.iter().any(|new| host_access::has_same_target(old, new)));
             access.devices.extend(added);
         });
         Ok(())
@@ -153,12 +159,14 @@ impl ContainerFlags {
         let mut dropped: BTreeSet<String> = container.cap_drop.drain(..).collect();
         let mut to_add = normalize_capabilities(&self.cap_add);
         let mut to_drop = normalize_capabilities(&self.cap_drop);
+
         if to_add.remove(RESET) {
             added.clear();
         }
         if to_drop.remove(RESET) {
             dropped.clear();
         }
+
         for capability in to_drop.difference(&to_add) {
             if !added.remove(capability) {
                 dropped.insert(capability.clone());
@@ -169,6 +177,7 @@ impl ContainerFlags {
                 added.insert(capability);
             }
         }
+
         container.cap_add = added.into_iter().collect();
         container.cap_drop = dropped.into_iter().collect();
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use swarm_api::time::to_proto;
 use swarm_api::{ContainerSpec, HealthConfig};
 
 /// Minimum non-zero value of a health check duration.
@@ -48,7 +49,7 @@ impl HealthFlags {
             ("--health-start-period", self.health_start_period),
             ("--health-start-interval", self.health_start_interval),
         ];
-        all.into_iter().filter_map(|(name, duration)| duration.map(|t| (name, t))).collect()
+        all.into_iter().filter_map(|(name, duration)| Some((name, duration?))).collect()
     }
 
     /// Updates `container` with the specified options.
@@ -61,17 +62,20 @@ impl HealthFlags {
             container.healthcheck = Some(HealthConfig { test, ..HealthConfig::default() });
             return Ok(());
         }
+
         if !self.has_options() {
             return Ok(());
         }
+
         for (name, duration) in self.durations() {
             // Zero inherits the value from the image.
             if duration < MIN_DURATION && !duration.is_zero() {
                 bail!("{name} cannot be less than 1ms");
             }
         }
+
         let health = container.healthcheck.get_or_insert_default();
-        if health.test.first().is_some_and(|t| t == "NONE") {
+        if health.test.first().is_some_and(|kind| kind == "NONE") {
             health.test.clear();
         }
         if let Some(command) = &self.health_cmd {
@@ -81,15 +85,11 @@ impl HealthFlags {
                 vec!["CMD-SHELL".into(), command.clone()]
             };
         }
-        let set_duration = |flag: Option<Duration>, field: &mut Option<prost_types::Duration>| {
-            if let Some(duration) = flag {
-                *field = Some(swarm_api::time::to_proto(duration));
-            }
-        };
-        set_duration(self.health_interval, &mut health.interval);
-        set_duration(self.health_timeout, &mut health.timeout);
-        set_duration(self.health_start_period, &mut health.start_period);
-        set_duration(self.health_start_interval, &mut health.start_interval);
+
+        health.interval = self.health_interval.map(to_proto).or(health.interval);
+        health.timeout = self.health_timeout.map(to_proto).or(health.timeout);
+        health.start_period = self.health_start_period.map(to_proto).or(health.start_period);
+        health.start_interval = self.health_start_interval.map(to_proto).or(health.start_interval);
         health.retries = self.health_retries.unwrap_or(health.retries);
         Ok(())
     }

@@ -42,6 +42,7 @@ impl JobFlags {
             (Some(max), Some(service_spec::Mode::ReplicatedJob(job))) => job.max_concurrent = max,
             (Some(_), _) => bail!("max-concurrent can only be used with replicated-job mode"),
         }
+
         match &self.schedule {
             Some(cron) if cron.is_empty() => spec.schedule = None,
             Some(cron) => spec.schedule.get_or_insert_default().cron.clone_from(cron),
@@ -59,16 +60,16 @@ impl JobFlags {
             }
             return Ok(());
         };
+
         if let Some(timezone) = &self.timezone {
             schedule.timezone.clone_from(timezone);
         }
         if let Some(concurrency) = self.concurrency {
-            schedule.concurrency = match concurrency {
+            schedule.set_concurrency(match concurrency {
                 ConcurrencyFlag::Forbid => Concurrency::Forbid,
                 ConcurrencyFlag::Allow => Concurrency::Allow,
                 ConcurrencyFlag::Replace => Concurrency::Replace,
-            }
-            .into();
+            });
         }
         schedule.history_limit = self.history.unwrap_or(schedule.history_limit);
         Ok(())

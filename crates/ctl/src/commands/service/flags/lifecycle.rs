@@ -35,17 +35,22 @@ impl LifecycleFlags {
     }
 }
 
+/// Replaces `list` with the parsed `values`, unless the option was not used. Skips empty values.
 fn replace<T>(
     list: &mut Vec<T>,
     flag: &str,
     values: &[String],
     parse: fn(&str) -> Result<T>,
 ) -> Result<()> {
-    if !values.is_empty() {
-        let values = values.iter().filter(|value| !value.is_empty());
-        let parse = |value: &String| parse(value).with_context(|| format!("{flag} {value:?}"));
-        *list = values.map(parse).collect::<Result<_>>()?;
+    if values.is_empty() {
+        return Ok(());
     }
+
+    *list = values
+        .iter()
+        .filter(|value| !value.is_empty())
+        .map(|value| parse(value).with_context(|| format!("{flag} {value:?}")))
+        .collect::<Result<_>>()?;
     Ok(())
 }
 
@@ -62,6 +67,7 @@ fn parse_hook(text: &str) -> Result<Hook> {
     if command.trim().is_empty() {
         bail!("command must not be empty");
     }
+
     let command = ["/bin/sh", "-c", command].map(str::to_owned).to_vec();
     let mut hook = Hook { command, ..Hook::default() };
     for field in options.split(',').filter(|field| !field.is_empty()) {
@@ -75,6 +81,7 @@ fn parse_hook(text: &str) -> Result<Hook> {
             _ => bail!("invalid field {field:?}: expected one of {}", HOOK_KEYS.join(", ")),
         }
     }
+
     hook.validate()?;
     Ok(hook)
 }
@@ -84,7 +91,9 @@ fn parse_dependency(text: &str) -> Result<Dependency> {
     let mut fields = text.split(',');
     let service = fields.next().unwrap_or_default().to_owned();
     name::validate_service(&service)?;
-    let (mut condition, mut restart) = (None, false);
+
+    let mut condition = None;
+    let mut restart = false;
     for field in fields {
         match field {
             "condition=started" => condition = Some(DependencyCondition::ServiceStarted),
@@ -97,6 +106,7 @@ fn parse_dependency(text: &str) -> Result<Dependency> {
             ),
         }
     }
+
     let ordering_only = condition.is_none() && !restart;
     Ok(Dependency {
         service,

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use swarm_api::{
     ConfigReference, FileTarget, NetworkAttachmentConfig, PlacementPreference, PortConfig,
     SecretReference, Ulimit, constraint, defaults,
 };
 
 use crate::input;
+
+const ULIMIT_FORMAT: &str = "NAME=SOFT[:HARD]";
 
 /// Parses `KEY=VALUE` entries. A bare key takes its value from `lookup` and is omitted if unset.
 pub fn parse_env(flags: &[String], lookup: impl Fn(&str) -> Option<String>) -> Result<Vec<String>> {
@@ -26,10 +28,12 @@ pub fn parse_env(flags: &[String], lookup: impl Fn(&str) -> Option<String>) -> R
 
 /// Reads the variables of an `--env-file`.
 pub fn read_env_file(path: &str) -> Result<Vec<String>> {
-    let text = String::from_utf8(input::read_file(path)?);
-    let text = text.map_err(|_| anyhow!("failed to read {path}: invalid UTF-8"))?;
+    let Ok(text) = String::from_utf8(input::read_file(path)?) else {
+        bail!("failed to read {path}: invalid UTF-8");
+    };
     let file = swarm_compose::env_file::parse(&text, |name| std::env::var(name).ok())
         .with_context(|| path.to_owned())?;
+
     for warning in file.warnings {
         crate::output::diagnostic(format_args!("{path}: {warning}"));
     }
@@ -46,6 +50,7 @@ pub fn add_env(env: &mut Vec<String>, added: Vec<String>) {
     for (index, entry) in env.iter().enumerate() {
         positions.entry(env_name(entry).to_owned()).or_insert(index);
     }
+
     for new in added {
         match positions.get(env_name(&new)) {
             Some(index) => env[*index] = new,
@@ -106,23 +111,29 @@ pub fn remove_hosts(hosts: &mut Vec<String>, removed: &[String]) {
 
 /// Parses `name=soft[:hard]`.
 pub fn parse_ulimit(flag: &str) -> Result<Ulimit> {
-    let parsed = flag.split_once('=').and_then(|(name, limits)| {
-        let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-        let (soft, hard) = (soft.parse().ok()?, hard.parse().ok()?);
-        Some(Ulimit { name: name.to_owned(), soft, hard })
-    });
-    match parsed {
-        Some(u) if u.hard != -1 && u.soft > u.hard => {
-            bail!("ulimit soft limit must be less than or equal to hard limit: {flag}")
-        }
-        Some(u) if !u.name.is_empty() => Ok(u),
-        _ => bail!("invalid ulimit \"{flag}\": expected NAME=SOFT[:HARD]"),
+    let Some(ulimit) = split_ulimit(flag) else {
+        bail!("invalid ulimit \"{flag}\": expected {ULIMIT_FORMAT}");
+    };
+    if ulimit.hard != -1 && ulimit.soft > ulimit.hard {
+        bail!("ulimit soft limit must be less than or equal to hard limit: {flag}");
     }
+    if ulimit.name.is_empty() {
+        bail!("invalid ulimit \"{flag}\": expected {ULIMIT_FORMAT}");
+    }
+    Ok(ulimit)
+}
+
+fn split_ulimit(flag: &str) -> Option<Ulimit> {
+    let (name, limits) = flag.split_once('=')?;
+    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
+    Some(Ulimit { name: name.to_owned(), soft: soft.parse().ok()?, hard: hard.parse().ok()? })
 }
 
 /// Adds and removes ulimits. An existing ulimit with the same name is replaced.
 pub fn update_ulimits(list: &mut Vec<Ulimit>, added: Vec<Ulimit>, removed: &[String]) {
-    list.retain(|u| !removed.contains(&u.name) && !added.iter().any(|new| new.name == u.name));
+    list.retain(|old| {
+        !removed.contains(&old.name) && !added.iter().any(|new| new.name == old.name)
+    });
     list.extend(added);
     list.sort_by(|a, b| a.name.cmp(&b.name));
 }
@@ -155,8 +166,9 @@ pub fn update_ports(
     added: &[String],
     removed: &[String],
 ) -> Result<()> {
-    let removed = parse_ports(removed)?;
-    list.retain(|p| !removed.iter().any(|r| r.target == p.target && r.protocol == p.protocol));
+    for port in parse_ports(removed)? {
+        list.retain(|old| old.target != port.target || old.protocol != port.protocol);
+    }
     update_list(list, &parse_ports(added)?, &[]);
     Ok(())
 }
@@ -190,12 +202,12 @@ pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
             }
         }
     }
+
     if network.target.is_empty() {
-        bail!("--network {flag}: network name is required")
-    } else {
-        network.validate_static_addresses()?;
-        Ok(network)
+        bail!("--network {flag}: network name is required");
     }
+    network.validate_static_addresses()?;
+    Ok(network)
 }
 
 /// A secret or config reference and its target file.
@@ -223,9 +235,11 @@ fn parse_reference(kind: &str, flag: &str) -> Result<FileReference> {
             }
         }
     }
+
     if source.is_empty() {
         bail!("--{kind} {flag}: source is required");
     }
+
     if file.name.is_empty() {
         // Secrets default to /run/secrets, configs to the root directory.
         file.name = if kind == "config" { format!("/{source}") } else { source.clone() };
@@ -252,22 +266,41 @@ fn parse_mode(text: &str) -> Result<u32> {
 
 /// Parses a value of `--secret`.
 pub fn parse_secret(flag: &str) -> Result<SecretReference> {
-    let fields = flag.split(',').filter_map(|field| field.split_once('='));
-    let fields: Vec<_> = fields.map(|(key, value)| (key.trim().to_lowercase(), value)).collect();
-    if let Some((_, name)) = fields.iter().rfind(|(key, _)| key == "env") {
-        let is_source = |key: &str| key == "source" || key == "src";
-        let source = fields.iter().rfind(|(key, _)| is_source(key)).map_or("", |(_, value)| *value);
-        let known = fields.iter().filter(|(key, _)| key == "env" || is_source(key)).count();
-        if source.is_empty() || known != flag.split(',').count() {
-            bail!("--secret {flag}: expected source=SECRET,env=VARIABLE without other fields");
-        }
-        let target = swarm_api::EnvTarget { name: (*name).to_owned(), from_dotenv: false };
-        target.check_name()?;
-        let secret_name = source.to_owned();
-        return Ok(SecretReference { secret_name, env: Some(target), ..Default::default() });
+    if flag
+        .split(',')
+        .filter_map(|field| field.split_once('='))
+        .any(|(key, _)| key.trim().eq_ignore_ascii_case("env"))
+    {
+        return parse_env_secret(flag);
     }
+
     let FileReference { source, file } = parse_reference("secret", flag)?;
     Ok(SecretReference { secret_name: source, file: Some(file), ..SecretReference::default() })
+}
+
+/// Parses `source=SECRET,env=VARIABLE`.
+fn parse_env_secret(flag: &str) -> Result<SecretReference> {
+    let mut source = "";
+    let mut variable = "";
+    let mut has_other_fields = false;
+    for field in flag.split(',') {
+        let Some((key, value)) = field.split_once('=') else {
+            has_other_fields = true;
+            continue;
+        };
+        match key.trim().to_lowercase().as_str() {
+            "source" | "src" => source = value,
+            "env" => variable = value,
+            _ => has_other_fields = true,
+        }
+    }
+    if source.is_empty() || has_other_fields {
+        bail!("--secret {flag}: expected source=SECRET,env=VARIABLE without other fields");
+    }
+
+    let target = swarm_api::EnvTarget { name: variable.to_owned(), from_dotenv: false };
+    target.check_name()?;
+    Ok(SecretReference { secret_name: source.to_owned(), env: Some(target), ..Default::default() })
 }
 
 /// Parses a value of `--config`.
@@ -283,7 +316,7 @@ pub fn ensure_unique_targets<'a>(
 ) -> Result<()> {
     let mut seen = std::collections::BTreeSet::new();
     for (source, file) in targets {
-        if !seen.insert(file.map_or("", |f| f.name.as_str())) {
+        if !seen.insert(file.map_or("", |file| file.name.as_str())) {
             bail!("duplicate {kind} target for {source} not allowed");
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_api::{
     FailureAction, RestartCondition, RestartPolicy, TaskSpec, UpdateConfig, UpdateOrder,
@@ -53,20 +54,17 @@ pub struct RestartFlags {
 impl RestartFlags {
     /// Applies the specified options to `task`.
     pub fn apply(&self, task: &mut TaskSpec) {
-        let no_options_set = self.restart_condition.is_none()
-            && self.restart_delay.or(self.restart_window).is_none()
-            && self.restart_max_attempts.is_none();
-        if no_options_set {
+        if *self == Self::default() {
             return;
         }
+
         let policy: &mut RestartPolicy = task.restart.get_or_insert_default();
         if let Some(condition) = self.restart_condition {
-            policy.condition = match condition {
+            policy.set_condition(match condition {
                 RestartConditionFlag::None => RestartCondition::None,
                 RestartConditionFlag::OnFailure => RestartCondition::OnFailure,
                 RestartConditionFlag::Any => RestartCondition::Any,
-            }
-            .into();
+            });
         }
         if let Some(delay) = self.restart_delay {
             policy.delay = Some(swarm_api::time::to_proto(delay));
@@ -162,6 +160,7 @@ impl RollbackPolicyFlags {
 }
 
 /// Optional changes to an `UpdateConfig`, shared by the update and rollback options.
+#[derive(Default, PartialEq)]
 struct UpdateConfigPatch {
     parallelism: Option<u64>,
     delay: Option<Duration>,
@@ -173,14 +172,10 @@ struct UpdateConfigPatch {
 
 impl UpdateConfigPatch {
     fn apply(self, config: &mut Option<UpdateConfig>) {
-        let no_options_set = self.parallelism.is_none()
-            && self.delay.or(self.monitor).is_none()
-            && self.failure_action.is_none()
-            && self.max_failure_ratio.is_none()
-            && self.order.is_none();
-        if no_options_set {
+        if self == Self::default() {
             return;
         }
+
         // Default to one task at a time; zero would update all tasks simultaneously.
         let config = config
             .get_or_insert_with(|| UpdateConfig { parallelism: 1, ..UpdateConfig::default() });
@@ -196,18 +191,17 @@ impl UpdateConfigPatch {
         }
         config.max_failure_ratio = self.max_failure_ratio.unwrap_or(config.max_failure_ratio);
         if let Some(order) = self.order {
-            config.order = match order {
+            config.set_order(match order {
                 OrderFlag::StopFirst => UpdateOrder::StopFirst,
                 OrderFlag::StartFirst => UpdateOrder::StartFirst,
-            }
-            .into();
+            });
         }
     }
 }
 
-fn parse_ratio(text: &str) -> std::result::Result<f32, String> {
+fn parse_ratio(text: &str) -> Result<f32> {
     match text.parse() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
-        _ => Err("expected a number from 0 to 1".into()),
+        _ => bail!("expected a number from 0 to 1"),
     }
 }

@@ -34,6 +34,7 @@ impl ResourceFlags {
             limits.memory_bytes = self.limit_memory.unwrap_or(limits.memory_bytes);
             limits.pids = self.limit_pids.unwrap_or(limits.pids);
         }
+
         if self.reserve_cpu.or(self.reserve_memory).is_some() {
             let reservations =
                 task.resources.get_or_insert_default().reservations.get_or_insert_default();

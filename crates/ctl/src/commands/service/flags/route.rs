@@ -36,18 +36,24 @@ impl RouteFlags {
         for text in &self.route_rm {
             let is_selected = route::parse_selector(text).context("--route-rm")?;
             if !spec.routes.iter().any(&is_selected) {
-                let hint = match spec.routes.is_empty() {
-                    true => "in its spec; to remove a route from Traefik labels, use --label-rm",
-                    false => "(see 'swarmctl route ls')",
+                let hint = if spec.routes.is_empty() {
+                    "in its spec; to remove a route from Traefik labels, use --label-rm"
+                } else {
+                    "(see 'swarmctl route ls')"
                 };
                 bail!("service {} has no route {text} {hint}", spec.name());
             }
             spec.routes.retain(|route| !is_selected(route));
         }
+
         let added = parse_routes("--route-add", &self.route_add)?;
         spec.routes.retain(|old| !added.iter().any(|new| new.matches_same_requests(old)));
         spec.routes.extend(added);
-        self.maintenance.map_or(Ok(()), |is_on| self.set_maintenance(spec, is_on))
+
+        if let Some(is_on) = self.maintenance {
+            self.set_maintenance(spec, is_on)?;
+        }
+        Ok(())
     }
 
     fn set_maintenance(&self, spec: &mut ServiceSpec, is_on: bool) -> Result<()> {
@@ -59,8 +65,6 @@ impl RouteFlags {
             ),
             None => None,
         };
-        let is_http =
-            |route: &HttpRoute| route.protocol() != swarm_api::BackendProtocol::TlsPassthrough;
         if !spec.routes.iter().any(is_http) {
             bail!(
                 "--maintenance requires an HTTP route in the spec of service {}; it does not apply \
@@ -68,34 +72,65 @@ impl RouteFlags {
                 spec.name()
             );
         }
+
         for route in spec.routes.iter_mut().filter(|route| is_http(route)) {
             let maintenance = &mut route.middleware.get_or_insert_default().maintenance;
-            let page = page.clone().or_else(|| maintenance.take().map(|old| old.page));
-            *maintenance = is_on.then(|| HttpMaintenance { page: page.unwrap_or_default() });
+            match &page {
+                Some(page) => *maintenance = Some(HttpMaintenance { page: page.clone() }),
+                // A route that is already in maintenance keeps its page.
+                None if is_on => {
+                    maintenance.get_or_insert_default();
+                }
+                None => *maintenance = None,
+            }
         }
         Ok(())
     }
 }
 
-/// Adjusts the update and rollback orders that no option sets. `before` is the spec before any option was applied.
+fn is_http(route: &HttpRoute) -> bool {
+    route.protocol() != swarm_api::BackendProtocol::TlsPassthrough
+}
+
+/// Adjusts the update and rollback orders that no option sets. `before` is the spec before any
+/// option was applied. `is_explicit` says whether an option sets the update and the rollback order.
 pub fn apply_default_order(before: &ServiceSpec, spec: &mut ServiceSpec, is_explicit: [bool; 2]) {
-    let (old_order, order) = (before.default_update_order(), spec.default_update_order());
-    let mut defaults = ServiceSpec::default();
-    defaults.fill_defaults();
-    // A new mount or host port makes overlapping tasks unsafe. The first route only changes a config that nobody has customized.
-    let has_routes = !spec.routes.is_empty();
-    let follows = |old: &UpdateConfig| match (old_order, order) {
-        (UpdateOrder::StartFirst, UpdateOrder::StopFirst) => has_routes,
+    let [is_update_explicit, is_rollback_explicit] = is_explicit;
+    let order = spec.default_update_order();
+
+    if !is_update_explicit
+        && takes_default_order(before.update.as_ref(), before, spec)
+        && let Some(config) = &mut spec.update
+    {
+        config.set_order(order);
+    }
+    if !is_rollback_explicit
+        && takes_default_order(before.rollback.as_ref(), before, spec)
+        && let Some(config) = &mut spec.rollback
+    {
+        config.set_order(order);
+    }
+}
+
+/// Returns whether an update or rollback config, which was `old` in `before`, takes the default
+/// order of `after`.
+fn takes_default_order(
+    old: Option<&UpdateConfig>,
+    before: &ServiceSpec,
+    after: &ServiceSpec,
+) -> bool {
+    let Some(old) = old else { return true };
+
+    match (before.default_update_order(), after.default_update_order()) {
+        // A new mount or host port makes it unsafe for the old and the new task to overlap.
+        (UpdateOrder::StartFirst, UpdateOrder::StopFirst) => !after.routes.is_empty(),
+        // The first route changes the order only if the user has not customized the config.
         (UpdateOrder::StopFirst, UpdateOrder::StartFirst) => {
+            let mut defaults = ServiceSpec::default();
+            defaults.fill_defaults();
             before.routes.is_empty() && defaults.update.as_ref() == Some(old)
         }
         _ => false,
-    };
-    let configs = [(&before.update, &mut spec.update), (&before.rollback, &mut spec.rollback)];
-    for ((old, config), is_explicit) in configs.into_iter().zip(is_explicit) {
-        if !is_explicit && old.as_ref().is_none_or(follows) {
-            config.iter_mut().for_each(|config| config.set_order(order));
-        }
     }
 }
 

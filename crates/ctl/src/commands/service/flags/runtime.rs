@@ -54,6 +54,7 @@ impl RuntimeFlags {
         self.apply_devices(&mut access)?;
         self.apply_namespaces(&mut access)?;
         container.edit_host_access(|stored| *stored = access);
+
         match self.ipc.as_deref() {
             Some("shareable") => container.set_ipc_mode(IpcMode::Shareable),
             Some(NONE) => container.set_ipc_mode(IpcMode::None),
@@ -66,6 +67,7 @@ impl RuntimeFlags {
             Some(_) => container.set_pull_policy(PullPolicy::Missing),
             None => {}
         }
+
         if let Some(name) = &self.domainname {
             container.domainname.clone_from(name);
         }
@@ -101,6 +103,7 @@ impl RuntimeFlags {
             let own_modes = ["private", "shareable", NONE];
             (access.ipc, access.ipc_service) = parse_mode("--ipc", mode, &own_modes)?;
         }
+
         access.uts = self.uts.as_ref().map_or(access.uts, |mode| mode == "host");
         access.cgroupns = self.cgroupns.as_ref().map_or(access.cgroupns, |mode| mode == "host");
         if let Some(service) = &self.network_service {
@@ -128,6 +131,7 @@ fn parse_mode(flag: &str, mode: &str, own_modes: &[&str]) -> Result<(bool, Strin
 fn parse_gpus(text: &str) -> Result<Option<GpuRequest>> {
     let text = text.trim_matches('"');
     let mut request = GpuRequest::default();
+
     match text.strip_prefix("device=") {
         Some(ids) => request.device_ids = ids.split(',').map(String::from).collect(),
         None if text == NONE => return Ok(None),

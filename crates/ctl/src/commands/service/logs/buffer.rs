@@ -51,10 +51,12 @@ impl LineBuffer {
             }
             None => part,
         };
+
         if is_partial && line.data.len() < MAX_LINE_BYTES {
-            drop(self.incomplete.insert(key, line))
+            self.incomplete.insert(key, line);
         } else {
-            self.add_complete_line(key.0, line, now)
+            let (task_id, _) = key;
+            self.add_complete_line(task_id, line, now);
         }
     }
 
@@ -72,9 +74,11 @@ impl LineBuffer {
         if self.resume_after.get(&task).is_some_and(|last| timestamp <= *last) {
             return;
         }
+
         self.resume_after.remove(&task);
         let latest = self.latest_timestamps.entry(task).or_insert(i64::MIN);
         *latest = timestamp.max(*latest);
+
         self.buffered_bytes += line.data.len() + LINE_OVERHEAD;
         self.sequence += 1;
         self.pending.insert((*latest, self.sequence), (line, now));

@@ -26,15 +26,16 @@ impl NameCache {
     /// Fetches the node hostnames and the tasks of the selected services.
     pub async fn load(client: &Client, selector: &LogSelector) -> Result<Self> {
         let mut names = NameCache::default();
-        let request = ListTasksRequest {
-            service_ids: selector.service_ids.clone(),
-            ..ListTasksRequest::default()
-        };
         if !selector.service_ids.is_empty() {
+            let request = ListTasksRequest {
+                service_ids: selector.service_ids.clone(),
+                ..ListTasksRequest::default()
+            };
             for task in call!(client, list_tasks, request)?.tasks {
                 names.insert(task);
             }
         }
+
         let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
         names.node_hostnames = hostnames(&nodes);
         Ok(names)
@@ -51,6 +52,7 @@ impl NameCache {
         if self.tasks_by_id.contains_key(&task) || is_access_log(context) {
             return Ok(());
         }
+
         match call!(client, get_task, GetTaskRequest { task: task.clone() }) {
             Ok(response) => self.insert(response.task.unwrap_or_default()),
             // The task was removed; fall back to its ID.
@@ -65,25 +67,6 @@ impl NameCache {
     /// Returns the prefix for `message`, e.g. `web.1.<id>@node    | `.
     pub fn prefix(&self, message: &LogMessage, flags: &ReadFlags) -> String {
         let context = message.context.clone().unwrap_or_default();
-        let task = self.tasks_by_id.get(&context.task_id);
-        let id = if flags.no_trunc {
-            context.task_id.as_str()
-        } else {
-            swarm_api::id::short(&context.task_id)
-        };
-        let named = task.filter(|t| t.service_annotations.is_some());
-        let name = match named {
-            Some(_) if flags.no_resolve => id.to_owned(),
-            Some(task) => {
-                let service = task.service_name();
-                if flags.no_task_ids {
-                    format!("{service}.{}", task.slot)
-                } else {
-                    format!("{service}.{}.{id}", task.slot)
-                }
-            }
-            None => id.to_owned(),
-        };
         let node = match self.node_hostnames.get(&context.node_id) {
             Some(host) if !flags.no_resolve => host.as_str(),
             _ => swarm_api::id::short(&context.node_id),
@@ -91,6 +74,21 @@ impl NameCache {
         if is_access_log(&context) {
             return format!("{node}    | ");
         }
+
+        let task = self.tasks_by_id.get(&context.task_id);
+        let id = if flags.no_trunc {
+            context.task_id.as_str()
+        } else {
+            swarm_api::id::short(&context.task_id)
+        };
+        let name = match task {
+            Some(task) if task.service_annotations.is_some() && !flags.no_resolve => {
+                let slot = format!("{}.{}", task.service_name(), task.slot);
+                if flags.no_task_ids { slot } else { format!("{slot}.{id}") }
+            }
+            _ => id.to_owned(),
+        };
+
         let padding = " ".repeat(self.max_name_width.saturating_sub(task.map_or(0, name_width)));
         format!("{name}@{node}{padding}    | ")
     }

@@ -58,21 +58,18 @@ pub async fn print_logs(
     let client = if flags.follow { client.with_leader_wait(None) } else { client.clone() };
     let names = NameCache::load(&client, &source.selector).await?;
     let request = SubscribeLogsRequest { selector: Some(source.selector), options: Some(options) };
-    let should_color = |is_terminal: bool| source.colorize && is_terminal;
-    LogReader {
+
+    let reader = LogReader {
         client,
         flags,
         request,
         new_services: source.new_services,
         lines: LineBuffer::default(),
         names,
-        use_color: [
-            should_color(output::supports_color(&stdout())),
-            should_color(output::supports_color(&stderr())),
-        ],
-    }
-    .run()
-    .await
+        color_stdout: source.colorize && output::supports_color(&stdout()),
+        color_stderr: source.colorize && output::supports_color(&stderr()),
+    };
+    reader.run().await
 }
 
 struct LogReader<'a> {
@@ -82,8 +79,8 @@ struct LogReader<'a> {
     new_services: Option<mpsc::Receiver<String>>,
     lines: LineBuffer,
     names: NameCache,
-    /// Whether to color prefixes on stdout and on stderr.
-    use_color: [bool; 2],
+    color_stdout: bool,
+    color_stderr: bool,
 }
 
 impl LogReader<'_> {
@@ -104,16 +101,21 @@ impl LogReader<'_> {
                     sleep(RECONNECT_DELAY).await;
                 }
             }
+
             // Reloading the names also waits until the cluster has a leader again.
             let selector = self.request.selector.get_or_insert_default();
             self.names = NameCache::load(&self.client, selector).await?;
-            if let (Some(since), Some(options)) =
-                (self.lines.prepare_resume(), &mut self.request.options)
+
+            // Continue after the lines that were received, instead of repeating the tail.
+            if let Some(since) = self.lines.prepare_resume()
+                && let Some(options) = &mut self.request.options
             {
                 let requested = options.since.as_ref().map_or(i64::MIN, to_nanos);
-                (options.tail, options.since) = (-1, Some(from_nanos(since.max(requested))));
+                options.since = Some(from_nanos(since.max(requested)));
+                options.tail = -1;
             }
         }
+
         self.lines.flush(Instant::now());
         while let Some(line) = self.lines.pop() {
             self.print_line(&line).await?;
@@ -127,8 +129,9 @@ impl LogReader<'_> {
             Ok(stream) => stream.into_inner(),
             Err(status) => return Ok(StreamEnd::Failed(status)),
         };
+
         loop {
-            let deadline = self.lines.next_deadline().filter(|_| self.flags.follow);
+            let deadline = if self.flags.follow { self.lines.next_deadline() } else { None };
             let message = tokio::select! {
                 message = next_message(&mut stream, deadline) => {
                     match message {
@@ -141,44 +144,59 @@ impl LogReader<'_> {
                     return Ok(StreamEnd::ServiceAdded(service));
                 }
             };
-            message.messages.into_iter().for_each(|part| self.lines.push(part, Instant::now()));
+
+            for part in message.messages {
+                self.lines.push(part, Instant::now());
+            }
             for read_error in message.read_errors {
                 output::diagnostic(format_args!("warning: incomplete log: {read_error}"));
             }
-            while let Some(line) = if self.flags.follow {
-                self.lines.pop_ready(Instant::now())
-            } else {
-                self.lines.pop_overflow()
-            } {
+
+            while let Some(line) = self.next_printable_line() {
                 self.print_line(&line).await?;
             }
+        }
+    }
+
+    /// Without `--follow`, lines are held back until the end, unless the buffer overflows.
+    fn next_printable_line(&mut self) -> Option<LogMessage> {
+        if self.flags.follow {
+            self.lines.pop_ready(Instant::now())
+        } else {
+            self.lines.pop_overflow()
         }
     }
 
     async fn print_line(&mut self, message: &LogMessage) -> Result<()> {
         let context = message.context.clone().unwrap_or_default();
         self.names.ensure_task(&self.client, &context).await?;
+
         let is_stderr = message.stream() == LogStream::Stderr;
+        let use_color = if is_stderr { self.color_stderr } else { self.color_stdout };
+
         let mut line = Vec::new();
         if self.flags.timestamps {
             line.extend(format!("{} ", rfc3339(message.timestamp.as_ref())).bytes());
         }
+
         if !self.flags.raw {
             // Only the prefix is escaped; task output is written verbatim.
             let prefix = self.names.prefix(message, self.flags);
             let prefix = escape_single_line(&prefix);
-            if self.use_color[usize::from(is_stderr)] {
+            if use_color {
                 let color = self.service_color(&context.service_id);
                 line.extend(format!("\x1b[{color}m{prefix}\x1b[0m").bytes());
             } else {
                 line.extend(prefix.bytes());
             }
         }
+
         if self.flags.details && !message.attributes.is_empty() {
             let pairs = message.attributes.iter().map(|(key, value)| format!("{key}={value}"));
             let details = pairs.collect::<Vec<_>>().join(",");
             line.extend(format!("{} ", escape_single_line(&details)).bytes());
         }
+
         line.extend(&message.data);
         line.push(b'\n');
         if is_stderr {
@@ -191,8 +209,8 @@ impl LogReader<'_> {
 
     /// Returns the color for a service, based on its position in the selector.
     fn service_color(&self, service: &str) -> u8 {
-        let services = self.request.selector.as_ref().map_or(&[][..], |all| &all.service_ids);
-        let index = services.iter().position(|id| id == service).unwrap_or_default();
+        let mut services = self.request.selector.iter().flat_map(|selector| &selector.service_ids);
+        let index = services.position(|id| id == service).unwrap_or_default();
         COLORS[index % COLORS.len()]
     }
 }

@@ -50,16 +50,19 @@ struct ErrorDetails {
     occurred_at: String,
 }
 
+impl From<SyncError> for ErrorDetails {
+    fn from(SyncError { commit, message, occurred_at }: SyncError) -> Self {
+        Self { commit, message, occurred_at: rfc3339(occurred_at.as_ref()) }
+    }
+}
+
 impl FollowDetails {
     /// Converts the follow state of `stack`.
     pub fn new(stack: &str, follow: StackFollow, drifted: bool) -> Self {
-        let (spec, status) = (follow.spec.unwrap_or_default(), follow.status.unwrap_or_default());
-        let to_details = |SyncError { commit, message, occurred_at }| ErrorDetails {
-            commit,
-            message,
-            occurred_at: rfc3339(occurred_at.as_ref()),
-        };
+        let spec = follow.spec.unwrap_or_default();
+        let status = follow.status.unwrap_or_default();
         let has_webhook = !spec.webhook_secret.is_empty();
+
         Self {
             interval: duration::format(spec.poll_interval()),
             allow: spec.grants().map(GrantKind::as_str).collect(),
@@ -85,8 +88,8 @@ impl FollowDetails {
             applied_revision: status.applied_revision,
             warnings: status.warnings,
             syncing_commit: status.syncing_commit,
-            failure: status.failure.map(to_details),
-            outage: status.outage.map(to_details),
+            failure: status.failure.map(ErrorDetails::from),
+            outage: status.outage.map(ErrorDetails::from),
             suspend_reason: status.suspend_reason,
         }
     }

@@ -53,17 +53,20 @@ const BUILD_CACHE_COLUMNS: &[Column] = &[
 /// Prints a table for each object type, or a single document if a format is requested.
 pub fn print(usage: &DiskUsage, flags: &TableFlags) -> Result<()> {
     let sections = sections(usage, SystemTime::now());
+
     if flags.is_default_table() {
-        let tables = sections.iter().map(|(_, heading, listing)| {
-            let table = listing.render(&ListFlags::default())?;
-            Ok(format!("{heading}\n\n{table}"))
-        });
-        let tables = tables.collect::<Result<Vec<_>>>()?;
+        let mut tables = Vec::new();
+        for Section { heading, listing, .. } in &sections {
+            tables.push(format!("{heading}\n\n{}", listing.render(&ListFlags::default())?));
+        }
         return Ok(output::write_bytes(tables.join("\n").as_bytes())?);
     }
-    let document = sections.iter().fold(Record::new(), |document, (name, _, listing)| {
-        document.set(name, listing.public_rows())
-    });
+
+    let mut document = Record::new();
+    for section in &sections {
+        document = document.set(section.key, section.listing.public_rows());
+    }
+
     match flags.output {
         Some(format) => Ok(output::write_bytes(format.render(&document)?.as_bytes())?),
         None => Listing { columns: &[], rows: vec![document], quiet_field: "" }
@@ -71,29 +74,45 @@ pub fn print(usage: &DiskUsage, flags: &TableFlags) -> Result<()> {
     }
 }
 
-/// Returns the key, heading and listing of each object type.
-fn sections(usage: &DiskUsage, now: SystemTime) -> [(&'static str, String, Listing); 4] {
+/// The objects of one type.
+struct Section {
+    /// Field name in a JSON or YAML document.
+    key: &'static str,
+    heading: String,
+    listing: Listing,
+}
+
+impl Section {
+    fn new(
+        key: &'static str,
+        heading: &str,
+        columns: &'static [Column],
+        rows: Vec<Record>,
+    ) -> Self {
+        Self {
+            key,
+            heading: heading.to_owned(),
+            listing: Listing { columns, rows, quiet_field: "ID" },
+        }
+    }
+}
+
+fn sections(usage: &DiskUsage, now: SystemTime) -> [Section; 4] {
     let images =
         usage.images.iter().flatten().filter_map(|image| image_usage_row(image, now)).collect();
     let containers = usage.containers.iter().flatten().map(container_usage_row).collect();
     let volumes = usage.volumes.iter().flatten().map(volume_usage_row).collect();
+
     let records = usage.build_cache.iter().flatten();
     let cache_rows = records.clone().map(|record| build_cache_row(record, now)).collect();
     let cache_size = format_decimal(records.map(|record| record.size).sum());
-    let to_listing = |columns, rows| Listing { columns, rows, quiet_field: "ID" };
+    let cache_heading = format!("Build cache usage: {cache_size}");
+
     [
-        ("Images", "Images space usage:".to_owned(), to_listing(IMAGE_COLUMNS, images)),
-        (
-            "Containers",
-            "Containers space usage:".to_owned(),
-            to_listing(CONTAINER_COLUMNS, containers),
-        ),
-        ("Volumes", "Local Volumes space usage:".to_owned(), to_listing(VOLUME_COLUMNS, volumes)),
-        (
-            "BuildCache",
-            format!("Build cache usage: {cache_size}"),
-            to_listing(BUILD_CACHE_COLUMNS, cache_rows),
-        ),
+        Section::new("Images", "Images space usage:", IMAGE_COLUMNS, images),
+        Section::new("Containers", "Containers space usage:", CONTAINER_COLUMNS, containers),
+        Section::new("Volumes", "Local Volumes space usage:", VOLUME_COLUMNS, volumes),
+        Section::new("BuildCache", &cache_heading, BUILD_CACHE_COLUMNS, cache_rows),
     ]
 }
 
@@ -116,22 +135,22 @@ fn container_usage_row(container: &ContainerSummary) -> Record {
 
 fn volume_usage_row(volume: &Volume) -> Record {
     let usage = volume.usage_data.unwrap_or_default();
-    let size = u64::try_from(usage.size);
-    Record::new()
-        .set("Name", &volume.name)
-        .set("Links", usage.ref_count)
-        .set("Size", size.map_or_else(|_| "N/A".to_owned(), format_decimal))
+    let size = match u64::try_from(usage.size) {
+        Ok(size) => format_decimal(size),
+        Err(_) => "N/A".to_owned(),
+    };
+
+    Record::new().set("Name", &volume.name).set("Links", usage.ref_count).set("Size", size)
 }
 
 fn build_cache_row(record: &BuildCacheRecord, now: SystemTime) -> Record {
-    let since = |time: &str| format_ago(parse(time).as_ref(), now);
     Record::new()
         .set("ID", short(&record.id))
         .set("CacheType", &record.kind)
         .set("Description", &record.description)
         .set("Size", format_decimal(record.size))
-        .set("CreatedSince", since(&record.created_at))
-        .set("LastUsedSince", since(&record.last_used_at))
+        .set("CreatedSince", format_ago(parse(&record.created_at).as_ref(), now))
+        .set("LastUsedSince", format_ago(parse(&record.last_used_at).as_ref(), now))
         .set("UsageCount", record.usage_count)
         .set("Shared", record.shared)
 }
@@ -158,7 +177,7 @@ mod tests {
         });
         let sections = sections(&serde_json::from_value(usage).unwrap(), SystemTime::UNIX_EPOCH);
         let format_section = |index: usize, keys: &[&str]| {
-            let (_, heading, listing) = &sections[index];
+            let Section { heading, listing, .. } = &sections[index];
             let cells = keys.iter().map(|key| listing.rows[0][*key].to_string().replace('"', ""));
             format!("{heading} {} x {}", listing.rows.len(), cells.collect::<Vec<_>>().join(" "))
         };

@@ -35,6 +35,7 @@ impl CreateFlags {
     pub async fn run(self, client: &Client, file: Option<KeyFile>) -> Result<()> {
         let request = CreateTrustKeyRequest { name: self.name, file, auto_sign: self.auto_sign };
         let key = call!(client, create_trust_key, request)?.key.unwrap_or_default();
+
         if key.has_private_key && !key.auto_sign && self.auto_sign.is_none() {
             output::diagnostic(format_args!(
                 "Builds are signed with another key. To sign them with this key as well, run \

@@ -52,21 +52,27 @@ impl AddFlags {
                  NAME {file}'"
             );
         }
+
         let trusted_root = match &self.trusted_root {
             Some(file) => Some(input::read(file).await?),
             None => None,
         };
         let issuer = self.issuer.unwrap_or_default();
-        let identity = |subject| KeylessIdentity { issuer: issuer.clone(), subject };
+        let identities = self
+            .identity
+            .into_iter()
+            .map(|subject| KeylessIdentity { issuer: issuer.clone(), subject })
+            .collect();
         let rule = TrustRule {
             prefix: self.prefix,
             mode: self.mode.into(),
             deny: self.deny,
             keys: self.key,
-            identities: self.identity.into_iter().map(identity).collect(),
+            identities,
             max_severity: self.max_severity.map(Into::into),
             require_repository: self.require_repository,
         };
+
         let request = AddTrustRuleRequest { rule: Some(rule), replace: self.replace, trusted_root };
         let response = call!(client, add_trust_rule, request)?;
         super::print_warnings(&response.warnings);

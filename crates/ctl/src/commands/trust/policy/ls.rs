@@ -34,18 +34,21 @@ impl LsFlags {
 }
 
 fn row(rule: &TrustRule, keys: &[TrustKey]) -> Record {
-    let key = |name: &String| match keys.iter().any(|key| key.name == *name) {
-        true => name.clone(),
-        false => format!("{name} (removed)"),
-    };
-    let identity = |i: &KeylessIdentity| format!("{} ({})", i.subject, i.issuer);
-    let signers = rule.keys.iter().map(key).chain(rule.identities.iter().map(identity));
-    let severity = rule.max_severity.map_or("", |_| rule.max_severity().as_str());
+    let mut signers = Vec::new();
+    for name in &rule.keys {
+        let exists = keys.iter().any(|key| key.name == *name);
+        signers.push(if exists { name.clone() } else { format!("{name} (removed)") });
+    }
+    for KeylessIdentity { subject, issuer } in &rule.identities {
+        signers.push(format!("{subject} ({issuer})"));
+    }
+
+    let severity = if rule.max_severity.is_some() { rule.max_severity().as_str() } else { "" };
     Record::new()
         .set("Prefix", &rule.prefix)
         .set("Mode", rule.mode().name())
         .set("Action", if rule.deny { "deny" } else { "allow" })
-        .set("Signers", signers.collect::<Vec<_>>().join(", "))
+        .set("Signers", signers.join(", "))
         .set("RequireRepository", if rule.require_repository { "yes" } else { "no" })
         .set("MaxSeverity", severity)
 }

@@ -27,11 +27,13 @@ async fn test(client: &Client, image: &str) -> Result<String> {
     let request = TestTrustPolicyRequest { reference: image.to_owned(), auth };
     let response = call!(client, test_trust_policy, request)?;
     let Some(rule) = response.rule else { return Ok(format!("{image}: allowed, no rule matches")) };
+
     if response.violation.is_empty() {
         let pinned = response.evidence.and_then(|evidence| swarm_api::trust::pin(image, &evidence));
         let image = pinned.as_deref().unwrap_or(image);
         return Ok(format!("{image}: allowed by the rule for {}", rule.prefix));
     }
+
     if rule.is_enforced() {
         bail!(response.violation);
     }

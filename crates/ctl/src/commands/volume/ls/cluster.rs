@@ -43,9 +43,13 @@ pub fn merge(
     summaries: Vec<VolumeSummary>,
     filters: &FilterSet,
 ) -> Result<Vec<Entry>> {
-    let by_location = |s: VolumeSummary| ((s.hostname.clone(), s.name.clone()), s);
-    let mut summaries: BTreeMap<_, _> = summaries.into_iter().map(by_location).collect();
-    let (mut entries, mut queried) = (Vec::new(), BTreeSet::new());
+    let mut summaries: BTreeMap<_, _> = summaries
+        .into_iter()
+        .map(|summary| ((summary.hostname.clone(), summary.name.clone()), summary))
+        .collect();
+
+    let mut entries = Vec::new();
+    let mut queried = BTreeSet::new();
     for (hostname, volumes) in nodes {
         for volume in volumes {
             let summary = summaries.remove(&(hostname.clone(), volume.name.clone()));
@@ -53,22 +57,33 @@ pub fn merge(
         }
         queried.insert(hostname);
     }
+
     // A volume that a service refers to is not dangling, even if no container uses it.
     if !filters.match_any("dangling", |value| !is_true(value)) {
-        entries.retain(|entry| entry.summary.as_ref().is_none_or(|s| s.services.is_empty()));
+        entries.retain(|entry| {
+            entry.summary.as_ref().is_none_or(|summary| summary.services.is_empty())
+        });
     }
+
+    // Add the volumes that no engine listed. The engines have not filtered these.
     let names = filters.patterns("name")?;
-    let remaining = summaries.into_values().filter(|summary| {
-        let is_queried = queried.contains(&summary.hostname);
-        let is_dangling = summary.services.is_empty() && !is_queried;
+    for summary in summaries.into_values() {
         // An engine's list is authoritative for unmanaged volumes.
-        (!is_queried || summary.volume.is_some())
-            && filters.match_any("dangling", |value| is_true(value) == is_dangling)
+        let is_queried = queried.contains(&summary.hostname);
+        if is_queried && summary.volume.is_none() {
+            continue;
+        }
+
+        let is_dangling = summary.services.is_empty() && !is_queried;
+        if filters.match_any("dangling", |value| is_true(value) == is_dangling)
             && filters.match_any("driver", |driver| driver == summary.driver)
             && filters.match_labels("label", summary.volume.as_ref().and_then(Stored::labels))
             && names.matches(&summary.name)
-    });
-    entries.extend(remaining.map(Entry::from_summary));
+        {
+            entries.push(Entry::from_summary(summary));
+        }
+    }
+
     entries.sort_by(|a, b| {
         natural_cmp(&a.volume.name, &b.volume.name)
             .then_with(|| natural_cmp(&a.hostname, &b.hostname))
@@ -87,10 +102,17 @@ impl Entry {
         let summary = self.summary.as_ref();
         let managed = summary.and_then(|summary| summary.volume.as_ref());
         let backup = managed.and_then(|volume| volume.backup.as_ref()?.last.as_ref());
+
         row.set("Node", &self.hostname)
-            .set("Size", summary.map_or("N/A".to_owned(), |s| format_decimal(s.size_bytes)))
+            .set(
+                "Size",
+                summary.map_or("N/A".to_owned(), |summary| format_decimal(summary.size_bytes)),
+            )
             .set("UsedBy", summary.map(|summary| summary.services.join(",")).unwrap_or_default())
-            .set("LastBackup", format_ago(backup.and_then(|b| b.created_at.as_ref()), now))
+            .set(
+                "LastBackup",
+                format_ago(backup.and_then(|backup| backup.created_at.as_ref()), now),
+            )
             .set("Managed", managed.is_some())
             .set("Status", self.status())
     }
@@ -99,10 +121,16 @@ impl Entry {
         let Some(summary @ VolumeSummary { volume: Some(volume), .. }) = &self.summary else {
             return "unmanaged".to_owned();
         };
-        let reason = Some(&summary.unavailable_reason).filter(|reason| !reason.is_empty());
-        let mut parts: Vec<String> = volume.operation.iter().map(describe_progress).collect();
-        parts.extend(reason.map(|reason| format!("unavailable: {reason}")));
+
+        let mut parts = Vec::new();
+        if let Some(operation) = &volume.operation {
+            parts.push(describe_progress(operation));
+        }
+        if !summary.unavailable_reason.is_empty() {
+            parts.push(format!("unavailable: {}", summary.unavailable_reason));
+        }
         parts.extend(summary.backup_problems.iter().cloned());
+
         if parts.is_empty() { "available".to_owned() } else { parts.join("; ") }
     }
 }
