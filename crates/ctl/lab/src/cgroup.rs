@@ -38,6 +38,7 @@ fn tracking_root() -> Option<PathBuf> {
     if mount.join("cgroup.controllers").exists() {
         return Some(mount.to_owned());
     }
+
     ["unified", "systemd", "pids"]
         .map(|name| mount.join(name))
         .into_iter()
@@ -53,6 +54,7 @@ pub(crate) fn remove(path: &str) -> Vec<String> {
         if !dir.exists() {
             continue;
         }
+
         let mut last_result = Ok(());
         let removed = wait_until(REMOVAL_TIMEOUT, || {
             last_result = remove_tree(&dir);
@@ -61,21 +63,27 @@ pub(crate) fn remove(path: &str) -> Vec<String> {
         if !removed && let Err(error) = last_result {
             failures.push(error.to_string());
         }
+
         // Removing the shared parent fails harmlessly if other labs exist.
         let _ = std::fs::remove_dir(root.join(PARENT_CGROUP));
     }
+
     failures
 }
 
 /// Returns the root of every cgroup hierarchy, for both cgroup v1 and v2.
 fn hierarchies() -> Vec<PathBuf> {
     let mount = PathBuf::from(CGROUP_ROOT);
-    let subdirs = std::fs::read_dir(&mount).into_iter().flatten().flatten().map(|e| e.path());
-    let mut roots: Vec<_> = subdirs.filter(|path| path.join("cgroup.procs").exists()).collect();
+    let mut roots = Vec::new();
+    if let Ok(entries) = std::fs::read_dir(&mount) {
+        let subdirs = entries.flatten().map(|entry| entry.path());
+        roots.extend(subdirs.filter(|dir| dir.join("cgroup.procs").exists()));
+    }
     roots.push(mount);
     roots
 }
 
+/// Sends SIGKILL to the processes that are directly in the cgroup at `dir`.
 fn kill_members(dir: &Path) {
     let members = std::fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
     for pid in members.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 0) {
@@ -84,6 +92,7 @@ fn kill_members(dir: &Path) {
     }
 }
 
+/// Kills the processes in the cgroup at `dir` and its descendants, and removes them bottom-up.
 fn remove_tree(dir: &Path) -> Result<(), LabError> {
     let entries = std::fs::read_dir(dir).map_err(LabError::with_path("read", dir))?;
     for entry in entries.flatten() {
@@ -91,6 +100,7 @@ fn remove_tree(dir: &Path) -> Result<(), LabError> {
             remove_tree(&entry.path())?;
         }
     }
+
     kill_members(dir);
     match std::fs::remove_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

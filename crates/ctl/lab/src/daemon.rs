@@ -46,14 +46,15 @@ exec "$@"
 /// Validates that the daemon binary is executable and that the control socket paths are not too long.
 pub(crate) fn validate(record: &LabRecord, layout: &Layout) -> Result<(), LabError> {
     let path = &record.swarmd;
-    let usable =
-        fs::metadata(path).is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0);
-    if !usable || !path.is_absolute() {
+    let is_executable = fs::metadata(path)
+        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0);
+    if !is_executable || !path.is_absolute() {
         return Err(LabError::Invalid(format!(
             "invalid swarmd path {}: expected an absolute path to an executable",
             path.display()
         )));
     }
+
     for host in &record.hosts {
         let socket = layout.socket_path(&host.name);
         let length = socket.as_os_str().len();
@@ -65,17 +66,26 @@ pub(crate) fn validate(record: &LabRecord, layout: &Layout) -> Result<(), LabErr
             )));
         }
     }
+
     Ok(())
 }
 
 /// Returns the PID of the daemon if it is running.
 pub(crate) fn running_pid(layout: &Layout, host: &str) -> Option<i32> {
-    let pid = fs::read_to_string(layout.pid_file(host)).ok()?.trim().parse().ok()?;
+    let pid = read_pid(&layout.pid_file(host))?;
+
+    // The PID file remains after a crash or a reboot, so the PID may belong to an unrelated process
+    // by now. Only a process in the host's mount namespace can be the daemon.
     let pin = layout.namespace_pin(host, "mount");
-    let in_host_namespace = process::namespace_inode(pid, "mnt").is_some_and(|inode| {
-        crate::mounts::is_pinned_namespace(&pin) && process::inode(&pin) == Some(inode)
-    });
-    (in_host_namespace && process::is_alive(pid)).then_some(pid)
+    let namespace = process::namespace_inode(pid, "mnt")?;
+    let is_on_host =
+        crate::mounts::is_pinned_namespace(&pin) && process::inode(&pin) == Some(namespace);
+
+    (is_on_host && process::is_alive(pid)).then_some(pid)
+}
+
+fn read_pid(pid_file: &Path) -> Option<i32> {
+    fs::read_to_string(pid_file).ok()?.trim().parse().ok()
 }
 
 /// Starts the daemon, which must not already be running, and returns its PID. Startup may still fail afterward; see
@@ -86,12 +96,15 @@ pub(crate) fn start(
     host: &HostRecord,
 ) -> Result<i32, LabError> {
     let name = host.name.as_str();
-    let (log_path, pid_file) = (layout.log_path(name), layout.pid_file(name));
+    let pid_file = layout.pid_file(name);
     remove_if_exists(&pid_file)?;
     remove_if_exists(&layout.socket_path(name))?;
+
+    let log_path = layout.log_path(name);
     let log = open_log(&log_path)?;
     let stderr = log.try_clone().map_err(LabError::with_path("open", &log_path))?;
     let procs_file = cgroup::create(&format!("{}/daemon", layout.host_cgroup(name)));
+
     let mut command = host::nsenter_command(layout, name);
     command
         .args(["setsid", "--fork", "sh", "-c", LAUNCH_SCRIPT, "swarmd"])
@@ -105,16 +118,17 @@ pub(crate) fn start(
         .stdout(log)
         .stderr(stderr);
     let status = command.status().map_err(|error| spawn_error(&command, error))?;
-    let mut pid = None;
-    let started = status.success()
-        && wait_until(START_TIMEOUT, || {
-            pid = fs::read_to_string(&pid_file).ok().and_then(|text| text.trim().parse().ok());
-            pid.is_some()
-        });
-    match pid {
-        Some(pid) if started => Ok(pid),
-        _ => Err(exit_error(layout, name)),
+    if !status.success() {
+        return Err(exit_error(layout, name));
     }
+
+    // `setsid --fork` returns without waiting for the launcher script to write the PID file.
+    let mut pid = None;
+    wait_until(START_TIMEOUT, || {
+        pid = read_pid(&pid_file);
+        pid.is_some()
+    });
+    pid.ok_or_else(|| exit_error(layout, name))
 }
 
 fn daemon_args(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {
@@ -129,7 +143,10 @@ fn daemon_args(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {
         ("--hostname", host.name.clone()),
         ("--cgroup-parent", layout.host_cgroup(&host.name)),
     ];
-    args.extend(options.into_iter().flat_map(|(flag, value)| [flag.into(), value.into()]));
+    for (flag, value) in options {
+        args.push(flag.into());
+        args.push(value.into());
+    }
     args
 }
 
@@ -144,43 +161,52 @@ fn is_serving(socket: &Path) -> bool {
 /// Waits until the daemon has started and serves its control socket. Its other sockets are open by then.
 pub(crate) fn wait_ready(layout: &Layout, host: &str, timeout: Duration) -> Result<(), LabError> {
     let socket = layout.socket_path(host);
-    let (mut ready, mut dead) = (false, false);
+    let mut is_ready = false;
+    let mut has_exited = false;
     wait_until(timeout, || {
-        ready = is_serving(&socket);
-        dead = !ready && running_pid(layout, host).is_none();
-        ready || dead
+        is_ready = is_serving(&socket);
+        has_exited = !is_ready && running_pid(layout, host).is_none();
+        is_ready || has_exited
     });
-    match (ready, dead) {
-        (true, _) => Ok(()),
-        (false, true) => Err(exit_error(layout, host)),
-        (false, false) => Err(LabError::Timeout {
-            description: format!("swarmd on host {host} did not respond on {}", socket.display()),
-            seconds: timeout.as_secs(),
-        }),
+
+    if is_ready {
+        return Ok(());
     }
+    if has_exited {
+        return Err(exit_error(layout, host));
+    }
+    Err(LabError::Timeout {
+        description: format!("swarmd on host {host} did not respond on {}", socket.display()),
+        seconds: timeout.as_secs(),
+    })
 }
 
 /// Sends `signal` to the daemon, if it is running, and waits for it to exit.
 pub(crate) fn terminate(layout: &Layout, host: &str, signal: Signal) -> Result<(), LabError> {
     let Some(pid) = running_pid(layout, host) else { return Ok(()) };
     let timeout = if signal == Signal::SIGKILL { KILL_TIMEOUT } else { STOP_TIMEOUT };
+
     process::send_signal(pid, signal);
     if wait_until(timeout, || !process::is_alive(pid)) {
         return remove_if_exists(&layout.pid_file(host));
     }
+
     Err(LabError::Timeout {
         description: format!("swarmd on host {host} (pid {pid}) did not exit after {signal}"),
         seconds: timeout.as_secs(),
     })
 }
 
+/// Returns [`LabError::DaemonExited`] with the last lines of the host's log.
 fn exit_error(layout: &Layout, host: &str) -> LabError {
     let log = layout.log_path(host);
     let bytes = fs::read(&log).unwrap_or_default();
+
     let tail_bytes = &bytes[bytes.len().saturating_sub(LOG_TAIL_BYTES)..];
     let text = String::from_utf8_lossy(tail_bytes);
     let lines: Vec<_> = text.lines().collect();
     let tail = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
+
     LabError::DaemonExited { host: host.to_owned(), log, tail }
 }
 

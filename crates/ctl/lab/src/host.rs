@@ -55,6 +55,7 @@ pub(crate) fn write_files(
     for dir in [&layout.state_dir(name), &layout.run_dir(name), &etc] {
         fs::create_dir_all(dir).map_err(LabError::with_path("create", dir))?;
     }
+
     let files = [
         ("hosts", Layout::hosts_file(hosts)),
         ("hostname", format!("{name}\n")),
@@ -70,6 +71,7 @@ pub(crate) fn write_files(
 /// Creates and configures the host's namespaces, after cleaning up any previous incomplete attempt.
 pub(crate) fn create(layout: &Layout, host: &str) -> Result<(), LabError> {
     cleanup(layout, host)?;
+
     let mut unshare = Command::new("unshare");
     for kind in NAMESPACES {
         let pin = layout.namespace_pin(host, kind);
@@ -77,6 +79,7 @@ pub(crate) fn create(layout: &Layout, host: &str) -> Result<(), LabError> {
         unshare.arg(pin_argument(layout, host, kind));
     }
     run(unshare.args(["--propagation", "slave", "true"]), "")?;
+
     let mut setup = nsenter_command(layout, host);
     setup
         .args(["sh", "-c", SETUP_SCRIPT, "setup", host])
@@ -97,8 +100,10 @@ pub(crate) fn cleanup(layout: &Layout, host: &str) -> Result<(), LabError> {
     if marker.exists() {
         fs::remove_file(&marker).map_err(LabError::with_path("remove", &marker))?;
     }
+
     let pins = NAMESPACES.map(|kind| layout.namespace_pin(host, kind));
     kill_matching(&ProcessFilter::new(&layout.host_cgroup(host), &pins), KILL_TIMEOUT);
+
     for pin in pins.iter().filter(|pin| is_pinned_namespace(pin)) {
         umount2(pin.as_path(), MntFlags::MNT_DETACH)
             .map_err(LabError::with_path("unmount", pin))?;

@@ -89,12 +89,13 @@ impl Lab {
         } else {
             Default::default()
         };
-        let status = |host: &HostRecord| HostStatus {
+
+        let statuses = self.record.hosts.iter().map(|host| HostStatus {
             host: host.clone(),
             state: self.host_state(&host.name),
             is_link_down: !connected.contains(&host.name),
-        };
-        Ok(self.record.hosts.iter().map(status).collect())
+        });
+        Ok(statuses.collect())
     }
 
     fn host_state(&self, host: &str) -> HostState {
@@ -137,8 +138,11 @@ impl Lab {
     ) -> Result<LockGuard, LabError> {
         let path = self.layout.dir.join("init.lock");
         File::create(&path).map_err(LabError::with_path("create", &path))?;
-        let on_wait = || progress(ProgressEvent::Waiting { lab: self.record.name.clone() });
-        lock::acquire(&path, on_wait)?.ok_or_else(|| self.not_found())
+
+        let guard = lock::acquire(&path, || {
+            progress(ProgressEvent::Waiting { lab: self.record.name.clone() });
+        })?;
+        guard.ok_or_else(|| self.not_found())
     }
 
     /// Creates missing hosts and starts stopped daemons, for example after a reboot.
@@ -150,17 +154,18 @@ impl Lab {
     /// Like [`Lab::up`], but the caller must already hold the lab lock.
     pub(crate) fn create_missing(&self, progress: ProgressCallback<'_>) -> Result<(), LabError> {
         daemon::validate(&self.record, &self.layout)?;
+
         create_network(&self.layout, &self.record)?;
-        let (net, machine) = (self.record.subnet, self.machine_address());
         progress(ProgressEvent::NetworkUp {
-            subnet: net.to_string(),
-            machine: machine.to_string(),
+            subnet: self.record.subnet.to_string(),
+            machine: self.machine_address().to_string(),
         });
+
         for host in &self.record.hosts {
             host::write_files(&self.layout, host, &self.record.hosts)?;
             if !host::is_up(&self.layout, &host.name) {
                 host::create(&self.layout, &host.name)?;
-                network::connect(&self.layout, host, &net)?;
+                network::connect(&self.layout, host, &self.record.subnet)?;
                 host::mark_ready(&self.layout, &host.name)?;
             }
             progress(ProgressEvent::HostUp {
@@ -168,8 +173,10 @@ impl Lab {
                 address: host.address.to_string(),
             });
         }
+
         network::wait_forwarding(&self.layout)?;
         network::reserve_neighbors(&self.layout, &self.record.hosts)?;
+
         for host in &self.record.hosts {
             let pid = self.start_locked(host)?;
             progress(ProgressEvent::DaemonStarted { host: host.name.clone(), pid });
@@ -207,12 +214,15 @@ impl Lab {
     /// Writes in the machine's page cache are not lost. [`Lab::up`] boots the host again.
     pub fn power_off(&self, host: &str) -> Result<(), LabError> {
         let (record, _guard) = self.lock_host(host)?;
+
         network::set_link_up(&self.layout, &record.name, false)?;
         host::cleanup(&self.layout, &record.name)?;
+
         let failures = cgroup::remove(&self.layout.host_cgroup(&record.name));
         if !failures.is_empty() {
             return Err(LabError::PartialRemoval { lab: self.record.name.clone(), failures });
         }
+
         removal::remove_dir(&self.layout.run_dir(&record.name))
     }
 
@@ -223,7 +233,8 @@ impl Lab {
 
     /// Assigns a new address in the lab subnet to a host. Takes effect for the daemon on its next start.
     pub fn set_address(&mut self, host: &str, address: Ipv4Addr) -> Result<(), LabError> {
-        let guard = self.lock_host(host)?.1;
+        let (_, guard) = self.lock_host(host)?;
+
         let net = self.record.subnet;
         let valid_range = subnet::host_range(&net);
         let owner = self.record.hosts.iter().find(|other| other.address == address);
@@ -239,13 +250,16 @@ impl Lab {
             );
             return Err(LabError::Invalid(message));
         }
+
         let mut record = self.record.clone();
-        for entry in record.hosts.iter_mut().filter(|h| h.name == host) {
+        for entry in record.hosts.iter_mut().filter(|entry| entry.name == host) {
             network::set_address(&self.layout, entry, address, &net)?;
             entry.address = address;
         }
         record.save(&self.layout.dir)?;
         self.record = record;
+
+        // Every host lists the address in its `/etc/hosts`.
         for host in &self.record.hosts {
             host::write_files(&self.layout, host, &self.record.hosts)?;
         }
@@ -286,11 +300,13 @@ impl Lab {
             }
             listed.push(host);
         }
+
         let names = self.record.hosts.iter().map(|host| host.name.clone());
         let unlisted: Vec<String> = names.filter(|name| !listed.contains(&name.as_str())).collect();
         let mut groups = groups.to_vec();
         groups.push(unlisted);
         groups.retain(|group| !group.is_empty());
+
         if groups.len() < 2 {
             return Err(LabError::Invalid(
                 "a partition requires at least two groups of hosts".into(),
@@ -313,6 +329,7 @@ impl Lab {
     pub fn command(&self, host: &str, executable: &str) -> Result<Command, LabError> {
         let host = self.record.host(host)?;
         self.require_up(host)?;
+
         let mut command = host::nsenter_command(&self.layout, &host.name);
         command.arg(executable).env("SWARM_HOST", local_socket_url());
         Ok(command)
@@ -323,6 +340,7 @@ impl Lab {
         let [executable, arguments @ ..] = argv else {
             return Err(LabError::Invalid("no command specified".into()));
         };
+
         let mut command = self.command(host, executable)?;
         command.args(arguments).output().map_err(|error| spawn_error(&command, error))
     }
@@ -342,6 +360,7 @@ impl Lab {
     pub fn down(&self, progress: ProgressCallback<'_>) -> Result<(), LabError> {
         let _guard = self.lock(progress)?;
         removal::remove(&self.layout, &self.record.name, progress)?;
+
         // Remove the root directory if this was the last lab; fails otherwise.
         if let Some(root) = self.layout.dir.parent() {
             let _ = std::fs::remove_dir(root);
@@ -368,7 +387,9 @@ impl Lab {
     /// Locks the lab and checks that all hosts are up.
     fn lock_network(&self) -> Result<LockGuard, LabError> {
         let guard = self.lock(&|_| ())?;
-        self.record.hosts.iter().try_for_each(|host| self.require_up(host))?;
+        for host in &self.record.hosts {
+            self.require_up(host)?;
+        }
         Ok(guard)
     }
 
@@ -394,7 +415,9 @@ pub(crate) fn create_network(layout: &Layout, record: &LabRecord) -> Result<(), 
     let pins = layout.pin_dir();
     std::fs::create_dir_all(&pins).map_err(LabError::with_path("create", &pins))?;
     mounts::make_private(&pins)?;
+
     if !mounts::is_pinned_namespace(&layout.bridge_pin()) {
+        // A link left by a previous bridge would make the lab's subnet appear to be in use.
         network::remove_machine_link(layout)?;
         let routes = network::routes()?;
         if let Some(other) = routes.iter().find(|net| subnet::overlaps(net, &record.subnet)) {
@@ -405,6 +428,7 @@ pub(crate) fn create_network(layout: &Layout, record: &LabRecord) -> Result<(), 
             )));
         }
     }
+
     network::create(layout, &record.subnet)
 }
 

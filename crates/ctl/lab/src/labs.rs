@@ -71,6 +71,7 @@ impl Labs {
         if !nix::unistd::geteuid().is_root() {
             return Err(LabError::NotRoot);
         }
+
         fs::create_dir_all(&self.root).map_err(LabError::with_path("create", &self.root))?;
         let layout = self.layout(&options.name)?;
         if layout.dir.starts_with("/run") || layout.dir.starts_with("/var/run") {
@@ -79,6 +80,7 @@ impl Labs {
                 self.root.display()
             )));
         }
+
         let guard = loop {
             // Retry if a concurrent command removes the directory before it is locked.
             fs::create_dir_all(&layout.dir).map_err(LabError::with_path("create", &layout.dir))?;
@@ -86,6 +88,7 @@ impl Labs {
                 break guard;
             }
         };
+
         let lab = Lab::new(layout.clone(), self.prepare_record(&layout, options)?);
         lab.create_missing(progress)?;
         drop(guard);
@@ -95,33 +98,50 @@ impl Labs {
     /// Writes the record for a new lab, or adds hosts to an existing record, before any other resource is created. The
     /// caller must hold the lab lock.
     fn prepare_record(&self, layout: &Layout, options: &LabOptions) -> Result<LabRecord, LabError> {
-        let exists = layout.dir.join(RECORD_FILE).exists();
-        let mut record = if exists {
-            LabRecord::load(&layout.dir)?
+        if layout.dir.join(RECORD_FILE).exists() {
+            Self::extend_record(layout, options)
         } else {
-            let placeholder_subnet = std::net::Ipv4Addr::UNSPECIFIED.into();
-            LabRecord::new(&options.name, placeholder_subnet, &options.swarmd, &options.arguments)
-        };
+            self.create_record(layout, options)
+        }
+    }
+
+    /// Applies `options` to the record of an existing lab.
+    fn extend_record(layout: &Layout, options: &LabOptions) -> Result<LabRecord, LabError> {
+        let mut record = LabRecord::load(&layout.dir)?;
         record.swarmd.clone_from(&options.swarmd);
         record.arguments.clone_from(&options.arguments);
-        if exists {
-            record.add_hosts_up_to(options.managers, options.workers)?;
-            daemon::validate(&record, layout)?;
-            record.save(&layout.dir)?;
-            return Ok(record);
-        }
-        let result = record.add_hosts_up_to(options.managers, options.workers);
-        if let Err(error) = result.and_then(|()| daemon::validate(&record, layout)) {
+        record.add_hosts_up_to(options.managers, options.workers)?;
+
+        daemon::validate(&record, layout)?;
+        record.save(&layout.dir)?;
+        Ok(record)
+    }
+
+    /// Allocates a subnet for a new lab, writes its record and creates its network.
+    fn create_record(&self, layout: &Layout, options: &LabOptions) -> Result<LabRecord, LabError> {
+        // Validate the options with a placeholder subnet before allocating a real one.
+        let placeholder = std::net::Ipv4Addr::UNSPECIFIED.into();
+        let mut record =
+            LabRecord::new(&options.name, placeholder, &options.swarmd, &options.arguments);
+        let validation = record
+            .add_hosts_up_to(options.managers, options.workers)
+            .and_then(|()| daemon::validate(&record, layout));
+        if let Err(error) = validation {
             // Best-effort cleanup of the empty directory.
             let _ = fs::remove_dir(&layout.dir);
             return Err(error);
         }
-        record.hosts.clear();
+
+        // A lab under another root can see that a subnet is taken only in the machine's routing
+        // table, so the lock is held until the network exists.
         let _guard = lock::acquire(Path::new(SUBNET_LOCK_PATH), || ())?;
         record.subnet = self.free_subnet(layout)?;
+
+        // Add the hosts again, now with addresses in the real subnet.
+        record.hosts.clear();
         record.add_hosts_up_to(options.managers, options.workers)?;
         record.save(&layout.dir)?;
-        // Hold the lock until the subnet appears in the machine's routing table.
+
         crate::lab::create_network(layout, &record)?;
         Ok(record)
     }
@@ -130,6 +150,7 @@ impl Labs {
         let mut used = network::routes()?;
         // Stopped labs, for example after a reboot, keep their subnets reserved.
         used.extend(self.records()?.into_iter().map(|record| record.subnet));
+
         subnet::choose(layout.subnet_seed(), &used).ok_or_else(|| {
             LabError::Invalid(
                 "no free subnet available in 198.18.0.0/15: remove an existing lab".into(),
@@ -138,14 +159,15 @@ impl Labs {
     }
 
     /// Opens an existing lab, regardless of its state. Returns [`LabError::NoSuchLab`] if it does not exist, or
-    /// [`LabError::LabRecord`] if its record is unreadable.
+    /// [`LabError::Record`] if its record is unreadable.
     pub fn open(&self, name: &str) -> Result<Lab, LabError> {
         validate_name(name)?;
-        let not_found = || LabError::NoSuchLab(name.to_owned());
-        let layout = self.layout(name).map_err(|_| not_found())?;
+
+        let layout = self.layout(name).map_err(|_| LabError::NoSuchLab(name.to_owned()))?;
         if !layout.dir.join(RECORD_FILE).exists() {
-            return Err(not_found());
+            return Err(LabError::NoSuchLab(name.to_owned()));
         }
+
         let record = LabRecord::load(&layout.dir)?;
         Ok(Lab::new(layout, record))
     }
@@ -157,11 +179,16 @@ impl Labs {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(LabError::with_path("read", &self.root)(error)),
         };
-        let dirs = entries.flatten().filter(|e| e.file_type().is_ok_and(|kind| kind.is_dir()));
-        let mut names: Vec<String> = dirs
-            .filter_map(|entry| entry.file_name().into_string().ok())
-            .filter(|name| validate_name(name).is_ok())
-            .collect();
+
+        let mut names = Vec::new();
+        for entry in entries.flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir())
+                && let Ok(name) = entry.file_name().into_string()
+                && validate_name(&name).is_ok()
+            {
+                names.push(name);
+            }
+        }
         names.sort();
         Ok(names)
     }
@@ -172,10 +199,13 @@ impl Labs {
         if !nix::unistd::geteuid().is_root() {
             return Err(LabError::NotRoot);
         }
-        let not_found = || LabError::NoSuchLab(name.to_owned());
-        let layout = self.layout(name).map_err(|_| not_found())?;
-        let _guard = lock::lock_lab(&layout, name, progress)?.ok_or_else(not_found)?;
+
+        let layout = self.layout(name).map_err(|_| LabError::NoSuchLab(name.to_owned()))?;
+        let Some(_guard) = lock::lock_lab(&layout, name, progress)? else {
+            return Err(LabError::NoSuchLab(name.to_owned()));
+        };
         removal::remove(&layout, name, progress)?;
+
         // Remove the root directory if this was the last lab; fails otherwise.
         let _ = fs::remove_dir(&self.root);
         Ok(())

@@ -85,8 +85,8 @@ impl Layout {
     }
 
     /// Returns a host's directory.
-    pub(crate) fn host_dir(&self, host_dir: &str) -> PathBuf {
-        self.dir.join(host_dir)
+    pub(crate) fn host_dir(&self, host: &str) -> PathBuf {
+        self.dir.join(host)
     }
 
     /// Returns the daemon's state directory.

@@ -8,16 +8,17 @@
 //! Later commands can therefore locate them, even after a crash. Outside its namespaces, a lab creates one directory,
 //! one veth link and one cgroup.
 //!
-//! - [`labs`]: creating, opening, listing and removing labs.
-//! - [`lab`]: operations on a single lab.
-//! - [`layout`]: paths and names of lab resources (no I/O).
-//! - [`record`]: persistent lab configuration.
-//! - [`subnet`]: address allocation (no I/O).
-//! - [`network`]: bridge, host links and partitions.
-//! - [`host`]: host namespaces.
-//! - [`daemon`]: the `swarmd` process on a host.
-//! - [`removal`]: teardown of a lab in any state.
-//! - [`cgroup`], [`mounts`], [`process`], [`lock`], [`tool`]: operating system helpers.
+//! Start with [`Labs`], which creates, opens, lists and removes labs. [`Lab`] operates on a single
+//! lab. The private modules are:
+//!
+//! - `layout`: paths and names of lab resources (no I/O).
+//! - `record`: persistent lab configuration.
+//! - `subnet`: address allocation (no I/O).
+//! - `network`: bridge, host links and partitions.
+//! - `host`: host namespaces.
+//! - `daemon`: the `swarmd` process on a host.
+//! - `removal`: teardown of a lab in any state.
+//! - `cgroup`, `mounts`, `process`, `lock`, `tool`: operating system helpers.
 #![forbid(unsafe_code)]
 
 mod cgroup;

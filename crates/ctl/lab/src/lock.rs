@@ -24,6 +24,7 @@ pub(crate) fn acquire(path: &Path, on_wait: impl FnOnce()) -> Result<Option<Lock
         Err(error) => return Err(LabError::with_path("open", path)(error)),
     };
     let inode = file.metadata().map_err(LabError::with_path("read", path))?.ino();
+
     let lock = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => lock,
         Err((file, Errno::EWOULDBLOCK)) => {
@@ -33,6 +34,9 @@ pub(crate) fn acquire(path: &Path, on_wait: impl FnOnce()) -> Result<Option<Lock
         }
         Err((_, errno)) => return Err(LabError::with_path("lock", path)(errno)),
     };
+
+    // While this call waited, the previous holder may have removed the lab, and another command may
+    // have recreated it. A lock on the old inode would then exclude no other command.
     let is_current = std::fs::metadata(path).is_ok_and(|metadata| metadata.ino() == inode);
     Ok(is_current.then_some(LockGuard(lock)))
 }

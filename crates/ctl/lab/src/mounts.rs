@@ -31,6 +31,7 @@ pub(crate) fn make_private(dir: &Path) -> Result<(), LabError> {
     if list_under(dir)?.iter().any(|point| point == dir) {
         return Ok(());
     }
+
     let none: Option<&str> = None;
     mount(Some(dir), dir, none, MsFlags::MS_BIND, none)
         .and_then(|()| mount(none, dir, none, MsFlags::MS_PRIVATE, none))
@@ -51,14 +52,23 @@ fn unescape(field: &str) -> PathBuf {
     let mut bytes = Vec::with_capacity(field.len());
     let mut rest = field.as_bytes();
     while let [first, tail @ ..] = rest {
-        let code = (*first == b'\\')
-            .then(|| tail.get(..3))
-            .flatten()
-            .and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 8).ok());
-        bytes.push(code.unwrap_or(*first));
-        rest = if code.is_some() { &tail[3..] } else { tail };
+        if let Some((byte, after_escape)) = split_octal_escape(rest) {
+            bytes.push(byte);
+            rest = after_escape;
+        } else {
+            bytes.push(*first);
+            rest = tail;
+        }
     }
     std::ffi::OsString::from_vec(bytes).into()
+}
+
+/// If `text` starts with an `\ooo` escape, returns the byte it encodes and the text after it.
+fn split_octal_escape(text: &[u8]) -> Option<(u8, &[u8])> {
+    let (digits, rest) = text.strip_prefix(b"\\")?.split_at_checked(3)?;
+    let digits = std::str::from_utf8(digits).ok()?;
+    let byte = u8::from_str_radix(digits, 8).ok()?;
+    Some((byte, rest))
 }
 
 #[cfg(test)]

@@ -76,19 +76,23 @@ pub(crate) fn routes() -> Result<Vec<Ipv4Net>, LabError> {
     Ok(routes.iter().filter_map(|route| parse_destination(&route.dst)).collect())
 }
 
+/// Parses a route destination. `ip` prints a host route as an address without a prefix length.
 fn parse_destination(text: &str) -> Option<Ipv4Net> {
-    text.parse().ok().or_else(|| Some(Ipv4Net::from(text.parse::<std::net::Ipv4Addr>().ok()?)))
+    if let Ok(net) = text.parse() {
+        return Some(net);
+    }
+    text.parse::<std::net::Ipv4Addr>().ok().map(Ipv4Net::from)
 }
 
 /// Creates the bridge and the machine's link if they do not exist.
 pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
-    let (pin, link) = (layout.bridge_pin(), layout.machine_link());
+    let pin = layout.bridge_pin();
     if !is_pinned_namespace(&pin) {
         create_pinned_netns(&pin)?;
     }
-    let ports = bridge_links(layout)?;
-    let has_port = |name: &str| ports.iter().any(|port| port.ifname == name);
-    if !has_port(BRIDGE) {
+
+    let links = bridge_links(layout)?;
+    if !contains_link(&links, BRIDGE) {
         run(netns_command(&pin, "sh").args(["-c", DISABLE_BRIDGE_NETFILTER]), "")?;
         let batch = format!(
             "link set lo up\n\
@@ -97,7 +101,9 @@ pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
         );
         run(netns_command(&pin, "ip").args(["-batch", "-"]), &batch)?;
     }
-    if !has_port(MACHINE_PORT) {
+
+    let link = layout.machine_link();
+    if !contains_link(&links, MACHINE_PORT) {
         remove_machine_link(layout)?;
         run(
             Command::new("ip")
@@ -106,6 +112,7 @@ pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
             "",
         )?;
     }
+
     // Always run these steps, because a previous attempt may have been interrupted.
     run(netns_command(&pin, "ip").args(["link", "set", MACHINE_PORT, "master", BRIDGE, "up"]), "")?;
     let address = format!("{}/{}", subnet::machine_address(net), net.prefix_len());
@@ -123,15 +130,20 @@ fn create_pinned_netns(pin: &Path) -> Result<(), LabError> {
 
 /// Connects a host's network namespace to the bridge, replacing any stale link from a previous namespace.
 pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Result<(), LabError> {
-    let (bridge_pin, name) = (layout.bridge_pin(), host.name.as_str());
-    let exists = || bridge_links(layout).map(|ports| ports.iter().any(|port| port.ifname == name));
-    // The kernel removes the previous namespace asynchronously, and may delete the link first.
-    if exists()?
-        && let Err(error) = run(netns_command(&bridge_pin, "ip").args(["link", "delete", name]), "")
-        && exists()?
-    {
-        return Err(error);
+    let bridge_pin = layout.bridge_pin();
+    let name = host.name.as_str();
+
+    if contains_link(&bridge_links(layout)?, name) {
+        let deleted = run(netns_command(&bridge_pin, "ip").args(["link", "delete", name]), "");
+        // The kernel removes the previous namespace asynchronously and may delete the link first,
+        // so a failure matters only if the link still exists.
+        if let Err(error) = deleted
+            && contains_link(&bridge_links(layout)?, name)
+        {
+            return Err(error);
+        }
     }
+
     let host_pin = layout.namespace_pin(name, "net");
     run(
         netns_command(&bridge_pin, "ip")
@@ -140,17 +152,17 @@ pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Resu
         "",
     )?;
     run(netns_command(&bridge_pin, "ip").args(["link", "set", name, "master", BRIDGE, "up"]), "")?;
-    let (address, prefix_len) = (host.address, net.prefix_len());
+
+    let address = host.address;
+    let prefix_len = net.prefix_len();
     // A host keeps its MAC address across reboots, so that its neighbors' ARP entries stay valid.
     let mac = address.octets().map(|octet| format!("{octet:02x}")).join(":");
-    run(
-        netns_command(&host_pin, "ip").args(["-batch", "-"]),
-        &format!(
-            "link set lo up\naddress add {address}/{prefix_len} dev eth0\n\
-             link set eth0 address 02:4c:{mac} up\n"
-        ),
-    )?;
-    Ok(())
+    let batch = format!(
+        "link set lo up\n\
+         address add {address}/{prefix_len} dev eth0\n\
+         link set eth0 address 02:4c:{mac} up\n"
+    );
+    run(netns_command(&host_pin, "ip").args(["-batch", "-"]), &batch).map(drop)
 }
 
 /// Exempts the hosts' ARP entries for each other from `gc_thresh3`. All namespaces share that limit, so 33 hosts would
@@ -159,11 +171,15 @@ pub(crate) fn reserve_neighbors(layout: &Layout, hosts: &[HostRecord]) -> Result
     if hosts.len() <= MAX_HOSTS_WITHIN_ARP_LIMIT {
         return Ok(());
     }
+
     for host in hosts {
-        let entry = |peer: &HostRecord| {
-            format!("neighbor replace {} dev eth0 nud none extern_learn\n", peer.address)
-        };
-        let batch: String = hosts.iter().filter(|peer| peer.name != host.name).map(entry).collect();
+        let batch: String = hosts
+            .iter()
+            .filter(|peer| peer.name != host.name)
+            .map(|peer| {
+                format!("neighbor replace {} dev eth0 nud none extern_learn\n", peer.address)
+            })
+            .collect();
         let pin = layout.namespace_pin(&host.name, "net");
         run(netns_command(&pin, "ip").args(["-batch", "-"]), &batch)?;
     }
@@ -177,14 +193,15 @@ pub(crate) fn set_address(
     to: std::net::Ipv4Addr,
     net: &Ipv4Net,
 ) -> Result<(), LabError> {
-    let (from, prefix_len) = (host.address, net.prefix_len());
-    run(
-        netns_command(&layout.namespace_pin(&host.name, "net"), "ip").args(["-batch", "-"]),
-        &format!(
-            "address delete {from}/{prefix_len} dev eth0\naddress add {to}/{prefix_len} dev eth0\n"
-        ),
-    )
-    .map(drop)
+    let from = host.address;
+    let prefix_len = net.prefix_len();
+    let batch = format!(
+        "address delete {from}/{prefix_len} dev eth0\n\
+         address add {to}/{prefix_len} dev eth0\n"
+    );
+
+    let pin = layout.namespace_pin(&host.name, "net");
+    run(netns_command(&pin, "ip").args(["-batch", "-"]), &batch).map(drop)
 }
 
 /// Enables or disables a host's link.
@@ -195,23 +212,25 @@ pub(crate) fn set_link_up(layout: &Layout, host: &str, up: bool) -> Result<(), L
 
 /// Waits until all enabled bridge ports are in the forwarding state.
 pub(crate) fn wait_forwarding(layout: &Layout) -> Result<(), LabError> {
-    let mut result = Ok(());
-    let is_ready = wait_until(FORWARDING_TIMEOUT, || match bridge_links(layout) {
-        Ok(ports) => ports
-            .iter()
-            .filter(|port| port.is_up() && ![BRIDGE, "lo"].contains(&port.ifname.as_str()))
-            .all(Link::is_forwarding),
-        Err(error) => {
-            result = Err(error);
-            true
-        }
+    let mut is_forwarding = Ok(false);
+    // Polling also ends on the first error.
+    wait_until(FORWARDING_TIMEOUT, || {
+        is_forwarding = all_ports_forwarding(layout);
+        !matches!(is_forwarding, Ok(false))
     });
-    result?;
-    if is_ready {
+    if is_forwarding? {
         return Ok(());
     }
+
     let description = "lab bridge did not start forwarding".to_owned();
     Err(LabError::Timeout { description, seconds: FORWARDING_TIMEOUT.as_secs() })
+}
+
+fn all_ports_forwarding(layout: &Layout) -> Result<bool, LabError> {
+    let links = bridge_links(layout)?;
+    let mut enabled_ports =
+        links.iter().filter(|link| link.is_up() && link.ifname != BRIDGE && link.ifname != "lo");
+    Ok(enabled_ports.all(Link::is_forwarding))
 }
 
 /// Returns the names of the hosts with an enabled link.
@@ -229,27 +248,28 @@ pub(crate) fn set_partition(layout: &Layout, groups: &[Vec<String>]) -> Result<(
 
 /// Generates the nftables ruleset for a partition.
 fn partition_ruleset(groups: &[Vec<String>]) -> String {
-    let quoted = |hosts: &[String]| {
-        hosts.iter().map(|host| format!("{host:?}")).collect::<Vec<_>>().join(", ")
-    };
     let mut rules = String::new();
     for (index, group) in groups.iter().enumerate() {
-        let other_hosts: Vec<String> = groups
-            .iter()
-            .enumerate()
-            .filter(|(other, _)| *other != index)
-            .flat_map(|(_, hosts)| hosts.iter().cloned())
-            .collect();
+        let other_hosts = [groups[..index].concat(), groups[index + 1..].concat()].concat();
         if !group.is_empty() && !other_hosts.is_empty() {
-            let (from, to) = (quoted(group), quoted(&other_hosts));
+            let from = quoted_list(group);
+            let to = quoted_list(&other_hosts);
             rules += &format!("    iifname {{ {from} }} oifname {{ {to} }} drop\n");
         }
     }
+
+    // The table is declared first so that `delete` also succeeds when there is no partition yet.
     let table = "table bridge partition";
     format!(
         "{table} {{}}\ndelete {table}\n{table} {{\n  chain forward {{\n    \
          type filter hook forward priority 0; policy accept;\n{rules}  }}\n}}\n"
     )
+}
+
+/// Formats host names as the elements of an nftables set: `"m1", "w1"`.
+fn quoted_list(hosts: &[String]) -> String {
+    let quoted: Vec<String> = hosts.iter().map(|host| format!("{host:?}")).collect();
+    quoted.join(", ")
 }
 
 /// Deletes the machine's link if it exists. The kernel removes the remaining interfaces along with their namespaces.
@@ -268,6 +288,10 @@ fn bridge_links(layout: &Layout) -> Result<Vec<Link>, LabError> {
     parse_ip_json(&text)
 }
 
+fn contains_link(links: &[Link], name: &str) -> bool {
+    links.iter().any(|link| link.ifname == name)
+}
+
 fn parse_ip_json<T: for<'de> Deserialize<'de>>(text: &str) -> Result<Vec<T>, LabError> {
     // Some versions of `ip` print no output instead of an empty list.
     if text.trim().is_empty() {
@@ -280,6 +304,7 @@ fn parse_ip_json<T: for<'de> Deserialize<'de>>(text: &str) -> Result<Vec<T>, Lab
 fn netns_command(pin: &Path, executable: &str) -> Command {
     let mut argument = std::ffi::OsString::from("--net=");
     argument.push(pin);
+
     let mut command = Command::new("nsenter");
     command.arg(argument).args(["--", executable]);
     command

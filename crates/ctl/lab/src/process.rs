@@ -30,6 +30,7 @@ impl ProcessFilter {
             ["net", "mnt"].iter().filter_map(|kind| inode(&own_namespace(kind))).collect();
         let pinned =
             pins.iter().filter(|pin| is_pinned_namespace(pin)).filter_map(|pin| inode(pin));
+
         Self {
             cgroup: format!("/{}/", cgroup.trim_matches('/')),
             namespaces: pinned.filter(|inode| !own_inodes.contains(inode)).collect(),
@@ -37,23 +38,33 @@ impl ProcessFilter {
     }
 
     fn matches(&self, pid: i32) -> bool {
-        let in_cgroup = || {
-            std::fs::read_to_string(format!("/proc/{pid}/cgroup"))
-                .is_ok_and(|text| text.lines().any(|line| line.contains(&self.cgroup)))
-                && self.cgroup.len() > "//".len()
+        self.matches_namespace(pid, "mnt")
+            || self.matches_namespace(pid, "net")
+            || self.matches_cgroup(pid)
+    }
+
+    fn matches_namespace(&self, pid: i32, kind: &str) -> bool {
+        namespace_inode(pid, kind).is_some_and(|inode| self.namespaces.contains(&inode))
+    }
+
+    fn matches_cgroup(&self, pid: i32) -> bool {
+        // The filter was created with an empty path, which names no lab.
+        if self.cgroup == "//" {
+            return false;
+        }
+        let Ok(cgroups) = std::fs::read_to_string(format!("/proc/{pid}/cgroup")) else {
+            return false;
         };
-        let in_namespace = |kind: &str| {
-            namespace_inode(pid, kind).is_some_and(|inode| self.namespaces.contains(&inode))
-        };
-        in_namespace("mnt") || in_namespace("net") || in_cgroup()
+        cgroups.lines().any(|line| line.contains(&self.cgroup))
     }
 }
 
 /// Returns the PIDs of all matching processes, excluding the current process.
 pub(crate) fn find_matching(filter: &ProcessFilter) -> Vec<i32> {
     let own_pid = std::process::id();
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     entries
+        .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
         .filter(|pid| u32::try_from(*pid).is_ok_and(|pid| pid != own_pid))
         .filter(|pid| filter.matches(*pid) && is_alive(*pid))
@@ -85,11 +96,11 @@ pub(crate) fn send_signal(pid: i32, signal: Signal) {
 
 /// Returns whether the process exists and is not a zombie.
 pub(crate) fn is_alive(pid: i32) -> bool {
+    let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return false };
+
     // Format: `pid (comm) state …`, where `comm` may contain any character.
-    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
-        let state = stat.rsplit_once(") ").map(|(_, rest)| rest.as_bytes().first().copied());
-        !matches!(state, Some(Some(b'Z' | b'X')) | None)
-    })
+    let Some((_, from_state)) = stat.rsplit_once(") ") else { return false };
+    !from_state.starts_with(['Z', 'X'])
 }
 
 /// Returns the inode of a process's namespace. `kind` is an entry in `/proc/PID/ns`.

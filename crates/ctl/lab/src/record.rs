@@ -63,9 +63,8 @@ impl LabRecord {
 
     /// Adds hosts to reach the requested counts. Hosts are never removed, because the cluster may depend on any of them.
     pub(crate) fn add_hosts_up_to(&mut self, managers: u8, workers: u8) -> Result<(), LabError> {
-        for (role, requested, max) in
-            [(Role::Manager, managers, MAX_MANAGERS), (Role::Worker, workers, MAX_WORKERS)]
-        {
+        let roles = [(Role::Manager, managers, MAX_MANAGERS), (Role::Worker, workers, MAX_WORKERS)];
+        for (role, requested, max) in roles {
             let existing = self.hosts.iter().filter(|host| host.role == role).count();
             let plural = format!("{role:?}s").to_lowercase();
             if requested > max {
@@ -80,10 +79,13 @@ impl LabRecord {
                     self.name
                 )));
             }
+
             let existing = u8::try_from(existing).unwrap_or(max);
-            self.hosts
-                .extend((existing..requested).map(|index| new_host(&self.subnet, role, index)));
+            for index in existing..requested {
+                self.hosts.push(new_host(&self.subnet, role, index));
+            }
         }
+
         if self.hosts.is_empty() {
             return Err(LabError::Invalid("a lab requires at least one host".into()));
         }
@@ -92,20 +94,23 @@ impl LabRecord {
 
     /// Looks up a host by name.
     pub(crate) fn host(&self, name: &str) -> Result<&HostRecord, LabError> {
-        self.hosts.iter().find(|host| host.name == name).ok_or_else(|| LabError::NoSuchHost {
+        if let Some(host) = self.hosts.iter().find(|host| host.name == name) {
+            return Ok(host);
+        }
+
+        let available: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
+        Err(LabError::NoSuchHost {
             lab: self.name.clone(),
             host: name.to_owned(),
-            available: self.hosts.iter().map(|h| h.name.as_str()).collect::<Vec<_>>().join(", "),
+            available: available.join(", "),
         })
     }
 
     /// Loads the record from a lab directory.
     pub(crate) fn load(dir: &Path) -> Result<Self, LabError> {
-        let path = dir.join(RECORD_FILE);
-        let record_error = |reason: String| LabError::Record { path: dir.to_owned(), reason };
-        let text =
-            std::fs::read_to_string(&path).map_err(|error| record_error(error.to_string()))?;
-        serde_json::from_str(&text).map_err(|error| record_error(error.to_string()))
+        let text = std::fs::read_to_string(dir.join(RECORD_FILE))
+            .map_err(|error| unreadable_record(dir, &error))?;
+        serde_json::from_str(&text).map_err(|error| unreadable_record(dir, &error))
     }
 
     /// Writes the record atomically.
@@ -114,9 +119,14 @@ impl LabRecord {
         let temp_path = dir.join("lab.json.new");
         let text =
             serde_json::to_string_pretty(self).map_err(LabError::with_path("write", &path))?;
+
         std::fs::write(&temp_path, text).map_err(LabError::with_path("write", &temp_path))?;
         std::fs::rename(&temp_path, &path).map_err(LabError::with_path("write", &path))
     }
+}
+
+fn unreadable_record(dir: &Path, error: &dyn std::error::Error) -> LabError {
+    LabError::Record { path: dir.to_owned(), reason: error.to_string() }
 }
 
 fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
@@ -129,11 +139,13 @@ fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
 
 /// Validates that `name` is safe to use in paths and cgroup names.
 pub(crate) fn validate_name(name: &str) -> Result<(), LabError> {
-    let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let has_valid_shape = !name.is_empty() && name.len() <= MAX_NAME_LEN && !name.starts_with('-');
-    if has_valid_shape && name.chars().all(allowed) {
+    let has_valid_characters =
+        name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
+    if has_valid_shape && has_valid_characters {
         return Ok(());
     }
+
     Err(LabError::Invalid(format!(
         "invalid lab name {name:?}: expected 1 to {MAX_NAME_LEN} lowercase letters, digits or \
          dashes, not starting with a dash"

@@ -25,12 +25,14 @@ pub(crate) fn remove(
     progress: ProgressCallback<'_>,
 ) -> Result<(), LabError> {
     let mut failures = Vec::new();
-    let (killed, survivors) =
-        kill_matching(&ProcessFilter::new(&layout.cgroup(), &pins(layout)), KILL_TIMEOUT);
+
+    let filter = ProcessFilter::new(&layout.cgroup(), &pins(layout));
+    let (killed, survivors) = kill_matching(&filter, KILL_TIMEOUT);
     if killed > 0 {
         progress(ProgressEvent::Killed { processes: killed });
     }
     failures.extend(survivors.iter().map(|pid| format!("process {pid} did not exit")));
+
     if let Err(error) = network::remove_machine_link(layout) {
         failures.push(error.to_string());
     }
@@ -39,12 +41,14 @@ pub(crate) fn remove(
         Err(error) => failures.push(error.to_string()),
     }
     failures.extend(cgroup::remove(&layout.cgroup()));
+
     // Delete files only after all mounts are removed, to avoid deleting the contents of a mount.
     if failures.is_empty()
         && let Err(error) = remove_dir(&layout.dir)
     {
         failures.push(error.to_string());
     }
+
     if !failures.is_empty() {
         return Err(LabError::PartialRemoval { lab: name.to_owned(), failures });
     }
@@ -60,8 +64,8 @@ pub(crate) fn remove_dir(dir: &Path) -> Result<(), LabError> {
 
 /// Lists all potential namespace pins without consulting the lab record.
 fn pins(layout: &Layout) -> Vec<PathBuf> {
-    let entries = fs::read_dir(layout.pin_dir()).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).collect()
+    let Ok(entries) = fs::read_dir(layout.pin_dir()) else { return Vec::new() };
+    entries.flatten().map(|entry| entry.path()).collect()
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ const FIRST_SUBNET: u32 = u32::from_be_bytes([198, 18, 0, 0]);
 /// Number of /24 subnets in the range.
 const SUBNET_COUNT: u32 = 512;
 
+/// Number of addresses in a /24 subnet.
+const SUBNET_SIZE: u32 = 256;
 /// Last octet of the first manager and first worker addresses. The machine uses 1.
 const FIRST_MANAGER_OCTET: u8 = 11;
 const FIRST_WORKER_OCTET: u8 = 101;
@@ -25,7 +27,7 @@ pub(crate) const MAX_WORKERS: u8 = 254 - FIRST_WORKER_OCTET;
 pub(crate) fn choose(seed: u64, used: &[Ipv4Net]) -> Option<Ipv4Net> {
     let start = u32::try_from(seed % u64::from(SUBNET_COUNT)).unwrap_or(0);
     (0..SUBNET_COUNT)
-        .map(|step| FIRST_SUBNET + (((start + step) % SUBNET_COUNT) << 8))
+        .map(|step| FIRST_SUBNET + (start + step) % SUBNET_COUNT * SUBNET_SIZE)
         .map(|base| Ipv4Net::new_assert(Ipv4Addr::from(base), 24))
         .find(|subnet| !used.iter().any(|other| overlaps(subnet, other)))
 }

@@ -15,14 +15,17 @@ pub(crate) fn run(command: &mut Command, input: &str) -> Result<String, LabError
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|error| spawn_error(command, error))?;
+
     if let Some(mut stdin) = child.stdin.take() {
         // Fails if the command has already exited; its error output is reported below.
         let _ = stdin.write_all(input.as_bytes());
     }
+
     let output = child.wait_with_output().map_err(LabError::system(format!("run {line}")))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
+
     let stderr = String::from_utf8_lossy(&output.stderr);
     let message = match stderr.trim() {
         "" => output.status.to_string(),
@@ -37,6 +40,7 @@ pub(crate) fn spawn_error(command: &Command, source: std::io::Error) -> LabError
     if source.kind() != std::io::ErrorKind::NotFound {
         return LabError::System { action: format!("start {executable}"), source };
     }
+
     let package = match executable.as_str() {
         "ip" => "iproute2",
         "nft" => "nftables",
