@@ -24,7 +24,9 @@ impl Canvas {
     pub async fn suspend<T>(&mut self, work: impl Future<Output = T>) -> io::Result<T> {
         self.events = None;
         restore();
+
         let output = work.await;
+
         self.terminal = init_terminal()?;
         self.events = Some(EventStream::new());
         Ok(output)

@@ -23,10 +23,15 @@ pub type EventMessage = Option<(Highlight, String)>;
 
 /// Describes a change that has not been applied to `cache` yet.
 pub fn describe(cache: &Cache, change: &WatchEvent) -> EventMessage {
-    let (object, removed) = (change.object.as_ref()?, change.action() == ChangeAction::Removed);
+    let object = change.object.as_ref()?;
+    let removed = change.action() == ChangeAction::Removed;
+
     if let Some(task) = Task::from_object(object) {
+        if removed {
+            return None;
+        }
         let host = cache.nodes.get(&task.node_id).map_or("", Node::hostname);
-        return task_event(cache.tasks.get(&task.id), task, host).filter(|_| !removed);
+        return task_event(cache.tasks.get(&task.id), task, host);
     }
     if let Some(service) = Service::from_object(object) {
         return service_event(cache.services.get(&service.id), service, removed);
@@ -51,6 +56,7 @@ fn task_event(previous: Option<&Task>, current: &Task, host: &str) -> EventMessa
     if !state_changed || current.state() < TaskState::Running {
         return None;
     }
+
     let location = if host.is_empty() { String::new() } else { format!(" on {host}") };
     let suffix = match current.status_reason() {
         "" => String::new(),
@@ -63,34 +69,45 @@ fn task_event(previous: Option<&Task>, current: &Task, host: &str) -> EventMessa
 /// Returns an event if a node joined, was removed, or changed state or availability.
 fn node_event(previous: Option<&Node>, current: &Node, removed: bool) -> EventMessage {
     let name = current.hostname();
-    let Some(previous) = previous.filter(|_| !removed) else {
-        let action = if removed { "removed" } else { "joined" };
-        return Some((Highlight::Plain, format!("node {name}: {action}")));
+    if removed {
+        return Some((Highlight::Plain, format!("node {name}: removed")));
+    }
+    let Some(previous) = previous else {
+        return Some((Highlight::Plain, format!("node {name}: joined")));
     };
+
     if previous.state() != current.state() {
         let highlight = if current.is_ready() { Highlight::Success } else { Highlight::Error };
         return Some((highlight, format!("node {name}: {}", node::state(current.state()))));
     }
-    let availability = node::availability(current.availability());
-    (previous.availability() != current.availability())
-        .then(|| (Highlight::Plain, format!("node {name}: {availability}")))
+
+    if previous.availability() != current.availability() {
+        let availability = node::availability(current.availability());
+        return Some((Highlight::Plain, format!("node {name}: {availability}")));
+    }
+    None
 }
 
 /// Returns an event if a service was created, removed or scaled, or its update state changed.
 fn service_event(previous: Option<&Service>, current: &Service, removed: bool) -> EventMessage {
     let name = current.spec_name();
-    let Some(previous) = previous.filter(|_| !removed) else {
-        let action = if removed { "removed" } else { "created" };
-        return Some((Highlight::Plain, format!("service {name}: {action}")));
+    if removed {
+        return Some((Highlight::Plain, format!("service {name}: removed")));
+    }
+    let Some(previous) = previous else {
+        return Some((Highlight::Plain, format!("service {name}: created")));
     };
+
     if let (Some(old), Some(new)) = (previous.replicas(), current.replicas())
         && old != new
     {
         return Some((Highlight::Plain, format!("service {name}: scaled from {old} to {new}")));
     }
+
     if previous.update_state() == current.update_state() {
         return None;
     }
+
     let highlight = if current.is_update_paused() { Highlight::Error } else { Highlight::Plain };
     let state = service::update_state(current.update_state());
     let message = current.update_status.as_ref().map_or("", |status| &status.message);

@@ -34,10 +34,12 @@ pub fn state() -> State {
         node("w1", NodeAvailability::Drain, false),
         node("w2", NodeAvailability::Active, false),
     ];
+
     let mut web = service("web", 3, "nginx:1");
     let updating = UpdateState::Updating.into();
     web.update_status = Some(UpdateStatus { state: updating, ..UpdateStatus::default() });
     let services = vec![web, service("db", 1, "postgres:17"), service("x\x1b[2J", 0, "busybox")];
+
     let message = "no suitable node (1 node not available)";
     let tasks = vec![
         task("web", 1, "m1", TaskState::Running, ""),
@@ -45,6 +47,7 @@ pub fn state() -> State {
         task("web", 3, "", TaskState::Pending, message),
         task("db", 1, "m1", TaskState::Running, ""),
     ];
+
     let snapshot = Cache {
         nodes: index_by_id(nodes),
         services: index_by_id(services),
@@ -53,12 +56,15 @@ pub fn state() -> State {
         ..Cache::default()
     };
     state.apply(Update::Snapshot(Box::new(snapshot)), time_at(900));
+
     let mut down_node = node("w2", NodeAvailability::Active, false);
     down_node.status.get_or_insert_default().set_state(NodeState::NodeDown);
     let mut failed = task("web", 2, "w1", TaskState::Failed, "non-zero exit (1)");
-    (failed.id, failed.desired_state) = ("old".into(), TaskState::Shutdown.into());
+    failed.id = "old".into();
+    failed.desired_state = TaskState::Shutdown.into();
     state.apply(changed_update(down_node.into_object()), time_at(940));
     state.apply(changed_update(failed.into_object()), time_at(990));
+
     state.usage = usage().into();
     state.apply(Update::Confirmed(Vec::new()), time_at(999));
     state
@@ -141,17 +147,18 @@ fn task(service: &str, slot: u64, node: &str, state: TaskState, message: &str) -
     }
 }
 
-fn usage() -> GetUsageResponse {
-    let series = |id: &str, nano_cpus, memory_bytes| {
-        let sample = UsageSample {
-            nano_cpus,
-            memory_bytes,
-            disk_bytes: 95 * GIB,
-            disk_total: 100 * GIB,
-            ..UsageSample::default()
-        };
-        UsageSeries { id: id.into(), samples: vec![sample] }
+fn series(id: &str, nano_cpus: u64, memory_bytes: u64) -> UsageSeries {
+    let sample = UsageSample {
+        nano_cpus,
+        memory_bytes,
+        disk_bytes: 95 * GIB,
+        disk_total: 100 * GIB,
+        ..UsageSample::default()
     };
+    UsageSeries { id: id.into(), samples: vec![sample] }
+}
+
+fn usage() -> GetUsageResponse {
     GetUsageResponse {
         nodes: vec![series("m1-id", 500_000_000, 2 * GIB)],
         services: vec![series("web-id", 1_500_000_000, GIB / 4), series("db-id", 0, GIB)],

@@ -1,7 +1,7 @@
 //! The terminal UI of `swarmctl top`: a live dashboard for the cluster.
 //!
-//! [`state`] stores the updates from the managers, [`view`] contains the UI state and key bindings, and [`screen`] renders it.
-//! Only this module, [`usage`], [`operation`] and [`canvas`] perform I/O.
+//! `state` stores the updates from the managers, `view` contains the UI state and key bindings, and
+//! `screen` renders it. Only this module, `usage`, `operation` and `canvas` perform I/O.
 #![forbid(unsafe_code)]
 
 mod canvas;
@@ -18,6 +18,7 @@ mod view;
 
 use std::cell::Cell;
 use std::io::{self, Write};
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::{Duration, Instant, SystemTime};
@@ -89,28 +90,38 @@ struct Dashboard {
 impl Dashboard {
     async fn run(mut self) -> io::Result<Exit> {
         let mut sigterm = signal(SignalKind::terminate())?;
-        let (connection, focus) = (self.options.connection.clone(), Focus::default());
+
+        let connection = self.options.connection.clone();
+        let focus = Focus::default();
+        let mut focused: Option<FocusGuard> = None;
         let mut updates =
             Subscription::with_focus(connection.clone(), Selection::Cluster, focus.clone());
-        // Unknown until the first snapshot.
-        let (has_all_tasks, mut focused) = (Cell::new(None), None::<FocusGuard>);
+
+        // Unknown until the first snapshot. Usage is not polled before then.
+        let has_all_tasks = Cell::new(None);
         let mut usage = pin!(usage::poll(connection, &has_all_tasks));
-        let (mut last_draw, mut next_draw) = (Instant::now(), Instant::now());
+
+        let mut last_draw = Instant::now();
+        let mut next_draw = Instant::now();
         loop {
+            // In a large cluster, the cache has only the tasks of the focused service or node.
             let source = self.view.task_filter.scope.source();
             if source.as_ref() != focused.as_ref().map(FocusGuard::source) {
                 focused = source.map(|source| focus.add(source));
             }
+
             if next_draw <= Instant::now() {
                 self.draw()?;
                 last_draw = Instant::now();
                 next_draw = last_draw + REFRESH_INTERVAL;
             }
+
             tokio::select! {
                 key = self.canvas.next_key() => {
-                    if let Some(key) = key? && !self.handle_key(key).await? {
+                    if let Some(key) = key? && self.handle_key(key).await?.is_break() {
                         return Ok(Exit::Quit);
                     }
+                    // Redraw immediately.
                     next_draw = last_draw;
                 }
                 Some(usage) = usage.next(), if has_all_tasks.get().is_some() => {
@@ -119,11 +130,15 @@ impl Dashboard {
                 update = updates.next() => {
                     self.state.apply(update, now());
                     let cache = &self.state.cache;
-                    has_all_tasks.set(cache.sync.confirmed_at.map(|_| cache.has_all_tasks()));
+                    let is_synced = cache.sync.confirmed_at.is_some();
+                    has_all_tasks.set(is_synced.then(|| cache.has_all_tasks()));
                     next_draw = next_draw.min(last_draw + FRAME_INTERVAL);
                 }
                 Some(result) = self.operations.next() => {
-                    self.view.set_status(result.map_err(|error| error.to_string()));
+                    match result {
+                        Ok(message) => self.view.show_status(message),
+                        Err(error) => self.view.show_error(error.to_string()),
+                    }
                     next_draw = last_draw;
                 }
                 () = sleep_until(next_draw.into()) => {}
@@ -134,37 +149,36 @@ impl Dashboard {
 
     fn draw(&mut self) -> io::Result<()> {
         let ctx = ViewContext { state: &self.state, now: now(), width: self.canvas.width()? };
-        let (view, use_color) = (&self.view, self.options.use_color);
-        self.canvas.draw(|buffer| screen::draw(buffer, view, &ctx, use_color))
+        self.canvas.draw(|buffer| screen::draw(buffer, &self.view, &ctx, self.options.use_color))
     }
 
-    /// Handles a key press. Returns `false` if the user quit.
-    async fn handle_key(&mut self, key: KeyEvent) -> io::Result<bool> {
+    /// Handles a key press. Returns `Break` if the user quit.
+    async fn handle_key(&mut self, key: KeyEvent) -> io::Result<ControlFlow<()>> {
         let ctx = ViewContext { state: &self.state, now: now(), width: self.canvas.width()? };
         match self.view.handle_key(key, &ctx) {
             None => {}
-            Some(Action::Quit) => return Ok(false),
+            Some(Action::Quit) => return Ok(ControlFlow::Break(())),
             Some(Action::Execute(operation)) => {
                 let client = self.options.connection.client();
                 self.operations.push(operation.execute(client).boxed_local());
             }
-            Some(Action::RunSubcommand(args)) => {
-                return self.run_subcommand(&args).await.map(|()| true);
-            }
+            Some(Action::RunSubcommand(args)) => self.run_subcommand(&args).await?,
         }
-        Ok(true)
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Suspends the dashboard and runs a `swarmctl` subcommand on the terminal.
     async fn run_subcommand(&mut self, args: &[String]) -> io::Result<()> {
         let mut command = Command::new(&self.options.swarmctl);
         command.args(&self.options.swarmctl_args).args(args);
+
         let subprocess = async {
             // Print a hint, because the task may produce no output for a long time.
             if args.iter().any(|arg| arg == "logs") {
                 writeln!(io::stderr(), "Press Ctrl-C to return")?;
             }
             let status = command.status().await?;
+
             // Let the user read the error before the screen is redrawn.
             if !matches!(status.code(), None | Some(0 | EXIT_INTERRUPTED)) {
                 writeln!(io::stderr(), "Press Enter to return")?;
@@ -172,8 +186,9 @@ impl Dashboard {
             }
             Ok::<_, io::Error>(())
         };
+
         if let Err(error) = self.canvas.suspend(subprocess).await? {
-            self.view.set_status(Err(format!("failed to run swarmctl: {error}")));
+            self.view.show_error(format!("failed to run swarmctl: {error}"));
         }
         Ok(())
     }

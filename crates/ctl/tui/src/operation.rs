@@ -37,18 +37,19 @@ impl Operation {
 
     /// Executes the operation. Returns a status message that includes any manager warnings.
     pub async fn execute(self, client: Client) -> Result<String, CallError> {
-        let (id, name) = (&self.id, &self.name);
-        Ok(match self.kind {
+        let Self { kind, id, name } = &self;
+        let message = match *kind {
             OperationKind::Scale(replicas) => {
                 let update = client.scale_service(id, replicas).await?;
                 update.with_warnings(format!("{name} scaled to {replicas}"))
             }
-            OperationKind::Restart => client
-                .restart_service(id)
-                .await?
-                .with_warnings(format!("restarting tasks of {name}")),
+            OperationKind::Restart => {
+                let update = client.restart_service(id).await?;
+                update.with_warnings(format!("restarting tasks of {name}"))
+            }
             OperationKind::RollBack => {
-                client.roll_back_service(id, 0).await?.with_warnings(format!("rolling back {name}"))
+                let update = client.roll_back_service(id, 0).await?;
+                update.with_warnings(format!("rolling back {name}"))
             }
             OperationKind::Drain => {
                 client.set_node_availability(id, NodeAvailability::Drain).await?;
@@ -58,6 +59,7 @@ impl Operation {
                 client.set_node_availability(id, NodeAvailability::Active).await?;
                 format!("{name} activated")
             }
-        })
+        };
+        Ok(message)
     }
 }

@@ -61,17 +61,16 @@ impl Pane {
 
 /// Returns a CPU usage cell, where 100% is one CPU.
 fn cpu_cell(sample: Option<&UsageSample>) -> Cell {
-    sample.map_or_else(Cell::unknown, |sample| {
-        // 1% of a CPU is 10^7 nano-CPUs.
-        let text = format!("{:.1}%", sample.nano_cpus as f64 / 1e7);
-        Cell::new(&text).sort_key(sample.nano_cpus)
-    })
+    let Some(sample) = sample else { return Cell::unknown() };
+
+    // 1% of a CPU is 10^7 nano-CPUs.
+    let text = format!("{:.1}%", sample.nano_cpus as f64 / 1e7);
+    Cell::new(&text).sort_key(sample.nano_cpus)
 }
 
 fn memory_cell(sample: Option<&UsageSample>) -> Cell {
-    sample.map_or_else(Cell::unknown, |sample| {
-        Cell::new(&format_binary(sample.memory_bytes)).sort_key(sample.memory_bytes)
-    })
+    let Some(sample) = sample else { return Cell::unknown() };
+    Cell::new(&format_binary(sample.memory_bytes)).sort_key(sample.memory_bytes)
 }
 
 /// Returns a cell with `used` as a percentage of `total`.

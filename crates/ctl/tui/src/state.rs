@@ -46,15 +46,17 @@ impl State {
     /// Returns a warning if the state may be outdated, or `None` if it was confirmed recently.
     pub fn stale_warning(&self, now: Now) -> Option<String> {
         let sync = &self.cache.sync;
-        let age = match sync.confirmed_at.map(|at| now.instant.saturating_duration_since(at)) {
+        let age = sync.confirmed_at.map(|at| now.instant.saturating_duration_since(at));
+        let warning = match age {
             Some(age) if age <= STALE_AFTER => return None,
             Some(age) => format!("last updated {} ago", human_duration(age).to_lowercase()),
             None => "waiting for cluster state".to_owned(),
         };
-        Some(match &sync.error {
-            Some(error) => format!("{age}: {error}"),
-            None => age,
-        })
+
+        match &sync.error {
+            Some(error) => Some(format!("{warning}: {error}")),
+            None => Some(warning),
+        }
     }
 }
 

@@ -2,9 +2,8 @@
 
 use std::cmp::Ordering;
 
-use swarm_api::sanitize::escape_single_line;
-
 use swarm_api::natural_sort::natural_cmp;
+use swarm_api::sanitize::escape_single_line;
 
 /// Spacing between columns, in characters.
 pub const COLUMN_GAP: u16 = 1;
@@ -54,6 +53,7 @@ impl Cell {
         Self { sort_key: Some(sort_key), ..self }
     }
 
+    /// Orders cells by sort key, or by text if neither has one. A cell without a key sorts first.
     pub fn compare(&self, other: &Self) -> Ordering {
         match (self.sort_key, other.sort_key) {
             (None, None) => natural_cmp(&self.text, &other.text),
@@ -105,15 +105,24 @@ impl Column {
 
 /// Returns the index and width of each column that is visible at `pane_width`.
 pub fn layout_columns(columns: &[Column], pane_width: u16) -> Vec<(usize, u16)> {
-    let visible =
-        || columns.iter().enumerate().filter(|(_, column)| column.min_pane_width <= pane_width);
-    let needed: u16 = visible().map(|(_, column)| column.min_width + COLUMN_GAP).sum();
-    let growing = u16::try_from(visible().filter(|(_, column)| column.grows).count()).unwrap_or(0);
+    let visible: Vec<(usize, &Column)> = columns
+        .iter()
+        .enumerate()
+        .filter(|(_, column)| column.min_pane_width <= pane_width)
+        .collect();
+
+    // The growing columns share the spare width equally. The last column needs no gap after it.
+    let needed: u16 = visible.iter().map(|(_, column)| column.min_width + COLUMN_GAP).sum();
     let spare = (pane_width + COLUMN_GAP).saturating_sub(needed);
-    let extra = spare.checked_div(growing).unwrap_or(0);
-    visible()
-        .map(|(index, column)| (index, column.min_width + if column.grows { extra } else { 0 }))
-        .collect()
+    let growing = visible.iter().filter(|(_, column)| column.grows).count();
+    let extra = spare.checked_div(u16::try_from(growing).unwrap_or(0)).unwrap_or(0);
+
+    let mut layout = Vec::new();
+    for (index, column) in visible {
+        let width = if column.grows { column.min_width + extra } else { column.min_width };
+        layout.push((index, width));
+    }
+    layout
 }
 
 #[cfg(test)]

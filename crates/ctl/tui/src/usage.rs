@@ -22,11 +22,17 @@ pub struct Usage {
 
 impl From<GetUsageResponse> for Usage {
     fn from(response: GetUsageResponse) -> Self {
-        let latest = |mut series: UsageSeries| Some((series.id, series.samples.pop()?));
-        let [nodes, services, tasks] = [response.nodes, response.services, response.tasks]
-            .map(|series| series.into_iter().filter_map(latest).collect());
-        Self { nodes, services, tasks }
+        Self {
+            nodes: latest_samples(response.nodes),
+            services: latest_samples(response.services),
+            tasks: latest_samples(response.tasks),
+        }
     }
+}
+
+/// Returns the last sample of each non-empty series by object ID.
+fn latest_samples(series: Vec<UsageSeries>) -> BTreeMap<String, UsageSample> {
+    series.into_iter().filter_map(|mut series| Some((series.id, series.samples.pop()?))).collect()
 }
 
 /// Polls the usage. A failed request yields no samples, and polling continues. Tasks are included only if
@@ -39,12 +45,16 @@ pub fn poll(
         let connection = connection.clone();
         async move {
             sleep(delay).await;
+
             let include_tasks = has_all_tasks.get() == Some(true);
             let request = GetUsageRequest { window: None, include_tasks };
             let response =
                 timeout(POLL_INTERVAL, connection.client().usage().get_usage(request)).await;
-            let usage = response.ok().and_then(Result::ok).map(|usage| usage.into_inner().into());
-            Some((usage.unwrap_or_default(), POLL_INTERVAL))
+            let usage = match response {
+                Ok(Ok(response)) => Usage::from(response.into_inner()),
+                Ok(Err(_)) | Err(_) => Usage::default(),
+            };
+            Some((usage, POLL_INTERVAL))
         }
     })
 }

@@ -66,11 +66,14 @@ impl View {
         self.pane_state(pane).filter_and_sort(rows, pane.columns())
     }
 
-    /// Displays the result of an operation in the footer.
-    pub fn set_status(&mut self, result: Result<String, String>) {
-        let is_error = result.is_err();
-        let text = result.unwrap_or_else(|error| error);
-        self.status = Some(StatusMessage { text, is_error });
+    /// Displays `text` in the footer until the next key press.
+    pub fn show_status(&mut self, text: String) {
+        self.status = Some(StatusMessage { text, is_error: false });
+    }
+
+    /// Like [`View::show_status`], but highlights `text` as an error.
+    pub fn show_error(&mut self, text: String) {
+        self.status = Some(StatusMessage { text, is_error: true });
     }
 
     /// Handles a key press and returns the resulting action, if any.
@@ -79,6 +82,8 @@ impl View {
         if key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL) {
             return Some(Action::Quit);
         }
+
+        // Taking the prompt closes it. A handler that needs more input sets it again.
         match std::mem::take(&mut self.prompt) {
             Prompt::None => return self.handle_command_key(key.code, ctx),
             Prompt::Help => {}
@@ -90,14 +95,14 @@ impl View {
                 if matches!(key.code, KeyCode::Char('y' | 'Y')) {
                     return Some(Action::Execute(operation));
                 }
-                self.set_status(Ok("canceled".to_owned()));
+                self.show_status("canceled".to_owned());
             }
         }
         None
     }
 
     fn handle_filter_key(&mut self, key: KeyCode) {
-        let filter = &mut self.pane_states[self.focused_pane as usize].filter;
+        let filter = &mut self.focused_pane_state().filter;
         match key {
             KeyCode::Char(ch) => filter.push(ch),
             KeyCode::Backspace => {
@@ -106,6 +111,7 @@ impl View {
             KeyCode::Esc => filter.clear(),
             _ => {}
         }
+
         if !matches!(key, KeyCode::Enter | KeyCode::Esc) {
             self.prompt = Prompt::Filter;
         }
@@ -120,12 +126,8 @@ impl View {
     ) -> Option<Action> {
         match key {
             KeyCode::Enter => {
-                let Ok(replicas) = input.parse() else { return None };
-                return Some(Action::Execute(Operation {
-                    kind: OperationKind::Scale(replicas),
-                    id,
-                    name,
-                }));
+                let kind = OperationKind::Scale(input.parse().ok()?);
+                return Some(Action::Execute(Operation { kind, id, name }));
             }
             KeyCode::Esc => return None,
             KeyCode::Char(digit) if digit.is_ascii_digit() => input.push(digit),
@@ -134,6 +136,7 @@ impl View {
             }
             _ => {}
         }
+
         self.prompt = Prompt::Replicas { id, name, input };
         None
     }
@@ -143,17 +146,24 @@ impl View {
             KeyCode::Char('q') => return Some(Action::Quit),
             KeyCode::Char('?') => self.prompt = Prompt::Help,
             KeyCode::Char('/') => self.prompt = Prompt::Filter,
-            KeyCode::Tab | KeyCode::Right => self.cycle_pane(1),
-            KeyCode::BackTab | KeyCode::Left => self.cycle_pane(Pane::ALL.len() - 1),
+            KeyCode::Tab | KeyCode::Right => self.focus_adjacent_pane(Direction::Next),
+            KeyCode::BackTab | KeyCode::Left => self.focus_adjacent_pane(Direction::Previous),
             KeyCode::Char(digit @ '1'..='4') => {
                 self.focused_pane = Pane::ALL[digit as usize - '1' as usize];
             }
-            KeyCode::Char('<' | '>' | 'i') => self.change_sort_order(key, ctx.width),
-            KeyCode::Char('e') => self.task_filter.include_terminated ^= true,
+            KeyCode::Char('<') => self.sort_by_adjacent_column(Direction::Previous, ctx.width),
+            KeyCode::Char('>') => self.sort_by_adjacent_column(Direction::Next, ctx.width),
+            KeyCode::Char('i') => {
+                let pane_state = self.focused_pane_state();
+                pane_state.is_reversed = !pane_state.is_reversed;
+            }
+            KeyCode::Char('e') => {
+                self.task_filter.include_terminated = !self.task_filter.include_terminated;
+            }
             KeyCode::Esc => self.go_back(),
             _ => {
                 let rows = self.rows(self.focused_pane, ctx);
-                let pane_state = &mut self.pane_states[self.focused_pane as usize];
+                let pane_state = self.focused_pane_state();
                 if !pane_state.move_selection(key, &rows) {
                     let row = rows.get(pane_state.selected_index(&rows))?;
                     return self.handle_row_key(key, &row.id, ctx.state);
@@ -163,34 +173,33 @@ impl View {
         None
     }
 
-    /// Moves the focus forward by `offset` panes.
-    fn cycle_pane(&mut self, offset: usize) {
-        self.focused_pane = Pane::ALL[(self.focused_pane as usize + offset) % Pane::ALL.len()];
+    fn focused_pane_state(&mut self) -> &mut PaneState {
+        &mut self.pane_states[self.focused_pane as usize]
     }
 
-    /// Sorts by the previous or next visible column, or reverses the sort order.
-    fn change_sort_order(&mut self, key: KeyCode, width: u16) {
-        let columns: Vec<usize> = layout_columns(self.focused_pane.columns(), width)
+    fn focus_adjacent_pane(&mut self, direction: Direction) {
+        self.focused_pane = Pane::ALL[direction.step(self.focused_pane as usize, Pane::ALL.len())];
+    }
+
+    /// Sorts by the previous or next column that is visible at `width`, in its default order.
+    fn sort_by_adjacent_column(&mut self, direction: Direction, width: u16) {
+        let visible: Vec<usize> = layout_columns(self.focused_pane.columns(), width)
             .into_iter()
             .map(|(index, _)| index)
             .collect();
-        let pane_state = &mut self.pane_states[self.focused_pane as usize];
+
+        // The sort column is no longer visible if the terminal has become too narrow for it.
+        let pane_state = self.focused_pane_state();
         let current =
-            columns.iter().position(|index| *index == pane_state.sort_column).unwrap_or(0);
-        let next = match key {
-            KeyCode::Char('<') => current + columns.len() - 1,
-            KeyCode::Char('>') => current + 1,
-            _ => {
-                pane_state.is_reversed ^= true;
-                return;
-            }
-        };
-        (pane_state.sort_column, pane_state.is_reversed) = (columns[next % columns.len()], false);
+            visible.iter().position(|index| *index == pane_state.sort_column).unwrap_or(0);
+
+        pane_state.sort_column = visible[direction.step(current, visible.len())];
+        pane_state.is_reversed = false;
     }
 
     /// Clears the filter or, if there is none, returns from the tasks of a service or node.
     fn go_back(&mut self) {
-        let filter = &mut self.pane_states[self.focused_pane as usize].filter;
+        let filter = &mut self.focused_pane_state().filter;
         if !filter.is_empty() {
             filter.clear();
         } else if self.focused_pane == Pane::Tasks {
@@ -199,6 +208,23 @@ impl View {
                 TaskScope::Service(_) => Pane::Services,
                 TaskScope::Node(_) => Pane::Nodes,
             };
+        }
+    }
+}
+
+/// Direction of a move through a list that wraps around.
+#[derive(Clone, Copy)]
+enum Direction {
+    Previous,
+    Next,
+}
+
+impl Direction {
+    /// Returns the index adjacent to `index` in a list of `len` items.
+    fn step(self, index: usize, len: usize) -> usize {
+        match self {
+            Self::Previous => (index + len - 1) % len,
+            Self::Next => (index + 1) % len,
         }
     }
 }

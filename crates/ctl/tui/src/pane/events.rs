@@ -12,13 +12,15 @@ use crate::table::{Cell, Column, Highlight, Row};
 pub const COLUMNS: &[Column] = &[Column::new("TIME", 26), Column::new("EVENT", 40).growing()];
 
 pub fn rows(state: &State, now: SystemTime) -> Vec<Row> {
-    let row = |(index, event): (u64, &Event)| {
-        let age = format_ago(Some(&timestamp(event.time)), now).to_lowercase();
-        let age = Cell::new(&age).sort_key(index).highlight(Highlight::Muted);
-        Row {
-            id: index.to_string(),
-            cells: vec![age, Cell::new(&event.text).highlight(event.highlight)],
-        }
-    };
-    (0..).zip(&state.events).map(row).collect()
+    (0..).zip(&state.events).map(|(index, event)| row(index, event, now)).collect()
+}
+
+/// Returns the row of the event at `index`, where 0 is the newest event.
+fn row(index: u64, event: &Event, now: SystemTime) -> Row {
+    let age = format_ago(Some(&timestamp(event.time)), now).to_lowercase();
+    let cells = vec![
+        Cell::new(&age).sort_key(index).highlight(Highlight::Muted),
+        Cell::new(&event.text).highlight(event.highlight),
+    ];
+    Row { id: index.to_string(), cells }
 }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_api::{Node, NodeAvailability};
-use swarm_docker_types::display::capitalize;
-use swarm_docker_types::display::manager_status;
+use swarm_docker_types::display::{capitalize, manager_status};
 use swarm_docker_types::node::{availability, state as state_name};
 use swarm_rpc::UsageSample;
 
@@ -31,34 +30,38 @@ pub fn rows(state: &State) -> Vec<Row> {
     for task in state.cache.tasks.values().filter(|task| task.occupies_node()) {
         *task_counts.entry(&task.node_id).or_default() += 1;
     }
-    let row = |node: &Node| {
+
+    let mut rows = Vec::new();
+    for node in state.cache.nodes.values() {
+        // The count is unknown if the cache has only some of the tasks.
         let task_count = task_counts.get(node.id.as_str()).copied().unwrap_or(0);
-        row(
-            node,
-            state.cache.has_all_tasks().then_some(task_count),
-            state.usage.nodes.get(&node.id),
-        )
-    };
-    state.cache.nodes.values().map(row).collect()
+        let task_count = state.cache.has_all_tasks().then_some(task_count);
+        rows.push(row(node, task_count, state.usage.nodes.get(&node.id)));
+    }
+    rows
 }
 
 fn row(node: &Node, task_count: Option<u64>, sample: Option<&UsageSample>) -> Row {
-    let highlight = if node.is_ready() { Highlight::Success } else { Highlight::Error };
+    let state_highlight = if node.is_ready() { Highlight::Success } else { Highlight::Error };
     let availability_highlight = match node.availability() {
         NodeAvailability::Active => Highlight::Plain,
         NodeAvailability::Pause | NodeAvailability::Drain => Highlight::Warning,
     };
     let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
+    let tasks = match task_count {
+        Some(count) => Cell::new(&count.to_string()).sort_key(count),
+        None => Cell::unknown(),
+    };
     let [cpu, memory, disk] = usage_cells(node, sample);
+
     let cells = vec![
         Cell::new(node.hostname()),
         Cell::new(&node.id),
         Cell::new(node.status.as_ref().map_or("", |status| &status.addr)),
-        Cell::new(&capitalize(state_name(node.state()))).highlight(highlight),
+        Cell::new(&capitalize(state_name(node.state()))).highlight(state_highlight),
         Cell::new(&capitalize(availability(node.availability()))).highlight(availability_highlight),
         Cell::new(&manager_status(node)),
-        task_count
-            .map_or_else(Cell::unknown, |count| Cell::new(&count.to_string()).sort_key(count)),
+        tasks,
         cpu,
         memory,
         disk,
@@ -69,18 +72,16 @@ fn row(node: &Node, task_count: Option<u64>, sample: Option<&UsageSample>) -> Ro
 
 /// Returns the CPU, memory and container disk usage cells.
 fn usage_cells(node: &Node, sample: Option<&UsageSample>) -> [Cell; 3] {
-    let Some(sample) = sample else { return [(); 3].map(|()| Cell::unknown()) };
+    let Some(sample) = sample else { return [Cell::unknown(), Cell::unknown(), Cell::unknown()] };
+
     let resources =
         node.description.as_ref().and_then(|description| description.resources.as_ref());
-    let capacity =
-        |count: Option<i64>| count.and_then(|count| u64::try_from(count).ok()).unwrap_or(0);
-    [
-        percent_cell(sample.nano_cpus, capacity(resources.map(|resources| resources.nano_cpus)))
-            .highlight(Highlight::Plain),
-        percent_cell(
-            sample.memory_bytes,
-            capacity(resources.map(|resources| resources.memory_bytes)),
-        ),
-        percent_cell(sample.disk_bytes, sample.disk_total),
-    ]
+    let total_cpus = resources.map_or(0, |resources| resources.nano_cpus);
+    let total_memory = resources.map_or(0, |resources| resources.memory_bytes);
+
+    // High usage is highlighted only for memory and disk.
+    let cpu = percent_cell(sample.nano_cpus, u64::try_from(total_cpus).unwrap_or(0));
+    let memory = percent_cell(sample.memory_bytes, u64::try_from(total_memory).unwrap_or(0));
+    let disk = percent_cell(sample.disk_bytes, sample.disk_total);
+    [cpu.highlight(Highlight::Plain), memory, disk]
 }

@@ -33,6 +33,7 @@ fn row(service: &Service, state: &State) -> Row {
     let container = service.spec.as_ref().and_then(ServiceSpec::container);
     let sample = state.usage.services.get(&service.id);
     let published = service.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
+
     let cells = vec![
         Cell::new(service.spec_name()),
         Cell::new(&mode(service)),
@@ -48,10 +49,11 @@ fn row(service: &Service, state: &State) -> Row {
 }
 
 fn replicas_cell(service: &Service, status: &ServiceStatus) -> Cell {
-    let counts = status.counts.unwrap_or_default();
     if service.is_sleeping() {
         return Cell::new("sleeping");
     }
+
+    let counts = status.counts.unwrap_or_default();
     let highlight = match counts.running.cmp(&counts.desired) {
         _ if service.is_job() => Highlight::Plain,
         Ordering::Less if counts.running == 0 => Highlight::Error,
@@ -67,20 +69,25 @@ fn update_cell(service: &Service, status: &ServiceStatus) -> Cell {
         let counts = status.counts.unwrap_or_default();
         return Cell::new(&format!("{}/{} completed", counts.completed, counts.total_completions));
     }
-    let highlight = match service.is_updating() {
-        _ if service.is_update_paused() => Highlight::Error,
-        true => Highlight::Warning,
-        false => Highlight::Muted,
+
+    let highlight = if service.is_update_paused() {
+        Highlight::Error
+    } else if service.is_updating() {
+        Highlight::Warning
+    } else {
+        Highlight::Muted
     };
     Cell::new(update_state(service.update_state())).highlight(highlight)
 }
 
 /// Returns the reason for a failed rollout, or otherwise the first task error.
 fn error(status: &ServiceStatus) -> &str {
-    match status.rollout.as_ref().filter(|rollout| rollout.state() == RolloutState::Failed) {
-        Some(rollout) => &rollout.reason,
-        None => status.errors.first().map_or("", |error| &error.message),
+    if let Some(rollout) = &status.rollout
+        && rollout.state() == RolloutState::Failed
+    {
+        return &rollout.reason;
     }
+    status.errors.first().map_or("", |error| &error.message)
 }
 
 #[cfg(test)]

@@ -4,8 +4,7 @@ use std::time::SystemTime;
 
 use swarm_api::{Task, id};
 use swarm_client::cache::TaskSource;
-use swarm_docker_types::display::format_ago;
-use swarm_docker_types::display::{capitalize, waiting_reason, without_digest};
+use swarm_docker_types::display::{capitalize, format_ago, waiting_reason, without_digest};
 use swarm_docker_types::task::state as state_name;
 
 use super::{cpu_cell, memory_cell};
@@ -68,6 +67,7 @@ pub fn rows(state: &State, task_filter: &TaskFilter, now: SystemTime) -> Vec<Row
     if task_filter.scope == TaskScope::All && !state.cache.has_all_tasks() {
         return Vec::new();
     }
+
     let mut tasks: Vec<&Task> =
         state.cache.tasks.values().filter(|task| task_filter.matches(task)).collect();
     tasks.sort_by_key(|task| {
@@ -83,8 +83,12 @@ fn row(task: &Task, state: &State, now: SystemTime) -> Row {
         capitalize(state_name(task.state())),
         format_ago(since, now).to_lowercase()
     );
-    let node = state.cache.nodes.get(&task.node_id).map_or(task.node_id.as_str(), |n| n.hostname());
+    let node = match state.cache.nodes.get(&task.node_id) {
+        Some(node) => node.hostname(),
+        None => &task.node_id,
+    };
     let sample = state.usage.tasks.get(&task.id);
+
     let cells = vec![
         Cell::new(&task.slot_name()),
         Cell::new(id::short(&task.id)),

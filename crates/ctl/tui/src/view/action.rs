@@ -1,7 +1,7 @@
 //! Actions on the selected object.
 
 use crossterm::event::KeyCode;
-use swarm_api::{Service, Task, TaskState};
+use swarm_api::{Node, Service, Task, TaskState};
 
 use super::{Prompt, View};
 use crate::operation::{Operation, OperationKind};
@@ -30,50 +30,56 @@ impl View {
     ) -> Option<Action> {
         match self.focused_pane {
             Pane::Nodes => {
-                let name = state.cache.nodes.get(id)?.hostname();
-                match key {
-                    KeyCode::Enter => self.show_tasks(TaskScope::Node(id.to_owned())),
-                    KeyCode::Char('d') => self.request_confirmation(OperationKind::Drain, id, name),
-                    KeyCode::Char('a') => {
-                        self.request_confirmation(OperationKind::Activate, id, name)
-                    }
-                    _ => {}
-                }
+                self.handle_node_key(key, state.cache.nodes.get(id)?);
                 None
             }
             Pane::Services => self.handle_service_key(key, state.cache.services.get(id)?),
-            Pane::Tasks => {
-                let task = state.cache.tasks.get(id)?;
-                match key {
-                    KeyCode::Enter | KeyCode::Char('l') => {
-                        let has_tty = task.container().is_some_and(|container| container.tty);
-                        Some(follow_logs_action(id, has_tty))
-                    }
-                    KeyCode::Char('x') => self.open_shell(task),
-                    _ => None,
-                }
-            }
+            Pane::Tasks => self.handle_task_key(key, state.cache.tasks.get(id)?),
             Pane::Events => None,
         }
     }
 
+    fn handle_node_key(&mut self, key: KeyCode, node: &Node) {
+        let id = node.id.as_str();
+        let name = node.hostname();
+        match key {
+            KeyCode::Enter => self.show_tasks(TaskScope::Node(id.to_owned())),
+            KeyCode::Char('d') => self.request_confirmation(OperationKind::Drain, id, name),
+            KeyCode::Char('a') => self.request_confirmation(OperationKind::Activate, id, name),
+            _ => {}
+        }
+    }
+
+    fn handle_task_key(&mut self, key: KeyCode, task: &Task) -> Option<Action> {
+        match key {
+            KeyCode::Enter | KeyCode::Char('l') => {
+                let has_tty = task.container().is_some_and(|container| container.tty);
+                Some(follow_logs_action(&task.id, has_tty))
+            }
+            KeyCode::Char('x') => self.open_shell(task),
+            _ => None,
+        }
+    }
+
     fn handle_service_key(&mut self, key: KeyCode, service: &Service) -> Option<Action> {
-        let (id, name) = (service.id.as_str(), service.spec_name());
+        let id = service.id.as_str();
+        let name = service.spec_name();
         match key {
             KeyCode::Enter => self.show_tasks(TaskScope::Service(id.to_owned())),
             KeyCode::Char('l') => {
                 let container = service.spec.as_ref().and_then(|spec| spec.container());
-                return Some(follow_logs_action(
-                    id,
-                    container.is_some_and(|container| container.tty),
-                ));
+                let has_tty = container.is_some_and(|container| container.tty);
+                return Some(follow_logs_action(id, has_tty));
             }
             KeyCode::Char('s') if service.is_global() => {
-                self.set_status(Err(format!("cannot scale global service {name}")));
+                self.show_error(format!("cannot scale global service {name}"));
             }
             KeyCode::Char('s') => {
-                let (id, name) = (id.to_owned(), name.to_owned());
-                self.prompt = Prompt::Replicas { id, name, input: String::new() };
+                self.prompt = Prompt::Replicas {
+                    id: id.to_owned(),
+                    name: name.to_owned(),
+                    input: String::new(),
+                };
             }
             KeyCode::Char('r') => self.request_confirmation(OperationKind::Restart, id, name),
             KeyCode::Char('b') => self.request_confirmation(OperationKind::RollBack, id, name),
@@ -83,13 +89,13 @@ impl View {
     }
 
     fn open_shell(&mut self, task: &Task) -> Option<Action> {
-        if task.state() == TaskState::Running {
-            return Some(Action::RunSubcommand(
-                ["exec", "-it", &task.id, "sh"].map(str::to_owned).to_vec(),
-            ));
+        if task.state() != TaskState::Running {
+            self.show_error(format!("{} is not running", task.slot_name()));
+            return None;
         }
-        self.set_status(Err(format!("{} is not running", task.slot_name())));
-        None
+
+        let args = ["exec", "-it", &task.id, "sh"];
+        Some(Action::RunSubcommand(args.map(str::to_owned).to_vec()))
     }
 
     fn show_tasks(&mut self, scope: TaskScope) {
@@ -98,14 +104,16 @@ impl View {
     }
 
     fn request_confirmation(&mut self, kind: OperationKind, id: &str, name: &str) {
-        let (id, name) = (id.to_owned(), name.to_owned());
-        self.prompt = Prompt::Confirm(Operation { kind, id, name });
+        self.prompt = Prompt::Confirm(Operation { kind, id: id.to_owned(), name: name.to_owned() });
     }
 }
 
 /// Returns the action that follows service or task logs.
 fn follow_logs_action(id: &str, has_tty: bool) -> Action {
-    let raw = has_tty.then_some("--raw");
-    let args = ["service", "logs", "--follow", "--tail", LOG_TAIL].into_iter().chain(raw);
-    Action::RunSubcommand(args.chain([id]).map(str::to_owned).collect())
+    let mut args = vec!["service", "logs", "--follow", "--tail", LOG_TAIL];
+    if has_tty {
+        args.push("--raw");
+    }
+    args.push(id);
+    Action::RunSubcommand(args.into_iter().map(str::to_owned).collect())
 }

@@ -23,15 +23,19 @@ pub struct PaneState {
 
 impl PaneState {
     pub fn filter_and_sort(&self, mut rows: Vec<Row>, columns: &[Column]) -> Vec<Row> {
-        let filter = self.filter.to_lowercase();
-        let matches =
-            |row: &Row| row.cells.iter().any(|cell| cell.text.to_lowercase().contains(&filter));
-        rows.retain(|row| filter.is_empty() || matches(row));
-        let is_descending =
+        if !self.filter.is_empty() {
+            let filter = self.filter.to_lowercase();
+            rows.retain(|row| {
+                row.cells.iter().any(|cell| cell.text.to_lowercase().contains(&filter))
+            });
+        }
+
+        let descends_by_default =
             columns.get(self.sort_column).is_some_and(|column| column.is_descending);
+        let is_descending = descends_by_default != self.is_reversed;
         rows.sort_by(|a, b| {
             let order = a.cells[self.sort_column].compare(&b.cells[self.sort_column]);
-            if is_descending == self.is_reversed { order } else { order.reverse() }
+            if is_descending { order.reverse() } else { order }
         });
         rows
     }
@@ -44,7 +48,8 @@ impl PaneState {
 
     /// Moves the selection. Returns whether `key` is a navigation key.
     pub fn move_selection(&mut self, key: KeyCode, rows: &[Row]) -> bool {
-        let (current, last) = (self.selected_index(rows), rows.len().saturating_sub(1));
+        let current = self.selected_index(rows);
+        let last = rows.len().saturating_sub(1);
         let next = match key {
             KeyCode::Up | KeyCode::Char('k') => current.saturating_sub(1),
             KeyCode::Down | KeyCode::Char('j') => current + 1,
@@ -54,6 +59,7 @@ impl PaneState {
             KeyCode::End | KeyCode::Char('G') => last,
             _ => return false,
         };
+
         self.last_index = next.min(last);
         self.selected_id = rows.get(self.last_index).map(|row| row.id.clone()).unwrap_or_default();
         true
