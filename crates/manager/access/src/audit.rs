@@ -65,17 +65,22 @@ impl Recorder {
     ///
     /// A worker has at most one batch in the queue, so it can neither fill the queue nor keep the store busy.
     pub fn accept_report(&self, worker_id: &str, mut events: Vec<AuditEvent>) -> bool {
-        events.iter_mut().for_each(sanitize);
+        for event in &mut events {
+            sanitize(event);
+        }
+
         let mut queue = self.0.queue.lock();
         let queued_by_worker =
             queue.events.iter().filter(|event| event.reported_by == worker_id).count();
-        if queue.events.len() >= WORKER_REPORT_QUEUE_LIMIT
-            || queued_by_worker > 0 && queued_by_worker + events.len() > MAX_BATCH_SIZE
-        {
+        let exceeds_batch =
+            queued_by_worker > 0 && queued_by_worker + events.len() > MAX_BATCH_SIZE;
+        if exceeds_batch || queue.events.len() >= WORKER_REPORT_QUEUE_LIMIT {
             return false;
         }
-        let reported = |event| AuditEvent { reported_by: worker_id.to_owned(), ..event };
-        queue.events.extend(events.into_iter().map(reported));
+
+        for event in events {
+            queue.events.push_back(AuditEvent { reported_by: worker_id.to_owned(), ..event });
+        }
         drop(queue);
         self.0.notify.notify_one();
         true
@@ -85,18 +90,21 @@ impl Recorder {
     pub fn record(&self, mut event: AuditEvent) {
         sanitize(&mut event);
         let mut queue = self.0.queue.lock();
+
         // Merge repeated events, so that one user cannot displace other users' events. With a backlog, also merge
         // nonadjacent repetitions.
         let lookback = if queue.events.len() < MAX_BATCH_SIZE { 1 } else { MAX_BATCH_SIZE };
         let limit = if is_failure(&event) { FAILURE_QUEUE_LIMIT } else { QUEUE_CAPACITY };
         let mut latest = queue.events.iter_mut().rev().take(lookback);
         if let Some(duplicate) = latest.find(|queued| dedup_key(queued) == dedup_key(&event)) {
+            // A count of 0 stands for a single event.
             duplicate.count = duplicate.count.max(1).saturating_add(event.count.max(1));
         } else if queue.events.len() < limit {
             queue.events.push_back(event);
         } else {
             queue.dropped += 1;
         }
+
         drop(queue);
         self.0.notify.notify_one();
     }
@@ -135,7 +143,10 @@ impl Recorder {
     pub fn requeue(&self, events: Vec<AuditEvent>, dropped: u64) {
         let mut queue = self.0.queue.lock();
         queue.dropped += dropped;
-        events.into_iter().rev().for_each(|event| queue.events.push_front(event));
+        for event in events.into_iter().rev() {
+            queue.events.push_front(event);
+        }
+
         let surplus = queue.events.len().saturating_sub(QUEUE_CAPACITY);
         queue.events.truncate(QUEUE_CAPACITY);
         queue.dropped += surplus as u64;
@@ -156,6 +167,7 @@ fn sanitize(event: &mut AuditEvent) {
         node,
     } = event;
     for field in [user, source_addr, action, object, outcome, node] {
+        // Escaping multiplies the length, so it is limited before and after.
         sanitize::truncate_middle(field, MAX_FIELD_LEN);
         *field = sanitize::escape_single_line(field).into_owned();
         sanitize::truncate_middle(field, MAX_FIELD_LEN);
@@ -189,25 +201,30 @@ pub async fn write_batch(
     events: &[AuditEvent],
     dropped: u64,
 ) -> Result<(), StoreError> {
-    let (view, now) = (store.view(), clock.now_nanos());
+    let view = store.view();
+    let now = clock.now_nanos();
     // Compute the eviction outside the transaction, which blocks all other writers.
     let eviction = Eviction::plan(&view, now, events);
+
+    // The ID encodes the time, so batches are stored in chronological order.
     let id = id::base36(u128::try_from(now).unwrap_or(0), id::ID_LEN);
     let batch = AuditBatch { id, events: events.to_vec(), dropped, ..AuditBatch::default() };
-    let result = store.transact(now, |tx| {
-        for id in &eviction.removed {
-            if tx.view().get::<AuditBatch>(id).is_some() {
-                tx.remove::<AuditBatch>(id)?;
+
+    store
+        .transact(now, |tx| {
+            for id in &eviction.removed {
+                if tx.view().get::<AuditBatch>(id).is_some() {
+                    tx.remove::<AuditBatch>(id)?;
+                }
             }
-        }
-        for batch in &eviction.trimmed {
-            if tx.view().get::<AuditBatch>(&batch.id).is_some() {
-                tx.update(batch.clone())?;
+            for batch in &eviction.trimmed {
+                if tx.view().get::<AuditBatch>(&batch.id).is_some() {
+                    tx.update(batch.clone())?;
+                }
             }
-        }
-        tx.create(batch.clone())
-    });
-    result.await
+            tx.create(batch.clone())
+        })
+        .await
 }
 
 #[cfg(test)]

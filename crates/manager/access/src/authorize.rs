@@ -71,14 +71,17 @@ impl Authorizer {
         let Some(required) = required_role(path) else {
             return Err(Status::unimplemented(format!("unknown method {path}")));
         };
+
         let result = self.authorize_call(caller, required, path);
         let is_recorded = match result {
             Ok(()) => matches!(effect(path), Some(Effect::Audited | Effect::AuditedBeforeCall)),
             Err(_) => matches!(caller, Caller::Client { .. }),
         };
+
         if !is_recorded {
             return result.map(|()| None);
         }
+
         let origin = self.recorder.caller_event(&self.store.view(), request.extensions());
         let event = self.recorder.begin(request, origin, self.clock.now_nanos());
         match result {
@@ -102,9 +105,11 @@ impl Authorizer {
 /// Returns the client with this ID, or an error if it was removed.
 fn find_client(view: &View, client_id: &str) -> Result<ApiClient, Status> {
     if let Some(stack) = gitops::controlled_stack(client_id) {
-        let unfollowed = || Status::permission_denied(format!("stack {stack} is not followed"));
-        return view.by_name::<Stack>(stack).and_then(Stack::controller).ok_or_else(unfollowed);
+        let controller = view.by_name::<Stack>(stack).and_then(Stack::controller);
+        return controller
+            .ok_or_else(|| Status::permission_denied(format!("stack {stack} is not followed")));
     }
+
     let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
     let client = clients.iter().find(|client| client.id == client_id).cloned();
     client.ok_or_else(|| Status::permission_denied("this client was removed from the swarm"))
@@ -140,6 +145,7 @@ fn authorize(
     if required == RequiredRole::Anyone {
         return Ok(());
     }
+
     let (node_id, role, caller_cluster_id) = match caller {
         Caller::Anonymous => {
             return Err(Status::unauthenticated(
@@ -152,6 +158,7 @@ fn authorize(
         }
         Caller::Node { node_id, role, cluster_id } => (node_id, *role, cluster_id),
     };
+
     if caller_cluster_id != local_cluster_id {
         return Err(Status::permission_denied(format!(
             "node {node_id} belongs to swarm {caller_cluster_id}, this is swarm {local_cluster_id}"
@@ -160,6 +167,7 @@ fn authorize(
     if is_removed(view, node_id) {
         return Err(ApiError::NodeRemoved(node_id.clone()).into());
     }
+
     let is_authorized = match required {
         RequiredRole::Nodes => return authorize_member(view, node_id),
         RequiredRole::LocalRoot => {

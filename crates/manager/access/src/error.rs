@@ -1,8 +1,11 @@
 //! API errors and their gRPC status codes. Each message is a single actionable line.
 
+use std::time::Duration;
+
 use swarm_api::sanitize;
 use swarm_api::signing::KeyError;
 use swarm_api::trust::Violation;
+use swarm_ca::CaError;
 use swarm_controller::JobError;
 use swarm_raft_store::{ResolveError, StoreError};
 use swarm_rpc::{ErrorReason, request_id};
@@ -169,6 +172,32 @@ fn store_error_status(error: &StoreError, message: String) -> Status {
         StoreError::Fatal(_) | StoreError::Corrupted(_) => Status::internal(message),
         StoreError::NoQuorum { .. } => Status::unavailable(message),
         StoreError::Timeout { .. } => request_id::mark_indeterminate(Status::unavailable(message)),
+    }
+}
+
+/// Failure of a call to another node that has a timeout.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerCallError {
+    /// No channel could be created for the node's address.
+    #[error(transparent)]
+    Channel(#[from] CaError),
+    /// The connection failed, or the node returned an error.
+    #[error("{}", status_cause(.0))]
+    Rpc(Status),
+    /// The node did not respond within this time.
+    #[error("no response within {} s", .0.as_secs())]
+    Timeout(Duration),
+}
+
+/// Waits for the response to `call` for at most `timeout`.
+pub async fn call_peer<T>(
+    timeout: Duration,
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, PeerCallError> {
+    match tokio::time::timeout(timeout, call).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) => Err(PeerCallError::Rpc(status)),
+        Err(_) => Err(PeerCallError::Timeout(timeout)),
     }
 }
 

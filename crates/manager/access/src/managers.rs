@@ -18,6 +18,7 @@ use swarm_raft_store::{Member, MemberState, Replica, StoreError};
 use swarm_rpc::ListNodesRequest;
 use swarm_rpc::control_client::ControlClient;
 
+use crate::error::call_peer;
 use crate::managers::peers::PeerChannels;
 
 /// Timeout for fetching member states from the leader.
@@ -47,6 +48,7 @@ impl Managers {
         if !replica.members().iter().any(|m| m.member.node_id == node_id) {
             return Ok(());
         }
+
         let removal: BoxFuture<'_, _> = Box::pin(replica.remove_member(node_id));
         match removal.await {
             // Already removed by a concurrent request.
@@ -102,21 +104,22 @@ pub async fn fetch_members(peers: &PeerChannels, leader: &Member) -> Option<Vec<
     let channel = peers.channel(leader).ok()?;
     let mut control = ControlClient::new(channel);
     let request = ListNodesRequest { roles: vec![NodeRole::Manager.into()], ..Default::default() };
-    let nodes = tokio::time::timeout(FETCH_MEMBERS_TIMEOUT, control.list_nodes(request))
-        .await
-        .ok()?
-        .ok()?;
-    let to_member_state = |node: Node| {
-        let status = node.manager_status?;
-        let reachability = status.reachability();
-        Some(MemberState {
-            member: Member { raft_id: status.raft_id, node_id: node.id, addr: status.addr },
-            is_voter: reachability != Reachability::Unknown,
-            reachable: reachability == Reachability::Reachable,
-            is_leader: status.leader,
-        })
-    };
-    Some(nodes.into_inner().nodes.into_iter().filter_map(to_member_state).collect())
+
+    let response = call_peer(FETCH_MEMBERS_TIMEOUT, control.list_nodes(request)).await.ok()?;
+    Some(response.nodes.into_iter().filter_map(member_state).collect())
+}
+
+/// The inverse of [`manager_status`]. Returns `None` for a node that is not a Raft member.
+fn member_state(node: Node) -> Option<MemberState> {
+    let status = node.manager_status?;
+    let reachability = status.reachability();
+
+    Some(MemberState {
+        member: Member { raft_id: status.raft_id, node_id: node.id, addr: status.addr },
+        is_voter: reachability != Reachability::Unknown,
+        reachable: reachability == Reachability::Reachable,
+        is_leader: status.leader,
+    })
 }
 
 fn manager_status(state: MemberState) -> ManagerStatus {

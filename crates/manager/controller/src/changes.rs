@@ -53,7 +53,11 @@ pub async fn wait_for_commit(
             Tasks::Ignored => commits.next_without_tasks().await,
             Tasks::Watched => commits.next().await,
         };
-        let Ok(commit) = next else { return drop(commits.resync()) };
+        let Ok(commit) = next else {
+            // The skipped commits may have been relevant.
+            commits.resync();
+            return;
+        };
         if commit.changes.iter().any(is_relevant) {
             return;
         }

@@ -54,7 +54,11 @@ impl JobState {
 
     /// Makes the job due after `delay`, unless it is due earlier.
     fn schedule(&mut self, delay: Duration) {
-        self.due_at = self.due_at.into_iter().chain(Instant::now().checked_add(delay)).min();
+        // A delay that overflows the clock never ends.
+        let Some(requested) = Instant::now().checked_add(delay) else { return };
+        if self.due_at.is_none_or(|due_at| requested < due_at) {
+            self.due_at = Some(requested);
+        }
     }
 
     fn starts_at(&self) -> Option<Instant> {
@@ -244,7 +248,10 @@ impl Driver {
     }
 
     fn finish(&mut self, ended: Result<(Id, RunResult), JoinError>) {
-        let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
+        let id = match &ended {
+            Ok((id, _)) => *id,
+            Err(error) => error.id(),
+        };
         let run = self.runs.extract_if(.., |_, run| run.task.id() == id).next();
         let Some((key, run)) = run else { return };
 
@@ -253,16 +260,18 @@ impl Driver {
         status.run_time += run.started_at.elapsed();
         drop(status);
 
-        match ended.map_err(JoinError::try_into_panic) {
+        match ended {
             Ok((_, Ok(next))) => self.succeed(&key, next),
             // Usually the term ends before the retry, but the quorum may also return.
             Ok((_, Err(JobError::LeadershipLost))) => {
                 self.reschedule(&key, Next::after(ERROR_PAUSE).not_before(ERROR_PAUSE));
             }
             Ok((_, Err(error))) => self.fail(&key, FailureKind::Error, &error.to_string()),
-            Err(Ok(panic)) => self.fail(&key, FailureKind::Panic, &describe_panic(panic)),
+            Err(error) if error.is_panic() => {
+                self.fail(&key, FailureKind::Panic, &describe_panic(error.into_panic()));
+            }
             // The timeout was recorded when the run was aborted.
-            Err(Err(_)) => {}
+            Err(_) => {}
         }
     }
 
@@ -290,9 +299,8 @@ impl Driver {
 
     /// Schedules the next run. A job that changed during its run remains due.
     fn reschedule(&mut self, key: &str, next: Next) {
-        let Some(retries) = self.jobs.get(key).map(|state| state.retries.saturating_add(1)) else {
-            return;
-        };
+        let Some(state) = self.jobs.get(key) else { return };
+        let retries = state.retries.saturating_add(1);
         let (delay, retries) = match next.timer {
             Timer::Never => (None, 0),
             Timer::After(delay) => (Some(delay), 0),
@@ -331,8 +339,10 @@ impl Driver {
             tracing::warn!(controller, job = key, error = cause, "job failed; retrying");
         }
 
-        let since = previous.as_ref().map_or_else(|| self.clock.now(), |previous| previous.since);
-        let count = previous.map_or(1, |previous| previous.count.saturating_add(1));
+        let (since, count) = match previous {
+            Some(previous) => (previous.since, previous.count.saturating_add(1)),
+            None => (self.clock.now(), 1),
+        };
         Failure { key: key.to_owned(), kind, cause, since, count }
     }
 

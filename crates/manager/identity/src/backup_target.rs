@@ -10,14 +10,15 @@ pub fn stored_credentials<'v>(
     name: &str,
 ) -> Result<&'v BackupCredentials, ApiError> {
     let keys = view.cluster().ok_or_else(ApiError::initializing)?.keys.as_ref();
-    let missing = || ApiError::Internal(format!("backup target {name} has no credentials"));
-    keys.and_then(|keys| keys.backup_credentials.get(name)).ok_or_else(missing)
+    keys.and_then(|keys| keys.backup_credentials.get(name))
+        .ok_or_else(|| ApiError::Internal(format!("backup target {name} has no credentials")))
 }
 
 /// Returns the repository at `path` within a target, with the password derived for it. Fails if the target does not exist.
 pub fn repository(view: &View, target: &str, path: &str) -> Result<BackupRepository, ApiError> {
     let BackupTarget { url, region, ca_pem, .. } = find(view, target)?.clone();
     let stored = stored_credentials(view, target)?;
+
     let password = swarm_ca::repository_password(&stored.password, path);
     let credentials = Some(BackupCredentials { password, ..stored.clone() });
     Ok(BackupRepository { url, path: path.to_owned(), region, ca_pem, credentials })

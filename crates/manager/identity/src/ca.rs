@@ -64,51 +64,55 @@ impl NodeCa {
     ) -> Result<IssueCertificateResponse, ApiError> {
         name::validate_node_hostname(&request.hostname)
             .map_err(|e| ApiError::Invalid(e.to_string()))?;
+
         let now = self.clock.now();
         let node_id = object_id::from_request(&request.csr_der);
+
         // Reject invalid tokens before starting a transaction.
         let token: JoinToken = request.token.parse().map_err(|_| self.reject_token(now))?;
-        let granted_role = |cluster: &Cluster| role_for_token(cluster, &token, &node_id, now);
-        let is_token_valid = self.store.view().cluster().map(|c| granted_role(c).is_some());
-        if !is_token_valid.ok_or_else(ApiError::initializing)? {
+        let view = self.store.view();
+        let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
+        if role_for_token(cluster, &token, &node_id, now).is_none() {
             return Err(self.reject_token(now));
         }
+
         if self.store.view().get::<Node>(&node_id).is_none() {
             self.check_join_limits(now)?;
             // Anonymous calls are audited only if an object name is set, so the join rate limit also bounds these audit events.
             audit_object.set(format!("node {}", request.hostname));
         }
-        let issued = self.store.transact(self.clock.now_nanos(), |tx| {
-            let view = tx.view().clone();
-            let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
-            let role = granted_role(cluster).ok_or_else(|| self.reject_token(now))?;
-            if let Some(node) = view.get::<Node>(&node_id) {
-                // The role may have changed since the first attempt.
-                return issue_node_certificate(
-                    &view,
-                    cluster,
-                    &request.csr_der,
-                    &node_id,
-                    node.role(),
-                    now,
-                );
-            }
-            let issued =
-                issue_node_certificate(&view, cluster, &request.csr_der, &node_id, role, now)?;
-            let spec = NodeSpec {
-                annotations: Some(Annotations::default()),
-                desired_role: role.into(),
-                availability: request.availability,
-            };
-            let mut node = new_node(&node_id, &request.hostname, spec);
-            hostname::claim(&view, &Node::default(), &mut node, None);
-            tx.create(node)?;
-            if let Some(updated) = temporary_token::consume(cluster, &token, &node_id) {
-                tx.update(updated)?;
-            }
-            Ok::<_, ApiError>(issued)
-        });
-        let issued = issued.await?;
+
+        let issued = self
+            .store
+            .transact(self.clock.now_nanos(), |tx| {
+                let view = tx.view().clone();
+                let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
+                let role = role_for_token(cluster, &token, &node_id, now)
+                    .ok_or_else(|| self.reject_token(now))?;
+
+                // An earlier attempt has created the node, and its role may have changed since.
+                if view.get::<Node>(&node_id).is_some() {
+                    return issue_for_member(&view, cluster, &node_id, &request.csr_der, now);
+                }
+
+                let issued =
+                    issue_node_certificate(&view, cluster, &request.csr_der, &node_id, role, now)?;
+                let spec = NodeSpec {
+                    annotations: Some(Annotations::default()),
+                    desired_role: role.into(),
+                    availability: request.availability,
+                };
+                let mut node = new_node(&node_id, &request.hostname, spec);
+                hostname::claim(&view, &Node::default(), &mut node, None);
+                tx.create(node)?;
+
+                if let Some(updated) = temporary_token::consume(cluster, &token, &node_id) {
+                    tx.update(updated)?;
+                }
+                Ok::<_, ApiError>(issued)
+            })
+            .await?;
+
         let data_path_port = self.store.view().cluster().map_or(0, |c| c.data_path_port);
         Ok(IssueCertificateResponse {
             node_id,
@@ -206,6 +210,7 @@ fn issue_node_certificate(
     if is_removed(view, node_id) {
         return Err(ApiError::NodeRemoved(node_id.to_owned()));
     }
+
     let certificate_pem = Signer::new(cluster)?.sign(csr_der, node_id, role, now)?;
     let root_ca_pem = cluster.root_ca.as_ref().map(trusted_roots).unwrap_or_default();
     Ok(IssuedCertificate { role: role.into(), certificate_pem, root_ca_pem })
@@ -240,14 +245,16 @@ fn role_for_token(
     if let Some(token) = temporary_token::find_valid(cluster, provided, node_id, now) {
         return Some(token.role());
     }
+
     let tokens = cluster.root_ca.as_ref()?.join_tokens.as_ref()?;
-    let matches = |expected: &str| {
-        expected.parse::<JoinToken>().is_ok_and(|expected| expected.matches(provided))
-    };
-    if matches(&tokens.manager) {
-        return Some(NodeRole::Manager);
+    for (expected, role) in
+        [(&tokens.manager, NodeRole::Manager), (&tokens.worker, NodeRole::Worker)]
+    {
+        if expected.parse::<JoinToken>().is_ok_and(|expected| expected.matches(provided)) {
+            return Some(role);
+        }
     }
-    matches(&tokens.worker).then_some(NodeRole::Worker)
+    None
 }
 
 impl node_ca_server::NodeCa for NodeCa {
@@ -283,7 +290,8 @@ impl node_ca_server::NodeCa for NodeCa {
         request: Request<IssueApiCertificateRequest>,
     ) -> Result<Response<IssueApiCertificateResponse>, Status> {
         let node_id = calling_node(&request)?;
-        let (view, now) = (self.store.view(), self.clock.now());
+        let view = self.store.view();
+        let now = self.clock.now();
         let remote_ip = request.remote_addr().map(|remote_ip| remote_ip.ip());
         Ok(Response::new(api_port::issue(&view, &node_id, remote_ip, request.into_inner(), now)?))
     }

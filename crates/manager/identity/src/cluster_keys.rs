@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use swarm_api::Cluster;
 use swarm_api::object::Stored;
+use swarm_api::{Cluster, ClusterKeys};
 use swarm_ca::{RecoveryKey, UnlockKey};
 use swarm_controller::changes::affects;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -40,14 +40,15 @@ impl ManagerKeys {
     /// Reads the keys from `view`. Returns `None` if the cluster is not initialized.
     pub fn from_view(view: &View) -> Option<Self> {
         let cluster = view.cluster()?;
-        let keys = cluster.keys.as_ref();
-        let autolock = cluster.spec.as_ref().is_some_and(|s| s.autolock);
-        let unlock_key = keys.and_then(|c| UnlockKey::from_slice(&c.unlock_key));
+        let no_keys = ClusterKeys::default();
+        let keys = cluster.keys.as_ref().unwrap_or(&no_keys);
+        let autolock = cluster.spec.as_ref().is_some_and(|spec| spec.autolock);
+
         Some(Self {
             version: cluster.version(),
-            unlock_key: unlock_key.filter(|_| autolock),
-            recovery_key: keys.and_then(|c| RecoveryKey::from_slice(&c.recovery_key)),
-            data_key_epoch: keys.map_or(0, |c| c.data_key_epoch),
+            unlock_key: if autolock { UnlockKey::from_slice(&keys.unlock_key) } else { None },
+            recovery_key: RecoveryKey::from_slice(&keys.recovery_key),
+            data_key_epoch: keys.data_key_epoch,
         })
     }
 
@@ -57,17 +58,20 @@ impl ManagerKeys {
     }
 }
 
+/// The error of an implementation of [`KeyStore`].
+pub type KeyStoreError = Box<dyn std::error::Error + Send + Sync>;
+
 /// Persistent storage for a manager's keys.
 pub trait KeyStore: Send + Sync + 'static {
     /// Durably rewraps the manager's files with `keys`. Blocking; retried on error.
-    fn save(&self, keys: &ManagerKeys) -> Result<(), String>;
+    fn save(&self, keys: &ManagerKeys) -> Result<(), KeyStoreError>;
 
     /// Returns the pending data key, if any: a new key if `epoch` has increased, or the key of an interrupted rotation.
     /// The key is persisted alongside the old one before returning. Blocking.
-    fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String>;
+    fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, KeyStoreError>;
 
     /// Deletes all data keys except the latest. Blocking.
-    fn prune_data_keys(&self) -> Result<(), String>;
+    fn prune_data_keys(&self) -> Result<(), KeyStoreError>;
 }
 
 /// Storage that is encrypted with the data key.
@@ -82,29 +86,45 @@ impl EncryptedStore for Replica {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum SyncError {
+    #[error(transparent)]
+    KeyStore(KeyStoreError),
+    #[error("key storage task failed: {0}")]
+    Task(#[source] JoinError),
+    #[error("failed to re-encrypt the store: {0}")]
+    Reencrypt(#[source] StoreError),
+}
+
 /// Saves `keys`, then re-encrypts the store until no data key is pending.
 async fn sync_keys(
     key_store: &Arc<dyn KeyStore>,
     encrypted_store: &Arc<dyn EncryptedStore>,
     keys: &ManagerKeys,
-) -> Result<(), String> {
-    let task_error = |error: JoinError| format!("key storage task failed: {error}");
-    let (storage, desired) = (Arc::clone(key_store), keys.clone());
-    spawn_blocking(move || storage.save(&desired)).await.map_err(task_error)??;
+) -> Result<(), SyncError> {
+    let desired = keys.clone();
+    call_blocking(key_store, move |store| store.save(&desired)).await?;
+
+    // The old key is deleted last, so the store remains readable if the manager crashes midway.
     let epoch = keys.data_key_epoch;
-    loop {
-        let storage = Arc::clone(key_store);
-        let Some(key) =
-            spawn_blocking(move || storage.pending_data_key(epoch)).await.map_err(task_error)??
-        else {
-            return Ok(());
-        };
-        let rotated = encrypted_store.reencrypt(&key).await;
-        rotated.map_err(|error| format!("failed to re-encrypt the store: {error}"))?;
-        let storage = Arc::clone(key_store);
-        spawn_blocking(move || storage.prune_data_keys()).await.map_err(task_error)??;
+    while let Some(key) =
+        call_blocking(key_store, move |store| store.pending_data_key(epoch)).await?
+    {
+        encrypted_store.reencrypt(&key).await.map_err(SyncError::Reencrypt)?;
+        call_blocking(key_store, |store| store.prune_data_keys()).await?;
         tracing::info!(epoch, "re-encrypted store with a new data key");
     }
+    Ok(())
+}
+
+/// Calls the key store on a blocking thread.
+async fn call_blocking<T: Send + 'static>(
+    key_store: &Arc<dyn KeyStore>,
+    call: impl FnOnce(&dyn KeyStore) -> Result<T, KeyStoreError> + Send + 'static,
+) -> Result<T, SyncError> {
+    let key_store = Arc::clone(key_store);
+    let result = spawn_blocking(move || call(&*key_store)).await.map_err(SyncError::Task)?;
+    result.map_err(SyncError::KeyStore)
 }
 
 /// Applies key changes from the cluster object. Runs on every manager.
@@ -184,16 +204,16 @@ mod tests {
     }
 
     impl KeyStore for FakeKeyStore {
-        fn save(&self, keys: &ManagerKeys) -> Result<(), String> {
+        fn save(&self, keys: &ManagerKeys) -> Result<(), KeyStoreError> {
             let mut failures = self.remaining_failures.lock();
             if *failures > 0 {
                 *failures -= 1;
                 return Err("the disk is full".into());
             }
-            self.sender.send(keys.clone()).map_err(|e| e.to_string())
+            self.sender.send(keys.clone()).map_err(Into::into)
         }
 
-        fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String> {
+        fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, KeyStoreError> {
             let mut state = self.data_keys.lock();
             if state.1.len() == 1 && state.0 < epoch {
                 let new = [u8::try_from(epoch).unwrap(); DATA_KEY_BYTES];
@@ -202,7 +222,7 @@ mod tests {
             Ok((state.1.len() > 1).then(|| state.1[0].clone()))
         }
 
-        fn prune_data_keys(&self) -> Result<(), String> {
+        fn prune_data_keys(&self) -> Result<(), KeyStoreError> {
             self.data_keys.lock().1.truncate(1);
             Ok(())
         }
@@ -266,7 +286,7 @@ mod tests {
         let (encrypted, mut rotations) = fake_encrypted_store(&fake_keys, 2);
         let (key_store, store): (Arc<dyn KeyStore>, Arc<dyn EncryptedStore>) =
             (fake_keys.clone(), encrypted);
-        let error = sync_keys(&key_store, &store, &manager_keys(1)).await.unwrap_err();
+        let error = sync_keys(&key_store, &store, &manager_keys(1)).await.unwrap_err().to_string();
         assert!(error.contains("not now"), "{error}");
         assert_eq!(fake_keys.data_key_ids(), [1, 0]);
         // Another rotation is requested before the retry.

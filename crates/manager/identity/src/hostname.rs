@@ -25,22 +25,27 @@ pub fn claim(
     if has_registered && stored.hostname() == hostname {
         return Vec::new();
     }
-    let is_previous_identity =
-        |other: &&Node| !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip));
+
+    // An owner that is not ready and has the caller's address is this host before it rejoined.
     let (previous_identities, conflicting): (Vec<&Node>, Vec<&Node>) =
-        other_owners(view, &updated.id, &hostname).partition(is_previous_identity);
-    let has_conflict = !conflicting.is_empty()
-        || !is_join_hostname(updated, &hostname) && belonged_to_removed_node(view, &hostname)
-        || is_confusable(view, updated);
+        other_owners(view, &updated.id, &hostname).partition(|other| {
+            !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip))
+        });
+    let takes_removed_name =
+        !is_join_hostname(updated, &hostname) && belonged_to_removed_node(view, &hostname);
+
+    let has_conflict =
+        !conflicting.is_empty() || takes_removed_name || is_confusable(view, updated);
     updated.status.get_or_insert_default().hostname_conflict = has_conflict;
     if has_conflict {
         return Vec::new();
     }
-    let mut previous_identities: Vec<Node> = previous_identities.into_iter().cloned().collect();
-    previous_identities
-        .iter_mut()
-        .for_each(|node| node.status.get_or_insert_default().hostname_conflict = true);
-    previous_identities
+
+    let mut displaced: Vec<Node> = previous_identities.into_iter().cloned().collect();
+    for node in &mut displaced {
+        node.status.get_or_insert_default().hostname_conflict = true;
+    }
+    displaced
 }
 
 /// Transfers the hostname of a removed or renamed `node` to the oldest node that joined with the same hostname.
@@ -50,17 +55,16 @@ pub fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreError> {
     {
         return Ok(());
     }
-    let is_candidate = |other: &&Node| {
+
+    let candidates = tx.view().all::<Node>().filter(|other| {
         other.id != node.id
             && hostnames_match(other.hostname(), hostname)
             && is_join_hostname(other, hostname)
-    };
-    let created_index = |other: &&Node| other.meta.as_ref().map_or(0, |meta| meta.created_index);
-    let Some(mut next_owner) =
-        tx.view().all::<Node>().filter(is_candidate).min_by_key(created_index).cloned()
-    else {
-        return Ok(());
-    };
+    });
+    let oldest =
+        candidates.min_by_key(|other| other.meta.as_ref().map_or(0, |meta| meta.created_index));
+    let Some(mut next_owner) = oldest.cloned() else { return Ok(()) };
+
     next_owner.status.get_or_insert_default().hostname_conflict = false;
     tx.update(next_owner)
 }
@@ -84,10 +88,12 @@ fn is_confusable(view: &View, node: &Node) -> bool {
     let hostname = node.hostname();
     let is_valid = name::validate_container_hostname(hostname).is_ok() && !hostname.ends_with('.');
     let is_id = view.get::<Node>(&hostname.to_ascii_lowercase()).is_some_and(|n| n.id != node.id);
+
     // Users abbreviate IDs, and a hostname takes precedence over an ID prefix, so a node could rename itself to capture
     // another node's short ID. The join hostname is exempt because it may match a prefix by chance.
-    let has_id_prefix = |other: &Node| other.id != node.id && other.id.starts_with(hostname);
-    let is_id_prefix = node.is_renamed() && view.all::<Node>().any(has_id_prefix);
+    let is_id_prefix = node.is_renamed()
+        && view.all::<Node>().any(|other| other.id != node.id && other.id.starts_with(hostname));
+
     !hostname.is_empty() && (!is_valid || is_id || is_id_prefix)
 }
 

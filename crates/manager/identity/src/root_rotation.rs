@@ -9,8 +9,8 @@
 use std::time::SystemTime;
 
 use swarm_access::error::ApiError;
-use swarm_api::{Cluster, JoinTokens, Node, NodeTlsInfo, RootCa, RootRotation};
-use swarm_ca::{JoinToken, Root};
+use swarm_api::{Cluster, JoinTokens, Node, RootCa, RootRotation};
+use swarm_ca::{CaError, JoinToken, Root};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -26,9 +26,9 @@ const MAX_CROSS_SIGNED: usize = 8;
 /// or fails if there is none.
 pub fn start(cluster: &mut Cluster, new_root: &Root, now: SystemTime) -> Result<(), ApiError> {
     let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
-    let internal_error = |e: swarm_ca::CaError| ApiError::Internal(e.to_string());
     let current =
         Root::from_pem(&root_ca.certificate_pem, Some(&root_ca.key_pem)).map_err(internal_error)?;
+
     if current.has_same_key(new_root) {
         // Canceling is safe because every node still trusts the current root CA. Nodes that already have a certificate
         // from the abandoned root CA renew it again.
@@ -40,9 +40,11 @@ pub fn start(cluster: &mut Cluster, new_root: &Root, now: SystemTime) -> Result<
             )),
         };
     }
+
     if root_ca.rotation.as_ref().is_some_and(|r| r.digest == new_root.digest()) {
         return Ok(());
     }
+
     let key_pem = new_root
         .key_pem()
         .ok_or_else(|| ApiError::Internal("new root CA has no private key".into()))?;
@@ -55,6 +57,10 @@ pub fn start(cluster: &mut Cluster, new_root: &Root, now: SystemTime) -> Result<
     Ok(())
 }
 
+fn internal_error(error: CaError) -> ApiError {
+    ApiError::Internal(error.to_string())
+}
+
 /// Returns whether all nodes use the new root CA, or `None` if no rotation is in progress.
 fn is_complete(view: &View) -> Option<bool> {
     let rotation = view.cluster()?.root_ca.as_ref()?.rotation.as_ref()?;
@@ -63,26 +69,31 @@ fn is_complete(view: &View) -> Option<bool> {
 
 /// Returns whether the node reports that it trusts the root CA with `root_digest` and holds a certificate issued by it.
 fn uses_root(node: &Node, root_digest: &str) -> bool {
-    let tls = node.description.as_ref().and_then(|d| d.tls.as_ref());
-    let is_rotated =
-        |t: &NodeTlsInfo| t.issuer == root_digest && t.trust_roots.iter().any(|r| r == root_digest);
-    tls.is_some_and(is_rotated)
+    let tls = node.description.as_ref().and_then(|description| description.tls.as_ref());
+    tls.is_some_and(|tls| {
+        tls.issuer == root_digest && tls.trust_roots.iter().any(|root| root == root_digest)
+    })
 }
 
 /// Replaces the current root CA with the new one and regenerates the join tokens.
 fn finish(cluster: &mut Cluster) -> Result<(), ApiError> {
     let Some(old_ca) = cluster.root_ca.as_mut() else { return Ok(()) };
     let Some(rotation) = old_ca.rotation.take() else { return Ok(()) };
+
     let mut cross_signed_pem = std::mem::take(&mut old_ca.cross_signed_pem);
     cross_signed_pem.insert(0, rotation.cross_signed_pem);
     cross_signed_pem.truncate(MAX_CROSS_SIGNED);
-    let root = Root::from_pem(&rotation.certificate_pem, None)
-        .map_err(|error| ApiError::Internal(error.to_string()))?;
-    let token = || JoinToken::generate(&root, &mut rand::rng()).to_string();
+
+    let root = Root::from_pem(&rotation.certificate_pem, None).map_err(internal_error)?;
+    let join_tokens = JoinTokens {
+        worker: JoinToken::generate(&root, &mut rand::rng()).to_string(),
+        manager: JoinToken::generate(&root, &mut rand::rng()).to_string(),
+    };
+
     cluster.root_ca = Some(RootCa {
         certificate_pem: rotation.certificate_pem,
         key_pem: rotation.key_pem,
-        join_tokens: Some(JoinTokens { worker: token(), manager: token() }),
+        join_tokens: Some(join_tokens),
         temporary_tokens: Vec::new(),
         rotation: None,
         digest: rotation.digest,
@@ -104,17 +115,22 @@ impl RotationReconciler {
     }
 
     async fn reconcile(&self) -> Result<(), ApiError> {
-        let result = self.store.transact(self.clock.now_nanos(), |tx| {
-            // Check again: a node may have joined since the first check.
-            if is_complete(tx.view()) != Some(true) {
-                return Ok(false);
-            }
-            let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(false) };
-            finish(&mut cluster)?;
-            tx.update(cluster)?;
-            Ok::<_, ApiError>(true)
-        });
-        if result.await? {
+        let is_finished = self
+            .store
+            .transact(self.clock.now_nanos(), |tx| {
+                // Check again: a node may have joined since the first check.
+                if is_complete(tx.view()) != Some(true) {
+                    return Ok(false);
+                }
+
+                let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(false) };
+                finish(&mut cluster)?;
+                tx.update(cluster)?;
+                Ok::<_, ApiError>(true)
+            })
+            .await?;
+
+        if is_finished {
             tracing::info!("root CA rotation completed");
         }
         Ok(())

@@ -29,6 +29,7 @@ pub fn consume(cluster: &Cluster, token: &JoinToken, node_id: &str) -> Option<Cl
     let digest = token.digest();
     let records = &cluster.root_ca.as_ref()?.temporary_tokens;
     let index = records.iter().position(|record| record.single_use && record.digest == digest)?;
+
     let mut cluster = cluster.clone();
     cluster.root_ca.as_mut()?.temporary_tokens[index].used_by = node_id.to_owned();
     Some(cluster)

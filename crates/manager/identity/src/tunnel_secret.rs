@@ -33,6 +33,7 @@ pub fn rotate(cluster: &mut Cluster, now: SystemTime, secret_bytes: [u8; SECRET_
 fn time_until_rotation(cluster: &Cluster, now: SystemTime) -> Duration {
     let newest = cluster.keys.as_ref().and_then(|c| c.tunnel_secrets.first());
     let Some(newest) = newest else { return Duration::ZERO };
+
     let created_nanos = newest.created_at.as_ref().map_or(0, to_nanos);
     let age = Duration::from_nanos(u64::try_from(unix_nanos(now) - created_nanos).unwrap_or(0));
     ROTATION_INTERVAL.saturating_sub(age)
@@ -69,7 +70,8 @@ impl Controller for TunnelSecretRotation {
 }
 
 async fn rotate_if_due(store: &Store, clock: &Clock) -> Result<(), ApiError> {
-    let (now, secret_bytes) = (clock.now(), rand::random());
+    let now = clock.now();
+    let secret_bytes = rand::random();
     store
         .transact(clock.now_nanos(), |tx| {
             let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
@@ -77,6 +79,7 @@ async fn rotate_if_due(store: &Store, clock: &Clock) -> Result<(), ApiError> {
             if !time_until_rotation(&cluster, now).is_zero() {
                 return Ok(());
             }
+
             rotate(&mut cluster, now, secret_bytes);
             Ok::<_, ApiError>(tx.update(cluster)?)
         })

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swarm_identity::cluster_keys::{DataKey, KeyStore, ManagerKeys};
+use swarm_identity::cluster_keys::{DataKey, KeyStore, KeyStoreError, ManagerKeys};
 
 use crate::membership::certificate::CertificateRenewer;
 use crate::state::StateDir;
@@ -44,23 +44,19 @@ impl NodeKeyStore {
 }
 
 impl KeyStore for NodeKeyStore {
-    fn save(&self, keys: &ManagerKeys) -> Result<(), String> {
-        self.apply(keys).map_err(to_message)
+    fn save(&self, keys: &ManagerKeys) -> Result<(), KeyStoreError> {
+        self.apply(keys).map_err(Into::into)
     }
 
-    fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String> {
+    fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, KeyStoreError> {
         let next =
             self.read_key_file().and_then(|file| file.start_rotation(self.state.vault(), epoch));
-        next.map_err(to_message)
+        next.map_err(Into::into)
     }
 
-    fn prune_data_keys(&self) -> Result<(), String> {
+    fn prune_data_keys(&self) -> Result<(), KeyStoreError> {
         self.read_key_file()
             .and_then(|file| file.finish_rotation(self.state.vault()))
-            .map_err(to_message)
+            .map_err(Into::into)
     }
-}
-
-fn to_message(error: VaultError) -> String {
-    error.to_string()
 }

@@ -48,8 +48,10 @@ impl Drop for PendingEvent {
         if !self.object.get().is_empty() {
             self.object.get().clone_into(&mut event.object);
         }
-        // Unauthenticated peers must not cause writes. The handler sets the object name only after accepting the peer's token.
-        if !(self.is_anonymous && event.object.is_empty()) {
+
+        // Unauthenticated peers must not cause writes. The handler sets the object name only after
+        // accepting the peer's token.
+        if !self.is_anonymous || !event.object.is_empty() {
             self.recorder.record(event);
         }
     }
@@ -67,6 +69,7 @@ impl Recorder {
         let extensions = request.extensions_mut();
         extensions.insert(object.clone());
         extensions.insert(CallerName(origin.user.clone()));
+
         let is_anonymous = matches!(extensions.get(), None | Some(Caller::Anonymous));
         let remote = extensions.get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
         let event = AuditEvent {
@@ -83,11 +86,15 @@ impl Recorder {
 
     /// Returns an event with only the caller and the manager that received the call, which may have forwarded it.
     pub fn caller_event(&self, view: &View, extensions: &http::Extensions) -> AuditEvent {
-        let node_name = |id: &str| view.get::<Node>(id).map_or(id, Node::trusted_name).to_owned();
-        let node = node_name(extensions.get::<ForwardedBy>().map_or(&self.0.node_id, |by| &by.0));
+        let manager_id = match extensions.get::<ForwardedBy>() {
+            Some(ForwardedBy(id)) => id,
+            None => &self.0.node_id,
+        };
+        let node = node_name(view, manager_id).to_owned();
+
         let user = match extensions.get::<Caller>().unwrap_or(&Caller::Anonymous) {
             Caller::Local => format!("root@{node}"),
-            Caller::Node { node_id, .. } => format!("node@{}", node_name(node_id)),
+            Caller::Node { node_id, .. } => format!("node@{}", node_name(view, node_id)),
             Caller::Client { client_id } => {
                 let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
                 let client = clients.iter().find(|client| client.id == *client_id);
@@ -97,6 +104,11 @@ impl Recorder {
         };
         AuditEvent { user, node, ..AuditEvent::default() }
     }
+}
+
+/// Returns the name of a node, or its ID if it is not stored.
+fn node_name<'a>(view: &'a View, id: &'a str) -> &'a str {
+    view.get::<Node>(id).map_or(id, Node::trusted_name)
 }
 
 /// Returns the method name of `path` in snake case, such as `create_service`.

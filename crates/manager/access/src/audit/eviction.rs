@@ -30,47 +30,87 @@ pub struct Eviction {
     pub trimmed: Vec<AuditBatch>,
 }
 
-/// The reporting worker, if any, the user, and whether the call failed.
-type Actor<'v> = (&'v str, &'v str, bool);
-/// An actor and an action.
-type ActionKey<'v> = (Actor<'v>, &'v str);
-
-fn action_key(event: &AuditEvent) -> ActionKey<'_> {
-    ((&event.reported_by, &event.user, is_failure(event)), &event.action)
+/// The origin of an event. A user's failed and successful calls count as different actors.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Actor<'v> {
+    /// The reporting worker. Empty for an event that a manager recorded.
+    worker: &'v str,
+    user: &'v str,
+    is_failure: bool,
 }
 
-/// Returns the owner that an actor's events are charged to. A worker could forge user names, so all of its events share
-/// one owner.
-fn owner(actor: Actor<'_>) -> Actor<'_> {
-    if actor.0.is_empty() { actor } else { (actor.0, "", false) }
+impl Actor<'_> {
+    /// Returns the owner that this actor's events are charged to. A worker could forge user names,
+    /// so all of its events share one owner.
+    fn owner(self) -> Self {
+        if self.worker.is_empty() { self } else { Self { user: "", is_failure: false, ..self } }
+    }
+}
+
+/// A group of events, from which the oldest are evicted first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct ActionKey<'v> {
+    actor: Actor<'v>,
+    action: &'v str,
+}
+
+fn action_key(event: &AuditEvent) -> ActionKey<'_> {
+    let actor =
+        Actor { worker: &event.reported_by, user: &event.user, is_failure: is_failure(event) };
+    ActionKey { actor, action: &event.action }
+}
+
+/// The two sets of events that have separate limits.
+#[derive(Clone, Copy)]
+enum Source {
+    Managers,
+    Workers,
+}
+
+impl Source {
+    fn includes(self, event: &AuditEvent) -> bool {
+        match self {
+            Self::Managers => event.reported_by.is_empty(),
+            Self::Workers => !event.reported_by.is_empty(),
+        }
+    }
 }
 
 impl Eviction {
     /// Selects the events to evict so that `incoming` fits: first expired events, then events above their owner's share.
     pub fn plan(view: &View, now: i64, incoming: &[AuditEvent]) -> Self {
+        // The ID of a batch encodes its time.
         let cutoff = now.saturating_sub(i64::try_from(MAX_AGE.as_nanos()).unwrap_or(i64::MAX));
         let cutoff = id::base36(u128::try_from(cutoff).unwrap_or(0), id::ID_LEN);
         let (expired, retained): (Vec<&AuditBatch>, Vec<&AuditBatch>) =
             view.all::<AuditBatch>().partition(|batch| batch.id < cutoff);
         let removed = expired.into_iter().map(|batch| batch.id.clone()).collect();
         let mut eviction = Self { removed, ..Self::default() };
-        let mut surplus = count_surplus(&retained, incoming, false);
-        surplus.extend(self::count_surplus(&retained, incoming, true));
+
+        let mut surplus = count_surplus(&retained, incoming, Source::Managers);
+        surplus.extend(count_surplus(&retained, incoming, Source::Workers));
+
         for batch in retained {
             if surplus.is_empty() {
                 break;
             }
+
             let mut events = Vec::new();
             for event in &batch.events {
                 if !consume_surplus(&mut surplus, &action_key(event)) {
                     events.push(event.clone());
                 }
             }
+
             if events.is_empty() {
                 eviction.removed.push(batch.id.clone());
             } else if events.len() < batch.events.len() {
-                let (id, meta, dropped) = (batch.id.clone(), batch.meta, batch.dropped);
-                eviction.trimmed.push(AuditBatch { id, meta, events, dropped });
+                eviction.trimmed.push(AuditBatch {
+                    id: batch.id.clone(),
+                    meta: batch.meta,
+                    events,
+                    dropped: batch.dropped,
+                });
             }
         }
         eviction
@@ -91,38 +131,48 @@ fn consume_surplus<'v>(surplus: &mut HashMap<ActionKey<'v>, usize>, key: &Action
 fn count_surplus<'v>(
     batches: &[&'v AuditBatch],
     incoming: &[AuditEvent],
-    from_workers: bool,
+    source: Source,
 ) -> HashMap<ActionKey<'v>, usize> {
-    let is_counted = |event: &&AuditEvent| event.reported_by.is_empty() != from_workers;
-    let stored = || batches.iter().flat_map(|batch| &batch.events).filter(is_counted);
-    let added = incoming.iter().filter(is_counted).count();
-    if added == 0 || stored().count() + added <= MAX_EVENTS {
+    let stored =
+        batches.iter().flat_map(|batch| &batch.events).filter(|event| source.includes(event));
+    let added = incoming.iter().filter(|event| source.includes(event)).count();
+    if added == 0 || stored.clone().count() + added <= MAX_EVENTS {
         return HashMap::new();
     }
+
     let mut counts: HashMap<ActionKey<'v>, usize> = HashMap::new();
     let mut events_by_actor: HashMap<Actor<'v>, usize> = HashMap::new();
     let mut events_by_owner: HashMap<Actor<'v>, usize> = HashMap::new();
-    for key in stored().map(action_key) {
+    for key in stored.map(action_key) {
         *counts.entry(key).or_default() += 1;
-        *events_by_actor.entry(key.0).or_default() += 1;
-        *events_by_owner.entry(owner(key.0)).or_default() += 1;
+        *events_by_actor.entry(key.actor).or_default() += 1;
+        *events_by_owner.entry(key.actor.owner()).or_default() += 1;
     }
+
     let capacity = MAX_EVENTS.saturating_sub(EVICTION_MARGIN + added);
     let share = fair_share(events_by_owner.values().copied().collect(), capacity);
+
+    // Start with the most frequent action of the most active actor. The key only breaks ties.
     let mut counts: Vec<(ActionKey<'v>, usize)> = counts.into_iter().collect();
-    counts
-        .sort_unstable_by_key(|(key, count)| Reverse((events_by_actor.get(&key.0), *count, *key)));
-    let evict = |(key, count): (ActionKey<'v>, usize)| {
-        let owned = events_by_owner.get_mut(&owner(key.0))?;
+    counts.sort_unstable_by_key(|(key, count)| {
+        Reverse((events_by_actor.get(&key.actor), *count, *key))
+    });
+
+    let mut surplus = HashMap::new();
+    for (key, count) in counts {
+        let Some(owned) = events_by_owner.get_mut(&key.actor.owner()) else { continue };
         let evicted = count.min(owned.saturating_sub(share));
-        *owned -= evicted;
-        (evicted > 0).then_some((key, evicted))
-    };
-    counts.into_iter().filter_map(evict).collect()
+        if evicted > 0 {
+            *owned -= evicted;
+            surplus.insert(key, evicted);
+        }
+    }
+    surplus
 }
 
 /// Returns the largest per-owner limit under which all `counts` together fit into `capacity`.
 fn fair_share(mut counts: Vec<usize>, mut capacity: usize) -> usize {
+    // An owner below an equal share keeps everything, which leaves more for the remaining ones.
     counts.sort_unstable();
     for (index, count) in counts.iter().enumerate() {
         let share = capacity / (counts.len() - index);

@@ -34,7 +34,7 @@ struct Inner {
 }
 
 /// A manager's address.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct AddressEntry {
     addr: String,
     /// Address in the Raft membership when `addr` was announced, or empty if unknown.
@@ -59,8 +59,10 @@ impl AddressBook {
 
     /// Returns the current address of `member`, which may differ from `member.addr`.
     pub fn address(&self, member: &Member) -> String {
-        let entries = self.entries();
-        entries.get(&member.node_id).map_or_else(|| member.addr.clone(), |entry| entry.addr.clone())
+        match self.entries().get(&member.node_id) {
+            Some(entry) => entry.addr.clone(),
+            None => member.addr.clone(),
+        }
     }
 
     /// Returns all node IDs and addresses.
@@ -75,6 +77,7 @@ impl AddressBook {
     pub fn sync_with_members(&self, members: &[Member]) {
         let mut entries = self.entries();
         let before = serialize(&entries);
+
         entries.retain(|node_id, _| members.iter().any(|m| m.node_id == *node_id));
         for Member { node_id, addr, .. } in members {
             let is_unchanged =
@@ -84,6 +87,7 @@ impl AddressBook {
                 entries.insert(node_id.clone(), entry);
             }
         }
+
         self.save_if_changed(&before, &entries);
     }
 
@@ -94,9 +98,9 @@ impl AddressBook {
         if is_full || !is_valid_field(node_id) || !is_valid_field(addr) {
             return false;
         }
+
         let before = serialize(&entries);
-        let empty_entry = || AddressEntry { addr: String::new(), committed_addr: String::new() };
-        let entry = entries.entry(node_id.to_owned()).or_insert_with(empty_entry);
+        let entry = entries.entry(node_id.to_owned()).or_default();
         if entry.addr == addr {
             return false;
         }
@@ -110,10 +114,12 @@ impl AddressBook {
     }
 
     fn save_if_changed(&self, before: &str, entries: &BTreeMap<String, AddressEntry>) {
-        let (Some(file), text) = (&self.0.file, serialize(entries)) else { return };
+        let Some(file) = &self.0.file else { return };
+        let text = serialize(entries);
         if *before == text {
             return;
         }
+
         if let Err(error) = swarm_disk::write_atomic(file, 0o600, text.as_bytes()) {
             tracing::warn!(file = %file.display(), %error, "failed to save manager addresses");
         }
@@ -154,21 +160,24 @@ impl Controller for AddressBookSync {
 
 /// Serializes the addresses that differ from the Raft membership.
 fn serialize(entries: &BTreeMap<String, AddressEntry>) -> String {
-    let overrides = entries.iter().filter(|(_, entry)| entry.addr != entry.committed_addr);
-    let line = |(node_id, entry): (&String, &AddressEntry)| {
-        let committed = if entry.committed_addr.is_empty() { "-" } else { &entry.committed_addr };
-        format!("{node_id} {} {committed}\n", entry.addr)
-    };
-    overrides.map(line).collect()
+    let mut text = String::new();
+    for (node_id, AddressEntry { addr, committed_addr }) in entries {
+        if addr != committed_addr {
+            let committed = if committed_addr.is_empty() { "-" } else { committed_addr };
+            text.push_str(&format!("{node_id} {addr} {committed}\n"));
+        }
+    }
+    text
 }
 
 /// Parses a line written by [`serialize`]: `NODE_ID ADDR COMMITTED_ADDR`.
 fn parse_line(line: &str) -> Option<(String, AddressEntry)> {
-    let mut fields = line.split(' ');
-    let (node_id, addr, committed_addr) = (fields.next()?, fields.next()?, fields.next()?);
-    if fields.next().is_some() || !is_valid_field(node_id) || !is_valid_field(addr) {
+    let fields: Vec<&str> = line.split(' ').collect();
+    let [node_id, addr, committed_addr] = fields[..] else { return None };
+    if !is_valid_field(node_id) || !is_valid_field(addr) {
         return None;
     }
+
     let committed_addr = if committed_addr == "-" { "" } else { committed_addr };
     Some((
         node_id.to_owned(),

@@ -42,7 +42,9 @@ async fn is_port_closed(addr: &str) -> bool {
         let probe = async { TcpStream::connect(addr).await?.read_u8().await };
         match timeout(PROBE_TIMEOUT, probe).await {
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return true,
+            // The connection was reset or closed, as by a process that is still exiting.
             Ok(_) => {}
+            // The port has kept the connection open, or the host does not respond at all.
             Err(_) => return false,
         }
     }

@@ -34,10 +34,11 @@ pub enum ChannelClass {
 impl ChannelClass {
     /// Returns the channel class for a request from `caller` to `path`.
     pub fn for_request(caller: Option<&Caller>, path: &str) -> Self {
+        if path.starts_with("/swarm.v1.Dispatcher/") && caller.is_none_or(is_node) {
+            return Self::Sessions;
+        }
+
         match caller {
-            _ if path.starts_with("/swarm.v1.Dispatcher/") && caller.is_none_or(is_node) => {
-                Self::Sessions
-            }
             None => Self::OwnRequests,
             Some(caller) if is_node(caller) => Self::Nodes,
             Some(caller) if caller.tier == Tier::Anonymous => Self::Anonymous,
@@ -89,13 +90,16 @@ impl PeerChannels {
         member: &Member,
         class: ChannelClass,
     ) -> Result<Channel, CaError> {
-        let (addr, key) = (self.address(member), (member.node_id.clone(), class));
+        let addr = self.address(member);
+        let key = (member.node_id.clone(), class);
+
         let mut channels = self.channels.lock();
-        if let Some((_, channel)) =
-            channels.get(&key).filter(|(cached_addr, _)| *cached_addr == addr)
+        if let Some((cached_addr, channel)) = channels.get(&key)
+            && *cached_addr == addr
         {
             return Ok(channel.clone());
         }
+
         if channels.len() >= MAX_CHANNELS {
             channels.retain(|(_, class), _| !matches!(class, ChannelClass::User(_)));
         }

@@ -13,11 +13,15 @@ pub fn check_removal(
     node_id: &str,
     leaving: &[String],
 ) -> Result<(), ApiError> {
-    let is_voter = members.iter().any(|m| m.is_voter && m.member.node_id == node_id);
-    if !is_voter {
+    if !is_voter(members, node_id) {
         return Ok(());
     }
-    let (removal, suffix) = removal_impact(members, node_id, leaving);
+
+    let removal = RemovalImpact::new(members, |state| {
+        state.member.node_id == node_id || leaving.contains(&state.member.node_id)
+    });
+    let suffix = describe_demotions(members, node_id, leaving);
+
     if removal.remaining == 0 {
         let message =
             "attempting to demote the last manager of the swarm: promote another node first";
@@ -32,23 +36,21 @@ pub fn check_removal(
     Ok(())
 }
 
-/// Returns the effect of removing `node_id` and the `leaving` nodes, and a message suffix that lists the latter.
-fn removal_impact(
-    members: &[MemberState],
-    node_id: &str,
-    leaving: &[String],
-) -> (RemovalImpact, String) {
-    let is_removed =
-        |m: &MemberState| m.member.node_id == node_id || leaving.contains(&m.member.node_id);
-    let is_other_voter = |id: &&String| {
-        *id != node_id && members.iter().any(|m| m.is_voter && m.member.node_id == **id)
-    };
-    let demoting: Vec<&str> = leaving.iter().filter(is_other_voter).map(String::as_str).collect();
-    let suffix = match demoting.as_slice() {
-        [] => String::new(),
-        demoting => format!("; already being demoted: {}", demoting.join(", ")),
-    };
-    (RemovalImpact::new(members, is_removed), suffix)
+fn is_voter(members: &[MemberState], node_id: &str) -> bool {
+    members.iter().any(|state| state.is_voter && state.member.node_id == node_id)
+}
+
+/// Returns a message suffix that lists the `leaving` voters other than `node_id`.
+fn describe_demotions(members: &[MemberState], node_id: &str, leaving: &[String]) -> String {
+    let demoting: Vec<&str> = leaving
+        .iter()
+        .map(String::as_str)
+        .filter(|id| *id != node_id && is_voter(members, id))
+        .collect();
+    if demoting.is_empty() {
+        return String::new();
+    }
+    format!("; already being demoted: {}", demoting.join(", "))
 }
 
 /// Formats the quorum calculation for removing `node_id`, for use in other errors.
@@ -58,9 +60,12 @@ pub fn describe_removal(members: &[MemberState], node_id: &str) -> String {
 
 /// Returns the nodes with a desired role of worker. Some may still be managers, and quorum checks must treat them as removed.
 pub fn desired_workers(view: &View) -> Vec<String> {
-    let is_desired_worker =
-        |n: &&Node| n.spec.as_ref().is_some_and(|s| s.desired_role() == NodeRole::Worker);
-    view.all::<Node>().filter(is_desired_worker).map(|n| n.id.clone()).collect()
+    view.all::<Node>()
+        .filter(|node| {
+            node.spec.as_ref().is_some_and(|spec| spec.desired_role() == NodeRole::Worker)
+        })
+        .map(|node| node.id.clone())
+        .collect()
 }
 
 #[cfg(test)]

@@ -73,10 +73,12 @@ impl ReplicaReadGate {
     /// Prepares a local read. Returns `None` if the request must be forwarded to the leader.
     pub async fn admit(&self, kind: ReadKind, leader: &Member) -> Option<ReplicaRead> {
         timeout(CATCH_UP_TIMEOUT, self.wait_for_min_version()).await.ok()?;
+
         let statuses = match kind {
             ReadKind::ManagerStatuses => {
                 // Spawn a task, so that a throttled caller does not hold the lock that other callers need.
-                let (reads, leader) = (self.clone(), leader.clone());
+                let reads = self.clone();
+                let leader = leader.clone();
                 let statuses = tokio::spawn(async move { reads.statuses(&leader).await });
                 AbortOnDropHandle::new(statuses).await.ok()??
             }
@@ -90,6 +92,7 @@ impl ReplicaReadGate {
         if self.store.view().version() >= target {
             return;
         }
+
         let mut commits = self.store.subscribe();
         while self.store.view().version() < target {
             if commits.next().await.is_err() {
@@ -107,6 +110,7 @@ impl ReplicaReadGate {
         {
             return Some(cached.statuses.clone());
         }
+
         let members = managers::fetch_members(&self.peers, leader).await?;
         let statuses = Arc::new(managers::statuses(members));
         let fetched_at = Instant::now();

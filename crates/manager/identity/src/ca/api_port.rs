@@ -27,9 +27,11 @@ pub fn issue(
 ) -> Result<IssueApiCertificateResponse, ApiError> {
     let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
     let node = find_member(view, node_id)?;
+
     let allowed =
         request.names.into_iter().filter(|name| is_name_allowed(view, node, remote_ip, name));
     let names: Vec<String> = allowed.take(MAX_NAMES).collect();
+
     let signer = Signer::new(cluster)?;
     let certificate_pem = signer.sign_for_api(&request.csr_der, node_id, names.clone(), now)?;
     Ok(IssueApiCertificateResponse { certificate_pem, names })
@@ -40,11 +42,13 @@ fn is_name_allowed(view: &View, node: &Node, remote_ip: Option<IpAddr>, name: &s
     if address.is_none() && name::validate_container_hostname(name).is_err() {
         return false;
     }
+
     let is_loopback = name == "localhost" || address.is_some_and(|address| address.is_loopback());
     // A manager holds the root CA key and could sign any name anyway.
     if node.role() == NodeRole::Manager || is_loopback {
         return true;
     }
+
     let is_verified = match address {
         Some(address) => remote_ip.is_some_and(|remote_ip| remote_ip.to_canonical() == address),
         None => node.verified_hostname() == Some(name),

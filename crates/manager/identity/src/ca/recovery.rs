@@ -23,23 +23,24 @@ impl NodeCa {
         let view = self.store.view();
         let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
         let root_ca = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
+
         let claim = check_recovery(
             &request.certificate_pem,
             &request.csr_der,
             &request.signature,
             &trusted_roots(root_ca),
             &cluster.id,
-        );
-        let claim = claim.map_err(|error| {
-            self.record_failure(
-                now,
-                ApiError::Denied(format!("cannot recover certificate: {error}")),
-            )
+        )
+        .map_err(|error| {
+            let message = format!("cannot recover certificate: {error}");
+            self.record_failure(now, ApiError::Denied(message))
         })?;
+
         let node_id = claim.node_id;
         if is_removed(&view, &node_id) {
             return Err(ApiError::NodeRemoved(node_id));
         }
+
         let tls =
             view.get::<Node>(&node_id).and_then(|node| node.description.as_ref()?.tls.as_ref());
         if tls.is_some_and(|tls| claim.not_before < tls.not_before) {
@@ -49,6 +50,7 @@ impl NodeCa {
             );
             return Err(self.record_failure(now, ApiError::Denied(message)));
         }
+
         let issued = issue_for_member(&view, cluster, &node_id, &request.csr_der, now)?;
         tracing::info!(node = node_id, "replaced an expired certificate");
         Ok(issued)

@@ -26,6 +26,7 @@ impl<'a> Signer<'a> {
             Some(r) => (&r.certificate_pem, &r.key_pem, r.cross_signed_pem.as_str()),
             None => (&root_ca.certificate_pem, &root_ca.key_pem, ""),
         };
+
         let root = Root::from_pem(certificate, Some(key))
             .map_err(|error| ApiError::Internal(error.to_string()))?;
         Ok(Self { cluster, root, cross_signed_pem })
@@ -40,9 +41,10 @@ impl<'a> Signer<'a> {
         now: SystemTime,
     ) -> Result<String, ApiError> {
         let validity = cert_validity(self.cluster);
-        let leaf =
-            self.root.issue_node_cert(csr_der, node_id, role, &self.cluster.id, validity, now);
-        let leaf = leaf.map_err(|error| ApiError::Invalid(error.to_string()))?;
+        let leaf = self
+            .root
+            .issue_node_cert(csr_der, node_id, role, &self.cluster.id, validity, now)
+            .map_err(|error| ApiError::Invalid(error.to_string()))?;
         Ok(leaf + self.cross_signed_pem)
     }
 
@@ -55,14 +57,17 @@ impl<'a> Signer<'a> {
         names: Vec<String>,
         now: SystemTime,
     ) -> Result<String, ApiError> {
-        let (id, validity) = (&self.cluster.id, cert_validity(self.cluster));
-        let leaf = self.root.issue_api_server_cert(csr_der, node_id, names, id, validity, now);
-        let leaf = leaf.map_err(|error| ApiError::Invalid(error.to_string()))?;
-        let earlier_cross_signed =
-            self.cluster.root_ca.iter().flat_map(|root| &root.cross_signed_pem);
-        Ok(leaf
-            + self.cross_signed_pem
-            + &earlier_cross_signed.map(String::as_str).collect::<String>())
+        let validity = cert_validity(self.cluster);
+        let mut chain = self
+            .root
+            .issue_api_server_cert(csr_der, node_id, names, &self.cluster.id, validity, now)
+            .map_err(|error| ApiError::Invalid(error.to_string()))?;
+
+        chain.push_str(self.cross_signed_pem);
+        if let Some(root_ca) = &self.cluster.root_ca {
+            chain.push_str(&root_ca.cross_signed_pem.concat());
+        }
+        Ok(chain)
     }
 
     /// Signs a Docker API client certificate and returns it as PEM.

@@ -1,4 +1,4 @@
-use swarm_api::{Annotations, ClusterSpec, NodeDescription};
+use swarm_api::{Annotations, ClusterSpec, NodeDescription, NodeTlsInfo};
 use swarm_raft_store::StoreError;
 use tokio_util::sync::CancellationToken;
 
